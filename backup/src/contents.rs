@@ -24,7 +24,7 @@ pub const ABANDONED_AFTER_MS: u64 = 7 * 86_400_000;
 
 /// The content of `running.json`, which marks a backup as in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Running {
+pub struct RunningMarker {
     /// The base backups, whose objects this backup's manifest will list.
     pub builds_on: BTreeSet<Id>,
     /// A random nonce that lets the writer distinguish its own marker from one written by another
@@ -35,34 +35,34 @@ pub struct Running {
 
 /// All manifests, running markers and objects in a backup destination.
 #[derive(Clone, Debug, Default)]
-pub struct Contents {
+pub struct BackupInventory {
     /// The manifests of the complete backups.
     pub manifests: BTreeMap<Id, Manifest>,
     /// The markers of backups that are incomplete, or that have not yet removed their marker.
-    pub running: BTreeMap<Id, Running>,
+    pub running: BTreeMap<Id, RunningMarker>,
     /// The paths of all objects, grouped by the backup that wrote them.
     pub objects: BTreeMap<Id, Vec<String>>,
     /// The time of each backup's most recent write, according to the destination's clock.
     pub written_ms: BTreeMap<Id, u64>,
 }
 
-impl Contents {
+impl BackupInventory {
     /// Returns the backups that may be deleted.
     ///
     /// The newest `keep` backups of each keyspace are retained, as are the newest `keep` that
     /// contain all keyspaces and the bases of running backups. Backups are ordered by cluster time.
     pub fn outdated(&self, keep: usize, now_ms: u64) -> BTreeSet<Id> {
-        let mut stay = self.built_on(now_ms);
-        let keyspaces = self.manifests.values().flat_map(|one| &one.keyspaces);
-        let names: BTreeSet<&str> = keyspaces.map(|one| one.name.as_str()).collect();
+        let mut retained = self.active_bases(now_ms);
+        let keyspaces = self.manifests.values().flat_map(|item| &item.keyspaces);
+        let names: BTreeSet<&str> = keyspaces.map(|item| item.name.as_str()).collect();
         for name in names {
-            let cut_ms = |one: &Manifest| one.keyspace(name).map(|found| found.cut_time_ms);
-            stay.extend(self.newest(keep, cut_ms));
+            let cut_ms = |item: &Manifest| item.keyspace(name).map(|found| found.cut_time_ms);
+            retained.extend(self.newest(keep, cut_ms));
         }
         // Partial backups must not displace the last backup that can restore the entire cluster.
-        stay.extend(self.newest(keep, |one| one.all.then(|| one.taken_ms())));
+        retained.extend(self.newest(keep, |item| item.all.then(|| item.taken_ms())));
         let all = self.manifests.keys().copied();
-        all.filter(|id| !stay.contains(id)).collect()
+        all.filter(|id| !retained.contains(id)).collect()
     }
 
     /// Returns the `count` newest backups according to `time_ms`, ignoring those for which it
@@ -71,7 +71,7 @@ impl Contents {
         let timed = self.manifests.iter();
         let timed = timed.filter_map(|(id, manifest)| Some((time_ms(manifest)?, *id)));
         let mut timed: Vec<(u64, Id)> = timed.collect();
-        timed.sort_unstable_by(|one, other| other.cmp(one));
+        timed.sort_unstable_by(|a, b| b.cmp(a));
         timed.into_iter().take(count).map(|(_, id)| id).collect()
     }
 
@@ -80,38 +80,43 @@ impl Contents {
     ///
     /// Returns no paths if a running backup builds on a backup that has no remaining manifest,
     /// because the objects which that manifest listed are unknown.
-    pub fn unneeded(&self, gone: &BTreeSet<Id>, now_ms: u64) -> Vec<&str> {
-        let staying = self.manifests.iter().filter(|(id, _)| !gone.contains(id));
-        let staying: BTreeMap<_, _> = staying.collect();
-        let mut needed = self.built_on(now_ms).into_iter();
-        if needed.any(|id| !staying.contains_key(&id)) {
+    pub fn unneeded_objects(&self, deleted: &BTreeSet<Id>, now_ms: u64) -> Vec<&str> {
+        let retained = self
+            .manifests
+            .iter()
+            .filter(|(id, _)| !deleted.contains(id));
+        let retained: BTreeMap<_, _> = retained.collect();
+        let mut needed = self.active_bases(now_ms).into_iter();
+        if needed.any(|id| !retained.contains_key(&id)) {
             return Vec::new();
         }
-        let named = staying.values().flat_map(|manifest| manifest.objects());
-        let named: BTreeSet<&str> = named.map(|object| object.path.as_str()).collect();
-        let may_go = |id: &Id| {
-            gone.contains(id) || self.manifests.contains_key(id) || self.is_abandoned(*id, now_ms)
+        let listed = retained.values().flat_map(|manifest| manifest.objects());
+        let listed: BTreeSet<&str> = listed.map(|object| object.path.as_str()).collect();
+        let is_prunable = |id: &Id| {
+            deleted.contains(id)
+                || self.manifests.contains_key(id)
+                || self.is_abandoned(*id, now_ms)
         };
-        let objects = self.objects.iter().filter(|(id, _)| may_go(id));
+        let objects = self.objects.iter().filter(|(id, _)| is_prunable(id));
         let paths = objects.flat_map(|(_, paths)| paths).map(String::as_str);
-        paths.filter(|path| !named.contains(path)).collect()
+        paths.filter(|path| !listed.contains(path)).collect()
     }
 
     /// Returns the incomplete backups that have been abandoned.
     pub fn abandoned(&self, now_ms: u64) -> BTreeSet<Id> {
-        let begun = self.objects.keys().chain(self.running.keys()).copied();
-        let not_whole = begun.filter(|id| !self.manifests.contains_key(id));
-        not_whole
+        let started = self.objects.keys().chain(self.running.keys()).copied();
+        let incomplete = started.filter(|id| !self.manifests.contains_key(id));
+        incomplete
             .filter(|id| self.is_abandoned(*id, now_ms))
             .collect()
     }
 
     /// Returns the backups that running backups build on.
-    pub fn built_on(&self, now_ms: u64) -> BTreeSet<Id> {
+    pub fn active_bases(&self, now_ms: u64) -> BTreeSet<Id> {
         let running = self.running.iter();
-        let alive = running
+        let active = running
             .filter(|(id, _)| !self.manifests.contains_key(id) && !self.is_abandoned(**id, now_ms));
-        alive
+        active
             .flat_map(|(_, running)| running.builds_on.iter().copied())
             .collect()
     }
@@ -123,8 +128,8 @@ impl Contents {
     fn is_abandoned(&self, id: Id, now_ms: u64) -> bool {
         let written_ms = self.written_ms.get(&id).copied();
         let written_ms = written_ms.filter(|_| self.running.contains_key(&id));
-        let alive_ms = id.begun_ms().max(written_ms.unwrap_or(0));
-        alive_ms.saturating_add(ABANDONED_AFTER_MS) < now_ms
+        let active_ms = id.started_ms().max(written_ms.unwrap_or(0));
+        active_ms.saturating_add(ABANDONED_AFTER_MS) < now_ms
     }
 }
 
@@ -136,7 +141,7 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     fn day(number: u64) -> Id {
-        Id::at(number * DAY_MS)
+        Id::from_ms(number * DAY_MS)
     }
 
     fn object(made_on: u64, keyspace: &str) -> String {
@@ -157,7 +162,7 @@ mod tests {
         let keyspace = Keyspace {
             name: keyspace.to_owned(),
             settings: Settings::default(),
-            cut_time_ms: day(at).begun_ms(),
+            cut_time_ms: day(at).started_ms(),
             zone: String::new(),
             zones_not_heard: Vec::new(),
             shards: vec![Shard {
@@ -171,14 +176,14 @@ mod tests {
 
     /// Builds an inventory with a full backup on day 1, incremental backups on days 2 and 3, and
     /// another full backup on day 4.
-    fn contents() -> Contents {
+    fn inventory() -> BackupInventory {
         let manifests = [
             manifest(1, "orders", &[1]),
             manifest(2, "orders", &[1, 2]),
             manifest(3, "orders", &[1, 2, 3]),
             manifest(4, "orders", &[4]),
         ];
-        Contents {
+        BackupInventory {
             manifests: manifests.into(),
             running: BTreeMap::new(),
             objects: (1..=4)
@@ -189,20 +194,20 @@ mod tests {
     }
 
     #[test]
-    fn objects_go_with_the_last_backup_that_names_them() {
-        let contents = contents();
+    fn objects_are_deleted_with_the_last_backup_that_lists_them() {
+        let contents = inventory();
         let now_ms = 5 * DAY_MS;
-        let gone = contents.outdated(2, now_ms);
-        assert_eq!(gone, [day(1), day(2)].into());
-        assert!(contents.unneeded(&gone, now_ms).is_empty());
-        let gone = contents.outdated(1, now_ms);
-        let unneeded = contents.unneeded(&gone, now_ms);
+        let deleted = contents.outdated(2, now_ms);
+        assert_eq!(deleted, [day(1), day(2)].into());
+        assert!(contents.unneeded_objects(&deleted, now_ms).is_empty());
+        let deleted = contents.outdated(1, now_ms);
+        let unneeded = contents.unneeded_objects(&deleted, now_ms);
         assert_eq!(unneeded, [1, 2, 3].map(|at| object(at, "orders")));
     }
 
     #[test]
-    fn the_newest_of_each_keyspace_stay() {
-        let mut contents = contents();
+    fn newest_backups_of_each_keyspace_are_retained() {
+        let mut contents = inventory();
         let (_, other) = manifest(1, "users", &[]);
         let first = contents.manifests.get_mut(&day(1)).unwrap();
         first.keyspaces.extend(other.keyspaces);
@@ -212,8 +217,8 @@ mod tests {
     /// The backup of day 4 is made on a machine whose clock is three days ahead. The next backup is
     /// made on day 5.
     #[test]
-    fn the_newest_are_those_that_the_cluster_made_last_whatever_they_are_called() {
-        let mut contents = contents();
+    fn backups_are_ordered_by_cluster_time_not_by_id() {
+        let mut contents = inventory();
         let (_, ahead) = manifest(4, "orders", &[4]);
         contents.manifests.remove(&day(4));
         contents.manifests.insert(day(7), ahead);
@@ -223,64 +228,68 @@ mod tests {
     }
 
     #[test]
-    fn backups_that_lack_a_keyspace_do_not_push_out_the_last_that_has_all() {
-        let missing = |name: &str| crate::Missing {
+    fn partial_backups_do_not_displace_the_last_backup_of_all_keyspaces() {
+        let missing = |name: &str| crate::MissingKeyspace {
             name: name.to_owned(),
             why: String::new(),
         };
-        let (whole_id, mut whole) = manifest(1, "orders", &[1]);
-        whole
+        let (complete_id, mut complete) = manifest(1, "orders", &[1]);
+        complete
             .keyspaces
             .extend(manifest(1, "users", &[1]).1.keyspaces);
         let (orders_id, orders) = manifest(2, "orders", &[2]);
         let (users_id, users) = manifest(3, "users", &[3]);
-        let contents = Contents {
+        let contents = BackupInventory {
             manifests: [
-                (whole_id, whole),
-                (orders_id, orders.lacking(vec![missing("users")])),
-                (users_id, users.lacking(vec![missing("orders")])),
+                (complete_id, complete),
+                (orders_id, orders.with_missing(vec![missing("users")])),
+                (users_id, users.with_missing(vec![missing("orders")])),
             ]
             .into(),
-            ..Contents::default()
+            ..BackupInventory::default()
         };
         assert!(contents.outdated(1, 5 * DAY_MS).is_empty());
     }
 
     #[test]
-    fn a_backup_that_goes_on_writing_is_not_given_up_however_long_it_takes() {
-        let mut contents = contents();
-        contents.running.insert(day(5), Running::default());
+    fn backup_that_keeps_writing_is_never_abandoned() {
+        let mut contents = inventory();
+        contents.running.insert(day(5), RunningMarker::default());
         contents.written_ms.insert(day(5), 19 * DAY_MS);
         assert!(contents.abandoned(20 * DAY_MS).is_empty());
         assert_eq!(contents.abandoned(27 * DAY_MS), [day(5)].into());
     }
 
     #[test]
-    fn what_a_running_backup_builds_on_stays_until_it_is_given_up() {
-        let mut contents = contents();
+    fn base_is_retained_until_the_running_backup_is_abandoned() {
+        let mut contents = inventory();
         let builds_on = [day(2)].into();
-        let running = Running {
+        let running = RunningMarker {
             builds_on,
-            ..Running::default()
+            ..RunningMarker::default()
         };
         contents.running.insert(day(5), running);
         let now_ms = 5 * DAY_MS;
         assert_eq!(contents.outdated(1, now_ms), [day(1), day(3)].into());
         // The base's manifest was deleted before the prune detected that it is still needed.
-        assert!(contents.unneeded(&[day(2)].into(), now_ms).is_empty());
+        assert!(
+            contents
+                .unneeded_objects(&[day(2)].into(), now_ms)
+                .is_empty()
+        );
         let later_ms = 13 * DAY_MS;
         assert!(contents.outdated(1, later_ms).contains(&day(2)));
         assert_eq!(contents.abandoned(later_ms), [day(5)].into());
     }
 
     #[test]
-    fn a_backup_that_is_not_whole_keeps_its_objects_until_it_is_given_up() {
-        let mut contents = contents();
+    fn incomplete_backup_keeps_its_objects_until_it_is_abandoned() {
+        let mut contents = inventory();
         contents
             .objects
             .insert(day(5), vec![object(5, "orders"), object(5, "users")]);
         let none = BTreeSet::new();
-        assert!(contents.unneeded(&none, 6 * DAY_MS).is_empty());
-        assert_eq!(contents.unneeded(&none, 13 * DAY_MS).len(), 2);
+        assert!(contents.unneeded_objects(&none, 6 * DAY_MS).is_empty());
+        assert_eq!(contents.unneeded_objects(&none, 13 * DAY_MS).len(), 2);
     }
 }

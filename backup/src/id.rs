@@ -22,11 +22,11 @@ pub struct Id {
 #[error(
     "{0:?} is not a valid backup id; ids have the form 20261222T013000Z (see `kv backup list DEST`)"
 )]
-pub struct NotAnId(String);
+pub struct InvalidId(String);
 
 impl Id {
     /// Returns the id of a backup that starts at `ms`, in Unix milliseconds.
-    pub fn at(ms: u64) -> Self {
+    pub fn from_ms(ms: u64) -> Self {
         Self {
             seconds: (ms / 1_000).min(SECONDS_MAX),
         }
@@ -35,11 +35,11 @@ impl Id {
     /// Returns the id one second later, for use when this id is already taken.
     #[must_use]
     pub fn next(self) -> Self {
-        Self::at((self.seconds + 1) * 1_000)
+        Self::from_ms((self.seconds + 1) * 1_000)
     }
 
     /// Returns the backup's start time in Unix milliseconds.
-    pub const fn begun_ms(self) -> u64 {
+    pub const fn started_ms(self) -> u64 {
         self.seconds * 1_000
     }
 }
@@ -59,20 +59,20 @@ impl fmt::Display for Id {
 }
 
 impl FromStr for Id {
-    type Err = NotAnId;
+    type Err = InvalidId;
 
-    fn from_str(text: &str) -> Result<Self, NotAnId> {
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
         let id = parse(text).filter(|id| id.to_string() == text);
-        id.ok_or_else(|| NotAnId(text.to_owned()))
+        id.ok_or_else(|| InvalidId(text.to_owned()))
     }
 }
 
 fn parse(text: &str) -> Option<Id> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<u16>().ok();
-    let small = |from| u8::try_from(number(from, from + 2)?).ok();
-    let month = Month::try_from(small(4)?).ok()?;
-    let date = Date::from_calendar_date(number(0, 4)?.into(), month, small(6)?).ok()?;
-    let time = Time::from_hms(small(9)?, small(11)?, small(13)?).ok()?;
+    let two_digits = |from| u8::try_from(number(from, from + 2)?).ok();
+    let month = Month::try_from(two_digits(4)?).ok()?;
+    let date = Date::from_calendar_date(number(0, 4)?.into(), month, two_digits(6)?).ok()?;
+    let time = Time::from_hms(two_digits(9)?, two_digits(11)?, two_digits(13)?).ok()?;
     let seconds = date.with_time(time).assume_utc().unix_timestamp();
     Some(Id {
         seconds: u64::try_from(seconds).ok()?,
@@ -80,9 +80,9 @@ fn parse(text: &str) -> Option<Id> {
 }
 
 impl TryFrom<String> for Id {
-    type Error = NotAnId;
+    type Error = InvalidId;
 
-    fn try_from(text: String) -> Result<Self, NotAnId> {
+    fn try_from(text: String) -> Result<Self, InvalidId> {
         text.parse()
     }
 }
@@ -98,18 +98,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_the_time_in_words_and_sorts_by_it() {
-        let id = Id::at(1_798_075_800_999);
+    fn id_is_the_formatted_time_and_sorts_chronologically() {
+        let id = Id::from_ms(1_798_075_800_999);
         assert_eq!(id.to_string(), "20261224T013000Z");
         assert_eq!(id.to_string().parse(), Ok(id));
-        assert_eq!(id.begun_ms(), 1_798_075_800_000);
+        assert_eq!(id.started_ms(), 1_798_075_800_000);
         assert!(id.next() > id && id.next().to_string() > id.to_string());
-        assert_eq!(Id::at(u64::MAX).to_string(), "99991231T235959Z");
-        assert_eq!(Id::at(u64::MAX).next(), Id::at(u64::MAX));
+        assert_eq!(Id::from_ms(u64::MAX).to_string(), "99991231T235959Z");
+        assert_eq!(Id::from_ms(u64::MAX).next(), Id::from_ms(u64::MAX));
     }
 
     #[test]
-    fn what_is_no_time_names_no_backup() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "",
             "latest",

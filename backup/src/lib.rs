@@ -34,31 +34,32 @@ mod settings;
 mod shown;
 mod tally;
 
-pub use contents::{ABANDONED_AFTER_MS, Contents, Running};
-pub use id::{Id, NotAnId};
+pub use contents::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
+pub use id::{Id, InvalidId};
 pub use manifest::{
-    FORMAT, FORMAT_WITH_MAPS, Keyspace, LAYERS_MAX, Layer, Manifest, Missing, Object, Place, Shard,
+    FORMAT, FORMAT_WITH_MAPS, Keyspace, LAYERS_MAX, Layer, LogPosition, Manifest, MissingKeyspace,
+    Object, Shard,
 };
-pub use merge::{Merge, Step};
-pub use object::{Frames, Packed, Packer};
+pub use merge::{LayerMerger, MergeStep};
+pub use object::{EncodedObject, FrameReader, ObjectEncoder};
 pub use settings::Settings;
-pub use shown::newest;
-pub use tally::{Counts, Digest, Tally};
+pub use shown::lww_winners;
+pub use tally::{Counts, Digest, EntryStats};
 
 /// The reason why a backup file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum ReadError {
     /// The backup was written by a later release, in this format version.
     #[error(
         "the backup has format version {0}, but this release supports versions up to {FORMAT_WITH_MAPS}; use a newer kv"
     )]
-    Format(u32),
+    UnsupportedFormat(u32),
     /// The file's length or checksum differs from the manifest: bytes were lost, added or changed.
     #[error(
         "the file is damaged: its bytes do not match the size and checksum in the backup's manifest"
     )]
-    Checksum,
+    ChecksumMismatch,
     /// The file's content is invalid, although no checksum mismatch was found.
     #[error("the file is damaged: {0}")]
-    Senseless(String),
+    Malformed(String),
 }

@@ -6,7 +6,7 @@
 use meridian_proto::admin::v1::LogPlace;
 use serde::{Deserialize, Serialize};
 
-use crate::{Counts, Damage, Digest, Id, Settings};
+use crate::{Counts, Digest, Id, ReadError, Settings};
 
 /// The format version written for manifests, objects and the backup destination itself.
 pub const FORMAT: u32 = 1;
@@ -36,12 +36,12 @@ pub struct Manifest {
     pub keyspaces: Vec<Keyspace>,
     /// The keyspaces that were requested but could not be backed up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingKeyspace>,
 }
 
 /// A keyspace that was requested but could not be backed up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Missing {
+pub struct MissingKeyspace {
     /// The keyspace's name.
     pub name: String,
     /// A human-readable description of the failure.
@@ -70,7 +70,7 @@ pub struct Keyspace {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     /// The shard's log position at the time of the cut.
-    pub place: Place,
+    pub place: LogPosition,
     /// The digest of the shard's entire contents. Present only if the entire shard was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
@@ -80,7 +80,7 @@ pub struct Shard {
 
 /// A position in a shard's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct LogPosition {
     /// The log's id, as a hexadecimal string because many programs parse JSON numbers as floats.
     log: String,
     index: u64,
@@ -106,16 +106,16 @@ pub struct Object {
     pub blake3: String,
 }
 
-impl From<&LogPlace> for Place {
-    fn from(place: &LogPlace) -> Self {
+impl From<&LogPlace> for LogPosition {
+    fn from(position: &LogPlace) -> Self {
         Self {
-            log: format!("{:016x}", place.log),
-            index: place.index,
+            log: format!("{:016x}", position.log),
+            index: position.index,
         }
     }
 }
 
-impl Place {
+impl LogPosition {
     /// Converts the position to its protobuf form. Returns `None` if the log id is not valid
     /// hexadecimal.
     pub fn to_wire(&self) -> Option<LogPlace> {
@@ -130,7 +130,7 @@ impl Shard {
     /// Returns the sum of the counts of all layers.
     pub fn counts(&self) -> Counts {
         let layers = self.layers.iter().map(|layer| layer.counts);
-        layers.fold(Counts::default(), Counts::and)
+        layers.fold(Counts::default(), Counts::combine)
     }
 
     /// Returns the objects of all layers.
@@ -166,7 +166,7 @@ impl Manifest {
 
     /// Returns the manifest with `missing` recorded as the keyspaces that could not be backed up.
     #[must_use]
-    pub fn lacking(self, missing: Vec<Missing>) -> Self {
+    pub fn with_missing(self, missing: Vec<MissingKeyspace>) -> Self {
         Self {
             all: self.all && missing.is_empty(),
             missing,
@@ -179,12 +179,15 @@ impl Manifest {
     /// This uses cluster time, because the clock of the machine that chose the id may be wrong.
     pub fn taken_ms(&self) -> u64 {
         let cuts = self.keyspaces.iter().map(|keyspace| keyspace.cut_time_ms);
-        cuts.max().unwrap_or_else(|| self.id.begun_ms())
+        cuts.max().unwrap_or_else(|| self.id.started_ms())
     }
 
     /// Returns the names of the keyspaces that were requested but could not be backed up.
     pub fn missing_names(&self) -> Vec<&str> {
-        self.missing.iter().map(|one| one.name.as_str()).collect()
+        self.missing
+            .iter()
+            .map(|keyspace| keyspace.name.as_str())
+            .collect()
     }
 
     /// Serializes the manifest to its stored form, JSON.
@@ -194,17 +197,17 @@ impl Manifest {
     }
 
     /// Parses a stored manifest. The format version is checked before any other field.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Damage> {
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, ReadError> {
         #[derive(Deserialize)]
-        struct Head {
+        struct FormatHeader {
             format: u32,
         }
-        let senseless = |error: serde_json::Error| Damage::Senseless(error.to_string());
-        let head: Head = serde_json::from_slice(bytes).map_err(senseless)?;
-        if ![FORMAT, FORMAT_WITH_MAPS].contains(&head.format) {
-            return Err(Damage::Format(head.format));
+        let malformed = |error: serde_json::Error| ReadError::Malformed(error.to_string());
+        let header: FormatHeader = serde_json::from_slice(bytes).map_err(malformed)?;
+        if ![FORMAT, FORMAT_WITH_MAPS].contains(&header.format) {
+            return Err(ReadError::UnsupportedFormat(header.format));
         }
-        serde_json::from_slice(bytes).map_err(senseless)
+        serde_json::from_slice(bytes).map_err(malformed)
     }
 
     /// Returns the keyspace called `name`, if the backup contains it.
@@ -223,16 +226,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_comes_back_from_its_bytes() {
-        let place = LogPlace {
+    fn manifest_round_trips() {
+        let position = LogPlace {
             log: u64::MAX,
             index: 7,
         };
         let shard = Shard {
-            place: Place::from(&place),
+            place: LogPosition::from(&position),
             ..Shard::default()
         };
-        assert_eq!(shard.place.to_wire(), Some(place));
+        assert_eq!(shard.place.to_wire(), Some(position));
         let keyspace = Keyspace {
             name: "orders".to_owned(),
             settings: Settings::default(),
@@ -241,29 +244,32 @@ mod tests {
             zones_not_heard: vec!["b".to_owned()],
             shards: vec![shard],
         };
-        let manifest = Manifest::new(Id::at(1_000), "demo".to_owned(), true, vec![keyspace]);
+        let manifest = Manifest::new(Id::from_ms(1_000), "demo".to_owned(), true, vec![keyspace]);
         assert_eq!(Manifest::from_bytes(&manifest.to_bytes()), Ok(manifest));
     }
 
     #[test]
-    fn a_backup_that_lacks_a_keyspace_is_none_of_all_for_earlier_releases_either() {
-        let whole = Manifest::new(Id::at(1_000), "demo".to_owned(), true, Vec::new());
-        assert!(whole.clone().lacking(Vec::new()).all);
-        let missing = Missing {
+    fn missing_keyspace_clears_the_all_flag_for_earlier_releases() {
+        let complete = Manifest::new(Id::from_ms(1_000), "demo".to_owned(), true, Vec::new());
+        assert!(complete.clone().with_missing(Vec::new()).all);
+        let missing = MissingKeyspace {
             name: "prices".to_owned(),
             why: "zone b does not answer".to_owned(),
         };
-        let read = Manifest::from_bytes(&whole.lacking(vec![missing]).to_bytes()).unwrap();
+        let read = Manifest::from_bytes(&complete.with_missing(vec![missing]).to_bytes()).unwrap();
         assert!(!read.all);
         assert_eq!(read.missing_names(), ["prices"]);
     }
 
     #[test]
-    fn a_format_that_is_not_known_is_refused_by_its_number_whatever_else_stands_there() {
+    fn unknown_format_version_is_rejected_regardless_of_other_fields() {
         let later = br#"{"format":3,"shape":"unheard of"}"#;
-        assert_eq!(Manifest::from_bytes(later), Err(Damage::Format(3)));
-        let half = br#"{"format":1,"id":"2026"#;
-        let read = Manifest::from_bytes(half);
-        assert!(matches!(read, Err(Damage::Senseless(_))), "{read:?}");
+        assert_eq!(
+            Manifest::from_bytes(later),
+            Err(ReadError::UnsupportedFormat(3))
+        );
+        let truncated = br#"{"format":1,"id":"2026"#;
+        let read = Manifest::from_bytes(truncated);
+        assert!(matches!(read, Err(ReadError::Malformed(_))), "{read:?}");
     }
 }

@@ -8,15 +8,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use meridian_proto::admin::v1::BackupEntry;
 
-use crate::Damage;
+use crate::ReadError;
 
 /// The result of one step of a merge.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
+pub enum MergeStep {
     /// The merged entry of the next key.
     Entry(BackupEntry),
     /// The caller must supply more entries from the layer with this index.
-    Wants(usize),
+    NeedsEntries(usize),
     /// All keys have been returned.
     Done,
 }
@@ -24,59 +24,63 @@ pub enum Step {
 /// Merges layers that are indexed from oldest to newest. For each key, the entry in the newest
 /// layer wins.
 #[derive(Debug)]
-pub struct Merge {
-    layers: Vec<Reading>,
+pub struct LayerMerger {
+    layers: Vec<LayerCursor>,
 }
 
 #[derive(Debug, Default)]
-struct Reading {
+struct LayerCursor {
     entries: VecDeque<BackupEntry>,
-    last: Bytes,
-    is_at_end: bool,
+    last_key: Bytes,
+    is_exhausted: bool,
 }
 
-impl Merge {
+impl LayerMerger {
     /// Creates a merger for the given number of layers.
     pub fn new(layers: usize) -> Self {
-        let layers = (0..layers).map(|_| Reading::default());
+        let layers = (0..layers).map(|_| LayerCursor::default());
         Self {
             layers: layers.collect(),
         }
     }
 
     /// Supplies the next entries of `layer`. `None` means that the layer is exhausted.
-    pub fn feed(&mut self, layer: usize, entries: Option<Vec<BackupEntry>>) -> Result<(), Damage> {
-        let Some(reading) = self.layers.get_mut(layer) else {
-            return Err(Damage::Senseless(format!(
+    pub fn feed(
+        &mut self,
+        layer: usize,
+        entries: Option<Vec<BackupEntry>>,
+    ) -> Result<(), ReadError> {
+        let Some(cursor) = self.layers.get_mut(layer) else {
+            return Err(ReadError::Malformed(format!(
                 "internal error: received data for backup number {layer}, which is not among the full and incremental backups being \
                  merged"
             )));
         };
-        reading.is_at_end = entries.is_none();
+        cursor.is_exhausted = entries.is_none();
         for entry in entries.into_iter().flatten() {
-            if entry.key <= reading.last {
-                return Err(Damage::Senseless(
+            if entry.key <= cursor.last_key {
+                return Err(ReadError::Malformed(
                     "the keys in the backup data are not in ascending order".to_owned(),
                 ));
             }
-            reading.last = entry.key.clone();
-            reading.entries.push_back(entry);
+            cursor.last_key = entry.key.clone();
+            cursor.entries.push_back(entry);
         }
         Ok(())
     }
 
     /// Advances the merge, skipping deleted keys.
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> MergeStep {
         loop {
-            let needs_more = |layer: &Reading| layer.entries.is_empty() && !layer.is_at_end;
+            let needs_more = |layer: &LayerCursor| layer.entries.is_empty() && !layer.is_exhausted;
             if let Some(layer) = self.layers.iter().position(needs_more) {
-                return Step::Wants(layer);
+                return MergeStep::NeedsEntries(layer);
             }
             let Some(entry) = self.take_next() else {
-                return Step::Done;
+                return MergeStep::Done;
             };
             if !entry.versions.is_empty() || entry.leased > 0 {
-                return Step::Entry(entry);
+                return MergeStep::Entry(entry);
             }
         }
     }
@@ -126,8 +130,8 @@ mod tests {
     }
 
     /// Merges `layers`, supplying up to `batch_size` entries at a time.
-    fn merged(layers: &[Layer], at_a_time: usize) -> BTreeMap<u8, u8> {
-        let mut merge = Merge::new(layers.len());
+    fn merged(layers: &[Layer], batch_size: usize) -> BTreeMap<u8, u8> {
+        let mut merge = LayerMerger::new(layers.len());
         let mut rest: Vec<_> = layers
             .iter()
             .map(|layer| entries(layer).into_iter())
@@ -135,13 +139,13 @@ mod tests {
         let mut found = BTreeMap::new();
         loop {
             match merge.step() {
-                Step::Done => return found,
-                Step::Wants(layer) => {
-                    let next: Vec<_> = rest[layer].by_ref().take(at_a_time).collect();
+                MergeStep::Done => return found,
+                MergeStep::NeedsEntries(layer) => {
+                    let next: Vec<_> = rest[layer].by_ref().take(batch_size).collect();
                     let next = Some(next).filter(|next| !next.is_empty());
                     merge.feed(layer, next).unwrap();
                 }
-                Step::Entry(entry) => {
+                MergeStep::Entry(entry) => {
                     let before = found.insert(entry.key[0], entry.versions[0].value[0]);
                     assert_eq!(before, None, "a key comes once");
                 }
@@ -151,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn layers_read_together_are_their_changes_made_one_after_the_other(
+        fn merging_layers_equals_applying_their_changes_in_order(
             layers in prop::collection::vec(prop::collection::btree_map(0..20_u8, prop::option::of(0..9_u8), 0..20), 0..6),
             at_a_time in 1..5_usize,
         ) {
@@ -167,8 +171,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_out_of_their_order_are_damage() {
-        let mut merge = Merge::new(1);
+    fn out_of_order_keys_are_rejected() {
+        let mut merge = LayerMerger::new(1);
         let layer = Layer::from([(1, None), (2, None)]);
         merge.feed(0, Some(entries(&layer))).unwrap();
         assert!(merge.feed(0, Some(entries(&layer))).is_err());

@@ -12,7 +12,7 @@ use bytes::{Buf as _, Bytes};
 use meridian_proto::admin::v1::BackupEntry;
 use prost::Message as _;
 
-use crate::{Damage, Object};
+use crate::{Object, ReadError};
 
 /// An object is closed once it reaches this size. The limit exists because a shard's reader keeps
 /// one object per layer in memory.
@@ -27,17 +27,17 @@ const FRAME_BYTES_MAX: u64 = 256 << 20;
 
 /// The zstd level. It compresses twice as fast as an S3 bucket accepts data, and saves three
 /// quarters of the space that a higher level would.
-const LEVEL: i32 = 3;
+const ZSTD_LEVEL: i32 = 3;
 
 /// A finished object that is ready to be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Packed {
+pub struct EncodedObject {
     /// The object's compressed content.
     pub bytes: Bytes,
     blake3: String,
 }
 
-impl Packed {
+impl EncodedObject {
     /// Returns the manifest's reference to this object, given the path at which it is stored.
     pub fn stored_at(&self, path: String) -> Object {
         Object {
@@ -50,15 +50,15 @@ impl Packed {
 
 /// Encodes and compresses a sorted stream of entries into objects.
 #[derive(Debug, Default)]
-pub struct Packer {
+pub struct ObjectEncoder {
     frame: Vec<u8>,
     object: Vec<u8>,
 }
 
-impl Packer {
+impl ObjectEncoder {
     /// Appends an entry, whose key must be greater than all previous keys. Returns the current
     /// object if it is now full.
-    pub fn add(&mut self, entry: &BackupEntry) -> std::io::Result<Option<Packed>> {
+    pub fn add(&mut self, entry: &BackupEntry) -> std::io::Result<Option<EncodedObject>> {
         self.frame.extend(entry.encode_length_delimited_to_vec());
         if self.frame.len() < FRAME_BYTES {
             return Ok(None);
@@ -68,23 +68,23 @@ impl Packer {
     }
 
     /// Returns the final object, or `None` if no entries remain.
-    pub fn finish(mut self) -> std::io::Result<Option<Packed>> {
+    pub fn finish(mut self) -> std::io::Result<Option<EncodedObject>> {
         self.close_frame()?;
         Ok((!self.object.is_empty()).then(|| self.close_object()))
     }
 
     fn close_frame(&mut self) -> std::io::Result<()> {
         if !self.frame.is_empty() {
-            let packed = zstd::bulk::compress(&self.frame, LEVEL)?;
-            self.object.extend(packed);
+            let compressed = zstd::bulk::compress(&self.frame, ZSTD_LEVEL)?;
+            self.object.extend(compressed);
             self.frame.clear();
         }
         Ok(())
     }
 
-    fn close_object(&mut self) -> Packed {
+    fn close_object(&mut self) -> EncodedObject {
         let bytes = Bytes::from(std::mem::take(&mut self.object));
-        Packed {
+        EncodedObject {
             blake3: checksum(&bytes),
             bytes,
         }
@@ -93,29 +93,29 @@ impl Packer {
 
 /// Decodes the entries of an object, one frame at a time.
 #[derive(Debug)]
-pub struct Frames {
+pub struct FrameReader {
     rest: Bytes,
 }
 
-impl Frames {
+impl FrameReader {
     /// Verifies `bytes` against the length and checksum in `object`, and returns a reader for them.
-    pub fn open(object: &Object, bytes: Bytes) -> Result<Self, Damage> {
+    pub fn open(object: &Object, bytes: Bytes) -> Result<Self, ReadError> {
         if length(&bytes) != object.bytes || checksum(&bytes) != object.blake3 {
-            return Err(Damage::Checksum);
+            return Err(ReadError::ChecksumMismatch);
         }
         Ok(Self { rest: bytes })
     }
 
     /// Returns the entries of the next frame, or `None` after the last frame.
-    pub fn next_frame(&mut self) -> Result<Option<Vec<BackupEntry>>, Damage> {
+    pub fn next_frame(&mut self) -> Result<Option<Vec<BackupEntry>>, ReadError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let (mut frame, left) = unpacked(&self.rest).map_err(senseless)?;
-        self.rest.advance(self.rest.len() - left);
+        let (mut frame, remaining) = decompress_frame(&self.rest).map_err(malformed)?;
+        self.rest.advance(self.rest.len() - remaining);
         let mut entries = Vec::new();
         while !frame.is_empty() {
-            entries.push(BackupEntry::decode_length_delimited(&mut frame).map_err(senseless)?);
+            entries.push(BackupEntry::decode_length_delimited(&mut frame).map_err(malformed)?);
         }
         Ok(Some(entries))
     }
@@ -123,7 +123,7 @@ impl Frames {
 
 /// Decompresses the first frame of `bytes`. Returns its content and the number of bytes that follow
 /// the frame.
-fn unpacked(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
+fn decompress_frame(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
     let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes)?.single_frame();
     let mut frame = Vec::with_capacity(2 * FRAME_BYTES);
     let read = (&mut decoder)
@@ -137,8 +137,8 @@ fn unpacked(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
     Ok((frame.into(), decoder.finish().len()))
 }
 
-fn senseless(error: impl std::fmt::Display) -> Damage {
-    Damage::Senseless(error.to_string())
+fn malformed(error: impl std::fmt::Display) -> ReadError {
+    ReadError::Malformed(error.to_string())
 }
 
 fn checksum(bytes: &[u8]) -> String {
@@ -175,19 +175,19 @@ mod tests {
         noise
     }
 
-    fn packed(entries: &[BackupEntry]) -> Vec<Packed> {
-        let mut packer = Packer::default();
+    fn encode_all(entries: &[BackupEntry]) -> Vec<EncodedObject> {
+        let mut encoder = ObjectEncoder::default();
         let full = entries
             .iter()
-            .filter_map(|entry| packer.add(entry).unwrap());
-        let mut objects: Vec<Packed> = full.collect();
-        objects.extend(packer.finish().unwrap());
+            .filter_map(|entry| encoder.add(entry).unwrap());
+        let mut objects: Vec<EncodedObject> = full.collect();
+        objects.extend(encoder.finish().unwrap());
         objects
     }
 
-    fn read(packed: &Packed) -> Result<Vec<BackupEntry>, Damage> {
-        let object = packed.stored_at("a".to_owned());
-        let mut frames = Frames::open(&object, packed.bytes.clone())?;
+    fn read(encoded: &EncodedObject) -> Result<Vec<BackupEntry>, ReadError> {
+        let object = encoded.stored_at("a".to_owned());
+        let mut frames = FrameReader::open(&object, encoded.bytes.clone())?;
         let mut entries = Vec::new();
         while let Some(frame) = frames.next_frame()? {
             entries.extend(frame);
@@ -196,37 +196,40 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_in_their_order_from_objects_of_bounded_size() {
+    fn entries_round_trip_in_order_through_objects_of_bounded_size() {
         let entries: Vec<_> = (0..40).map(|n| entry(n, noise(n, 500_000))).collect();
-        let objects = packed(&entries);
+        let objects = encode_all(&entries);
         assert_eq!(objects.len(), 3);
-        let back: Vec<_> = objects.iter().flat_map(|one| read(one).unwrap()).collect();
-        assert_eq!(back, entries);
-        assert!(packed(&[]).is_empty());
+        let decoded: Vec<_> = objects
+            .iter()
+            .flat_map(|object| read(object).unwrap())
+            .collect();
+        assert_eq!(decoded, entries);
+        assert!(encode_all(&[]).is_empty());
     }
 
     #[test]
-    fn a_byte_that_has_changed_or_is_lacking_is_damage() {
-        let good = packed(&[entry(1, noise(1, 100))]).remove(0);
+    fn changed_or_missing_byte_is_a_checksum_mismatch() {
+        let good = encode_all(&[entry(1, noise(1, 100))]).remove(0);
         let object = good.stored_at("a".to_owned());
         let mut flipped = good.bytes.to_vec();
         flipped[50] ^= 1;
         let short = good.bytes.slice(1..);
         for bytes in [flipped.into(), short, Bytes::new()] {
-            let opened = Frames::open(&object, bytes).map(|_| ());
-            assert_eq!(opened, Err(Damage::Checksum));
+            let opened = FrameReader::open(&object, bytes).map(|_| ());
+            assert_eq!(opened, Err(ReadError::ChecksumMismatch));
         }
     }
 
     #[test]
-    fn bytes_that_are_no_entries_are_damage_though_their_checksum_fits() {
-        let text = zstd::bulk::compress(b"no entry", LEVEL).unwrap();
+    fn invalid_content_with_a_valid_checksum_is_malformed() {
+        let text = zstd::bulk::compress(b"no entry", ZSTD_LEVEL).unwrap();
         for bytes in [b"no frame".to_vec(), text] {
-            let packed = Packed {
+            let encoded = EncodedObject {
                 blake3: checksum(&bytes),
                 bytes: bytes.into(),
             };
-            assert!(matches!(read(&packed), Err(Damage::Senseless(_))));
+            assert!(matches!(read(&encoded), Err(ReadError::Malformed(_))));
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::Id;
 
 /// The file that marks a backup destination and contains its format version.
-pub const MARK: &str = "meridian-backup";
+pub const FORMAT_MARKER: &str = "meridian-backup";
 
 /// The directory that contains all backups.
 pub const BACKUPS: &str = "backups";
@@ -13,7 +13,7 @@ const MANIFEST: &str = "manifest.json";
 const RUNNING: &str = "running.json";
 
 /// Returns the directory of backup `id`.
-pub fn folder(id: Id) -> String {
+pub fn backup_dir(id: Id) -> String {
     format!("{BACKUPS}/{id}")
 }
 
@@ -30,7 +30,7 @@ pub fn running(id: Id) -> String {
 /// Returns the path prefix of the objects of a layer written by backup `id`. Each object's path is
 /// this prefix followed by a number.
 pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
-    let keyspace = folder_of(keyspace);
+    let keyspace = keyspace_dir(keyspace);
     format!("{BACKUPS}/{id}/{keyspace}/{shard:03}-{layer}-")
 }
 
@@ -40,20 +40,20 @@ pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
 /// This gives `Orders` and `orders` separate directories (`!orders` and `orders`) on
 /// case-insensitive file systems, such as FAT and many network shares. Keyspace names never contain
 /// `!`, and object stores list it unchanged, whereas they return `~` as `%7E`.
-fn folder_of(keyspace: &str) -> String {
-    let mut folder = String::new();
+fn keyspace_dir(keyspace: &str) -> String {
+    let mut dir = String::new();
     for letter in keyspace.chars() {
         if letter.is_ascii_uppercase() {
-            folder.push('!');
+            dir.push('!');
         }
-        folder.push(letter.to_ascii_lowercase());
+        dir.push(letter.to_ascii_lowercase());
     }
-    folder
+    dir
 }
 
 /// The kind of file at a path, with the backup that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum FileKind {
     /// The backup's manifest.
     Manifest(Id),
     /// The marker that the backup is in progress.
@@ -63,14 +63,14 @@ pub enum Part {
 }
 
 /// Returns the kind of file at `path`, or `None` if the path does not belong to a backup.
-pub fn part(path: &str) -> Option<Part> {
-    let (folder, rest) = path.split_once('/')?;
+pub fn classify(path: &str) -> Option<FileKind> {
+    let (dir, rest) = path.split_once('/')?;
     let (id, name) = rest.split_once('/')?;
-    let id = id.parse().ok().filter(|_| folder == BACKUPS)?;
+    let id = id.parse().ok().filter(|_| dir == BACKUPS)?;
     Some(match name {
-        MANIFEST => Part::Manifest(id),
-        RUNNING => Part::Running(id),
-        _ => Part::Object(id),
+        MANIFEST => FileKind::Manifest(id),
+        RUNNING => FileKind::Running(id),
+        _ => FileKind::Object(id),
     })
 }
 
@@ -79,34 +79,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_is_known_for_what_it_is() {
-        let id = Id::at(1_000);
-        assert_eq!(part(&manifest(id)), Some(Part::Manifest(id)));
-        assert_eq!(part(&running(id)), Some(Part::Running(id)));
+    fn every_path_is_classified_correctly() {
+        let id = Id::from_ms(1_000);
+        assert_eq!(classify(&manifest(id)), Some(FileKind::Manifest(id)));
+        assert_eq!(classify(&running(id)), Some(FileKind::Running(id)));
         let object = layer(id, "running", 3, 0) + "0";
         assert_eq!(object, "backups/19700101T000001Z/running/003-0-0");
-        assert_eq!(part(&object), Some(Part::Object(id)));
+        assert_eq!(classify(&object), Some(FileKind::Object(id)));
     }
 
     #[test]
-    fn keyspaces_whose_names_differ_in_case_alone_have_folders_that_differ_in_more() {
-        let id = Id::at(1_000);
-        let folders = ["orders", "Orders", "ORders", "oRders"];
-        let folders = folders.map(|name| layer(id, name, 0, 0).to_ascii_lowercase());
-        let distinct: std::collections::BTreeSet<_> = folders.iter().collect();
-        assert_eq!(distinct.len(), folders.len(), "{folders:?}");
+    fn keyspace_dirs_are_distinct_on_case_insensitive_file_systems() {
+        let id = Id::from_ms(1_000);
+        let dirs = ["orders", "Orders", "ORders", "oRders"];
+        let dirs = dirs.map(|name| layer(id, name, 0, 0).to_ascii_lowercase());
+        let distinct: std::collections::BTreeSet<_> = dirs.iter().collect();
+        assert_eq!(distinct.len(), dirs.len(), "{dirs:?}");
     }
 
     #[test]
-    fn what_is_not_ours_is_not_taken_for_a_part() {
+    fn unrelated_paths_are_not_classified() {
         for path in [
-            MARK,
+            FORMAT_MARKER,
             "backups",
             "backups/letters/a",
             "other/19700101T000001Z/a",
             "backups/19700101T000001Z",
         ] {
-            assert_eq!(part(path), None, "{path}");
+            assert_eq!(classify(path), None, "{path}");
         }
     }
 }

@@ -16,17 +16,17 @@ pub struct Settings {
     on_zone_loss: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     home: String,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     interval_ms: u64,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     max_lag_ms: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     on_breach: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     read_level: String,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     read_max_age_ms: u64,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     read_zones: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     conflicts: String,
@@ -38,7 +38,7 @@ pub struct Settings {
     clippy::trivially_copy_pass_by_ref,
     reason = "serde hands over references"
 )]
-const fn is_none(number: &u64) -> bool {
+const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
@@ -57,7 +57,7 @@ impl From<Policy> for Settings {
             read_max_age_ms: policy.read_max_age_ms,
             read_zones: policy.read_zones.into(),
             conflicts: Some(policy.conflicts)
-                .filter(|word| word != "siblings")
+                .filter(|name| name != "siblings")
                 .unwrap_or_default(),
             keep_losers_ms: policy.keep_losers_ms,
         }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_comes_back_from_a_manifest_without_its_epoch() {
+    fn policy_round_trips_except_for_its_epoch() {
         let policy = Policy {
             mode: "sync".to_owned(),
             zones: vec!["a".to_owned(), "b".to_owned()],

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, Sameness, Sibling, SiblingSet, VersionVector,
-    ZoneId,
+    CausalContext, Content, Dot, Hlc, Incarnation, Sibling, SiblingDedup, SiblingSet,
+    VersionVector, ZoneId,
 };
 use meridian_proto::admin::v1::BackupVersion;
 
@@ -16,24 +16,24 @@ use meridian_proto::admin::v1::BackupVersion;
 /// delete.
 ///
 /// Versions with equal timestamps must be ordered oldest first.
-pub fn newest(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
-    let set = set_of(&versions);
-    let shown = set.newest_only(Sameness::Value);
-    if !shown.has_live() {
+pub fn lww_winners(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
+    let set = to_sibling_set(&versions);
+    let visible = set.lww_winner(SiblingDedup::Value);
+    if !visible.has_live() {
         return Vec::new();
     }
-    let shown: BTreeSet<u64> = shown
+    let visible: BTreeSet<u64> = visible
         .siblings()
         .iter()
         .map(|sibling| sibling.dot.counter)
         .collect();
     let numbered = (1..).zip(versions);
-    let kept = numbered.filter(|(number, _)| shown.contains(number));
+    let kept = numbered.filter(|(number, _)| visible.contains(number));
     kept.map(|(_, version)| version).collect()
 }
 
 /// Builds a set in which `versions` are concurrent writes with sequence numbers starting at 1.
-fn set_of(versions: &[BackupVersion]) -> SiblingSet {
+fn to_sibling_set(versions: &[BackupVersion]) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut set = SiblingSet::new();
     for (number, version) in (1..).zip(versions) {
@@ -67,7 +67,7 @@ mod tests {
 
     /// Returns the winning values among `(value, written_at_ms, written_at_order)` tuples. An empty
     /// value represents a delete.
-    fn shown(versions: &[(&'static str, u64, u32)]) -> Vec<Bytes> {
+    fn winning_values(versions: &[(&'static str, u64, u32)]) -> Vec<Bytes> {
         let versions = versions
             .iter()
             .map(|(value, written_at_ms, written_at_order)| BackupVersion {
@@ -77,33 +77,33 @@ mod tests {
                 written_at_order: *written_at_order,
                 ..BackupVersion::default()
             });
-        let shown = newest(versions.collect()).into_iter();
-        shown.map(|version| version.value).collect()
+        let winners = lww_winners(versions.collect()).into_iter();
+        winners.map(|version| version.value).collect()
     }
 
     #[test]
-    fn the_version_that_was_written_last_is_shown_alone() {
-        assert_eq!(shown(&[("a", 5, 0), ("b", 4, 0)]), ["a"]);
-        assert_eq!(shown(&[("a", 5, 1), ("b", 5, 0)]), ["a"]);
-        assert_eq!(shown(&[("a", 5, 0), ("b", 5, 0)]), ["b"]);
-        assert_eq!(shown(&[("a", 5, 0)]), ["a"]);
+    fn only_the_latest_version_is_returned() {
+        assert_eq!(winning_values(&[("a", 5, 0), ("b", 4, 0)]), ["a"]);
+        assert_eq!(winning_values(&[("a", 5, 1), ("b", 5, 0)]), ["a"]);
+        assert_eq!(winning_values(&[("a", 5, 0), ("b", 5, 0)]), ["b"]);
+        assert_eq!(winning_values(&[("a", 5, 0)]), ["a"]);
     }
 
     #[test]
-    fn neither_an_older_delete_nor_an_equal_value_with_another_expiry_is_a_second_version() {
-        assert_eq!(shown(&[("", 4, 0), ("a", 5, 0)]), ["a"]);
+    fn older_delete_and_equal_value_with_another_expiry_are_hidden() {
+        assert_eq!(winning_values(&[("", 4, 0), ("a", 5, 0)]), ["a"]);
         let version = |written_at_ms| BackupVersion {
             value: "a".into(),
             written_at_ms,
             expires_at_ms: written_at_ms + 600,
             ..BackupVersion::default()
         };
-        assert_eq!(newest(vec![version(4), version(5)]), [version(5)]);
+        assert_eq!(lww_winners(vec![version(4), version(5)]), [version(5)]);
     }
 
     #[test]
-    fn nothing_is_shown_of_a_key_that_was_deleted_last() {
-        assert!(shown(&[("a", 4, 0), ("", 5, 0)]).is_empty());
-        assert!(shown(&[]).is_empty());
+    fn nothing_is_returned_if_the_latest_version_is_a_delete() {
+        assert!(winning_values(&[("a", 4, 0), ("", 5, 0)]).is_empty());
+        assert!(winning_values(&[]).is_empty());
     }
 }

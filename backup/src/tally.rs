@@ -20,12 +20,12 @@ impl Digest {
 
     /// Returns the combined digest of two key ranges.
     #[must_use]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn combine(self, other: Self) -> Self {
         Self(self.0.wrapping_add(other.0))
     }
 
     /// Computes the digest of one key.
-    pub fn of(key: &[u8], versions: &[BackupVersion]) -> Self {
+    pub fn for_key(key: &[u8], versions: &[BackupVersion]) -> Self {
         let contents = versions.iter().map(|version| {
             if version.deleted {
                 (None, 0)
@@ -79,7 +79,7 @@ pub struct Counts {
 impl Counts {
     /// Returns the field-wise sum of both counts.
     #[must_use]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn combine(self, other: Self) -> Self {
         Self {
             keys: self.keys + other.keys,
             gone: self.gone + other.gone,
@@ -93,20 +93,20 @@ impl Counts {
 
 /// Accumulates the counts and the digest of a stream of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct EntryStats {
     /// The counts of the entries added so far.
     pub counts: Counts,
     /// The digest of the entries added so far.
     pub digest: Digest,
 }
 
-impl Tally {
+impl EntryStats {
     /// Returns the combined counts and digest of both streams.
     #[must_use]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn combine(self, other: Self) -> Self {
         Self {
-            counts: self.counts.and(other.counts),
-            digest: self.digest.and(other.digest),
+            counts: self.counts.combine(other.counts),
+            digest: self.digest.combine(other.digest),
         }
     }
 
@@ -123,7 +123,7 @@ impl Tally {
         self.counts.keys += 1;
         self.counts.maps += u64::from(versions.iter().any(|version| !version.fields.is_empty()));
         self.counts.conflicts += u64::from(versions.len() > 1);
-        self.digest = self.digest.and(Digest::of(&entry.key, versions));
+        self.digest = self.digest.combine(Digest::for_key(&entry.key, versions));
     }
 }
 
@@ -148,19 +148,19 @@ mod tests {
     }
 
     #[test]
-    fn what_entries_hold_is_counted_and_their_order_does_not_matter() {
+    fn stats_count_entries_and_do_not_depend_on_their_order() {
         let entries = [
             entry("a", vec![version("1", 0), version("2", 9)], 0),
             entry("b", vec![version("1", 0)], 2),
             entry("c", Vec::new(), 1),
             entry("d", Vec::new(), 0),
         ];
-        let (mut there, mut back) = (Tally::default(), Tally::default());
-        for (one, other) in entries.iter().zip(entries.iter().rev()) {
-            there.add(one);
-            back.add(other);
+        let (mut forward, mut backward) = (EntryStats::default(), EntryStats::default());
+        for (a, b) in entries.iter().zip(entries.iter().rev()) {
+            forward.add(a);
+            backward.add(b);
         }
-        assert_eq!(there, back);
+        assert_eq!(forward, backward);
         let counts = Counts {
             maps: 0,
             keys: 2,
@@ -169,12 +169,12 @@ mod tests {
             expiring: 1,
             leased: 3,
         };
-        assert_eq!(there.counts, counts);
+        assert_eq!(forward.counts, counts);
     }
 
     #[test]
-    fn a_digest_survives_its_forms_and_a_text_that_is_none_is_refused() {
-        let digest = Digest::of(b"k", &[version("v", 0)]);
+    fn digest_round_trips_and_invalid_input_is_rejected() {
+        let digest = Digest::for_key(b"k", &[version("v", 0)]);
         assert_eq!(Digest::try_from(digest.to_string()), Ok(digest));
         assert_eq!(Digest::from_wire(&digest.0.to_be_bytes()), Some(digest));
         assert!(Digest::try_from("x".to_owned()).is_err());

@@ -8,7 +8,7 @@
 
 use std::path::Path;
 
-use meridian_backup::{Frames, Keyspace, Manifest, Merge, Shard, Step};
+use meridian_backup::{FrameReader, Keyspace, LayerMerger, Manifest, MergeStep, Shard};
 
 fn read(path: &str) -> Vec<u8> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1");
@@ -23,19 +23,20 @@ fn sample(id: &str) -> Keyspace {
 
 /// Merges the layers of `shard` and formats each key with its versions. A deleted version appears
 /// as a dash.
-fn held(shard: &Shard) -> Vec<String> {
-    let mut layers: Vec<Vec<Frames>> = Vec::new();
+fn read_shard(shard: &Shard) -> Vec<String> {
+    let mut layers: Vec<Vec<FrameReader>> = Vec::new();
     for layer in &shard.layers {
         let frames = layer.objects.iter().rev();
-        let frames = frames.map(|object| Frames::open(object, read(&object.path).into()).unwrap());
+        let frames =
+            frames.map(|object| FrameReader::open(object, read(&object.path).into()).unwrap());
         layers.push(frames.collect());
     }
-    let mut merge = Merge::new(layers.len());
-    let mut held = Vec::new();
+    let mut merge = LayerMerger::new(layers.len());
+    let mut lines = Vec::new();
     loop {
         match merge.step() {
-            Step::Done => return held,
-            Step::Wants(layer) => {
+            MergeStep::Done => return lines,
+            MergeStep::NeedsEntries(layer) => {
                 let open = layers[layer].last_mut();
                 let entries = open.and_then(|frames| frames.next_frame().unwrap());
                 if entries.is_none() && layers[layer].len() > 1 {
@@ -44,7 +45,7 @@ fn held(shard: &Shard) -> Vec<String> {
                     merge.feed(layer, entries).unwrap();
                 }
             }
-            Step::Entry(entry) => {
+            MergeStep::Entry(entry) => {
                 let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
                 let versions = entry.versions.iter().map(|version| {
                     if version.deleted {
@@ -54,18 +55,18 @@ fn held(shard: &Shard) -> Vec<String> {
                     }
                 });
                 let versions: Vec<_> = versions.collect();
-                held.push(format!("{}: {}", text(&entry.key), versions.join(" ")));
+                lines.push(format!("{}: {}", text(&entry.key), versions.join(" ")));
             }
         }
     }
 }
 
 #[test]
-fn a_full_copy_of_format_1_is_read() {
+fn full_backup_in_format_1_is_readable() {
     let keyspace = sample("20261222T022805Z");
     let shard = &keyspace.shards[0];
     assert_eq!(
-        held(shard),
+        read_shard(shard),
         [
             "both: kept -",
             "code: 1234",
@@ -79,10 +80,10 @@ fn a_full_copy_of_format_1_is_read() {
 }
 
 #[test]
-fn an_increment_of_format_1_is_read_with_what_it_builds_on() {
+fn incremental_backup_in_format_1_is_merged_with_its_base() {
     let keyspace = sample("20261222T022809Z");
     assert_eq!(
-        held(&keyspace.shards[0]),
+        read_shard(&keyspace.shards[0]),
         ["both: kept -", "code: 1234", "greeting: howdy"]
     );
 }

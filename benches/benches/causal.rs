@@ -6,8 +6,8 @@ use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use meridian_causal::token::{self, TokenScope};
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sameness, Sibling, SiblingSet,
-    TokenKey, VersionVector, ZoneId, put_context,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    SiblingSet, TokenKey, VersionVector, ZoneId, put_context,
 };
 
 const VALUE_BYTES: usize = 100;
@@ -36,7 +36,7 @@ fn sibling(dot: Dot) -> Sibling {
 
 /// Returns a set with one concurrent sibling from each of `zones` zones, and the version vector
 /// that covers those siblings.
-fn conflict(zones: u16) -> (SiblingSet, VersionVector) {
+fn conflicting_siblings(zones: u16) -> (SiblingSet, VersionVector) {
     let mut received = VersionVector::new();
     let mut set = SiblingSet::new();
     for zone in 1..=zones {
@@ -52,50 +52,54 @@ fn conflict(zones: u16) -> (SiblingSet, VersionVector) {
 
 /// Performs the steps of applying a put: decodes the key's sibling set, finds the replaced siblings
 /// and adds the new one. Returns the encoded record and the causal context of the write.
-fn put(record: &Bytes, received: &mut VersionVector, counter: u64) -> (Vec<u8>, CausalContext) {
+fn apply_put(
+    record: &Bytes,
+    received: &mut VersionVector,
+    counter: u64,
+) -> (Vec<u8>, CausalContext) {
     let mut set = SiblingSet::decode_shared(record).expect("written by encode");
     let dot = Dot::new(incarnation(1), counter);
-    let replaced = set.replaced_by(dot.zone(), &Replace::Newest, Sameness::Content);
+    let replaced = set.replaced_context(dot.zone(), &Replace::Newest, SiblingDedup::Content);
     received.advance(incarnation(1), counter);
     set.apply(sibling(dot), &replaced, received);
-    let context = set.condensed(put_context(&replaced, dot));
+    let context = set.condense_context(put_context(&replaced, dot));
     let mut out = Vec::with_capacity(record.len());
     set.encode(&mut out);
     (out, context)
 }
 
-fn encoded(set: &SiblingSet) -> Bytes {
+fn encode_set(set: &SiblingSet) -> Bytes {
     let mut out = Vec::new();
     set.encode(&mut out);
     out.into()
 }
 
-fn puts(c: &mut Criterion) {
+fn bench_puts(c: &mut Criterion) {
     for zones in [1, 3] {
-        let (set, received) = conflict(zones);
-        let record = encoded(&set);
+        let (set, received) = conflicting_siblings(zones);
+        let record = encode_set(&set);
         c.bench_function(&format!("put on {zones} siblings"), |b| {
             b.iter_batched(
                 || received.clone(),
-                |mut received| put(black_box(&record), &mut received, 1_001),
+                |mut received| apply_put(black_box(&record), &mut received, 1_001),
                 BatchSize::SmallInput,
             );
         });
     }
 }
 
-fn decoding(c: &mut Criterion) {
+fn bench_decode(c: &mut Criterion) {
     for zones in [1, 3] {
-        let record = encoded(&conflict(zones).0);
+        let record = encode_set(&conflicting_siblings(zones).0);
         c.bench_function(&format!("decode {zones} siblings"), |b| {
             b.iter(|| SiblingSet::decode_shared(black_box(&record)));
         });
     }
 }
 
-fn tokens(c: &mut Criterion) {
+fn bench_tokens(c: &mut Criterion) {
     let key = TokenKey::new([7; 32]);
-    let context = conflict(3).0.read_context();
+    let context = conflicting_siblings(3).0.read_context();
     let sealed = token::seal(&key, SCOPE, b"key-0000000001", &context);
     c.bench_function("seal a token", |b| {
         b.iter(|| token::seal(&key, SCOPE, b"key-0000000001", black_box(&context)));
@@ -105,5 +109,5 @@ fn tokens(c: &mut Criterion) {
     });
 }
 
-criterion_group!(benches, puts, decoding, tokens);
+criterion_group!(benches, bench_puts, bench_decode, bench_tokens);
 criterion_main!(benches);

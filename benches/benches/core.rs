@@ -11,8 +11,8 @@ use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::Announcement;
-use meridian_core::config::{Bounds, ClusterSeed, NodeSeed, PlantedBugs, Timing, ZoneSeed};
+use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::config::{Bounds, ClusterSeed, InjectedBugs, NodeSeed, Timing, ZoneSeed};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId};
 use meridian_core::time::MS;
 use meridian_core::{Core, CoreConfig, Input, Now, Outputs};
@@ -32,7 +32,7 @@ struct Node {
     engine: Arc<dyn Engine>,
     out: Outputs,
     now: Now,
-    asked: u64,
+    requests_sent: u64,
     value: Bytes,
 }
 
@@ -54,7 +54,7 @@ fn config() -> CoreConfig {
                 peer_addr: "n1:2".to_owned(),
             }],
         },
-        joins: false,
+        is_joining: false,
         core_index: 0,
         core_count: 1,
         entropy: [3; 32],
@@ -62,9 +62,9 @@ fn config() -> CoreConfig {
         default_policy: Policy::default(),
         timing: Timing::default(),
         bounds: Bounds::default(),
-        announcement: Announcement::default(),
+        announcement: VersionAnnouncement::default(),
         observe: false,
-        planted: PlantedBugs::default(),
+        injected_bugs: InjectedBugs::default(),
     }
 }
 
@@ -82,14 +82,14 @@ impl Node {
             engine,
             out: Outputs::default(),
             now,
-            asked: 0,
+            requests_sent: 0,
             value,
         };
-        let serves = (0..START_TICKS_MAX).any(|_| {
+        let is_ready = (0..START_TICKS_MAX).any(|_| {
             node.tick();
-            node.core.catalog().revision > 0 && node.put_all(PUTS) == PUTS
+            node.core.catalog().revision > 0 && node.put_batch(PUTS) == PUTS
         });
-        assert!(serves, "the node did not accept puts in time");
+        assert!(is_ready, "the node did not accept puts in time");
         node
     }
 
@@ -98,46 +98,50 @@ impl Node {
         self.now.mono_ns += tick_ms * MS;
         self.now.wall_ms += tick_ms;
         self.core.step(self.now, Input::Tick, &mut self.out);
-        self.take_turns();
+        self.run_turns();
     }
 
-    fn take_turns(&mut self) {
+    fn run_turns(&mut self) {
         while let Some(turn) = self.core.turn(self.now, &mut self.out) {
             self.engine
                 .write(&turn.batch, turn.durability)
                 .expect("the disk works");
-            self.core.wrote(self.now, &mut self.out);
+            self.core.on_batch_written(self.now, &mut self.out);
         }
     }
 
     /// Runs one batch of `PUTS` puts to completion. This is the measured operation.
-    fn turn(&mut self) {
-        assert_eq!(self.put_all(PUTS), PUTS);
+    fn run_batch(&mut self) {
+        assert_eq!(self.put_batch(PUTS), PUTS);
     }
 
     /// Submits `puts` puts as one batch, and returns the number that were acknowledged.
-    fn put_all(&mut self, puts: u64) -> u64 {
+    fn put_batch(&mut self, puts: u64) -> u64 {
         for _ in 0..puts {
-            self.asked += 1;
+            self.requests_sent += 1;
             let request = Request::Write(Write {
                 keyspace: KeyspaceId::DEFAULT,
-                key: format!("key-{:010}", self.asked.wrapping_mul(0x9e37_79b9) % KEYS).into(),
+                key: format!(
+                    "key-{:010}",
+                    self.requests_sent.wrapping_mul(0x9e37_79b9) % KEYS
+                )
+                .into(),
                 content: Content::Value(self.value.clone()),
                 intent: WriteIntent::Blind,
                 op_id: OpId {
                     stamp_ms: self.now.wall_ms,
-                    id: u128::from(self.asked),
+                    id: u128::from(self.requests_sent),
                 },
                 expires_at_ms: None,
             });
             let input = Input::Request {
-                id: RequestId(self.asked),
+                id: RequestId(self.requests_sent),
                 deadline_ns: self.now.after_ms(5_000),
                 request,
             };
             self.core.step(self.now, input, &mut self.out);
         }
-        self.take_turns();
+        self.run_turns();
         let out = std::mem::take(&mut self.out);
         out.replies
             .iter()
@@ -147,18 +151,18 @@ impl Node {
     }
 }
 
-fn turns(c: &mut Criterion) {
+fn bench_turns(c: &mut Criterion) {
     let mut group = c.benchmark_group("turn of 64 puts");
     group.throughput(Throughput::Elements(PUTS));
     let mut node = Node::start(Arc::new(MemoryEngine::new()));
-    group.bench_function("memory", |b| b.iter(|| node.turn()));
-    let folder = tempfile::tempdir().expect("there is room for a folder");
+    group.bench_function("memory", |b| b.iter(|| node.run_batch()));
+    let dir = tempfile::tempdir().expect("there is room for a folder");
     let engine =
-        RocksEngine::open(folder.path(), &RocksOptions::default()).expect("the folder is empty");
+        RocksEngine::open(dir.path(), &RocksOptions::default()).expect("the folder is empty");
     let mut node = Node::start(Arc::new(engine));
-    group.bench_function("rocksdb", |b| b.iter(|| node.turn()));
+    group.bench_function("rocksdb", |b| b.iter(|| node.run_batch()));
     group.finish();
 }
 
-criterion_group!(benches, turns);
+criterion_group!(benches, bench_turns);
 criterion_main!(benches);

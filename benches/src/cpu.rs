@@ -7,15 +7,15 @@ use serde::Serialize;
 
 /// The cumulative CPU time of the nodes and of this process at one instant, in seconds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cpu {
+pub(crate) struct CpuSample {
     nodes: f64,
-    own: f64,
+    client: f64,
     threads: BTreeMap<String, f64>,
 }
 
 /// The CPU usage during one benchmark phase.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct CpuUse {
+pub(crate) struct CpuUsage {
     /// CPU time per operation, summed over all nodes.
     pub(crate) nodes_us_per_op: f64,
     /// CPU time per operation of this process.
@@ -27,20 +27,20 @@ pub(crate) struct CpuUse {
     pub(crate) processors: f64,
 }
 
-impl Cpu {
+impl CpuSample {
     /// Samples the CPU time of this process and of the processes `nodes`. A process that has exited
     /// counts as zero.
     pub(crate) fn now(nodes: &[u32]) -> Self {
         let mut threads = BTreeMap::new();
         for pid in nodes {
-            for (name, seconds) in threads_of(*pid) {
+            for (name, seconds) in thread_times(*pid) {
                 *threads.entry(name).or_default() += seconds;
             }
         }
         let total = |process: &str| {
             fs::read_to_string(format!("/proc/{process}/stat"))
                 .ok()
-                .and_then(|stat| parse(&stat))
+                .and_then(|stat| parse_stat(&stat))
         };
         Self {
             nodes: nodes
@@ -48,42 +48,42 @@ impl Cpu {
                 .filter_map(|pid| total(&pid.to_string()))
                 .map(|(_, seconds)| seconds)
                 .sum(),
-            own: total("self").map_or(0.0, |(_, seconds)| seconds),
+            client: total("self").map_or(0.0, |(_, seconds)| seconds),
             threads,
         }
     }
 
     /// Returns the CPU usage since the sample `earlier`, given that `operations` operations ran in
     /// `seconds` seconds.
-    pub(crate) fn since(&self, earlier: &Self, operations: u64, seconds: f64) -> CpuUse {
+    pub(crate) fn since(&self, earlier: &Self, operations: u64, seconds: f64) -> CpuUsage {
         let per_op = |used: f64| used * 1e6 / operations.max(1) as f64;
         let nodes = self.nodes - earlier.nodes;
-        let own = self.own - earlier.own;
+        let client = self.client - earlier.client;
         let threads = self.threads.iter().map(|(name, now)| {
             let before = earlier.threads.get(name).copied().unwrap_or_default();
             (name.clone(), per_op(now - before))
         });
-        CpuUse {
+        CpuUsage {
             nodes_us_per_op: per_op(nodes),
-            client_us_per_op: per_op(own),
+            client_us_per_op: per_op(client),
             node_threads_us_per_op: threads.filter(|(_, used)| *used > 0.05).collect(),
-            processors: (nodes + own) / seconds,
+            processors: (nodes + client) / seconds,
         }
     }
 }
 
-fn threads_of(pid: u32) -> Vec<(String, f64)> {
+fn thread_times(pid: u32) -> Vec<(String, f64)> {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return Vec::new();
     };
     let stats =
         threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
-    stats.filter_map(|stat| parse(&stat)).collect()
+    stats.filter_map(|stat| parse_stat(&stat)).collect()
 }
 
 /// Parses the contents of a `stat` file. Returns the name without its trailing number, and the sum
 /// of user and system time in seconds.
-fn parse(stat: &str) -> Option<(String, f64)> {
+fn parse_stat(stat: &str) -> Option<(String, f64)> {
     // The name is enclosed in parentheses and may contain any character, including parentheses.
     let (head, rest) = stat.rsplit_once(')')?;
     let (_, name) = head.split_once('(')?;
@@ -100,23 +100,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_and_system_time_are_read_behind_a_name_with_parentheses() {
+    fn user_and_system_time_are_parsed_after_a_name_with_parentheses() {
         let ticks = rustix::param::clock_ticks_per_second();
         let stat = format!("7 (core) (x-12) S 1 2 3 4 5 6 7 8 9 10 {ticks} {ticks} 0 0");
-        let (name, seconds) = parse(&stat).unwrap();
+        let (name, seconds) = parse_stat(&stat).unwrap();
         assert_eq!(name, "core) (x");
         assert!((seconds - 2.0).abs() < 1e-9);
-        assert!(parse("7 (core").is_none() && parse("7 (core) S 1 2").is_none());
+        assert!(parse_stat("7 (core").is_none() && parse_stat("7 (core) S 1 2").is_none());
     }
 
     #[test]
-    fn this_process_has_used_some_time_by_the_end_of_a_busy_loop() {
-        let before = Cpu::now(&[std::process::id()]);
+    fn busy_loop_increases_the_cpu_time_of_this_process() {
+        let before = CpuSample::now(&[std::process::id()]);
         let mut sum = 0_u64;
-        while Cpu::now(&[std::process::id()]).nodes <= before.nodes {
+        while CpuSample::now(&[std::process::id()]).nodes <= before.nodes {
             sum = sum.wrapping_add(1);
         }
-        let used = Cpu::now(&[std::process::id()]).since(&before, 1, 1.0);
+        let used = CpuSample::now(&[std::process::id()]).since(&before, 1, 1.0);
         assert!(
             used.nodes_us_per_op > 0.0 && used.client_us_per_op > 0.0,
             "{sum}"

@@ -16,21 +16,27 @@ const WRITE_BYTES: usize = 400;
 
 /// The latency of an fdatasync that follows a small append.
 #[derive(Debug, Serialize)]
-pub(crate) struct Fdatasync {
+pub(crate) struct FdatasyncStats {
     pub(crate) writers: usize,
     pub(crate) latency: Latencies,
 }
 
 /// Measures fdatasync latency for `duration`. The `writers` threads run concurrently, and each
 /// appends to its own file in `dir`.
-pub(crate) fn measure(folder: &Path, writers: usize, time: Duration) -> Result<Fdatasync, String> {
+pub(crate) fn measure(
+    dir: &Path,
+    writers: usize,
+    duration: Duration,
+) -> Result<FdatasyncStats, String> {
     let measured: Vec<_> = std::thread::scope(|scope| {
-        let running: Vec<_> = (0..writers)
+        let threads: Vec<_> = (0..writers)
             .map(|number| {
-                scope.spawn(move || append(&folder.join(format!("fdatasync-{number}")), time))
+                scope.spawn(move || {
+                    append_and_sync(&dir.join(format!("fdatasync-{number}")), duration)
+                })
             })
             .collect();
-        running
+        threads
             .into_iter()
             .map(|writer| {
                 writer
@@ -39,22 +45,22 @@ pub(crate) fn measure(folder: &Path, writers: usize, time: Duration) -> Result<F
             })
             .collect()
     });
-    let mut all = latency::histogram();
+    let mut combined = latency::histogram();
     for histogram in measured {
         let histogram = histogram?.map_err(|error| format!("cannot measure fdatasync: {error}"))?;
-        all.add(histogram).map_err(|error| error.to_string())?;
+        combined.add(histogram).map_err(|error| error.to_string())?;
     }
-    Ok(Fdatasync {
+    Ok(FdatasyncStats {
         writers,
-        latency: Latencies::of(&all),
+        latency: Latencies::from_histogram(&combined),
     })
 }
 
-fn append(path: &Path, time: Duration) -> std::io::Result<Histogram<u64>> {
+fn append_and_sync(path: &Path, duration: Duration) -> std::io::Result<Histogram<u64>> {
     let mut histogram = latency::histogram();
     let mut file = File::create(path)?;
-    let begun = Instant::now();
-    while begun.elapsed() < time {
+    let started = Instant::now();
+    while started.elapsed() < duration {
         file.write_all(&[7; WRITE_BYTES])?;
         let before = Instant::now();
         file.sync_data()?;

@@ -10,7 +10,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// Number of equal periods into which the samples are divided for comparison. The first period is
 /// the warm-up and is ignored.
-const PARTS: usize = 3;
+const PERIODS: usize = 3;
 
 /// One measurement of the replication backlog.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -34,11 +34,11 @@ pub(crate) struct Backlog {
     pub(crate) grows: bool,
 }
 
-async fn look(client: &Client, begun: Instant) -> Option<Sample> {
+async fn take_sample(client: &Client, started: Instant) -> Option<Sample> {
     let request = wire::LagRequest {
         keyspace: meridian_client::DEFAULT_KEYSPACE.to_owned(),
     };
-    let answers = client
+    let responses = client
         .admin()
         .each_zone(|node| {
             let request = request.clone();
@@ -46,13 +46,13 @@ async fn look(client: &Client, begun: Instant) -> Option<Sample> {
         })
         .await;
     let mut sample = Sample {
-        at_s: begun.elapsed().as_secs_f64(),
+        at_s: started.elapsed().as_secs_f64(),
         entries: 0,
         bytes: 0,
         lag_ms: 0,
     };
-    for answer in answers {
-        for row in answer.ok()?.rows {
+    for response in responses {
+        for row in response.ok()?.rows {
             sample.entries += row.entries;
             sample.bytes += row.bytes;
             sample.lag_ms = sample.lag_ms.max(row.lag_ms);
@@ -62,10 +62,14 @@ async fn look(client: &Client, begun: Instant) -> Option<Sample> {
 }
 
 /// Samples the backlog once per second until `deadline`. Failed samples are omitted.
-pub(crate) async fn watch(client: &Client, begun: Instant, until: Instant) -> Vec<Sample> {
+pub(crate) async fn sample_until(
+    client: &Client,
+    started: Instant,
+    deadline: Instant,
+) -> Vec<Sample> {
     let mut samples = Vec::new();
-    while Instant::now() < until {
-        samples.extend(look(client, begun).await);
+    while Instant::now() < deadline {
+        samples.extend(take_sample(client, started).await);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
     samples
@@ -73,14 +77,14 @@ pub(crate) async fn watch(client: &Client, begun: Instant, until: Instant) -> Ve
 
 /// Waits until the backlog is empty, and returns the seconds that this took. Returns `None` after
 /// `timeout`.
-pub(crate) async fn drained(client: &Client, within: Duration) -> Option<f64> {
-    let begun = Instant::now();
-    while begun.elapsed() < within {
-        if look(client, begun)
+pub(crate) async fn wait_for_drain(client: &Client, timeout: Duration) -> Option<f64> {
+    let started = Instant::now();
+    while started.elapsed() < timeout {
+        if take_sample(client, started)
             .await
             .is_some_and(|sample| sample.entries == 0)
         {
-            return Some(begun.elapsed().as_secs_f64());
+            return Some(started.elapsed().as_secs_f64());
         }
         tokio::time::sleep(DRAIN_POLL).await;
     }
@@ -91,18 +95,18 @@ pub(crate) async fn drained(client: &Client, within: Duration) -> Option<f64> {
 ///
 /// The backlog counts as growing if its median in the last third of the samples exceeds its median
 /// in the middle third both by 50 % and by half a second of writes.
-pub(crate) fn grows(samples: &[Sample], writes_per_second: f64) -> bool {
-    let part = samples.len() / PARTS;
-    if part == 0 {
+pub(crate) fn is_growing(samples: &[Sample], writes_per_second: f64) -> bool {
+    let period = samples.len() / PERIODS;
+    if period == 0 {
         return false;
     }
-    let median = |part: &[Sample]| {
-        let mut entries: Vec<u64> = part.iter().map(|sample| sample.entries).collect();
+    let median = |period: &[Sample]| {
+        let mut entries: Vec<u64> = period.iter().map(|sample| sample.entries).collect();
         entries.sort_unstable();
         entries.get(entries.len() / 2).copied().unwrap_or_default() as f64
     };
-    let middle = median(samples.get(part..2 * part).unwrap_or_default());
-    let last = median(samples.get(2 * part..).unwrap_or_default());
+    let middle = median(samples.get(period..2 * period).unwrap_or_default());
+    let last = median(samples.get(2 * period..).unwrap_or_default());
     last > middle * 1.5 && last - middle > writes_per_second / 2.0
 }
 
@@ -121,16 +125,16 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_backlog_does_not_grow_however_large_and_a_rising_one_does() {
-        assert!(!grows(
+    fn rising_backlog_counts_as_growing_but_large_steady_backlog_does_not() {
+        assert!(!is_growing(
             &samples([0, 90_000, 80_000, 95_000, 85_000, 90_000]),
             20_000.0
         ));
-        assert!(!grows(&samples([10, 20, 10, 40, 10, 60]), 20_000.0));
-        assert!(grows(
+        assert!(!is_growing(&samples([10, 20, 10, 40, 10, 60]), 20_000.0));
+        assert!(is_growing(
             &samples((0..60).map(|second| second * 2_000)),
             20_000.0
         ));
-        assert!(!grows(&[], 20_000.0));
+        assert!(!is_growing(&[], 20_000.0));
     }
 }

@@ -31,15 +31,15 @@ pub(crate) struct Latencies {
 }
 
 impl Latencies {
-    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
-        let at = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1e3;
+    pub(crate) fn from_histogram(histogram: &Histogram<u64>) -> Self {
+        let quantile_us = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1e3;
         Self {
             count: histogram.len(),
             mean_us: histogram.mean() / 1e3,
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
+            p50_us: quantile_us(0.5),
+            p90_us: quantile_us(0.9),
+            p99_us: quantile_us(0.99),
+            p999_us: quantile_us(0.999),
             max_us: histogram.max() as f64 / 1e3,
         }
     }
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_in_microseconds_and_what_is_too_long_counts_as_the_longest() {
+    fn percentiles_are_in_microseconds_and_outliers_are_clamped() {
         let mut histogram = histogram();
         for micros in 1..=1000 {
             record(&mut histogram, Duration::from_micros(micros));
         }
         record(&mut histogram, Duration::from_hours(1));
-        let latencies = Latencies::of(&histogram);
+        let latencies = Latencies::from_histogram(&histogram);
         assert_eq!(latencies.count, 1001);
         assert!((495.0..506.0).contains(&latencies.p50_us), "{latencies:?}");
         assert!(latencies.max_us > 59e6, "{latencies:?}");

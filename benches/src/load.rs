@@ -24,22 +24,22 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::latency;
-use crate::values::Values;
+use crate::values::ValueGenerator;
 
 /// The kind of operation that a load sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum OpKind {
     /// Puts without a causal context.
     Put,
     /// Linearizable gets.
     Get,
     /// Transactions of two reads and two writes.
-    Transact(Span, Form),
+    Transact(ShardSpan, TxnForm),
 }
 
 /// The number of shards that a transaction accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Span {
+pub(crate) enum ShardSpan {
     /// Both keys are in one shard.
     OneShard,
     /// The two keys are in different shards.
@@ -48,7 +48,7 @@ pub(crate) enum Span {
 
 /// How a transaction is submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum TxnForm {
     /// One request contains the reads and the writes.
     OneShot,
     /// The client sends the reads first, and then the commit.
@@ -61,21 +61,21 @@ const SHARDS: u32 = 8;
 /// The parameters of a load.
 #[derive(Clone)]
 pub(crate) struct Load {
-    pub(crate) kind: Kind,
+    pub(crate) kind: OpKind,
     /// One client for each zone that receives requests.
     pub(crate) clients: Vec<Client>,
     pub(crate) in_flight: usize,
-    pub(crate) time: Duration,
+    pub(crate) duration: Duration,
     /// Total number of keys. Each client uses its own subset, unless `shared_keys` is set.
     pub(crate) keys: u64,
     pub(crate) shared_keys: bool,
-    pub(crate) values: Values,
+    pub(crate) values: ValueGenerator,
     /// Operations per second for an open loop, or `None` for a closed loop.
     pub(crate) rate: Option<f64>,
 }
 
 /// The measurements from running a load.
-pub(crate) struct Outcomes {
+pub(crate) struct LoadResult {
     pub(crate) latencies: Histogram<u64>,
     /// Number of reads that found a value.
     pub(crate) found: u64,
@@ -85,36 +85,36 @@ pub(crate) struct Outcomes {
     pub(crate) per_second: Vec<u64>,
 }
 
-impl Outcomes {
-    pub(crate) fn done(&self) -> u64 {
+impl LoadResult {
+    pub(crate) fn completed(&self) -> u64 {
         self.latencies.len()
     }
 
     pub(crate) fn rate(&self) -> f64 {
-        self.done() as f64 / self.seconds
+        self.completed() as f64 / self.seconds
     }
 }
 
-struct Shared {
+struct LoadState {
     load: Load,
-    begun: Instant,
-    until: Instant,
-    next: u64,
-    outcomes: Outcomes,
+    started: Instant,
+    deadline: Instant,
+    next_index: u64,
+    result: LoadResult,
 }
 
 impl Load {
     /// Runs the load and returns its measurements. Must be called within a `LocalSet`.
-    pub(crate) async fn run(self) -> Outcomes {
-        let begun = Instant::now();
-        let until = begun + self.time;
+    pub(crate) async fn run(self) -> LoadResult {
+        let started = Instant::now();
+        let deadline = started + self.duration;
         let (in_flight, clients) = (self.in_flight, self.clients.clone());
-        let shared = Rc::new(RefCell::new(Shared {
+        let state = Rc::new(RefCell::new(LoadState {
             load: self,
-            begun,
-            until,
-            next: 0,
-            outcomes: Outcomes {
+            started,
+            deadline,
+            next_index: 0,
+            result: LoadResult {
                 latencies: latency::histogram(),
                 found: 0,
                 errors: BTreeMap::new(),
@@ -125,9 +125,14 @@ impl Load {
         let slots: Vec<_> = (0_u64..)
             .zip(clients.iter().enumerate().cycle())
             .take(in_flight)
-            .map(|(slot, (place, client))| {
+            .map(|(slot, (client_index, client))| {
                 let rng = SmallRng::seed_from_u64(slot);
-                tokio::task::spawn_local(ask(Rc::clone(&shared), client.clone(), place, rng))
+                tokio::task::spawn_local(run_slot(
+                    Rc::clone(&state),
+                    client.clone(),
+                    client_index,
+                    rng,
+                ))
             })
             .collect();
         for slot in slots {
@@ -135,35 +140,46 @@ impl Load {
             // operations are missing from the count.
             drop(slot.await);
         }
-        let shared = Rc::into_inner(shared).expect("all request tasks have finished");
-        let mut outcomes = shared.into_inner().outcomes;
-        outcomes.seconds = begun.elapsed().as_secs_f64();
-        outcomes
+        let state = Rc::into_inner(state).expect("all request tasks have finished");
+        let mut result = state.into_inner().result;
+        result.seconds = started.elapsed().as_secs_f64();
+        result
     }
 }
 
 /// Runs one in-flight slot: sends one request after another until the load's deadline.
-async fn ask(shared: Rc<RefCell<Shared>>, client: Client, place: usize, mut rng: SmallRng) {
+async fn run_slot(
+    state: Rc<RefCell<LoadState>>,
+    client: Client,
+    client_index: usize,
+    mut rng: SmallRng,
+) {
     loop {
-        let due = shared.borrow_mut().next_due();
+        let due = state.borrow_mut().next_due();
         let Some(due) = due else {
             return;
         };
         if due > Instant::now() {
             tokio::time::sleep_until(due.into()).await;
         }
-        let load = shared.borrow().load.clone();
-        let answer = match load.kind {
-            Kind::Transact(span, Form::Interactive) => {
-                interactive(&client, &load, load.keys(span, place, &mut rng)).await
+        let load = state.borrow().load.clone();
+        let response = match load.kind {
+            OpKind::Transact(span, TxnForm::Interactive) => {
+                run_interactive_txn(
+                    &client,
+                    &load,
+                    load.random_key_pair(span, client_index, &mut rng),
+                )
+                .await
             }
-            Kind::Transact(span, Form::OneShot) => {
-                let transaction = load.transaction(&load.keys(span, place, &mut rng));
+            OpKind::Transact(span, TxnForm::OneShot) => {
+                let transaction =
+                    load.transaction(&load.random_key_pair(span, client_index, &mut rng));
                 client.transact(transaction).await.map(|_| false)
             }
-            Kind::Put | Kind::Get => {
-                let answer = client.operate(load.operation(place, &mut rng)).await;
-                answer.map(|outcome| match outcome {
+            OpKind::Put | OpKind::Get => {
+                let response = client.operate(load.operation(client_index, &mut rng)).await;
+                response.map(|outcome| match outcome {
                     Outcome::Get(get) => get.found,
                     Outcome::Write(_)
                     | Outcome::Scan(_)
@@ -173,13 +189,17 @@ async fn ask(shared: Rc<RefCell<Shared>>, client: Client, place: usize, mut rng:
                 })
             }
         };
-        shared.borrow_mut().count(due, answer);
+        state.borrow_mut().record_response(due, response);
     }
 }
 
 /// Runs an interactive transaction that reads both keys and then writes both. The transaction is
 /// retried after a conflict.
-async fn interactive(client: &Client, load: &Load, keys: [Bytes; 2]) -> Result<bool, Error> {
+async fn run_interactive_txn(
+    client: &Client,
+    load: &Load,
+    keys: [Bytes; 2],
+) -> Result<bool, Error> {
     let body = |txn: meridian_client::Txn| {
         let (keys, values) = (keys.clone(), load.values.clone());
         async move {
@@ -196,37 +216,38 @@ async fn interactive(client: &Client, load: &Load, keys: [Bytes; 2]) -> Result<b
     committed.map(|_| false)
 }
 
-impl Shared {
+impl LoadState {
     /// Returns the time at which the next operation is due, or `None` if that time or the current
     /// time is past the load's deadline.
     fn next_due(&mut self) -> Option<Instant> {
         let due = match self.load.rate {
-            Some(rate) => self.begun + Duration::from_secs_f64(self.next as f64 / rate),
+            Some(rate) => self.started + Duration::from_secs_f64(self.next_index as f64 / rate),
             None => Instant::now(),
         };
-        self.next += 1;
-        (due < self.until && Instant::now() < self.until).then_some(due)
+        self.next_index += 1;
+        (due < self.deadline && Instant::now() < self.deadline).then_some(due)
     }
 
-    fn count(&mut self, due: Instant, answer: Result<bool, Error>) {
-        let Outcomes {
+    fn record_response(&mut self, due: Instant, response: Result<bool, Error>) {
+        let LoadResult {
             latencies,
             found,
             errors,
             seconds: _,
             per_second,
-        } = &mut self.outcomes;
-        match answer {
-            Ok(read) => {
+        } = &mut self.result;
+        match response {
+            Ok(was_found) => {
                 latency::record(latencies, due.elapsed());
-                let second = usize::try_from(self.begun.elapsed().as_secs()).unwrap_or(usize::MAX);
+                let second =
+                    usize::try_from(self.started.elapsed().as_secs()).unwrap_or(usize::MAX);
                 if second >= per_second.len() {
                     per_second.resize(second.saturating_add(1), 0);
                 }
                 if let Some(count) = per_second.last_mut() {
                     *count += 1;
                 }
-                *found += u64::from(read);
+                *found += u64::from(was_found);
             }
             Err(error) => *errors.entry(error.reason().to_owned()).or_default() += 1,
         }
@@ -236,25 +257,30 @@ impl Shared {
 impl Load {
     /// Picks a random key for a client. Unless keys are shared, each of the n clients uses every
     /// nth key, starting at `client_index`.
-    fn key(&self, place: usize, rng: &mut SmallRng) -> Bytes {
+    fn random_key(&self, client_index: usize, rng: &mut SmallRng) -> Bytes {
         let clients = u64::try_from(self.clients.len()).unwrap_or(1).max(1);
-        let place = u64::try_from(place).unwrap_or_default();
+        let client_index = u64::try_from(client_index).unwrap_or_default();
         let number = if self.shared_keys {
             rng.random_range(0..self.keys.max(1))
         } else {
-            rng.random_range(0..(self.keys / clients).max(1)) * clients + place
+            rng.random_range(0..(self.keys / clients).max(1)) * clients + client_index
         };
         Bytes::from(format!("key-{number:010}"))
     }
 
     /// Picks two distinct random keys that are in the same shard or in different shards, as `span`
     /// specifies.
-    fn keys(&self, span: Span, place: usize, rng: &mut SmallRng) -> [Bytes; 2] {
-        let first = self.key(place, rng);
+    fn random_key_pair(
+        &self,
+        span: ShardSpan,
+        client_index: usize,
+        rng: &mut SmallRng,
+    ) -> [Bytes; 2] {
+        let first = self.random_key(client_index, rng);
         loop {
-            let second = self.key(place, rng);
-            let together = shard_of(&first, SHARDS) == shard_of(&second, SHARDS);
-            if first != second && together == (span == Span::OneShard) {
+            let second = self.random_key(client_index, rng);
+            let same_shard = shard_of(&first, SHARDS) == shard_of(&second, SHARDS);
+            if first != second && same_shard == (span == ShardSpan::OneShard) {
                 return [first, second];
             }
         }
@@ -270,15 +296,15 @@ impl Load {
             .fold(Transaction::new(), Transaction::then)
     }
 
-    fn operation(&self, place: usize, rng: &mut SmallRng) -> Operation {
-        let key = self.key(place, rng);
+    fn operation(&self, client_index: usize, rng: &mut SmallRng) -> Operation {
+        let key = self.random_key(client_index, rng);
         match self.kind {
-            Kind::Put => Operation::Put(wire::Put {
+            OpKind::Put => Operation::Put(wire::Put {
                 key,
                 value: self.values.next(),
                 ..wire::Put::default()
             }),
-            Kind::Get | Kind::Transact(..) => Operation::Get(wire::Get {
+            OpKind::Get | OpKind::Transact(..) => Operation::Get(wire::Get {
                 key,
                 ..wire::Get::default()
             }),

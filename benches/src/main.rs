@@ -29,19 +29,19 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use meridian_chaos::processes::cluster::{Cluster, Setting};
-use meridian_chaos::processes::ends::Ends;
-use meridian_chaos::processes::plan::Shape;
+use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
+use meridian_chaos::processes::ends::ShutdownSignals;
+use meridian_chaos::processes::plan::ClusterShape;
 use meridian_client::Client;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 
 use crate::compare::CompareArgs;
-use crate::cpu::Cpu;
+use crate::cpu::CpuSample;
 use crate::lag::Backlog;
-use crate::load::{Form, Kind, Load, Outcomes, Span};
+use crate::load::{Load, LoadResult, OpKind, ShardSpan, TxnForm};
 use crate::report::{Phase, Report};
-use crate::values::Values;
+use crate::values::ValueGenerator;
 
 /// The global allocator is jemalloc, because busy clients and stores fragment the system
 /// allocator's heap.
@@ -67,7 +67,7 @@ struct Args {
     keyspace: String,
     /// Size of the temporary cluster as ZONESxNODES, for example 3x1 or 1x3.
     #[arg(long, default_value = "3x1")]
-    cluster: Shape,
+    cluster: ClusterShape,
     /// Duration of each phase (puts, gets, and each kind of transaction), in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -128,22 +128,22 @@ enum Command {
 }
 
 /// The name and kind of each transaction phase. Every transaction makes two reads and two writes.
-const TRANSACTIONS: [(&str, Kind); 4] = [
+const TRANSACTIONS: [(&str, OpKind); 4] = [
     (
         "one shard, one request",
-        Kind::Transact(Span::OneShard, Form::OneShot),
+        OpKind::Transact(ShardSpan::OneShard, TxnForm::OneShot),
     ),
     (
         "one shard, interactive",
-        Kind::Transact(Span::OneShard, Form::Interactive),
+        OpKind::Transact(ShardSpan::OneShard, TxnForm::Interactive),
     ),
     (
         "two shards, one request",
-        Kind::Transact(Span::TwoShards, Form::OneShot),
+        OpKind::Transact(ShardSpan::TwoShards, TxnForm::OneShot),
     ),
     (
         "two shards, interactive",
-        Kind::Transact(Span::TwoShards, Form::Interactive),
+        OpKind::Transact(ShardSpan::TwoShards, TxnForm::Interactive),
     ),
 ];
 
@@ -164,32 +164,32 @@ fn main() -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error.to_string()),
+        Err(error) => return report_error(&error.to_string()),
     };
     if let Some(Command::Compare(compare)) = &args.command {
         return runtime
             .block_on(compare.run())
-            .unwrap_or_else(|why| failed(&why));
+            .unwrap_or_else(|message| report_error(&message));
     }
-    match LocalSet::new().block_on(&runtime, run_or_end(&args)) {
-        Ok(report) => show(&args, &report),
-        Err(why) => failed(&why),
+    match LocalSet::new().block_on(&runtime, run_until_interrupted(&args)) {
+        Ok(report) => print_report(&args, &report),
+        Err(message) => report_error(&message),
     }
 }
 
-fn failed(why: &str) -> ExitCode {
-    eprintln!("error: {why}");
+fn report_error(message: &str) -> ExitCode {
+    eprintln!("error: {message}");
     ExitCode::from(2)
 }
 
-fn show(args: &Args, report: &Report) -> ExitCode {
+fn print_report(args: &Args, report: &Report) -> ExitCode {
     if args.json {
         match serde_json::to_string(report) {
             Ok(json) => println!("{json}"),
-            Err(error) => return failed(&error.to_string()),
+            Err(error) => return report_error(&error.to_string()),
         }
     } else {
-        print!("{}", report.text());
+        print!("{}", report.to_text());
     }
     if args.assert && !report.passed() {
         ExitCode::FAILURE
@@ -204,48 +204,48 @@ struct Target {
     name: String,
     clients: Vec<Client>,
     /// A client with permission to query the replication backlog.
-    operator: Option<Client>,
+    admin: Option<Client>,
     pids: Vec<u32>,
     /// A temporary directory on the disk that the nodes use. `None` for an existing cluster.
-    folder: Option<TempDir>,
+    dir: Option<TempDir>,
     _cluster: Option<Cluster>,
 }
 
 /// Runs the benchmark until it completes or a shutdown signal arrives. An interrupted run leaves no
 /// node process behind.
-async fn run_or_end(args: &Args) -> Result<Report, String> {
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+async fn run_until_interrupted(args: &Args) -> Result<Report, String> {
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
         report = run(args) => report,
-        () = ends.any() => Err("interrupted".to_owned()),
+        () = signals.recv() => Err("interrupted".to_owned()),
     }
 }
 
 async fn run(args: &Args) -> Result<Report, String> {
     let target = if args.endpoints.is_empty() {
-        start(args).await?
+        start_cluster(args).await?
     } else {
-        connect(args).await?
+        connect_to_cluster(args).await?
     };
     let bench = Bench {
         args,
         target: &target,
     };
     let fdatasync = target
-        .folder
+        .dir
         .as_ref()
-        .map(|folder| disk::measure(folder.path(), FDATASYNC_WRITERS, FDATASYNC_TIME))
+        .map(|dir| disk::measure(dir.path(), FDATASYNC_WRITERS, FDATASYNC_TIME))
         .transpose()?;
     eprintln!("measuring sequential puts …");
-    let single_put = bench.phase("single put", bench.single()).await.0;
+    let single_put = bench.phase("single put", bench.single_put_load()).await.0;
     eprintln!("measuring puts …");
-    let (puts, samples) = bench.phase("puts", bench.load(Kind::Put)).await;
-    let drained_after_s = match &target.operator {
-        Some(client) => lag::drained(client, DRAIN_TIME_MAX).await,
+    let (puts, samples) = bench.phase("puts", bench.load(OpKind::Put)).await;
+    let drained_after_s = match &target.admin {
+        Some(client) => lag::wait_for_drain(client, DRAIN_TIME_MAX).await,
         None => None,
     };
     let backlog = Backlog {
-        grows: lag::grows(&samples, puts.per_second),
+        grows: lag::is_growing(&samples, puts.per_second),
         samples,
         drained_after_s,
     };
@@ -256,10 +256,10 @@ async fn run(args: &Args) -> Result<Report, String> {
             transactions.push(bench.phase(name, bench.load(kind)).await.0);
         }
         eprintln!("measuring puts again …");
-        transactions.push(bench.phase("puts again", bench.load(Kind::Put)).await.0);
+        transactions.push(bench.phase("puts again", bench.load(OpKind::Put)).await.0);
     }
     eprintln!("measuring gets …");
-    let gets = bench.phase("gets", bench.load(Kind::Get)).await.0;
+    let gets = bench.phase("gets", bench.load(OpKind::Get)).await.0;
     let mut report = Report {
         cluster: target.name.clone(),
         in_flight: args.in_flight,
@@ -274,7 +274,7 @@ async fn run(args: &Args) -> Result<Report, String> {
         transactions,
         verdicts: Vec::new(),
     };
-    report.judge();
+    report.check_targets();
     Ok(report)
 }
 
@@ -284,7 +284,7 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn load(&self, kind: Kind) -> Load {
+    fn load(&self, kind: OpKind) -> Load {
         let clients = match self.args.zones {
             Zones::All => self.target.clients.clone(),
             Zones::One => self.target.clients.iter().take(1).cloned().collect(),
@@ -293,66 +293,67 @@ impl Bench<'_> {
             kind,
             clients,
             in_flight: self.args.in_flight,
-            time: Duration::from_secs(self.args.seconds),
+            duration: Duration::from_secs(self.args.seconds),
             keys: self.args.keys,
             shared_keys: self.args.shared_keys,
-            values: Values::new(self.args.value_bytes),
+            values: ValueGenerator::new(self.args.value_bytes),
             rate: self.args.rate,
         }
     }
 
-    fn single(&self) -> Load {
-        let load = self.load(Kind::Put);
+    fn single_put_load(&self) -> Load {
+        let load = self.load(OpKind::Put);
         Load {
             clients: load.clients.iter().take(1).cloned().collect(),
             in_flight: 1,
-            time: Duration::from_secs(self.args.single_seconds),
+            duration: Duration::from_secs(self.args.single_seconds),
             rate: None,
             ..load
         }
     }
 
     async fn phase(&self, name: &'static str, load: Load) -> (Phase, Vec<lag::Sample>) {
-        let before = Cpu::now(&self.target.pids);
-        let begun = Instant::now();
-        let until = begun + load.time;
-        let watching = self.target.operator.clone();
-        let watching = tokio::task::spawn_local(async move {
-            match watching {
-                Some(client) => lag::watch(&client, begun, until).await,
+        let before = CpuSample::now(&self.target.pids);
+        let started = Instant::now();
+        let deadline = started + load.duration;
+        let sampler = self.target.admin.clone();
+        let sampler = tokio::task::spawn_local(async move {
+            match sampler {
+                Some(client) => lag::sample_until(&client, started, deadline).await,
                 None => Vec::new(),
             }
         });
-        let outcomes: Outcomes = load.run().await;
-        let used = Cpu::now(&self.target.pids).since(&before, outcomes.done(), outcomes.seconds);
+        let result: LoadResult = load.run().await;
+        let cpu =
+            CpuSample::now(&self.target.pids).since(&before, result.completed(), result.seconds);
         (
-            Phase::of(name, outcomes, used),
-            watching.await.unwrap_or_default(),
+            Phase::new(name, result, cpu),
+            sampler.await.unwrap_or_default(),
         )
     }
 }
 
-async fn start(args: &Args) -> Result<Target, String> {
-    let mut folder = tempfile::Builder::new();
-    let folder = folder.prefix("kv-bench-");
-    let folder = match &args.dir {
-        Some(dir) => folder.tempdir_in(dir),
-        None => folder.tempdir(),
+async fn start_cluster(args: &Args) -> Result<Target, String> {
+    let mut dir = tempfile::Builder::new();
+    let dir = dir.prefix("kv-bench-");
+    let dir = match &args.dir {
+        Some(parent_dir) => dir.tempdir_in(parent_dir),
+        None => dir.tempdir(),
     };
-    let folder = folder.map_err(|error| {
+    let dir = dir.map_err(|error| {
         format!(
             "cannot create a temporary data directory (choose another location with --dir): {error}"
         )
     })?;
-    let mut cluster = Cluster::create(&Setting {
+    let mut cluster = Cluster::create(&ClusterConfig {
         shape: args.cluster,
         program: args.node_bin.clone(),
-        folder: folder.path().to_owned(),
+        dir: dir.path().to_owned(),
         core_threads: args.core_threads,
         first_subnet: std::process::id().to_le_bytes()[0],
     })?;
     if args.tls {
-        cluster = cluster.by_tls()?;
+        cluster = cluster.with_tls()?;
     }
     eprintln!(
         "starting a {} cluster (zones x nodes per zone) …",
@@ -360,13 +361,13 @@ async fn start(args: &Args) -> Result<Target, String> {
     );
     cluster.start_all().await?;
     let mut clients = Vec::new();
-    for zone in cluster.plan.zones() {
+    for zone in cluster.topology.zones() {
         let client = cluster.client(&zone, CALL_TIME_MAX).await;
         clients.push(client.map_err(|error| error.to_string())?);
     }
-    let operator = clients.first().cloned();
+    let admin = clients.first().cloned();
     if args.grants {
-        clients = limited(&cluster, &clients).await?;
+        clients = restricted_clients(&cluster, &clients).await?;
     }
     let pids = cluster.pids();
     eprintln!("node process ids: {pids:?}");
@@ -383,29 +384,31 @@ async fn start(args: &Args) -> Result<Target, String> {
             }
         ),
         clients,
-        operator,
+        admin,
         pids,
-        folder: Some(folder),
+        dir: Some(dir),
         _cluster: Some(cluster),
     })
 }
 
 /// Creates a user with minimal permissions, and returns one client for each zone that is
 /// authenticated as that user.
-async fn limited(cluster: &Cluster, clients: &[Client]) -> Result<Vec<Client>, String> {
+async fn restricted_clients(cluster: &Cluster, clients: &[Client]) -> Result<Vec<Client>, String> {
     let first = clients.first().ok_or("the cluster has no zones")?;
-    let allowed = grants::allow(&first.admin()).await;
-    allowed.map_err(|error| error.to_string())?;
-    let mut limited = Vec::new();
-    for zone in cluster.plan.zones() {
-        let builder = cluster.builder(&zone).user(grants::USER, grants::USER);
+    let created = grants::create_user(&first.admin()).await;
+    created.map_err(|error| error.to_string())?;
+    let mut restricted = Vec::new();
+    for zone in cluster.topology.zones() {
+        let builder = cluster
+            .client_builder(&zone)
+            .user(grants::USER, grants::USER);
         let client = builder.timeout(CALL_TIME_MAX).connect().await;
-        limited.push(client.map_err(|error| error.to_string())?);
+        restricted.push(client.map_err(|error| error.to_string())?);
     }
-    Ok(limited)
+    Ok(restricted)
 }
 
-async fn connect(args: &Args) -> Result<Target, String> {
+async fn connect_to_cluster(args: &Args) -> Result<Target, String> {
     let connect = |zone: Option<String>| {
         let builder = Client::builder()
             .endpoints(args.endpoints.iter().cloned())
@@ -417,8 +420,8 @@ async fn connect(args: &Args) -> Result<Target, String> {
         }
         .connect()
     };
-    let any = connect(None).await.map_err(|error| error.to_string())?;
-    let mut zones: Vec<String> = any
+    let bootstrap = connect(None).await.map_err(|error| error.to_string())?;
+    let mut zones: Vec<String> = bootstrap
         .admin()
         .nodes()
         .into_iter()
@@ -436,10 +439,10 @@ async fn connect(args: &Args) -> Result<Target, String> {
     }
     Ok(Target {
         name: format!("cluster at {}", args.endpoints.join(",")),
-        operator: clients.first().cloned(),
+        admin: clients.first().cloned(),
         clients,
         pids: Vec::new(),
-        folder: None,
+        dir: None,
         _cluster: None,
     })
 }

@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::cpu::CpuUse;
-use crate::disk::Fdatasync;
+use crate::cpu::CpuUsage;
+use crate::disk::FdatasyncStats;
 use crate::lag::Backlog;
 use crate::latency::Latencies;
-use crate::load::Outcomes;
+use crate::load::LoadResult;
 
 /// The throughput targets. They assume two CPUs, three nodes, 100-byte values and 256 requests in
 /// flight.
@@ -16,8 +16,8 @@ pub(crate) const PUTS_PER_SECOND_MIN: f64 = 20_000.0;
 pub(crate) const GETS_PER_SECOND_MIN: f64 = 40_000.0;
 /// The throughput targets for transactions of two reads and two writes, as a fraction of the put
 /// throughput in the same run.
-const ONE_SHARD_PART_MIN: f64 = 0.5;
-const TWO_SHARDS_PART_MIN: f64 = 0.2;
+const ONE_SHARD_RATIO_MIN: f64 = 0.5;
+const TWO_SHARDS_RATIO_MIN: f64 = 0.2;
 /// The latency target for a single put: its p50 may exceed the time of two fdatasyncs by at most
 /// this much.
 const PUT_OVERHEAD_US_MAX: f64 = 300.0;
@@ -31,22 +31,22 @@ pub(crate) struct Phase {
     pub(crate) latency: Latencies,
     pub(crate) found: u64,
     pub(crate) errors: std::collections::BTreeMap<String, u64>,
-    pub(crate) cpu: CpuUse,
+    pub(crate) cpu: CpuUsage,
     /// Number of operations that succeeded in each second of the phase.
     pub(crate) timeline: Vec<u64>,
 }
 
 impl Phase {
-    pub(crate) fn of(name: &'static str, outcomes: Outcomes, cpu: CpuUse) -> Self {
+    pub(crate) fn new(name: &'static str, result: LoadResult, cpu: CpuUsage) -> Self {
         Self {
             name,
-            per_second: outcomes.rate(),
-            seconds: outcomes.seconds,
-            latency: Latencies::of(&outcomes.latencies),
-            found: outcomes.found,
-            errors: outcomes.errors,
+            per_second: result.rate(),
+            seconds: result.seconds,
+            latency: Latencies::from_histogram(&result.latencies),
+            found: result.found,
+            errors: result.errors,
             cpu,
-            timeline: outcomes.per_second,
+            timeline: result.per_second,
         }
     }
 }
@@ -67,7 +67,7 @@ pub(crate) struct Report {
     pub(crate) value_bytes: usize,
     pub(crate) keys: u64,
     pub(crate) processors: usize,
-    pub(crate) fdatasync: Option<Fdatasync>,
+    pub(crate) fdatasync: Option<FdatasyncStats>,
     pub(crate) single_put: Phase,
     pub(crate) puts: Phase,
     pub(crate) backlog: Backlog,
@@ -79,17 +79,17 @@ pub(crate) struct Report {
 
 impl Report {
     /// Checks the measurements against the targets, and stores the results in `verdicts`.
-    pub(crate) fn judge(&mut self) {
-        let least = |what: &str, phase: &Phase, least: f64| Verdict {
-            target: format!("at least {least:.0} {what} per second"),
+    pub(crate) fn check_targets(&mut self) {
+        let at_least = |operation: &str, phase: &Phase, at_least: f64| Verdict {
+            target: format!("at least {at_least:.0} {operation} per second"),
             measured: format!("{:.0}", phase.per_second),
-            passed: phase.per_second >= least,
+            passed: phase.per_second >= at_least,
         };
         let mut verdicts = vec![
-            least("puts", &self.puts, PUTS_PER_SECOND_MIN),
-            least("linearizable gets", &self.gets, GETS_PER_SECOND_MIN),
+            at_least("puts", &self.puts, PUTS_PER_SECOND_MIN),
+            at_least("linearizable gets", &self.gets, GETS_PER_SECOND_MIN),
         ];
-        let entries: Vec<_> = at_thirds(&self.backlog)
+        let entries: Vec<_> = backlog_checkpoints(&self.backlog)
             .map(|entries| entries.to_string())
             .collect();
         verdicts.push(Verdict {
@@ -101,13 +101,13 @@ impl Report {
             passed: !self.backlog.grows && self.backlog.drained_after_s.is_some(),
         });
         if let Some(fdatasync) = &self.fdatasync {
-            let most = 2.0 * fdatasync.latency.p50_us + PUT_OVERHEAD_US_MAX;
+            let max_us = 2.0 * fdatasync.latency.p50_us + PUT_OVERHEAD_US_MAX;
             verdicts.push(Verdict {
                 target: format!(
-                    "p50 latency of a single put must be at most {most:.0} us (two fdatasync calls plus {PUT_OVERHEAD_US_MAX:.0} us)"
+                    "p50 latency of a single put must be at most {max_us:.0} us (two fdatasync calls plus {PUT_OVERHEAD_US_MAX:.0} us)"
                 ),
                 measured: format!("{:.0} us", self.single_put.latency.p50_us),
-                passed: self.single_put.latency.p50_us <= most,
+                passed: self.single_put.latency.p50_us <= max_us,
             });
         }
         verdicts.extend(self.transaction_verdicts());
@@ -129,24 +129,24 @@ impl Report {
     /// Checks each transaction phase against the put throughput of the same run, which is the mean
     /// of the put phases before and after the transactions.
     fn transaction_verdicts(&self) -> Vec<Verdict> {
-        let Some((again, kinds)) = self.transactions.split_last() else {
+        let Some((second_puts, kinds)) = self.transactions.split_last() else {
             return Vec::new();
         };
-        let puts = f64::midpoint(self.puts.per_second, again.per_second);
+        let puts = f64::midpoint(self.puts.per_second, second_puts.per_second);
         let verdict = |phase: &Phase| {
-            let least = if phase.name.starts_with("one shard") {
-                ONE_SHARD_PART_MIN
+            let min_ratio = if phase.name.starts_with("one shard") {
+                ONE_SHARD_RATIO_MIN
             } else {
-                TWO_SHARDS_PART_MIN
+                TWO_SHARDS_RATIO_MIN
             };
-            let part = phase.per_second / puts;
+            let ratio = phase.per_second / puts;
             Verdict {
                 target: format!(
-                    "transaction throughput in phase `{}` must be at least {least} times the put throughput",
+                    "transaction throughput in phase `{}` must be at least {min_ratio} times the put throughput",
                     phase.name
                 ),
-                measured: format!("{part:.2} x {puts:.0} puts/s"),
-                passed: part >= least,
+                measured: format!("{ratio:.2} x {puts:.0} puts/s"),
+                passed: ratio >= min_ratio,
             }
         };
         kinds.iter().map(verdict).collect()
@@ -157,7 +157,7 @@ impl Report {
     }
 
     /// Formats the report as human-readable text.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut text = String::new();
         // Writing to a `String` cannot fail.
         match self.write(&mut text) {
@@ -178,10 +178,10 @@ impl Report {
         )?;
         if let Some(fdatasync) = &self.fdatasync {
             let name = format!("fdatasync, {} writers", fdatasync.writers);
-            line(text, &name, None, &fdatasync.latency)?;
+            write_row(text, &name, None, &fdatasync.latency)?;
         }
         for phase in self.phases() {
-            line(text, phase.name, Some(phase.per_second), &phase.latency)?;
+            write_row(text, phase.name, Some(phase.per_second), &phase.latency)?;
         }
         writeln!(text, "\nCPU time per operation in us (user + system)")?;
         for phase in self.phases() {
@@ -232,14 +232,19 @@ impl Report {
             passed,
         } in &self.verdicts
         {
-            let word = if *passed { "PASS" } else { "FAIL" };
-            writeln!(text, "{word}  {target}: {measured}")?;
+            let status = if *passed { "PASS" } else { "FAIL" };
+            writeln!(text, "{status}  {target}: {measured}")?;
         }
         Ok(())
     }
 }
 
-fn line(text: &mut String, name: &str, rate: Option<f64>, latency: &Latencies) -> std::fmt::Result {
+fn write_row(
+    text: &mut String,
+    name: &str,
+    rate: Option<f64>,
+    latency: &Latencies,
+) -> std::fmt::Result {
     let rate = rate.map_or(String::new(), |rate| format!("{rate:.0}"));
     let Latencies {
         p50_us,
@@ -257,11 +262,11 @@ fn line(text: &mut String, name: &str, rate: Option<f64>, latency: &Latencies) -
 }
 
 /// Returns the number of backlog entries in the first, the middle and the last sample.
-fn at_thirds(backlog: &Backlog) -> impl Iterator<Item = u64> + '_ {
+fn backlog_checkpoints(backlog: &Backlog) -> impl Iterator<Item = u64> + '_ {
     let last = backlog.samples.len().saturating_sub(1);
-    let places = [0, last / 2, last];
-    places
+    let indexes = [0, last / 2, last];
+    indexes
         .into_iter()
-        .filter_map(|place| backlog.samples.get(place))
+        .filter_map(|index| backlog.samples.get(index))
         .map(|sample| sample.entries)
 }

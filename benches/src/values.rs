@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
 /// Number of offsets in the random buffer at which a value can start.
-const PLACES: usize = 4 << 20;
+const OFFSETS: usize = 4 << 20;
 
 /// Distance between the offsets of consecutive values. It is coprime with `OFFSETS`.
 const STEP: usize = 4_099;
@@ -18,29 +18,29 @@ const STEP: usize = 4_099;
 /// A generator of values, each of which is a different slice of one random buffer. Clones share the
 /// position in the buffer.
 #[derive(Clone)]
-pub(crate) struct Values {
+pub(crate) struct ValueGenerator {
     source: Bytes,
     len: usize,
-    at: Rc<Cell<usize>>,
+    offset: Rc<Cell<usize>>,
 }
 
-impl Values {
+impl ValueGenerator {
     /// Creates a generator of values that are `len` bytes long.
     pub(crate) fn new(len: usize) -> Self {
-        let mut source = vec![0; PLACES + len];
+        let mut source = vec![0; OFFSETS + len];
         SmallRng::seed_from_u64(7).fill_bytes(&mut source);
         Self {
             source: Bytes::from(source),
             len,
-            at: Rc::default(),
+            offset: Rc::default(),
         }
     }
 
     /// Returns the next value.
     pub(crate) fn next(&self) -> Bytes {
-        let at = self.at.get();
-        self.at.set((at + STEP) % PLACES);
-        self.source.slice(at..at + self.len)
+        let offset = self.offset.get();
+        self.offset.set((offset + STEP) % OFFSETS);
+        self.source.slice(offset..offset + self.len)
     }
 }
 
@@ -49,9 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_value_is_like_the_ones_before() {
-        let values = Values::new(16);
-        let some: std::collections::BTreeSet<Bytes> = (0..1_000).map(|_| values.next()).collect();
-        assert_eq!(some.len(), 1_000);
+    fn values_are_distinct() {
+        let values = ValueGenerator::new(16);
+        let distinct: std::collections::BTreeSet<Bytes> =
+            (0..1_000).map(|_| values.next()).collect();
+        assert_eq!(distinct.len(), 1_000);
     }
 }

@@ -16,10 +16,10 @@ use meridian_chaos::histories::judge::Workload;
 use meridian_chaos::histories::report::check_file;
 use meridian_chaos::histories::simulated;
 use meridian_chaos::lab;
-use meridian_chaos::sim::plant::Plant;
+use meridian_chaos::sim::plant::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
-use meridian_chaos::sim::swarm::{Bounds, Totals, swarm};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
+use meridian_chaos::sim::swarm::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 
@@ -40,9 +40,9 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one simulation with random faults, determined by a seed.
-    Sim(Sim),
+    Sim(SimArgs),
     /// Run simulations for a range of seeds, in parallel on all CPUs.
-    Swarm(Swarm),
+    Swarm(SwarmArgs),
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
     Local(meridian_chaos::processes::LocalArgs),
@@ -53,7 +53,7 @@ enum Command {
     #[cfg(feature = "local")]
     Bank(meridian_chaos::processes::BankArgs),
     /// Check a recorded history of operations for consistency anomalies.
-    Check(Check),
+    Check(CheckArgs),
     /// Run a fault experiment defined in a TOML file, and report which guarantees held.
     Run(lab::RunArgs),
     /// Compare the results of several experiments in one report.
@@ -95,7 +95,7 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
-struct Check {
+struct CheckArgs {
     /// Workload that produced the history: register, append, rw, bank or set. Default: detected from the file.
     #[arg(long)]
     workload: Option<Workload>,
@@ -104,7 +104,7 @@ struct Check {
 }
 
 #[derive(Debug, Args)]
-struct Common {
+struct CommonArgs {
     /// Duration of the load and faults, in simulated seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -116,34 +116,34 @@ struct Common {
     mode: Mode,
     /// Whether the keyspace's mode is changed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    alters: Alters,
+    alters: Occurrence,
     /// Whether nodes are added and removed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    members: Alters,
+    members: Occurrence,
     /// Whether backups are taken during a run and the latest is restored at the end: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    backups: Alters,
+    backups: Occurrence,
     /// Whether a zone fails permanently during a run and is removed from the cluster (retired): by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    retires: Alters,
+    retires: Occurrence,
     /// Whether clients use caches during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    caches: Alters,
+    caches: Occurrence,
     /// Whether the files that store large values are corrupted during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    corruption: Alters,
+    corruption: Occurrence,
     /// Inject a known bug, to verify that the checkers detect it.
     #[arg(long)]
-    plant: Option<Plant>,
+    plant: Option<InjectedBug>,
 }
 
 #[derive(Debug, Args)]
-struct Sim {
+struct SimArgs {
     /// Random seed. The same seed and options reproduce the same run.
     #[arg(long)]
     seed: u64,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
     /// Write the history of one workload to this file, as JSON lines for registers or as EDN for transactions.
     #[arg(long)]
     history: Option<PathBuf>,
@@ -162,7 +162,7 @@ struct Sim {
 }
 
 #[derive(Debug, Args)]
-struct Swarm {
+struct SwarmArgs {
     /// Stop starting new seeds after this many minutes of real time.
     #[arg(long, required_unless_present = "seeds")]
     minutes: Option<f64>,
@@ -179,17 +179,17 @@ struct Swarm {
     #[arg(long)]
     first: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 fn mode(name: &str) -> Result<Mode, String> {
-    Mode::named(name)
+    Mode::from_name(name)
         .ok_or_else(|| format!("unknown mode {name:?}, expected async, sync or snapshot"))
 }
 
-impl Common {
+impl CommonArgs {
     fn options(&self, seed: u64) -> Options {
-        let planted = self.plant.map(Plant::bugs).unwrap_or_default();
+        let injected_bugs = self.plant.map(InjectedBug::switches).unwrap_or_default();
         Options {
             seed,
             seconds: self.seconds,
@@ -201,7 +201,7 @@ impl Common {
             retires: self.retires,
             caches: self.caches,
             corruption: self.corruption,
-            planted,
+            injected_bugs,
         }
     }
 }
@@ -252,40 +252,40 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_sim(sim: &Sim) -> Result<bool, std::io::Error> {
-    println!("seed {}", sim.seed);
-    let trace = match &sim.trace {
-        Some(path) => Trace::to(Box::new(BufWriter::new(File::create(path)?)), sim.whole),
+fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
+    println!("seed {}", args.seed);
+    let trace = match &args.trace {
+        Some(path) => Trace::with_writer(Box::new(BufWriter::new(File::create(path)?)), args.whole),
         None => Trace::default(),
     };
-    let begun = Instant::now();
-    let report = run(sim.common.options(sim.seed), trace);
-    if let Some(path) = &sim.history {
+    let started = Instant::now();
+    let report = run(args.common.options(args.seed), trace);
+    if let Some(path) = &args.history {
         let mut file = BufWriter::new(File::create(path)?);
-        simulated::write(&report, sim.workload, &mut file)?;
+        simulated::write(&report, args.workload, &mut file)?;
     }
-    if let Some(path) = &sim.operations {
+    if let Some(path) = &args.operations {
         report
             .history
             .write(&mut BufWriter::new(File::create(path)?))?;
     }
     report
         .stats
-        .lines()
+        .summary_lines()
         .iter()
         .for_each(|line| println!("{line}"));
     println!(
         "topology {}, elapsed real time {:.3} s",
         report.topology,
-        begun.elapsed().as_secs_f64()
+        started.elapsed().as_secs_f64()
     );
-    Ok(tell(&report))
+    Ok(print_violation(&report))
 }
 
 /// Prints the run's violation, if any, followed by the line that reproduces it. Returns true if the
 /// run passed.
-fn tell(report: &Report) -> bool {
-    let (Some(line), Some(violation)) = (report.line(), &report.violation) else {
+fn print_violation(report: &Report) -> bool {
+    let (Some(line), Some(violation)) = (report.failure_line(), &report.violation) else {
         return true;
     };
     violation
@@ -297,19 +297,19 @@ fn tell(report: &Report) -> bool {
     false
 }
 
-fn run_swarm(args: &Swarm) -> bool {
-    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let bounds = Bounds {
+fn run_swarm(args: &SwarmArgs) -> bool {
+    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let limits = SwarmLimits {
         time: args
             .minutes
             .map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0)),
         seeds: args.seeds,
-        jobs: args.jobs.unwrap_or(processors),
-        stop_at_failure: args.first,
+        jobs: args.jobs.unwrap_or(cpus),
+        stop_on_failure: args.first,
     };
     println!("starting at seed {}", args.from);
-    let totals = swarm(args.common.options(args.from), bounds, &progress);
-    summary(&totals);
+    let totals = run_seeds(args.common.options(args.from), limits, &print_progress);
+    print_summary(&totals);
     totals
         .failures
         .iter()
@@ -321,7 +321,7 @@ fn run_swarm(args: &Swarm) -> bool {
     totals.failures.is_empty()
 }
 
-fn progress(totals: &Totals) {
+fn print_progress(totals: &SwarmTotals) {
     if totals.seeds.is_multiple_of(50) {
         println!(
             "{} seeds, {} failures, {:.0} simulated seconds per second per CPU",
@@ -332,7 +332,7 @@ fn progress(totals: &Totals) {
     }
 }
 
-fn summary(totals: &Totals) {
+fn print_summary(totals: &SwarmTotals) {
     let topologies: Vec<String> = totals
         .topologies
         .iter()
@@ -346,10 +346,10 @@ fn summary(totals: &Totals) {
     );
     totals
         .stats
-        .lines()
+        .summary_lines()
         .iter()
         .for_each(|line| println!("{line}"));
-    if let Some((rate, seed)) = totals.slowest_ops {
+    if let Some((rate, seed)) = totals.lowest_throughput {
         println!(
             "lowest throughput: {rate} completed operations per simulated second, with seed {seed}"
         );

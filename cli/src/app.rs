@@ -15,18 +15,18 @@ use crate::settings::{Certificates, Settings};
 /// session file, even if the file does not exist yet.
 const TOKEN_CHARS_MIN: usize = 32;
 
-type Place = (Vec<String>, Option<String>, Duration, bool, Certificates);
+type ConnectionKey = (Vec<String>, Option<String>, Duration, bool, Certificates);
 
 /// Connected clients, cached so that `kv shell` can reuse them from one command to the next.
 #[derive(Default)]
-pub(crate) struct Clients {
-    kept: Vec<(Place, Client)>,
+pub(crate) struct ClientCache {
+    entries: Vec<(ConnectionKey, Client)>,
 }
 
-impl Clients {
+impl ClientCache {
     /// Returns a client for the endpoints, zone and keyspace in `settings`. Connects on first use.
     pub(crate) async fn client(&mut self, settings: &Settings) -> Result<Client, Failure> {
-        let place = (
+        let key = (
             settings.endpoints.clone(),
             settings.zone.clone(),
             settings.timeout,
@@ -34,7 +34,11 @@ impl Clients {
             settings.tls.clone(),
         );
         let keyspace = settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-        if let Some((_, client)) = self.kept.iter().find(|(at, _)| *at == place) {
+        if let Some((_, client)) = self
+            .entries
+            .iter()
+            .find(|(cached_key, _)| *cached_key == key)
+        {
             return Ok(client.keyspace(keyspace));
         }
         let mut builder = settings.builder();
@@ -46,8 +50,8 @@ impl Clients {
             builder = builder.forward();
         }
         let connected = builder.connect().await;
-        let client = connected.map_err(|error| settings.explained(error))?;
-        self.kept.push((place, client.clone()));
+        let client = connected.map_err(|error| settings.connect_failure(error))?;
+        self.entries.push((key, client.clone()));
         Ok(client.keyspace(keyspace))
     }
 }
@@ -55,24 +59,24 @@ impl Clients {
 /// The context of one command: its settings, its clients and its output.
 pub(crate) struct App<'a> {
     pub(crate) settings: Settings,
-    pub(crate) clients: &'a mut Clients,
+    pub(crate) clients: &'a mut ClientCache,
     pub(crate) out: &'a mut Out,
     /// Whether the command is a line of a script. If so, it must not prompt the user.
     pub(crate) is_scripted: bool,
     pub(crate) is_in_shell: bool,
     /// The arguments as typed, without the program name. Empty if any argument is not valid UTF-8.
-    pub(crate) line: Vec<String>,
+    pub(crate) command_line: Vec<String>,
 }
 
 impl<'a> App<'a> {
-    pub(crate) fn new(settings: Settings, clients: &'a mut Clients, out: &'a mut Out) -> Self {
+    pub(crate) fn new(settings: Settings, clients: &'a mut ClientCache, out: &'a mut Out) -> Self {
         Self {
             settings,
             clients,
             out,
             is_scripted: false,
             is_in_shell: false,
-            line: Vec::new(),
+            command_line: Vec::new(),
         }
     }
 
@@ -111,23 +115,23 @@ impl Session {
     ///
     /// If the value names an existing file, the token is read from that file. Otherwise, a value
     /// that looks like a token is used as the token, and any other value names a file to create.
-    pub(crate) fn of(settings: &Settings) -> Result<Self, Failure> {
-        let Some(given) = &settings.session else {
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, Failure> {
+        let Some(session_arg) = &settings.session else {
             // Start a new session anyway, so that a later command can use the token in the output.
             return Ok(Self {
                 token: SessionToken::begin(),
                 file: None,
             });
         };
-        let path = PathBuf::from(given);
+        let path = PathBuf::from(session_arg);
         if path.exists() {
             let text = std::fs::read_to_string(&path);
             let text = text.map_err(|error| {
-                Failure::other(format!("cannot read session file {given}: {error}"))
+                Failure::other(format!("cannot read session file {session_arg}: {error}"))
             })?;
             let token = parse_token(text.trim()).map_err(|error| {
                 Failure::usage(format!(
-                    "session file {given} does not contain a valid session token: {error}"
+                    "session file {session_arg} does not contain a valid session token: {error}"
                 ))
             })?;
             return Ok(Self {
@@ -135,8 +139,8 @@ impl Session {
                 file: Some(path),
             });
         }
-        match given.parse() {
-            Ok(token) if given.len() >= TOKEN_CHARS_MIN => Ok(Self { token, file: None }),
+        match session_arg.parse() {
+            Ok(token) if session_arg.len() >= TOKEN_CHARS_MIN => Ok(Self { token, file: None }),
             _ => Ok(Self {
                 token: SessionToken::begin(),
                 file: Some(path),
@@ -145,7 +149,7 @@ impl Session {
     }
 
     /// Saves the token from a response to the session file, if there is one.
-    pub(crate) fn go_on_with(&self, token: &SessionToken) -> Result<(), Failure> {
+    pub(crate) fn save_token(&self, token: &SessionToken) -> Result<(), Failure> {
         let Some(file) = self.file.as_ref().filter(|_| !token.is_empty()) else {
             return Ok(());
         };
@@ -167,20 +171,20 @@ fn parse_token(text: &str) -> Result<SessionToken, TokenError> {
 }
 
 /// Returns the raw bytes of a command-line argument.
-pub(crate) fn bytes_of(text: &std::ffi::OsStr) -> Bytes {
+pub(crate) fn arg_bytes(text: &std::ffi::OsStr) -> Bytes {
     use std::os::unix::ffi::OsStrExt as _;
     Bytes::copy_from_slice(text.as_bytes())
 }
 
 pub(crate) fn optional_bytes(text: Option<&std::ffi::OsString>) -> Bytes {
-    text.map(|text| bytes_of(text)).unwrap_or_default()
+    text.map(|text| arg_bytes(text)).unwrap_or_default()
 }
 
 /// Returns the bytes of a key argument, decoded from base64 if `base64` is set.
-pub(crate) fn key_of(key: &std::ffi::OsStr, base64: bool) -> Result<Bytes, Failure> {
+pub(crate) fn parse_key(key: &std::ffi::OsStr, base64: bool) -> Result<Bytes, Failure> {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
-    let bytes = bytes_of(key);
+    let bytes = arg_bytes(key);
     if !base64 {
         return Ok(bytes);
     }
@@ -194,7 +198,7 @@ pub(crate) fn key_of(key: &std::ffi::OsStr, base64: bool) -> Result<Bytes, Failu
 
 impl KeyArgs {
     pub(crate) fn bytes(&self) -> Result<Bytes, Failure> {
-        key_of(&self.key, self.key_base64)
+        parse_key(&self.key, self.key_base64)
     }
 }
 
@@ -229,39 +233,39 @@ mod tests {
     }
 
     #[test]
-    fn a_session_file_is_made_and_kept_up_to_date() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("session");
+    fn session_file_is_created_and_updated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("session");
         let given = settings(path.to_str().unwrap());
-        let session = Session::of(&given).unwrap();
+        let session = Session::from_settings(&given).unwrap();
         assert_eq!(session.token, SessionToken::begin());
 
         let token = SessionToken::from(Bytes::from_static(b"seen"));
-        session.go_on_with(&token).unwrap();
-        assert_eq!(Session::of(&given).unwrap().token, token);
+        session.save_token(&token).unwrap();
+        assert_eq!(Session::from_settings(&given).unwrap().token, token);
     }
 
     #[test]
-    fn a_token_is_taken_as_it_is() {
+    fn session_token_argument_is_used_directly() {
         let token = SessionToken::from(Bytes::from_static(&[7; 40]));
-        let session = Session::of(&settings(&token.to_string())).unwrap();
+        let session = Session::from_settings(&settings(&token.to_string())).unwrap();
         assert_eq!(session.token, token);
     }
 
     #[test]
-    fn a_file_that_holds_no_token_is_a_usage_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("session");
+    fn session_file_without_a_valid_token_is_a_usage_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("session");
         std::fs::write(&path, "not a token!").unwrap();
-        let failure = Session::of(&settings(path.to_str().unwrap()))
+        let failure = Session::from_settings(&settings(path.to_str().unwrap()))
             .err()
             .unwrap();
         assert_eq!(failure.code(), 2);
     }
 
     #[test]
-    fn a_key_may_be_given_as_base64() {
-        assert_eq!(key_of("/g==".as_ref(), true).unwrap().as_ref(), [0xfe]);
-        assert!(key_of("!".as_ref(), true).is_err());
+    fn key_can_be_given_as_base64() {
+        assert_eq!(parse_key("/g==".as_ref(), true).unwrap().as_ref(), [0xfe]);
+        assert!(parse_key("!".as_ref(), true).is_err());
     }
 }

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, LAST_END, write};
-use meridian_tls::{Description, Identity, Role, TlsError};
+use meridian_tls::authority::{Authority, EXPIRY_MAX, write};
+use meridian_tls::{CertInfo, Identity, Role, TlsError};
 use serde_json::json;
 
-use crate::args::{CertsCommand, MadeArgs};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{CertsCommand, IssueArgs};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -24,30 +24,32 @@ impl From<TlsError> for Failure {
 
 pub(crate) fn run(command: CertsCommand, out: &mut Out) -> Outcome {
     match command {
-        CertsCommand::Init { cluster, made } => init(&cluster, &made, out),
-        CertsCommand::Node { name, host, made } => make(&name, Role::Node, None, &host, &made, out),
+        CertsCommand::Init { cluster, issue } => init(&cluster, &issue, out),
+        CertsCommand::Node { name, host, issue } => {
+            issue_certificate(&name, Role::Node, None, &host, &issue, out)
+        }
         CertsCommand::User {
             name,
             admin,
             life,
-            made,
+            issue,
         } => {
             let role = if admin { Role::Operator } else { Role::User };
-            make(&name, role, life, &[], &made, out)
+            issue_certificate(&name, role, life, &[], &issue, out)
         }
-        CertsCommand::Show { folder } => show(&folder.dir, out),
+        CertsCommand::Show { location } => show(&location.dir, out),
     }
 }
 
 /// Minimum validity period. Certificate expiry times have a resolution of one second.
-const VALID_MIN: Duration = Duration::from_secs(1);
+const VALIDITY_MIN: Duration = Duration::from_secs(1);
 
-fn ends(valid: Duration) -> Result<SystemTime, Failure> {
-    let ends = SystemTime::now().checked_add(valid);
-    let last = SystemTime::UNIX_EPOCH + LAST_END;
-    match ends.filter(|ends| *ends <= last) {
-        Some(_) if valid < VALID_MIN => Err(Failure::usage("--valid must be at least 1s")),
-        Some(ends) => Ok(ends),
+fn expiry_after(valid: Duration) -> Result<SystemTime, Failure> {
+    let expiry = SystemTime::now().checked_add(valid);
+    let latest = SystemTime::UNIX_EPOCH + EXPIRY_MAX;
+    match expiry.filter(|expiry| *expiry <= latest) {
+        Some(_) if valid < VALIDITY_MIN => Err(Failure::usage("--valid must be at least 1s")),
+        Some(expiry) => Ok(expiry),
         None => Err(Failure::usage(
             "--valid is too long: a certificate cannot expire after the year 9999",
         )),
@@ -56,72 +58,82 @@ fn ends(valid: Duration) -> Result<SystemTime, Failure> {
 
 /// Returns the expiry time of a new certificate, capped at `ca_expiry` so that the certificate does
 /// not outlive its CA.
-fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemTime, Failure> {
-    let left = ca.duration_since(SystemTime::now()).unwrap_or_default();
-    let ended = humantime::format_rfc3339_seconds(ca).to_string();
-    let ended = ended.split('T').next().unwrap_or_default();
-    if left < VALID_MIN {
+fn capped_expiry(
+    ca_expiry: SystemTime,
+    issue: &IssueArgs,
+    out: &mut Out,
+) -> Result<SystemTime, Failure> {
+    let remaining = ca_expiry
+        .duration_since(SystemTime::now())
+        .unwrap_or_default();
+    let ca_expiry_date = humantime::format_rfc3339_seconds(ca_expiry).to_string();
+    let ca_expiry_date = ca_expiry_date.split('T').next().unwrap_or_default();
+    if remaining < VALIDITY_MIN {
         return Err(Failure::other(format!(
-            "the CA certificate expired on {ended}. To replace the CA, see docs/operations/tls.md"
+            "the CA certificate expired on {ca_expiry_date}. To replace the CA, see docs/operations/tls.md"
         )));
     }
-    let ends = ends(made.valid.unwrap_or(YEAR))?;
-    if ends <= ca {
-        return Ok(ends);
+    let expiry = expiry_after(issue.valid.unwrap_or(YEAR))?;
+    if expiry <= ca_expiry {
+        return Ok(expiry);
     }
     out.hint(&format!(
-        "note: the CA certificate expires on {ended}, so the new certificate expires then too. To replace the CA, see \
+        "note: the CA certificate expires on {ca_expiry_date}, so the new certificate expires then too. To replace the CA, see \
          docs/operations/tls.md"
     ));
-    Ok(ca)
+    Ok(ca_expiry)
 }
 
-fn init(cluster: &str, made: &MadeArgs, out: &mut Out) -> Outcome {
+fn init(cluster: &str, issue: &IssueArgs, out: &mut Out) -> Outcome {
     if cluster.contains('.') || Identity::new(cluster, Role::Node, "any").is_none() {
         return Err(Failure::usage(
             "invalid cluster name: use the name from the cluster file (1 to 63 letters, digits, '-' or '_')",
         ));
     }
-    let ends = ends(made.valid.unwrap_or(10 * YEAR))?;
-    let folder = &made.folder.dir;
-    fs::create_dir_all(folder).map_err(|error| {
+    let expiry = expiry_after(issue.valid.unwrap_or(10 * YEAR))?;
+    let dir = &issue.location.dir;
+    fs::create_dir_all(dir).map_err(|error| {
         Failure::other(format!(
             "cannot create directory {}: {error}",
-            folder.display()
+            dir.display()
         ))
     })?;
-    Authority::create(folder, cluster, ends)?;
-    tell(&[folder.join("ca.crt")], out)
+    Authority::create(dir, cluster, expiry)?;
+    print_files(&[dir.join("ca.crt")], out)
 }
 
-fn make(
+fn issue_certificate(
     name: &str,
     role: Role,
-    life: Option<u32>,
+    revocation_number: Option<u32>,
     hosts: &[String],
-    made: &MadeArgs,
+    issue: &IssueArgs,
     out: &mut Out,
 ) -> Outcome {
-    let folder = &made.folder.dir;
-    let authority = Authority::open(folder)?;
-    let identity = identity(authority.cluster(), role, name)?;
-    let path = folder.join(format!("{name}.crt"));
-    let before = before(&path, &identity)?;
+    let dir = &issue.location.dir;
+    let authority = Authority::open(dir)?;
+    let identity = parse_identity(authority.cluster(), role, name)?;
+    let path = dir.join(format!("{name}.crt"));
+    let inherited = read_inherited(&path, &identity)?;
     let hosts = if hosts.is_empty() {
-        &before.hosts
+        &inherited.hosts
     } else {
         hosts
     };
-    let identity = identity.of_life(life.unwrap_or(before.life));
-    let signed = authority.sign(&identity, hosts, ends_within(authority.ends(), made, out)?)?;
-    tell(&[write(folder, name, &signed, true)?], out)
+    let identity = identity.with_life(revocation_number.unwrap_or(inherited.revocation_number));
+    let signed = authority.sign(
+        &identity,
+        hosts,
+        capped_expiry(authority.expiry(), issue, out)?,
+    )?;
+    print_files(&[write(dir, name, &signed, true)?], out)
 }
 
 /// The attributes that a renewed certificate inherits from the certificate that it replaces.
 #[derive(Default)]
-struct Before {
+struct InheritedAttributes {
     hosts: Vec<String>,
-    life: u32,
+    revocation_number: u32,
 }
 
 /// Reads the attributes to inherit from the certificate at `path`, or returns defaults if there is
@@ -129,29 +141,29 @@ struct Before {
 ///
 /// Fails if that certificate belongs to another identity, because a renewal must not change the
 /// owner.
-fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
+fn read_inherited(path: &Path, identity: &Identity) -> Result<InheritedAttributes, Failure> {
     if !path.exists() {
-        return Ok(Before::default());
+        return Ok(InheritedAttributes::default());
     }
-    let found = Description::read(path).map_err(|error| {
+    let existing = CertInfo::read(path).map_err(|error| {
         Failure::other(format!(
             "cannot renew the existing certificate: {error}. Delete the certificate file and retry. For a node certificate, \
              list the node's host names again with --host"
         ))
     })?;
-    match &found.identity {
-        Some(known) if known.is_of(identity) => Ok(Before {
-            life: known.life(),
-            hosts: found.hosts,
+    match &existing.identity {
+        Some(owner) if owner.is_same_holder(identity) => Ok(InheritedAttributes {
+            revocation_number: owner.life(),
+            hosts: existing.hosts,
         }),
         Some(other) => {
             let path = path.display();
-            let way = match (identity.role(), other.role()) {
+            let advice = match (identity.role(), other.role()) {
                 (Role::User, Role::Operator) => ". To renew this operator certificate, add --admin",
                 _ => "",
             };
             Err(Failure::other(format!(
-                "cannot overwrite {path}: that certificate belongs to {other}{way}"
+                "cannot overwrite {path}: that certificate belongs to {other}{advice}"
             )))
         }
         None => Err(Failure::other(format!(
@@ -162,7 +174,7 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
 }
 
 /// Validates `name` and returns the identity for it. The name `ca` is reserved for the CA's files.
-fn identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> {
+fn parse_identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> {
     if role == Role::Node && name.contains('.') {
         let first = name.split('.').next().unwrap_or_default();
         let node = if name.parse::<IpAddr>().is_ok() {
@@ -181,53 +193,56 @@ fn identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> 
     })
 }
 
-fn show(folder: &Path, out: &mut Out) -> Outcome {
-    let entries = fs::read_dir(folder).map_err(|error| {
-        Failure::other(format!(
-            "cannot read directory {}: {error}",
-            folder.display()
-        ))
+fn show(dir: &Path, out: &mut Out) -> Outcome {
+    let entries = fs::read_dir(dir).map_err(|error| {
+        Failure::other(format!("cannot read directory {}: {error}", dir.display()))
     })?;
     let paths = entries.filter_map(|entry| entry.ok().map(|entry| entry.path()));
     let mut paths: Vec<PathBuf> = paths
         .filter(|path| path.extension().is_some_and(|extension| extension == "crt"))
         .collect();
     paths.sort();
-    tell(&paths, out)
+    print_files(&paths, out)
 }
 
-fn tell(paths: &[PathBuf], out: &mut Out) -> Outcome {
+fn print_files(paths: &[PathBuf], out: &mut Out) -> Outcome {
     for path in paths {
-        for found in Description::read_all(path)? {
-            tell_one(path, &found, out)?;
+        for certificate in CertInfo::read_all(path)? {
+            print_certificate(path, &certificate, out)?;
         }
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-fn tell_one(path: &Path, found: &Description, out: &mut Out) -> Result<(), Failure> {
-    let has_ended = found.ends <= SystemTime::now();
-    let until = humantime::format_rfc3339_seconds(found.ends).to_string();
-    let who = found.identity.as_ref();
-    let who = who.map_or_else(|| "CA".to_owned(), ToString::to_string);
-    let (path, cluster, hosts) = (path.display().to_string(), &found.cluster, &found.hosts);
+fn print_certificate(path: &Path, certificate: &CertInfo, out: &mut Out) -> Result<(), Failure> {
+    let is_expired = certificate.expiry <= SystemTime::now();
+    let until = humantime::format_rfc3339_seconds(certificate.expiry).to_string();
+    let owner = certificate.identity.as_ref();
+    let owner = owner.map_or_else(|| "CA".to_owned(), ToString::to_string);
+    let (path, cluster, hosts) = (
+        path.display().to_string(),
+        &certificate.cluster,
+        &certificate.hosts,
+    );
     if out.json {
         out.object(&json!({
-            "file": path, "for": who, "cluster": cluster, "hosts": hosts, "ends": until, "has_ended": has_ended,
+            "file": path, "for": owner, "cluster": cluster, "hosts": hosts, "ends": until, "has_ended": is_expired,
         }))?;
         return Ok(());
     }
-    let of = if cluster.is_empty() {
+    let cluster_name = if cluster.is_empty() {
         "not set"
     } else {
         cluster
     };
-    let until = if has_ended { "EXPIRED" } else { "valid until" }.to_owned() + " " + &until;
-    let reached = match hosts.join(", ") {
+    let until = if is_expired { "EXPIRED" } else { "valid until" }.to_owned() + " " + &until;
+    let hosts_suffix = match hosts.join(", ") {
         hosts if hosts.is_empty() => hosts,
         hosts => format!(", hosts {hosts}"),
     };
-    out.line(&format!("{path}: {who}, cluster {of}, {until}{reached}"))?;
+    out.line(&format!(
+        "{path}: {owner}, cluster {cluster_name}, {until}{hosts_suffix}"
+    ))?;
     Ok(())
 }
 
@@ -239,39 +254,42 @@ mod tests {
 
     use super::*;
     use crate::args::{Cli, Command};
-    use crate::out::Kept;
+    use crate::out::CapturedOutput;
 
     /// Runs `kv certs` with the arguments in `line` on the directory `dir`.
-    fn certs(folder: &Path, line: &str) -> Outcome {
+    fn run_certs(dir: &Path, line: &str) -> Outcome {
         let words = ["kv", "certs"].into_iter().chain(line.split(' '));
-        let words = words.map(Into::into).chain(["--dir".into(), folder.into()]);
+        let words = words.map(Into::into).chain(["--dir".into(), dir.into()]);
         let parsed = Cli::try_parse_from::<_, OsString>(words);
         let parsed = parsed.map_err(|error| Failure::usage(error.to_string()))?;
         let Command::Certs(command) = parsed.command else {
             panic!("{line}")
         };
-        run(command, &mut Out::kept_only(false, Kept::default()))
+        run(
+            command,
+            &mut Out::capture_only(false, CapturedOutput::default()),
+        )
     }
 
     /// Returns a temporary directory with a CA whose validity period is `valid`.
-    fn folder(valid: &str) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().unwrap();
-        certs(folder.path(), &format!("init demo --valid {valid}")).unwrap();
-        folder
+    fn dir_with_ca(valid: &str) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        run_certs(dir.path(), &format!("init demo --valid {valid}")).unwrap();
+        dir
     }
 
     /// Runs a command that must fail, and returns its error message.
-    fn refused(folder: &Path, line: &str) -> String {
-        let failure = certs(folder, line).err();
+    fn error_message(dir: &Path, line: &str) -> String {
+        let failure = run_certs(dir, line).err();
         let failure = failure.unwrap_or_else(|| panic!("{line} is taken"));
         crate::human::failure(&failure).unwrap()
     }
 
     #[test]
-    fn certificates_are_made_renewed_and_never_given_to_somebody_else() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("certs");
-        let code = |line: &str| certs(&dir, line).err().map(|failure| failure.code());
+    fn certificates_are_created_and_renewed_but_never_change_owner() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("certs");
+        let code = |line: &str| run_certs(&dir, line).err().map(|failure| failure.code());
         assert_eq!(code("user alice"), Some(1), "there is no CA");
         assert_eq!(code("init demo"), None);
         assert_eq!(code("init demo"), Some(1), "there is one");
@@ -280,61 +298,65 @@ mod tests {
         assert_eq!(code("user alice --admin"), Some(1));
         assert_eq!(code("user ca"), Some(2));
         assert_eq!(code("show"), None);
-        let found = Description::read(&dir.join("alice.crt")).unwrap();
+        let found = CertInfo::read(&dir.join("alice.crt")).unwrap();
         assert_eq!(found.identity.unwrap().to_string(), "user alice");
         assert_eq!(found.cluster, "demo");
     }
 
     #[test]
     fn renewing_keeps_the_hosts_unless_others_are_given() {
-        let folder = folder("10y");
+        let dir = dir_with_ca("10y");
         let hosts = |line: &str| {
-            certs(folder.path(), line).unwrap();
-            Description::read(&folder.path().join("n1.crt"))
-                .unwrap()
-                .hosts
+            run_certs(dir.path(), line).unwrap();
+            CertInfo::read(&dir.path().join("n1.crt")).unwrap().hosts
         };
         let both = ["n1.example.com", "10.0.0.1", "::1"];
         assert_eq!(hosts("node n1 --host n1.example.com,10.0.0.1,::1"), both);
         assert_eq!(hosts("node n1"), both);
         assert_eq!(hosts("node n1 --host n1"), ["n1"]);
-        std::fs::write(folder.path().join("n1.crt"), "").unwrap();
-        assert!(refused(folder.path(), "node n1").contains("host names again with --host"));
+        std::fs::write(dir.path().join("n1.crt"), "").unwrap();
+        assert!(error_message(dir.path(), "node n1").contains("host names again with --host"));
     }
 
     #[test]
-    fn a_certificate_lasts_as_long_as_its_ca_at_most() {
-        let short = folder("30d");
-        let ends = |name: &str| Description::read(&short.path().join(name)).unwrap().ends;
-        certs(short.path(), "node n1").unwrap();
+    fn certificate_never_outlives_its_ca() {
+        let short = dir_with_ca("30d");
+        let expiry = |name: &str| CertInfo::read(&short.path().join(name)).unwrap().expiry;
+        run_certs(short.path(), "node n1").unwrap();
         assert_eq!(
-            ends("n1.crt"),
-            ends("ca.crt"),
+            expiry("n1.crt"),
+            expiry("ca.crt"),
             "what is unsaid is what there is"
         );
-        certs(short.path(), "node n1 --valid 29d").unwrap();
-        assert!(ends("n1.crt") < ends("ca.crt"));
-        certs(short.path(), "node n2 --valid 31d").unwrap();
-        assert_eq!(ends("n2.crt"), ends("ca.crt"), "no longer than the CA");
+        run_certs(short.path(), "node n1 --valid 29d").unwrap();
+        assert!(expiry("n1.crt") < expiry("ca.crt"));
+        run_certs(short.path(), "node n2 --valid 31d").unwrap();
+        assert_eq!(expiry("n2.crt"), expiry("ca.crt"), "no longer than the CA");
         for valid in ["0d", "0s", "1ms", "9000y", "soon"] {
             let line = format!("node n1 --valid {valid}");
-            assert!(refused(short.path(), &line).contains("--valid"), "{valid}");
+            assert!(
+                error_message(short.path(), &line).contains("--valid"),
+                "{valid}"
+            );
             let empty = tempfile::tempdir().unwrap();
             let line = format!("init demo --valid {valid}");
-            assert!(refused(empty.path(), &line).contains("--valid"), "{valid}");
+            assert!(
+                error_message(empty.path(), &line).contains("--valid"),
+                "{valid}"
+            );
         }
     }
 
     #[test]
-    fn names_that_no_cluster_file_takes_are_refused_with_what_was_meant() {
-        let folder = folder("10y");
-        let told = |line: &str| refused(folder.path(), line);
-        let meant = "kv certs node n1 --host n1.example.com";
-        assert!(told("node n1.example.com").contains(meant));
-        assert!(told("node 10.0.0.1").contains("kv certs node NODE --host 10.0.0.1"));
-        assert!(told("node n1 --host https://n1:7400").contains("use n1"));
-        assert!(told("node n1 --host n1:7400").contains("use n1"));
-        assert!(told("init demo.example").contains("cluster file"));
-        certs(folder.path(), "user alice.smith").unwrap();
+    fn invalid_names_are_rejected_with_a_suggestion() {
+        let dir = dir_with_ca("10y");
+        let message = |line: &str| error_message(dir.path(), line);
+        let suggestion = "kv certs node n1 --host n1.example.com";
+        assert!(message("node n1.example.com").contains(suggestion));
+        assert!(message("node 10.0.0.1").contains("kv certs node NODE --host 10.0.0.1"));
+        assert!(message("node n1 --host https://n1:7400").contains("use n1"));
+        assert!(message("node n1 --host n1:7400").contains("use n1"));
+        assert!(message("init demo.example").contains("cluster file"));
+        run_certs(dir.path(), "user alice.smith").unwrap();
     }
 }

@@ -12,25 +12,25 @@ const NOT_FOUND: u8 = 3;
 const CONFLICT: u8 = 4;
 const UNAVAILABLE: u8 = 5;
 const OUTCOME_UNKNOWN: u8 = 6;
-const REFUSED: u8 = 7;
+const DENIED: u8 = 7;
 /// A process that is terminated by a signal exits with this value plus the signal number.
 pub(crate) const SIGNALLED: i32 = 128;
 
 /// The result of a command that ran to completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Done {
+pub(crate) enum CommandStatus {
     /// The command succeeded.
-    AsAsked,
+    Success,
     /// The key does not exist.
     NotFound,
     /// The key has several siblings.
     Conflict,
 }
 
-impl Done {
+impl CommandStatus {
     pub(crate) const fn code(self) -> u8 {
         match self {
-            Self::AsAsked => 0,
+            Self::Success => 0,
             Self::NotFound => NOT_FOUND,
             Self::Conflict => CONFLICT,
         }
@@ -45,13 +45,13 @@ pub(crate) enum Failure {
     /// The cluster rejected the request or did not respond.
     Client(Error),
     /// The cluster was unreachable or rejected the request, and `advice` suggests a remedy.
-    Unreached { error: Error, advice: String },
+    WithAdvice { error: Error, advice: String },
     /// Writing the output failed. A broken pipe is not reported and exits with 0.
     Output(io::Error),
     /// Any other failure, with its message.
     Other(String),
     /// The failure has already been reported, so only its exit code remains.
-    Said(u8),
+    Reported(u8),
 }
 
 impl Failure {
@@ -66,30 +66,30 @@ impl Failure {
     /// Returns the failure for a command in which some operations failed. Each has already been
     /// reported.
     pub(crate) const fn some_failed() -> Self {
-        Self::Said(OTHER)
+        Self::Reported(OTHER)
     }
 
     /// Returns the failure for a command to which some required nodes or zones did not respond.
     /// Each has already been reported.
     pub(crate) const fn incomplete() -> Self {
-        Self::Said(UNAVAILABLE)
+        Self::Reported(UNAVAILABLE)
     }
 
     /// Returns the failure for a command that was killed because its lease was lost. Its effects
     /// are unknown. The loss has already been reported.
     pub(crate) const fn lock_lost() -> Self {
-        Self::Said(OUTCOME_UNKNOWN)
+        Self::Reported(OUTCOME_UNKNOWN)
     }
 
     /// Returns the failure for a permission check that was denied. The denial has already been
     /// reported.
     pub(crate) const fn denied() -> Self {
-        Self::Said(REFUSED)
+        Self::Reported(DENIED)
     }
 
     /// Returns whether the only problem is that the reader of the output closed the pipe. The
     /// command itself did not fail.
-    pub(crate) fn is_unread(&self) -> bool {
+    pub(crate) fn is_broken_pipe(&self) -> bool {
         matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
 
@@ -97,16 +97,16 @@ impl Failure {
     /// the signal number.
     pub(crate) fn signalled(signal: Signal) -> Self {
         let code = u8::try_from(SIGNALLED + signal.as_raw());
-        Self::Said(code.unwrap_or(u8::MAX))
+        Self::Reported(code.unwrap_or(u8::MAX))
     }
 
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Usage(_) => USAGE,
-            Self::Client(error) | Self::Unreached { error, .. } => code_of(error),
-            Self::Output(_) if self.is_unread() => 0,
+            Self::Client(error) | Self::WithAdvice { error, .. } => exit_code_for(error),
+            Self::Output(_) if self.is_broken_pipe() => 0,
             Self::Output(_) | Self::Other(_) => OTHER,
-            Self::Said(code) => *code,
+            Self::Reported(code) => *code,
         }
     }
 }
@@ -124,9 +124,9 @@ impl From<io::Error> for Failure {
 }
 
 /// The result of running a command.
-pub(crate) type Outcome = Result<Done, Failure>;
+pub(crate) type Outcome = Result<CommandStatus, Failure>;
 
-fn code_of(error: &Error) -> u8 {
+fn exit_code_for(error: &Error) -> u8 {
     if error.reason() == "COMPACTED" {
         // This is not a usage error: the command was valid, but the requested history has been
         // compacted.
@@ -137,7 +137,7 @@ fn code_of(error: &Error) -> u8 {
         (Effect::None, ErrorKind::InvalidArgument) => USAGE,
         (Effect::None, ErrorKind::ConditionNotMet) => CONFLICT,
         (Effect::None, ErrorKind::Unavailable | ErrorKind::Exhausted) => UNAVAILABLE,
-        (Effect::None, ErrorKind::Refused) => REFUSED,
+        (Effect::None, ErrorKind::Refused) => DENIED,
         (
             Effect::None,
             ErrorKind::NotFound
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_without_effect_exits_by_its_kind() {
+    fn exit_code_of_an_error_without_effect_depends_on_its_kind() {
         let none = wire::Effect::None;
         assert_eq!(code(3, none), 2, "invalid argument");
         assert_eq!(code(5, none), 1, "unknown keyspace");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_or_partial_outcome_is_six_whatever_its_kind() {
+    fn unknown_or_partial_outcome_always_exits_with_6() {
         for grpc in [4, 13, 14] {
             assert_eq!(code(grpc, wire::Effect::Unknown), 6);
             assert_eq!(code(grpc, wire::Effect::Applied), 6);
@@ -188,14 +188,14 @@ mod tests {
     }
 
     #[test]
-    fn answers_have_codes_of_their_own() {
-        assert_eq!(Done::NotFound.code(), 3);
-        assert_eq!(Done::Conflict.code(), 4);
+    fn not_found_and_conflict_have_their_own_exit_codes() {
+        assert_eq!(CommandStatus::NotFound.code(), 3);
+        assert_eq!(CommandStatus::Conflict.code(), 4);
     }
 
     #[test]
-    fn a_reader_that_left_is_no_failure() {
-        let gone = io::Error::from(io::ErrorKind::BrokenPipe);
-        assert_eq!(Failure::from(gone).code(), 0);
+    fn broken_pipe_exits_with_0() {
+        let broken_pipe = io::Error::from(io::ErrorKind::BrokenPipe);
+        assert_eq!(Failure::from(broken_pipe).code(), 0);
     }
 }

@@ -11,7 +11,7 @@ use crate::json;
 
 /// If a mirror's last contact is older than this, its reported state may be out of date, so the
 /// output includes the time since that contact.
-const HEARD_LATELY: Duration = Duration::from_secs(5);
+const RECENT_CONTACT_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of characters of a value that are printed in a list.
 const VALUE_CHARS_MAX: usize = 60;
@@ -27,7 +27,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 
 /// Formats a key or value on a single line. Tabs, line breaks and backslashes are escaped as in
 /// TSV, and bytes that are not UTF-8 as `\xff`.
-pub(crate) fn line(bytes: &[u8]) -> String {
+pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut line = String::with_capacity(bytes.len());
     for part in bytes.utf8_chunks() {
         for character in part.valid().chars() {
@@ -54,34 +54,38 @@ fn quoted(bytes: &[u8], chars_max: usize) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return format!("<{} bytes>", bytes.len());
     };
-    let mut shown: String = text
+    let mut truncated: String = text
         .chars()
         .take(chars_max)
         .flat_map(char::escape_debug)
         .collect();
     if text.chars().nth(chars_max).is_some() {
-        shown.push('…');
+        truncated.push('…');
     }
-    format!("\"{shown}\"")
+    format!("\"{truncated}\"")
 }
 
 /// Formats a number of keys, such as `1 key` or `2 keys`.
 pub(crate) fn keys<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
-    counted(count, "key", "keys")
+    pluralize(count, "key", "keys")
 }
 
 /// Formats a number of records, such as `1 record` or `2 records`.
 pub(crate) fn records<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
-    counted(count, "record", "records")
+    pluralize(count, "record", "records")
 }
 
 /// Formats a count followed by the singular or plural phrase, such as `1 key has` or `2 keys have`.
-pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(
+pub(crate) fn pluralize<N: std::fmt::Display + PartialEq + From<u8>>(
     count: N,
-    one: &str,
-    several: &str,
+    singular: &str,
+    plural: &str,
 ) -> String {
-    let words = if count == N::from(1) { one } else { several };
+    let words = if count == N::from(1) {
+        singular
+    } else {
+        plural
+    };
     format!("{count} {words}")
 }
 
@@ -145,23 +149,30 @@ pub(crate) fn bytes(bytes: u64) -> String {
 
 /// Formats a watch event on one line that ends with its revision. A long value is truncated unless
 /// `full_value` is set.
-pub(crate) fn event(event: &WatchEvent, whole: bool) -> String {
-    let chars_max = if whole { usize::MAX } else { VALUE_CHARS_MAX };
-    let what = match &event.value {
+pub(crate) fn event(event: &WatchEvent, full_value: bool) -> String {
+    let chars_max = if full_value {
+        usize::MAX
+    } else {
+        VALUE_CHARS_MAX
+    };
+    let change = match &event.value {
         Some(value) => quoted(value, chars_max),
         None if event.expired => "expired".to_owned(),
         None => "deleted".to_owned(),
     };
-    let part = match event.transaction {
+    let txn_suffix = match event.transaction {
         Some((id, parts)) => format!("  transaction {id:032x} (spans {parts} shards)"),
         None => String::new(),
     };
-    let (key, zone, dot) = (line(&event.key), &event.zone, &event.dot);
-    format!("{key}  {what}  {zone}  {dot}{part}  {}", event.revision)
+    let (key, zone, dot) = (escaped(&event.key), &event.zone, &event.dot);
+    format!(
+        "{key}  {change}  {zone}  {dot}{txn_suffix}  {}",
+        event.revision
+    )
 }
 
 /// Formats the remaining TTL of a version. Returns the empty string if the version does not expire.
-fn left(expiry: Option<Expiry>) -> String {
+fn expiry_suffix(expiry: Option<Expiry>) -> String {
     expiry.map_or_else(String::new, |expiry| {
         format!(", expires in {}", age(expiry.left))
     })
@@ -169,7 +180,7 @@ fn left(expiry: Option<Expiry>) -> String {
 
 fn siblings(entry: &Entry) -> impl Iterator<Item = String> + '_ {
     let all = entry.siblings.iter().enumerate();
-    all.map(|(place, one)| sibling(one, entry.expiry(place)))
+    all.map(|(index, version)| sibling(version, entry.expiry(index)))
 }
 
 fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> String {
@@ -184,12 +195,12 @@ fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> String {
         sibling.dots.join(" + ")
     };
     let (zone, age) = (&sibling.zone, age(sibling.age));
-    let held = match sibling.held_by.as_slice() {
+    let stored_in = match sibling.held_by.as_slice() {
         [] => String::new(),
         zones => format!("   held by {}", zones.join(", ")),
     };
-    let left = left(expiry);
-    format!("  {value}   {zone}, {age} ago{left}   [{dots}]{held}")
+    let expires = expiry_suffix(expiry);
+    format!("  {value}   {zone}, {age} ago{expires}   [{dots}]{stored_in}")
 }
 
 /// Formats a key that has no single value: either "not found", or its siblings and causal context.
@@ -205,18 +216,18 @@ pub(crate) fn versions(versions: &Entry) -> String {
 }
 
 /// Formats the output of `kv explain`: every version of a key and the zones that store it.
-pub(crate) fn explained(entry: &Entry) -> String {
+pub(crate) fn explanation(entry: &Entry) -> String {
     let key = text(&entry.key);
     let count = match entry.siblings.len() {
         0 => "no versions".to_owned(),
         1 => "one version".to_owned(),
-        some => format!("{some} versions"),
+        n => format!("{n} versions"),
     };
-    let asked = match entry.zones.as_slice() {
+    let zones_read = match entry.zones.as_slice() {
         [] => String::new(),
         zones => format!(" (zones read: {})", zones.join(", ")),
     };
-    let lines = [format!("{key}: {count}{asked}")].into_iter();
+    let lines = [format!("{key}: {count}{zones_read}")].into_iter();
     lines.chain(siblings(entry)).collect::<Vec<_>>().join("\n")
 }
 
@@ -226,19 +237,19 @@ pub(crate) fn origin(versions: &Entry) -> String {
         return String::new();
     };
     let (zone, age) = (&only.zone, age(only.age));
-    let left = left(versions.expiry(0));
-    format!("\n  {zone}, {age} ago{left}   [{}]", only.dot)
+    let expires = expiry_suffix(versions.expiry(0));
+    format!("\n  {zone}, {age} ago{expires}   [{}]", only.dot)
 }
 
 /// Formats one key of a scan as tab-separated columns. Tabs in values are escaped, so only a key in
 /// conflict has a third column.
 pub(crate) fn entry(versions: &Entry) -> String {
-    let key = line(&versions.key);
+    let key = escaped(&versions.key);
     if let Some(value) = versions.value() {
-        return format!("{key}\t{}", line(value));
+        return format!("{key}\t{}", escaped(value));
     }
     let siblings = siblings(versions);
-    let siblings: Vec<_> = siblings.map(|one| one.trim().to_owned()).collect();
+    let siblings: Vec<_> = siblings.map(|sibling| sibling.trim().to_owned()).collect();
     format!(
         "{key}\tCONFLICT\t{} siblings: {}",
         siblings.len(),
@@ -270,14 +281,17 @@ pub(crate) fn error(error: &Error) -> String {
 
 /// Returns the message of a failure without the `error: ` prefix, for use in a warning when the
 /// command continues despite the failure.
-pub(crate) fn reason(failed: &Failure) -> String {
-    let said = failure(failed).unwrap_or_default();
-    said.strip_prefix("error: ").unwrap_or(&said).to_owned()
+pub(crate) fn failure_reason(failed: &Failure) -> String {
+    let message = failure(failed).unwrap_or_default();
+    message
+        .strip_prefix("error: ")
+        .unwrap_or(&message)
+        .to_owned()
 }
 
 /// Returns advice for the errors that always have the same remedy, and the empty string for all
 /// others.
-fn way_out(error: &Error) -> &'static str {
+fn advice_for(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
         "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
          To send reads and writes to the home (primary) zone, add --forward"
@@ -293,22 +307,22 @@ fn way_out(error: &Error) -> &'static str {
 /// Formats a failure for standard error. Returns `None` if there is nothing left to report.
 pub(crate) fn failure(failure: &Failure) -> Option<String> {
     match failure {
-        Failure::Client(client) => Some(format!("error: {}{}", error(client), way_out(client))),
-        Failure::Unreached {
+        Failure::Client(client) => Some(format!("error: {}{}", error(client), advice_for(client))),
+        Failure::WithAdvice {
             error: client,
             advice,
         } => Some(format!("error: {}\n{advice}", error(client))),
         Failure::Usage(message) | Failure::Other(message) => Some(format!("error: {message}")),
         Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => None,
         Failure::Output(error) => Some(format!("error: {error}")),
-        Failure::Said(_) => None,
+        Failure::Reported(_) => None,
     }
 }
 
 /// Formats a table with left-aligned columns padded by spaces. The caller must right-align numbers
 /// itself.
-pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let mut widths = head.map(|name| name.chars().count());
+pub(crate) fn table<const N: usize>(headers: [&str; N], rows: &[[String; N]]) -> String {
+    let mut widths = headers.map(|name| name.chars().count());
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
@@ -322,7 +336,7 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
             .collect();
         padded.join("  ").trim_end().to_owned()
     };
-    let mut lines = vec![line(head.to_vec())];
+    let mut lines = vec![line(headers.to_vec())];
     lines.extend(
         rows.iter()
             .map(|row| line(row.iter().map(String::as_str).collect())),
@@ -332,7 +346,7 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
 
 /// Formats the state of a keyspace's mirror in one zone.
 pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
-    let shown = match (zone.generation, zone.heard) {
+    let state = match (zone.generation, zone.heard) {
         // The leader in the home zone was only just elected, or the mirror's zone is partitioned.
         (0, false) => "mirror state unknown".to_owned(),
         (0, true) => "no snapshot received yet".to_owned(),
@@ -351,24 +365,27 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     } else {
         String::new()
     };
-    let heard = match Duration::from_millis(zone.heard_ms) {
+    let last_contact = match Duration::from_millis(zone.heard_ms) {
         _ if !zone.heard => {
             "; this mirror has not yet contacted the current leader in the home (primary) zone"
                 .to_owned()
         }
-        ago if ago > HEARD_LATELY => format!("; last contact {} ago", age(ago)),
+        ago if ago > RECENT_CONTACT_MAX => format!("; last contact {} ago", age(ago)),
         _ => String::new(),
     };
-    format!("{keyspace} in {}: {shown}{receiving}{heard}", zone.zone)
+    format!(
+        "{keyspace} in {}: {state}{receiving}{last_contact}",
+        zone.zone
+    )
 }
 
 /// Formats the divergence after a promotion: which writes the promoted mirror was missing.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
-    let heard = match divergence.heard_time_ms {
+    let last_contact = match divergence.heard_time_ms {
         0 => "had not been reachable since the node that hosts the mirror started".to_owned(),
-        heard => format!("was last reachable at {}", json::time(heard)),
+        last_contact => format!("was last reachable at {}", json::time(last_contact)),
     };
-    let lacking = match divergence.lacking_keys {
+    let missing = match divergence.lacking_keys {
         0 => String::new(),
         count => {
             format!(
@@ -377,7 +394,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
             )
         }
     };
-    let returned = match divergence.returned.as_str() {
+    let recovery = match divergence.returned.as_str() {
         "whole" => {
             "All writes that the old home zone accepted after the snapshot have been recovered."
         }
@@ -387,8 +404,8 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
         }
     };
     format!(
-        "A mirror of keyspace {keyspace} was promoted. It continued from snapshot number {}, taken at {}.{lacking}\n\
-         The old home zone {} {heard}. {returned}",
+        "A mirror of keyspace {keyspace} was promoted. It continued from snapshot number {}, taken at {}.{missing}\n\
+         The old home zone {} {last_contact}. {recovery}",
         divergence.generation,
         json::time(divergence.cut_time_ms),
         divergence.old_home,
@@ -396,17 +413,17 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
 }
 
 /// Formats how many of the old home zone's writes have been recovered in a shard.
-pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
+pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
         "shard {shard}: the old home zone accepted {} after the snapshot; {} recovered, across {}",
-        counted(page.writes, "write", "writes"),
-        counted(page.versions, "key version was", "key versions were"),
+        pluralize(page.writes, "write", "writes"),
+        pluralize(page.versions, "key version was", "key versions were"),
         keys(page.keys)
     )
 }
 
 /// Formats a key and the outcome of each write to it that was recovered from the old home zone.
-pub(crate) fn returned(row: &admin::ReturnedKey) -> String {
+pub(crate) fn recovered_key(row: &admin::ReturnedKey) -> String {
     let writes = row.writes.iter();
     let writes: Vec<String> = writes
         .map(|write| format!("{} (write {}:{})", write.became, write.zone, write.counter))
@@ -421,7 +438,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_are_short() {
+    fn ages_are_formatted_compactly() {
         assert_eq!(age(Duration::from_millis(12)), "12 ms");
         assert_eq!(age(Duration::from_millis(3_400)), "3.4 s");
         assert_eq!(age(Duration::from_mins(5)), "5 min");
@@ -443,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_is_singular() {
+    fn only_a_count_of_one_is_singular() {
         assert_eq!(
             [0_u64, 1, 2].map(records),
             ["0 records", "1 record", "2 records"]
@@ -451,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_the_unit_that_fits() {
+    fn sizes_use_the_largest_fitting_unit() {
         assert_eq!(bytes(1_023), "1023 bytes");
         assert_eq!(bytes(1_536), "1.5 KiB");
         assert_eq!(bytes(5 << 20), "5.0 MiB");
@@ -459,47 +476,47 @@ mod tests {
     }
 
     #[test]
-    fn long_and_strange_values_stay_on_one_line() {
+    fn long_multiline_and_binary_values_stay_on_one_line() {
         assert_eq!(short(b"a\nb"), "\"a\\nb\"");
         assert_eq!(short(&[0xff]), "<1 bytes>");
         assert_eq!(short("ä".repeat(100).as_bytes()).chars().count(), 63);
     }
 
     #[test]
-    fn whoever_was_not_reached_is_told_with_what_may_help() {
-        let refused = Error::from(wire::Error {
+    fn unreachable_error_includes_its_advice() {
+        let error = Error::from(wire::Error {
             reason: "UNREACHABLE".to_owned(),
             message: "nobody".to_owned(),
             ..wire::Error::default()
         });
-        let failure = Failure::Unreached {
-            error: refused,
+        let failure = Failure::WithAdvice {
+            error,
             advice: "set KV_ENDPOINTS".to_owned(),
         };
-        let told = super::failure(&failure).unwrap();
-        assert!(told.starts_with("error: nobody") && told.ends_with("\nset KV_ENDPOINTS"));
+        let message = super::failure(&failure).unwrap();
+        assert!(message.starts_with("error: nobody") && message.ends_with("\nset KV_ENDPOINTS"));
         let object = json::failure(&failure).unwrap();
         assert_eq!(object["error"]["message"], "nobody; set KV_ENDPOINTS");
         assert_eq!(object["error"]["reason"], "UNREACHABLE");
     }
 
     #[test]
-    fn whoever_asks_a_mirror_for_more_is_told_both_ways_out() {
-        let refused = |reason: &str| {
+    fn not_home_zone_and_corruption_errors_suggest_remedies() {
+        let message_for = |reason: &str| {
             let error = Error::from(wire::Error {
                 reason: reason.to_owned(),
                 ..wire::Error::default()
             });
             super::failure(&Failure::Client(error)).unwrap()
         };
-        let told = refused(reason::NOT_HOME_ZONE);
-        assert!(told.contains("--level eventual") && told.contains("--forward"));
-        assert!(!refused(reason::NO_QUORUM).contains("--level"));
-        assert!(refused(reason::CORRUPTION).contains("run: kv health\n"));
+        let message = message_for(reason::NOT_HOME_ZONE);
+        assert!(message.contains("--level eventual") && message.contains("--forward"));
+        assert!(!message_for(reason::NO_QUORUM).contains("--level"));
+        assert!(message_for(reason::CORRUPTION).contains("run: kv health\n"));
     }
 
     #[test]
-    fn a_mirror_that_has_not_told_is_not_said_to_show_nothing() {
+    fn mirror_that_has_not_reported_is_unknown_rather_than_empty() {
         let mut zone = admin::ZoneMirror {
             zone: "b".to_owned(),
             ..admin::ZoneMirror::default()
@@ -515,9 +532,9 @@ mod tests {
     }
 
     #[test]
-    fn a_line_holds_any_bytes() {
-        assert_eq!(line("a b ä".as_bytes()), "a b ä");
-        assert_eq!(line(b"a\tb\nc\\\xff"), "a\\tb\\nc\\\\\\xff");
+    fn any_bytes_can_be_escaped_onto_one_line() {
+        assert_eq!(escaped("a b ä".as_bytes()), "a b ä");
+        assert_eq!(escaped(b"a\tb\nc\\\xff"), "a\\tb\\nc\\\\\\xff");
     }
 
     #[test]

@@ -119,14 +119,14 @@ pub(crate) fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> Value {
 
 fn siblings(entry: &Entry) -> Value {
     let all = entry.siblings.iter().enumerate();
-    let shown = |(place, one)| {
-        let mut shown = sibling(one, entry.expiry(place));
-        if let Some((object, map)) = shown.as_object_mut().zip(entry.map(place)) {
+    let render = |(index, version)| {
+        let mut render = sibling(version, entry.expiry(index));
+        if let Some((object, map)) = render.as_object_mut().zip(entry.map(index)) {
             set_fields(object, &map.fields);
         }
-        shown
+        render
     };
-    all.map(shown).collect()
+    all.map(render).collect()
 }
 
 fn session(token: &SessionToken) -> String {
@@ -150,30 +150,30 @@ pub(crate) fn versions(versions: &Entry) -> Value {
     });
     if let (false, Some(object)) = (versions.zones.is_empty(), rest.as_object_mut()) {
         object.insert("zones".to_owned(), versions.zones.clone().into());
-        let mirrors = versions.mirrors.iter().map(zone_mirrored);
+        let mirrors = versions.mirrors.iter().map(zone_mirror);
         object.insert("mirrors".to_owned(), mirrors.collect());
     }
-    with_key(&versions.key, of_mirror(versions, rest))
+    with_key(&versions.key, with_mirror(versions, rest))
 }
 
-fn zone_mirrored(shown: &ZoneMirrored) -> Value {
+fn zone_mirror(mirrored: &ZoneMirrored) -> Value {
     json!({
-        "zone": shown.zone,
-        "generation": shown.mirror.generation,
-        "cut_time_ms": shown.mirror.cut_time_ms,
-        "age_ms": millis(shown.age),
+        "zone": mirrored.zone,
+        "generation": mirrored.mirror.generation,
+        "cut_time_ms": mirrored.mirror.cut_time_ms,
+        "age_ms": millis(mirrored.age),
     })
 }
 
 /// Adds the `mirror` field (generation, cut time and age) to `rest` if a mirror served the read.
-fn of_mirror(versions: &Versions, mut rest: Value) -> Value {
+fn with_mirror(versions: &Versions, mut rest: Value) -> Value {
     if let (Some(stamp), Some(object)) = (&versions.mirror, rest.as_object_mut()) {
-        let shown = json!({
+        let mirror = json!({
             "generation": stamp.generation,
             "cut_time_ms": stamp.cut_time_ms,
             "age_ms": versions.staleness.map(millis),
         });
-        object.insert("mirror".to_owned(), shown);
+        object.insert("mirror".to_owned(), mirror);
     }
     rest
 }
@@ -184,15 +184,15 @@ pub(crate) fn mirror(
     mirrors: &admin::MirrorResponse,
     zone: &admin::ZoneMirror,
 ) -> Value {
-    let shown = zone.generation > 0;
+    let has_snapshot = zone.generation > 0;
     json!({
         "keyspace": keyspace,
         "home": mirrors.home,
         "interval_ms": mirrors.interval_ms,
         "zone": zone.zone,
         "generation": zone.generation,
-        "cut_time_ms": shown.then_some(zone.cut_time_ms),
-        "age_ms": shown.then_some(zone.age_ms),
+        "cut_time_ms": has_snapshot.then_some(zone.cut_time_ms),
+        "age_ms": has_snapshot.then_some(zone.age_ms),
         "bytes": zone.bytes,
         "keys": zone.keys,
         "receiving": zone.receiving,
@@ -208,7 +208,7 @@ pub(crate) fn entry(versions: &Entry) -> Value {
         "siblings": siblings(versions),
         "context": versions.context.to_string(),
     });
-    with_key(&versions.key, of_mirror(versions, rest))
+    with_key(&versions.key, with_mirror(versions, rest))
 }
 
 /// Returns the JSON for one key of a `--keys-only` scan.
@@ -217,7 +217,7 @@ pub(crate) fn key_only(versions: &Versions) -> Value {
 }
 
 /// Returns the JSON for a key and its counter value.
-pub(crate) fn number(key: &[u8], number: i64) -> Value {
+pub(crate) fn counter(key: &[u8], number: i64) -> Value {
     with_key(key, json!({ "number": number }))
 }
 
@@ -231,12 +231,12 @@ pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Byte
     if let Some(texts) = texts.collect::<Option<Map<_, _>>>() {
         object.insert("fields".to_owned(), texts.into());
     } else {
-        let coded = fields
+        let encoded = fields
             .iter()
             .map(|(name, value)| (BASE64.encode(name), BASE64.encode(value).into()));
         object.insert(
             "fields_base64".to_owned(),
-            coded.collect::<Map<_, _>>().into(),
+            encoded.collect::<Map<_, _>>().into(),
         );
     }
 }
@@ -286,8 +286,8 @@ fn receipt(receipt: &Receipt) -> Value {
 }
 
 /// Returns the JSON for one write of a transaction.
-pub(crate) fn part(key: &[u8], done: &Receipt) -> Value {
-    with_key(key, json!({"receipt": receipt(done)}))
+pub(crate) fn txn_write(key: &[u8], write_receipt: &Receipt) -> Value {
+    with_key(key, json!({"receipt": receipt(write_receipt)}))
 }
 
 /// Returns the JSON for the response to a write.
@@ -316,23 +316,26 @@ pub(crate) fn unlocked(keyspace: &str, zones: &[String]) -> Value {
 }
 
 pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
-    let mut shown = json!({
+    let mut output = json!({
         "name": keyspace.name,
         "id": keyspace.id,
         "mode": keyspace.mode,
         "shards": keyspace.shards,
     });
-    if let (Some(object), Some(policy)) = (shown.as_object_mut(), &keyspace.policy) {
+    if let (Some(object), Some(policy)) = (output.as_object_mut(), &keyspace.policy) {
         object.insert("zones".to_owned(), policy.zones.clone().into());
         object.insert("epoch".to_owned(), policy.epoch.into());
-        let words = [
+        let settings = [
             ("ack", &policy.ack),
             ("on_zone_loss", &policy.on_zone_loss),
             ("home", &policy.home),
             ("on_breach", &policy.on_breach),
         ];
-        for (name, word) in words.into_iter().filter(|(_, word)| !word.is_empty()) {
-            object.insert(name.to_owned(), word.clone().into());
+        for (name, setting) in settings
+            .into_iter()
+            .filter(|(_, setting)| !setting.is_empty())
+        {
+            object.insert(name.to_owned(), setting.clone().into());
         }
         let read_level = human::read_level(policy);
         object.insert("read_level".to_owned(), read_level.into());
@@ -348,7 +351,7 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
             object.insert(name.to_owned(), ms.into());
         }
     }
-    if let (Some(object), Some(altering)) = (shown.as_object_mut(), &keyspace.altering) {
+    if let (Some(object), Some(altering)) = (output.as_object_mut(), &keyspace.altering) {
         let to = altering.to.clone().unwrap_or_default();
         let altering = json!({
             "mode": to.mode,
@@ -363,13 +366,13 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         });
         object.insert("altering".to_owned(), altering);
     }
-    if let (Some(object), Some(divergence)) = (shown.as_object_mut(), &keyspace.divergence) {
-        object.insert("divergence".to_owned(), diverged(divergence));
+    if let (Some(object), Some(divergence)) = (output.as_object_mut(), &keyspace.divergence) {
+        object.insert("divergence".to_owned(), divergence_fields(divergence));
     }
-    shown
+    output
 }
 
-fn diverged(divergence: &admin::Divergence) -> Value {
+fn divergence_fields(divergence: &admin::Divergence) -> Value {
     json!({
         "old_home": divergence.old_home,
         "generation": divergence.generation,
@@ -384,7 +387,7 @@ fn diverged(divergence: &admin::Divergence) -> Value {
 /// Returns the JSON for the divergence after a promotion: which writes the promoted mirror was
 /// missing.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Value {
-    let mut report = diverged(divergence);
+    let mut report = divergence_fields(divergence);
     if let Some(object) = report.as_object_mut() {
         object.insert("keyspace".to_owned(), keyspace.into());
     }
@@ -392,7 +395,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Valu
 }
 
 /// Returns the JSON for how many of the old home zone's writes have been recovered in a shard.
-pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Value {
+pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> Value {
     json!({
         "shard": shard,
         "writes": page.writes,
@@ -402,7 +405,7 @@ pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Val
 }
 
 /// Returns the JSON for a key and the writes to it that were recovered from the old home zone.
-pub(crate) fn returned(shard: u32, row: &admin::ReturnedKey) -> Value {
+pub(crate) fn recovered_key(shard: u32, row: &admin::ReturnedKey) -> Value {
     let writes = row.writes.iter().map(|write| {
         json!({
             "zone": write.zone,
@@ -464,10 +467,10 @@ pub(crate) fn error(error: &Error) -> Value {
     }})
 }
 
-fn advised(refused: &Error, advice: &str) -> Value {
-    let mut object = error(refused);
+fn error_with_advice(client_error: &Error, advice: &str) -> Value {
+    let mut object = error(client_error);
     if let Some(message) = object.pointer_mut("/error/message") {
-        *message = format!("{}; {advice}", refused.message()).into();
+        *message = format!("{}; {advice}", client_error.message()).into();
     }
     object
 }
@@ -489,12 +492,12 @@ pub(crate) fn local_error(reason: &str, message: &str) -> Value {
 pub(crate) fn failure(failure: &Failure) -> Option<Value> {
     match failure {
         Failure::Client(client) => Some(error(client)),
-        Failure::Unreached { error, advice } => Some(advised(error, advice)),
+        Failure::WithAdvice { error, advice } => Some(error_with_advice(error, advice)),
         Failure::Usage(message) => Some(local_error("USAGE", message)),
         Failure::Other(message) => Some(local_error("FAILED", message)),
         Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => None,
         Failure::Output(error) => Some(local_error("OUTPUT", &error.to_string())),
-        Failure::Said(_) => None,
+        Failure::Reported(_) => None,
     }
 }
 
@@ -506,7 +509,7 @@ mod tests {
 
     use super::*;
 
-    fn a_sibling(value: &'static [u8]) -> Sibling {
+    fn sample_sibling(value: &'static [u8]) -> Sibling {
         Sibling {
             value: Bytes::from_static(value),
             deleted: false,
@@ -523,7 +526,7 @@ mod tests {
         }
     }
 
-    fn a_read(siblings: Vec<Sibling>) -> Entry {
+    fn sample_entry(siblings: Vec<Sibling>) -> Entry {
         let versions = Versions {
             key: Bytes::from_static(b"k"),
             found: true,
@@ -544,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn a_get_has_the_shape_of_the_contract() {
+    fn get_output_has_the_stable_format() {
         let expected = json!({
             "key": "k", "found": true,
             "siblings": [{
@@ -556,12 +559,15 @@ mod tests {
             "served_by": {"zone": "us-east", "node": "n1"},
             "staleness_ms": 0, "session": "",
         });
-        assert_eq!(versions(&a_read(vec![a_sibling(b"1")])), expected);
+        assert_eq!(
+            versions(&sample_entry(vec![sample_sibling(b"1")])),
+            expected
+        );
     }
 
     #[test]
-    fn bytes_that_are_not_text_appear_as_base64() {
-        let mut read = a_read(vec![a_sibling(&[0xff, 0])]);
+    fn binary_data_is_encoded_as_base64() {
+        let mut read = sample_entry(vec![sample_sibling(&[0xff, 0])]);
         read.versions.key = Bytes::from_static(&[0xfe]);
         let object = entry(&read);
         assert_eq!(object["key_base64"], "/g==");
@@ -571,10 +577,10 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_sibling_has_no_value() {
+    fn deleted_sibling_has_no_value() {
         let deleted = Sibling {
             deleted: true,
-            ..a_sibling(b"")
+            ..sample_sibling(b"")
         };
         let object = sibling(&deleted, None);
         assert_eq!(object["deleted"], true);
@@ -582,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_has_the_shape_of_the_contract() {
+    fn receipt_has_the_stable_format() {
         let object = written(&Written {
             key: Bytes::from_static(b"k"),
             receipt: Receipt {
@@ -609,8 +615,8 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_the_shape_of_the_contract() {
-        let refused = Error::from(wire::Error {
+    fn error_has_the_stable_format() {
+        let client_error = Error::from(wire::Error {
             reason: "NO_QUORUM".to_owned(),
             message: "no majority".to_owned(),
             effect: wire::Effect::None.into(),
@@ -622,11 +628,11 @@ mod tests {
             "reason": "NO_QUORUM", "message": "no majority", "effect": "none", "retryable": true,
             "retry_after_ms": 200, "op_id": null, "metadata": {},
         }});
-        assert_eq!(failure(&Failure::Client(refused)), Some(expected));
+        assert_eq!(failure(&Failure::Client(client_error)), Some(expected));
     }
 
     #[test]
-    fn a_time_that_cannot_be_printed_is_left_empty() {
+    fn time_beyond_year_9999_is_formatted_as_empty() {
         assert_eq!(time(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(time(u64::MAX), "");
     }

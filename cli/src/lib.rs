@@ -41,9 +41,9 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use crate::app::{App, Clients};
+use crate::app::{App, ClientCache};
 use crate::args::{Cli, Command};
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;
 use crate::settings::Settings;
 
@@ -54,10 +54,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .iter()
         .skip(1)
         .map(|word| Some(word.to_str()?.to_owned()));
-    let line = words.collect::<Option<_>>().unwrap_or_default();
+    let command_line = words.collect::<Option<_>>().unwrap_or_default();
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
-        Err(error) => return usage(&error),
+        Err(error) => return print_usage(&error),
     };
     let mut out = Out::standard(cli.global.json);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -65,7 +65,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .build();
     let outcome = match runtime {
         Ok(runtime) => {
-            let outcome = runtime.block_on(run(cli, line, &mut out));
+            let outcome = runtime.block_on(run(cli, command_line, &mut out));
             // Do not wait for the runtime's threads: one may still be blocked reading from the
             // terminal.
             runtime.shutdown_background();
@@ -76,7 +76,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         ))),
     };
     let code = match &outcome {
-        Ok(done) => done.code(),
+        Ok(status) => status.code(),
         Err(failure) => {
             out.failure(failure);
             failure.code()
@@ -86,45 +86,45 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 /// Prints a clap error and returns its exit code. Requests for help or the version succeed.
-fn usage(error: &clap::Error) -> ExitCode {
+fn print_usage(error: &clap::Error) -> ExitCode {
     let printed = error.print();
     // A broken pipe is not a failure: the reader only needed the first lines of the help.
-    let is_read = match printed {
+    let is_printed = match printed {
         Ok(()) => true,
         Err(error) => error.kind() == std::io::ErrorKind::BrokenPipe,
     };
-    if error.use_stderr() || !is_read {
+    if error.use_stderr() || !is_printed {
         ExitCode::from(exit::USAGE)
     } else {
         ExitCode::SUCCESS
     }
 }
 
-async fn run(cli: Cli, line: Vec<String>, out: &mut Out) -> Outcome {
+async fn run(cli: Cli, command_line: Vec<String>, out: &mut Out) -> Outcome {
     let settings = || Settings::from_process(&cli.global);
     match cli.command {
         Command::Profile(command) => profile::run(command, &cli.global, out),
         Command::Certs(command) => certs::run(command, out),
-        Command::Completions(args) => completions(args.shell, out),
-        Command::Manual { folder } => manual::write(&folder),
+        Command::Completions(args) => print_completions(args.shell, out),
+        Command::Manual { folder: dir } => manual::write(&dir),
         Command::Demo(args) => {
             let settings = Settings::for_demo(&cli.global)?;
             Box::pin(demo::run(args, settings, out)).await
         }
         Command::Shell(args) => Box::pin(shell::run(args, &settings()?, out)).await,
         Command::OnCluster(command) => {
-            let mut clients = Clients::default();
+            let mut clients = ClientCache::default();
             let mut app = App::new(settings()?, &mut clients, out);
-            app.line = line;
+            app.command_line = command_line;
             Box::pin(commands::run(&mut app, *command)).await
         }
     }
 }
 
-fn completions(shell: clap_complete::Shell, out: &mut Out) -> Outcome {
+fn print_completions(shell: clap_complete::Shell, out: &mut Out) -> Outcome {
     let mut text = Vec::new();
     let mut command = <Cli as clap::CommandFactory>::command();
     clap_complete::generate(shell, &mut command, "kv", &mut text);
     out.bytes(&text)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

@@ -9,13 +9,13 @@ use crate::exit::Failure;
 use crate::json;
 
 /// Maximum number of bytes of a command's output that `kv shell` captures for `expect`.
-const KEPT_BYTES_MAX: usize = 4 << 20;
+const CAPTURED_BYTES_MAX: usize = 4 << 20;
 
 /// A shared buffer that holds a copy of the output, so that it can be inspected later.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Kept(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-impl Kept {
+impl CapturedOutput {
     pub(crate) fn clear(&self) {
         self.0
             .lock()
@@ -24,14 +24,14 @@ impl Kept {
     }
 
     pub(crate) fn text(&self) -> String {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(&kept).into_owned()
+        let captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&captured).into_owned()
     }
 
-    fn keep(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = KEPT_BYTES_MAX.saturating_sub(kept.len());
-        kept.extend(bytes.iter().take(room));
+    fn append(&self, bytes: &[u8]) {
+        let mut captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let capacity_left = CAPTURED_BYTES_MAX.saturating_sub(captured.len());
+        captured.extend(bytes.iter().take(capacity_left));
     }
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Out {
     pub(crate) is_terminal: bool,
     results: Box<dyn Write + Send>,
     messages: Box<dyn Write + Send>,
-    kept: Option<Kept>,
+    captured: Option<CapturedOutput>,
     /// Whether a progress indicator may be drawn on standard error.
     pub(crate) progress: bool,
 }
@@ -56,37 +56,37 @@ impl Out {
             is_terminal: io::stdout().is_terminal(),
             results: Box::new(io::BufWriter::new(io::stdout())),
             messages: Box::new(io::stderr()),
-            kept: None,
+            captured: None,
             progress: io::stderr().is_terminal() && !json,
         }
     }
 
     /// Returns an `Out` that writes to the standard streams and also copies the output to
     /// `captured`.
-    pub(crate) fn keeping(json: bool, kept: Kept) -> Self {
+    pub(crate) fn capturing(json: bool, captured: CapturedOutput) -> Self {
         Self {
-            kept: Some(kept),
+            captured: Some(captured),
             ..Self::standard(json)
         }
     }
 
     /// Returns an `Out` that writes only to `captured`.
     #[cfg(test)]
-    pub(crate) fn kept_only(json: bool, kept: Kept) -> Self {
+    pub(crate) fn capture_only(json: bool, captured: CapturedOutput) -> Self {
         Self {
             json,
             is_terminal: false,
             results: Box::new(io::sink()),
             messages: Box::new(io::sink()),
-            kept: Some(kept),
+            captured: Some(captured),
             progress: false,
         }
     }
 
     /// Writes raw bytes to standard output and flushes it.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if let Some(kept) = &self.kept {
-            kept.keep(bytes);
+        if let Some(captured) = &self.captured {
+            captured.append(bytes);
         }
         let written = self.results.write_all(bytes);
         let written = written.and_then(|()| self.results.flush());
@@ -105,13 +105,13 @@ impl Out {
 
     /// Writes a result, followed by `details` only if standard output is a terminal. `$(kv …)`
     /// therefore yields just the result.
-    pub(crate) fn result(&mut self, result: &str, about: &str) -> io::Result<()> {
+    pub(crate) fn result(&mut self, result: &str, details: &str) -> io::Result<()> {
         if self.is_terminal {
-            return self.line(&format!("{result}{about}"));
+            return self.line(&format!("{result}{details}"));
         }
         self.line(result)?;
-        if let Some(kept) = &self.kept {
-            kept.keep(about.as_bytes());
+        if let Some(captured) = &self.captured {
+            captured.append(details.as_bytes());
         }
         Ok(())
     }
@@ -125,8 +125,8 @@ impl Out {
     /// reader.
     pub(crate) fn note(&mut self, line: &str) {
         let line = format!("{line}\n");
-        if let Some(kept) = &self.kept {
-            kept.keep(line.as_bytes());
+        if let Some(captured) = &self.captured {
+            captured.append(line.as_bytes());
         }
         drop(self.messages.write_all(line.as_bytes()));
         drop(self.messages.flush());

@@ -10,37 +10,37 @@ use meridian_client::{LeaseRef, OnBehind, ReadLevel, WriteLevel};
 
 /// Error message for an empty value, which is the result of `"$name"` when a script has not set the
 /// variable.
-const EMPTY: &str = "the value is empty (check for an unset shell variable)";
+const EMPTY_VALUE_ERROR: &str = "the value is empty (check for an unset shell variable)";
 
 /// Parses a name, which must not be empty. An empty name could be interpreted as a default or as
 /// "all".
 pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     if text.is_empty() {
-        return Err(EMPTY);
+        return Err(EMPTY_VALUE_ERROR);
     }
     Ok(text.to_owned())
 }
 
 /// Returns a parser for a non-empty string. The error for an empty value includes `advice`, which
 /// explains the correct syntax for the likely intent.
-pub(crate) fn given(instead: &'static str) -> impl TypedValueParser<Value = String> {
-    filled(StringValueParser::new(), instead)
+pub(crate) fn non_empty(advice: &'static str) -> impl TypedValueParser<Value = String> {
+    reject_empty(StringValueParser::new(), advice)
 }
 
 /// Returns a parser for a non-empty argument that may contain any bytes. The error for an empty
 /// value includes `advice`.
-pub(crate) fn given_bytes(instead: &'static str) -> impl TypedValueParser<Value = OsString> {
-    filled(OsStringValueParser::new(), instead)
+pub(crate) fn non_empty_bytes(advice: &'static str) -> impl TypedValueParser<Value = OsString> {
+    reject_empty(OsStringValueParser::new(), advice)
 }
 
-fn filled<P>(parser: P, instead: &'static str) -> impl TypedValueParser<Value = P::Value>
+fn reject_empty<P>(parser: P, advice: &'static str) -> impl TypedValueParser<Value = P::Value>
 where
     P: TypedValueParser,
     P::Value: AsRef<OsStr>,
 {
     parser.try_map(move |value| {
         if value.as_ref().is_empty() {
-            return Err(format!("{EMPTY}; {instead}"));
+            return Err(format!("{EMPTY_VALUE_ERROR}; {advice}"));
         }
         Ok(value)
     })
@@ -114,7 +114,7 @@ pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
 /// to type in a shell.
 pub(crate) fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
-        [one] => Ok(*one),
+        [byte] => Ok(*byte),
         b"tab" | b"\\t" => Ok(b'\t'),
         _ => Err("expected a single ASCII character or the word tab".to_owned()),
     }
@@ -136,11 +136,12 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
     }
     let (sign, digits) = text.split_at_checked(1).unwrap_or_default();
     let digits = digits.replacen(':', "", 1);
-    let is_whole = matches!(digits.len(), 2 | 4) && digits.bytes().all(|it| it.is_ascii_digit());
+    let is_well_formed =
+        matches!(digits.len(), 2 | 4) && digits.bytes().all(|it| it.is_ascii_digit());
     let number = format!("{digits:0<4}")
         .parse::<i64>()
         .ok()
-        .filter(|_| is_whole);
+        .filter(|_| is_well_formed);
     let number = number.filter(|number| *number < 2400 && number % 100 < 60);
     match (sign, number.map(|it| (it / 100 * 60 + it % 100) * 60_000)) {
         ("+", Some(ms)) => Ok(ms),
@@ -152,7 +153,7 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
 /// Parses a probability between 0 and 1.
 pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
-        Ok(chance) if (0.0..=1.0).contains(&chance) => Ok(chance),
+        Ok(value) if (0.0..=1.0).contains(&value) => Ok(value),
         _ => Err("expected a probability between 0 and 1".to_owned()),
     }
 }
@@ -177,17 +178,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_name_is_refused_with_what_may_have_been_meant() {
+    fn empty_value_is_rejected_with_advice() {
         assert_eq!(name("a"), Ok("a".to_owned()));
-        assert!(name("").is_err_and(|why| why.contains("variable")));
+        assert!(name("").is_err_and(|error| error.contains("variable")));
         let command = clap::Command::new("kv");
-        let read = |text: &str| given("--all is all").parse_ref(&command, None, text.as_ref());
-        assert_eq!(read(" ").unwrap(), " ");
-        assert!(read("").unwrap_err().to_string().contains("--all is all"));
+        let parse = |text: &str| non_empty("--all is all").parse_ref(&command, None, text.as_ref());
+        assert_eq!(parse(" ").unwrap(), " ");
+        assert!(parse("").unwrap_err().to_string().contains("--all is all"));
     }
 
     #[test]
-    fn levels_are_read_in_all_their_forms() {
+    fn all_level_forms_are_parsed() {
         assert_eq!(read_level("eventual"), Ok(ReadLevel::Eventual));
         assert_eq!(
             read_level("bounded:500ms"),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_levels_are_refused() {
+    fn malformed_levels_are_rejected() {
         for text in [
             "",
             "Eventual",
@@ -219,16 +220,16 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_a_name_that_may_hold_colons_and_a_token() {
-        let read = lease("a:b:7").unwrap();
-        assert_eq!((read.name.as_ref(), read.token), (&b"a:b"[..], 7));
+    fn lease_is_parsed_into_a_token_and_a_name_that_may_contain_colons() {
+        let parsed = lease("a:b:7").unwrap();
+        assert_eq!((parsed.name.as_ref(), parsed.token), (&b"a:b"[..], 7));
         for text in ["", "a", "a:", ":7", "a:-1", "a:b"] {
             assert!(lease(text).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn malformed_numbers_are_refused() {
+    fn malformed_numbers_are_rejected() {
         assert!(probability("1.1").is_err() && probability("NaN").is_err());
         assert_eq!(probability("0.1"), Ok(0.1));
         assert!(timeout("0s").is_err() && timeout("5").is_err());

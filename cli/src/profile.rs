@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use meridian_tls::{at_line, without_content};
+use meridian_tls::{format_parse_error, redact_parse_error};
 use serde::{Deserialize, Serialize};
 use toml::Table;
 
-use crate::args::{Global, ProfileCommand};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{GlobalArgs, ProfileCommand};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;
 
 /// One named set of connection settings.
@@ -50,19 +50,19 @@ pub(crate) struct Profiles {
 impl Profiles {
     /// Returns the profile called `name`. Without a name, returns the current profile, or an empty
     /// profile if none is selected.
-    pub(crate) fn wanted(&self, name: Option<&String>) -> Result<Profile, Failure> {
+    pub(crate) fn resolve(&self, name: Option<&String>) -> Result<Profile, Failure> {
         let Some(name) = name.or(self.current.as_ref()) else {
             return Ok(Profile::default());
         };
-        let kept = self.profile.get(name).cloned();
-        let kept = kept.ok_or_else(|| {
+        let table = self.profile.get(name).cloned();
+        let table = table.ok_or_else(|| {
             Failure::other(format!(
                 "profile {name:?} does not exist. List the profiles with: kv profile list"
             ))
         })?;
-        kept.try_into().map_err(|error: toml::de::Error| {
-            let what = without_content(error.message());
-            Failure::other(format!("profile {name:?} is invalid: {what}"))
+        table.try_into().map_err(|error: toml::de::Error| {
+            let message = redact_parse_error(error.message());
+            Failure::other(format!("profile {name:?} is invalid: {message}"))
         })
     }
 
@@ -78,11 +78,11 @@ impl Profiles {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(at(path, &error)),
+            Err(error) => return Err(file_error(path, &error)),
         };
         toml::from_str(&text).map_err(|error: toml::de::Error| {
-            let begins = error.span().map(|span| span.start);
-            at(path, &at_line(&text, begins, error.message()))
+            let offset = error.span().map(|span| span.start);
+            file_error(path, &format_parse_error(&text, offset, error.message()))
         })
     }
 
@@ -94,29 +94,29 @@ impl Profiles {
     }
 
     fn save_to(&self, path: &Path) -> Result<(), Failure> {
-        let text = toml::to_string(self).map_err(|error| at(path, &error))?;
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).map_err(|error| at(folder, &error))?;
+        let text = toml::to_string(self).map_err(|error| file_error(path, &error))?;
+        if let Some(dir) = path.parent() {
+            std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
         }
-        std::fs::write(path, text).map_err(|error| at(path, &error))
+        std::fs::write(path, text).map_err(|error| file_error(path, &error))
     }
 }
 
-fn at(path: &Path, error: &impl std::fmt::Display) -> Failure {
+fn file_error(path: &Path, error: &impl std::fmt::Display) -> Failure {
     Failure::other(format!("{}: {error}", path.display()))
 }
 
 fn path() -> Option<PathBuf> {
-    let folder = match std::env::var_os("XDG_CONFIG_HOME") {
-        Some(folder) if !folder.is_empty() => PathBuf::from(folder),
+    let dir = match std::env::var_os("XDG_CONFIG_HOME") {
+        Some(dir) if !dir.is_empty() => PathBuf::from(dir),
         _ => PathBuf::from(std::env::var_os("HOME")?).join(".config"),
     };
-    Some(folder.join("meridian/kv.toml"))
+    Some(dir.join("meridian/kv.toml"))
 }
 
 /// Describes where profiles are stored and how to create or select one. An error message uses this
 /// text to explain why no profile was applied.
-pub(crate) fn whereabouts() -> String {
+pub(crate) fn location_hint() -> String {
     match path() {
         None => {
             "profiles are unavailable, because neither XDG_CONFIG_HOME nor HOME is set".to_owned()
@@ -133,36 +133,39 @@ pub(crate) fn whereabouts() -> String {
 }
 
 /// Runs a `kv profile` subcommand.
-pub(crate) fn run(command: ProfileCommand, global: &Global, out: &mut Out) -> Outcome {
+pub(crate) fn run(command: ProfileCommand, global: &GlobalArgs, out: &mut Out) -> Outcome {
     let mut profiles = Profiles::load()?;
     match command {
         ProfileCommand::List => {
             for name in profiles.profile.keys() {
-                let used = profiles.current.as_ref() == Some(name);
-                out.line(&format!("{name}{}", if used { " (in use)" } else { "" }))?;
+                let is_current = profiles.current.as_ref() == Some(name);
+                out.line(&format!(
+                    "{name}{}",
+                    if is_current { " (in use)" } else { "" }
+                ))?;
             }
-            return Ok(Done::AsAsked);
+            return Ok(CommandStatus::Success);
         }
         ProfileCommand::Use { name } => {
-            known(&profiles, &name)?;
+            check_exists(&profiles, &name)?;
             profiles.current = Some(name);
         }
         ProfileCommand::Set { name } => {
-            let kept = Table::try_from(from_flags(global));
-            let kept = kept.map_err(|error| Failure::other(error.to_string()))?;
-            profiles.profile.insert(name, kept);
+            let table = Table::try_from(from_flags(global));
+            let table = table.map_err(|error| Failure::other(error.to_string()))?;
+            profiles.profile.insert(name, table);
         }
         ProfileCommand::Delete { name } => {
-            known(&profiles, &name)?;
+            check_exists(&profiles, &name)?;
             profiles.profile.remove(&name);
             profiles.current = profiles.current.filter(|current| *current != name);
         }
     }
     profiles.save()?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-fn known(profiles: &Profiles, name: &str) -> Result<(), Failure> {
+fn check_exists(profiles: &Profiles, name: &str) -> Result<(), Failure> {
     if profiles.profile.contains_key(name) {
         Ok(())
     } else {
@@ -173,11 +176,11 @@ fn known(profiles: &Profiles, name: &str) -> Result<(), Failure> {
 }
 
 /// Makes `path` absolute, so that the profile also works from other working directories.
-fn from_anywhere(path: &Path) -> PathBuf {
+fn absolute_path(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-fn from_flags(global: &Global) -> Profile {
+fn from_flags(global: &GlobalArgs) -> Profile {
     Profile {
         endpoints: global.endpoints.clone(),
         zone: global.zone.clone(),
@@ -185,8 +188,8 @@ fn from_flags(global: &Global) -> Profile {
         timeout: global
             .timeout
             .map(|timeout| humantime::format_duration(timeout).to_string()),
-        ca: global.ca.as_deref().map(from_anywhere),
-        cert: global.cert.as_deref().map(from_anywhere),
+        ca: global.ca.as_deref().map(absolute_path),
+        cert: global.cert.as_deref().map(absolute_path),
     }
 }
 
@@ -196,15 +199,15 @@ mod tests {
 
     /// Writes `text` to a profile file in a temporary directory, and returns the directory and the
     /// file's path.
-    fn kept(text: &str) -> (tempfile::TempDir, PathBuf) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("kv.toml");
+    fn write_profile_file(text: &str) -> (tempfile::TempDir, PathBuf) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("kv.toml");
         std::fs::write(&path, text).unwrap();
-        (folder, path)
+        (dir, path)
     }
 
-    fn all_flags() -> Global {
-        Global {
+    fn all_flags() -> GlobalArgs {
+        GlobalArgs {
             endpoints: vec!["a:1".to_owned()],
             zone: Some("a".to_owned()),
             keyspace: Some("k".to_owned()),
@@ -221,9 +224,9 @@ mod tests {
     }
 
     #[test]
-    fn profiles_survive_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("meridian/kv.toml");
+    fn profiles_round_trip_through_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("meridian/kv.toml");
         let home = from_flags(&all_flags());
         let profiles = Profiles {
             current: Some("home".to_owned()),
@@ -232,11 +235,11 @@ mod tests {
         profiles.save_to(&path).unwrap();
         let read = Profiles::load_from(&path).unwrap();
         assert_eq!(read, profiles);
-        assert_eq!(read.wanted(None).unwrap(), home);
+        assert_eq!(read.resolve(None).unwrap(), home);
     }
 
     #[test]
-    fn released_programs_know_every_field_that_is_written() {
+    fn only_fields_known_to_released_versions_are_written() {
         let written = Table::try_from(from_flags(&all_flags())).unwrap();
         let fields: Vec<&str> = written.keys().map(String::as_str).collect();
         let known = ["ca", "cert", "endpoints", "keyspace", "timeout", "zone"];
@@ -244,21 +247,21 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_of_a_later_program_hinders_only_who_uses_it_and_is_kept() {
-        let later =
+    fn profile_from_a_newer_version_is_preserved_and_fails_only_when_used() {
+        let newer =
             "[profile.home]\nendpoints = [\"a:1\"]\n\n[profile.later]\ncolour = \"MIGHAgEA\"\n";
-        let (_folder, path) = kept(later);
+        let (_dir, path) = write_profile_file(newer);
         let profiles = Profiles::load_from(&path).unwrap();
-        let wanted = |name: &str| profiles.wanted(Some(&name.to_owned()));
-        assert_eq!(wanted("home").unwrap().endpoints, ["a:1"]);
-        let failure = crate::human::failure(&wanted("later").unwrap_err()).unwrap();
+        let resolve = |name: &str| profiles.resolve(Some(&name.to_owned()));
+        assert_eq!(resolve("home").unwrap().endpoints, ["a:1"]);
+        let failure = crate::human::failure(&resolve("later").unwrap_err()).unwrap();
         assert!(
             failure.contains("`colour`") && !failure.contains("MIGH"),
             "{failure}"
         );
-        assert!(wanted("none").is_err());
+        assert!(resolve("none").is_err());
         profiles.save_to(&path).unwrap();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), later);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), newer);
     }
 
     #[test]
@@ -276,16 +279,16 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_named_in_the_error() {
-        let (_folder, path) = kept("curent = 1");
+    fn invalid_file_is_named_in_the_error() {
+        let (_dir, path) = write_profile_file("curent = 1");
         let failure = Profiles::load_from(&path).unwrap_err();
         assert!(crate::human::failure(&failure).unwrap().contains("kv.toml"));
     }
 
     #[test]
-    fn a_file_that_is_missing_holds_no_profiles() {
-        let folder = tempfile::tempdir().unwrap();
-        let profiles = Profiles::load_from(&folder.path().join("none")).unwrap();
+    fn missing_file_contains_no_profiles() {
+        let dir = tempfile::tempdir().unwrap();
+        let profiles = Profiles::load_from(&dir.path().join("none")).unwrap();
         assert_eq!(profiles, Profiles::default());
     }
 }

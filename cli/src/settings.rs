@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use meridian_client::{Client, ClientBuilder, Error, ErrorKind};
 
-use crate::args::Global;
+use crate::args::GlobalArgs;
 use crate::exit::Failure;
 use crate::parse;
 use crate::password;
 use crate::profile::{self, Profile, Profiles};
 
-const ENDPOINT_WITHOUT_SETTINGS: &str = "127.0.0.1:7400";
-const TIMEOUT_WITHOUT_SETTINGS: Duration = Duration::from_secs(5);
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The environment variables that contain settings. An unreadable one is an error, because ignoring
 /// it could direct the command to another cluster or keyspace.
-const VARIABLES: [&str; 8] = [
+const ENV_VARIABLES: [&str; 8] = [
     "KV_ENDPOINTS",
     "KV_ZONE",
     "KV_KEYSPACE",
@@ -31,7 +31,7 @@ const VARIABLES: [&str; 8] = [
 
 /// The environment variable with the path of a running demo's state file. `kv shell` uses it to
 /// find the demo cluster.
-pub(crate) const RECORD_VARIABLE: &str = "KV_DEMO";
+pub(crate) const DEMO_STATE_VARIABLE: &str = "KV_DEMO";
 
 /// The resolved settings of a command: which cluster to contact, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ pub(crate) struct Certificates {
 
 impl Settings {
     /// Resolves the settings from the flags, the environment and the profile file of this process.
-    pub(crate) fn from_process(global: &Global) -> Result<Self, Failure> {
-        for name in VARIABLES {
+    pub(crate) fn from_process(global: &GlobalArgs) -> Result<Self, Failure> {
+        for name in ENV_VARIABLES {
             if let Err(VarError::NotUnicode(_)) = std::env::var(name) {
                 return Err(Failure::usage(format!(
                     "environment variable {name} is not valid UTF-8"
@@ -83,17 +83,17 @@ impl Settings {
         let environment = |name: &str| std::env::var(name).ok();
         // If the environment points to a demo, ignore the current profile, which describes another
         // cluster.
-        let is_of_demo = environment(RECORD_VARIABLE).is_some();
+        let is_demo = environment(DEMO_STATE_VARIABLE).is_some();
         let profile = match &global.profile {
-            None if is_of_demo => Profile::default(),
-            wanted => Profiles::load()?.wanted(wanted.as_ref())?,
+            None if is_demo => Profile::default(),
+            profile_name => Profiles::load()?.resolve(profile_name.as_ref())?,
         };
         Self::resolve(global, environment, profile)
     }
 
     /// Resolves the settings from the flags alone. A demo is a separate cluster, so neither the
     /// environment nor a profile applies to it.
-    pub(crate) fn for_demo(global: &Global) -> Result<Self, Failure> {
+    pub(crate) fn for_demo(global: &GlobalArgs) -> Result<Self, Failure> {
         if global.user.is_some() {
             return Err(Failure::usage(
                 "the demo cluster does not use authentication: omit --user",
@@ -110,16 +110,16 @@ impl Settings {
     /// Merges the sources of settings by precedence. By convention, an empty environment variable
     /// counts as unset.
     fn resolve(
-        global: &Global,
+        global: &GlobalArgs,
         environment: impl Fn(&str) -> Option<String>,
         profile: Profile,
     ) -> Result<Self, Failure> {
         let environment = |name| environment(name).filter(|value| !value.is_empty());
         let endpoints = [
             global.endpoints.clone(),
-            environment("KV_ENDPOINTS").map_or_else(Vec::new, |list| split(&list)),
+            environment("KV_ENDPOINTS").map_or_else(Vec::new, |list| split_list(&list)),
             profile.endpoints,
-            vec![ENDPOINT_WITHOUT_SETTINGS.to_owned()],
+            vec![DEFAULT_ENDPOINT.to_owned()],
         ];
         let timeout = match environment("KV_TIMEOUT").or(profile.timeout) {
             Some(text) => parse::timeout(&text).map_err(|error| {
@@ -127,7 +127,7 @@ impl Settings {
                     "invalid timeout {text:?} in KV_TIMEOUT or the profile: {error}"
                 ))
             })?,
-            None => TIMEOUT_WITHOUT_SETTINGS,
+            None => DEFAULT_TIMEOUT,
         };
         let file = |flag: &Option<PathBuf>, name, profile| {
             let environment = || environment(name).map(PathBuf::from);
@@ -149,7 +149,7 @@ impl Settings {
             timeout: global.timeout.unwrap_or(timeout),
             session: global.session.clone(),
             forward: global.forward,
-            login: login(
+            login: read_login(
                 global.user.clone().or_else(|| environment("KV_USER")),
                 file(&global.password_file, "KV_PASSWORD_FILE", None),
             )?,
@@ -164,22 +164,22 @@ impl Settings {
     ///
     /// If no endpoint was configured, which is typical of a new cron job, the failure explains how
     /// to configure one.
-    pub(crate) fn explained(&self, error: Error) -> Failure {
+    pub(crate) fn connect_failure(&self, error: Error) -> Failure {
         if error.kind() != ErrorKind::Unavailable {
             return error.into();
         }
         let advice = match self.endpoints.as_slice() {
-            [only] if only == ENDPOINT_WITHOUT_SETTINGS => {
-                let profile = profile::whereabouts();
+            [only] if only == DEFAULT_ENDPOINT => {
+                let profile_hint = profile::location_hint();
                 format!(
-                    "kv tried only the default endpoint, {ENDPOINT_WITHOUT_SETTINGS}. Cron jobs and systemd units do not inherit your \
-                     shell's variables. Set KV_ENDPOINTS=HOST:PORT, pass --endpoints HOST:PORT, or use a profile ({profile})"
+                    "kv tried only the default endpoint, {DEFAULT_ENDPOINT}. Cron jobs and systemd units do not inherit your \
+                     shell's variables. Set KV_ENDPOINTS=HOST:PORT, pass --endpoints HOST:PORT, or use a profile ({profile_hint})"
                 )
             }
             [_] => return error.into(),
             several => format!("endpoints tried: {}", several.join(", ")),
         };
-        Failure::Unreached { error, advice }
+        Failure::WithAdvice { error, advice }
     }
 
     /// Returns a client builder with the endpoints, timeout, certificates and login of these
@@ -202,13 +202,13 @@ impl Settings {
 
     /// Returns these settings with the flags in `global` applied on top, for one command in
     /// `kv shell`.
-    pub(crate) fn overridden_by(&self, global: &Global) -> Result<Self, Failure> {
+    pub(crate) fn overridden_by(&self, global: &GlobalArgs) -> Result<Self, Failure> {
         let endpoints = if global.endpoints.is_empty() {
             self.endpoints.clone()
         } else {
             global.endpoints.clone()
         };
-        let login = login(global.user.clone(), global.password_file.clone())?;
+        let login = read_login(global.user.clone(), global.password_file.clone())?;
         Ok(Self {
             login: login.or_else(|| self.login.clone()),
             endpoints,
@@ -227,20 +227,20 @@ impl Settings {
 
 /// Returns the credentials for `user`, reading the password from `file` or from a prompt. Returns
 /// `None` if no user is set.
-fn login(user: Option<String>, file: Option<PathBuf>) -> Result<Option<Login>, Failure> {
+fn read_login(user: Option<String>, file: Option<PathBuf>) -> Result<Option<Login>, Failure> {
     match (user, file) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(Failure::usage(
             "a password file was specified without a user name: add --user NAME or set KV_USER",
         )),
         (Some(user), file) => {
-            let password = password::of_user(&user, file.as_deref())?;
+            let password = password::read_for_login(&user, file.as_deref())?;
             Ok(Some(Login { user, password }))
         }
     }
 }
 
-fn split(list: &str) -> Vec<String> {
+fn split_list(list: &str) -> Vec<String> {
     let parts = list.split(',').map(str::trim);
     parts
         .filter(|part| !part.is_empty())
@@ -277,10 +277,10 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_the_environment_and_that_over_the_profile() {
-        let flags = Global {
+    fn flags_override_the_environment_which_overrides_the_profile() {
+        let flags = GlobalArgs {
             zone: Some("flag".to_owned()),
-            ..Global::default()
+            ..GlobalArgs::default()
         };
         let settings = Settings::resolve(&flags, environment, profile()).unwrap();
         assert_eq!(settings.zone.as_deref(), Some("flag"));
@@ -292,52 +292,53 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_is_set_to_nothing_counts_as_unset() {
-        let flags = Global::default();
+    fn empty_variable_counts_as_unset() {
+        let flags = GlobalArgs::default();
         let settings = Settings::resolve(&flags, |_| Some(String::new()), profile()).unwrap();
         assert_eq!(settings.keyspace.as_deref(), Some("profile"));
         assert_eq!(settings.endpoints, ["profile:1"]);
     }
 
     #[test]
-    fn who_has_named_no_cluster_is_told_how() {
-        let told = |flags: &Global| {
+    fn connection_error_explains_how_to_configure_endpoints() {
+        let message_for = |flags: &GlobalArgs| {
             let settings = Settings::resolve(flags, |_| None, Profile::default()).unwrap();
-            let nobody = wire::Error {
+            let unavailable = wire::Error {
                 code: 14,
                 ..wire::Error::default()
             };
-            crate::human::failure(&settings.explained(nobody.into())).unwrap()
+            crate::human::failure(&settings.connect_failure(unavailable.into())).unwrap()
         };
-        let advice = told(&Global::default());
-        for way in ["KV_ENDPOINTS=", "--endpoints", "profile ("] {
-            assert!(advice.contains(way), "{advice}");
+        let advice = message_for(&GlobalArgs::default());
+        for option in ["KV_ENDPOINTS=", "--endpoints", "profile ("] {
+            assert!(advice.contains(option), "{advice}");
         }
-        let named = Global {
+        let named = GlobalArgs {
             endpoints: vec!["a:1".to_owned()],
-            ..Global::default()
+            ..GlobalArgs::default()
         };
-        assert!(!told(&named).contains("KV_ENDPOINTS"));
-        let several = Global {
+        assert!(!message_for(&named).contains("KV_ENDPOINTS"));
+        let several = GlobalArgs {
             endpoints: vec!["a:1".to_owned(), "b:2".to_owned()],
-            ..Global::default()
+            ..GlobalArgs::default()
         };
-        assert!(told(&several).ends_with("tried: a:1, b:2"));
+        assert!(message_for(&several).ends_with("tried: a:1, b:2"));
     }
 
     #[test]
-    fn without_anything_there_are_defaults() {
-        let settings = Settings::resolve(&Global::default(), |_| None, Profile::default()).unwrap();
-        assert_eq!(settings.endpoints, [ENDPOINT_WITHOUT_SETTINGS]);
+    fn defaults_apply_when_nothing_is_configured() {
+        let settings =
+            Settings::resolve(&GlobalArgs::default(), |_| None, Profile::default()).unwrap();
+        assert_eq!(settings.endpoints, [DEFAULT_ENDPOINT]);
         assert_eq!(settings.zone, None);
         assert_eq!(settings.timeout, Duration::from_secs(5));
     }
 
     #[test]
-    fn a_demo_heeds_flags_and_takes_no_certificate() {
-        let mut flags = Global {
+    fn demo_applies_flags_and_rejects_certificates() {
+        let mut flags = GlobalArgs {
             keyspace: Some("flag".to_owned()),
-            ..Global::default()
+            ..GlobalArgs::default()
         };
         let settings = Settings::for_demo(&flags).unwrap();
         assert_eq!(settings.keyspace.as_deref(), Some("flag"));
@@ -346,19 +347,19 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_timeout_in_the_environment_is_a_usage_error() {
+    fn malformed_timeout_in_the_environment_is_a_usage_error() {
         let environment = |name: &str| (name == "KV_TIMEOUT").then(|| "soon".to_owned());
         let failure =
-            Settings::resolve(&Global::default(), environment, Profile::default()).unwrap_err();
+            Settings::resolve(&GlobalArgs::default(), environment, Profile::default()).unwrap_err();
         assert_eq!(failure.code(), 2);
     }
 
     #[test]
-    fn a_line_in_a_shell_overrides_only_what_it_names() {
-        let base = Settings::resolve(&Global::default(), environment, profile()).unwrap();
-        let flags = Global {
+    fn shell_command_overrides_only_the_flags_that_it_sets() {
+        let base = Settings::resolve(&GlobalArgs::default(), environment, profile()).unwrap();
+        let flags = GlobalArgs {
             keyspace: Some("other".to_owned()),
-            ..Global::default()
+            ..GlobalArgs::default()
         };
         let settings = base.overridden_by(&flags).unwrap();
         assert_eq!(settings.keyspace.as_deref(), Some("other"));

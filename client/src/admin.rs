@@ -17,17 +17,17 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::client::{Client, Inner, Links};
+use crate::client::{Client, Inner, LinkPool};
 use crate::endpoints::Endpoints;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
 use crate::login::Channel;
-use crate::place::{Place, Wire};
+use crate::place::{NodeAddress, Transport};
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 
 /// Name of the gRPC health service that reports liveness.
-const LIVE: &str = "live";
+const LIVENESS_SERVICE: &str = "live";
 
 /// The readiness of a node, as reported by its gRPC health service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ pub struct NodeAdmin {
 /// Returns whether a call can be retried. This is the case if the node rejected it without effect
 /// and suggested a retry delay, as during a leader change, and `attempt` is below `ATTEMPTS_MAX`.
 fn may_repeat(error: &Error, attempt: u32) -> bool {
-    let refused = error.effect() == Effect::None && error.is_retryable();
-    refused && error.retry_after().is_some() && attempt < ATTEMPTS_MAX
+    let is_safe_to_retry = error.effect() == Effect::None && error.is_retryable();
+    is_safe_to_retry && error.retry_after().is_some() && attempt < ATTEMPTS_MAX
 }
 
 macro_rules! calls {
@@ -85,8 +85,8 @@ macro_rules! calls {
                 for attempt in 1.. {
                     let mut client = $service::new(self.channel.clone())
                         .max_decoding_message_size(crate::MESSAGE_SIZE_BYTES_MAX);
-                    let answer = self.$kind(client.$call(self.request(request.clone()))).await;
-                    match answer {
+                    let result = self.$kind(client.$call(self.request(request.clone()))).await;
+                    match result {
                         Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
                             tokio::time::sleep(backoff(attempt, rand::random())).await;
                         }
@@ -108,65 +108,65 @@ impl NodeAdmin {
         /// Returns a single-use link that opens this node's web console as the calling user.
         read console_open = console_open: ConsoleOpenRequest => ConsoleOpenResponse;
         /// Creates a keyspace.
-        within keyspace_create = keyspace_create: KeyspaceCreateRequest => KeyspaceCreateResponse;
+        invoke keyspace_create = keyspace_create: KeyspaceCreateRequest => KeyspaceCreateResponse;
         /// Returns the settings and state of one keyspace.
         read keyspace_show = keyspace_show: KeyspaceShowRequest => KeyspaceShowResponse;
         /// Lists all keyspaces.
         read keyspace_list = keyspace_list: KeyspaceListRequest => KeyspaceListResponse;
         /// Changes the replication mode or other settings of a keyspace.
-        within keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
+        invoke keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
         /// Lists the keys of one shard that received writes recovered from the former home zone
         /// after a mirror was promoted.
         read returned = returned: ReturnedRequest => ReturnedResponse;
         /// Deletes a keyspace and its data.
-        within keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
+        invoke keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
         /// Allows a zone to grant leases again after it lost its lease records with its disks.
         ///
         /// By calling this, the operator confirms that no client still holds one of the lost
         /// leases.
-        within keyspace_unlock = keyspace_unlock: KeyspaceUnlockRequest => KeyspaceUnlockResponse;
+        invoke keyspace_unlock = keyspace_unlock: KeyspaceUnlockRequest => KeyspaceUnlockResponse;
         /// Finishes a rolling upgrade by raising the cluster's feature level to that of the new
         /// release. This cannot be undone.
-        within upgrade_finish = upgrade_finish: UpgradeFinishRequest => UpgradeFinishResponse;
+        invoke upgrade_finish = upgrade_finish: UpgradeFinishRequest => UpgradeFinishResponse;
         /// Returns the state of the mirrors of a `snapshot` keyspace, optionally after sending them
         /// a new snapshot.
-        within mirror = mirror: MirrorRequest => MirrorResponse;
+        invoke mirror = mirror: MirrorRequest => MirrorResponse;
         /// Returns the replication lag from this node's zone to each other zone.
         read lag = lag: LagRequest => LagResponse;
         /// Returns a hash of the data in this node's zone, for comparison with other zones.
         read digest = digest: DigestRequest => DigestResponse;
         /// Injects a network partition by blocking a link at this node.
-        within fault_block = fault_block: FaultBlockRequest => FaultBlockResponse;
+        invoke fault_block = fault_block: FaultBlockRequest => FaultBlockResponse;
         /// Removes injected link faults at this node.
-        within fault_heal = fault_heal: FaultHealRequest => FaultHealResponse;
+        invoke fault_heal = fault_heal: FaultHealRequest => FaultHealResponse;
         /// Injects latency on a link at this node.
-        within fault_delay = fault_delay: FaultDelayRequest => FaultDelayResponse;
+        invoke fault_delay = fault_delay: FaultDelayRequest => FaultDelayResponse;
         /// Injects message loss on a link at this node.
-        within fault_loss = fault_loss: FaultLossRequest => FaultLossResponse;
+        invoke fault_loss = fault_loss: FaultLossRequest => FaultLossResponse;
         /// Lists the faults that are injected at this node.
         read fault_list = fault_list: FaultListRequest => FaultListResponse;
     }
 
     calls! { NodesClient:
         /// Registers a new node, which can then be started with `kv-node --join`.
-        within node_add = add: NodeAddRequest => NodeResponse;
+        invoke node_add = add: NodeAddRequest => NodeResponse;
         /// Changes the address of a node.
-        within node_move = r#move: NodeMoveRequest => NodeResponse;
+        invoke node_move = r#move: NodeMoveRequest => NodeResponse;
         /// Starts or cancels the draining of a node, which moves its replicas to other nodes.
-        within node_drain = drain: NodeDrainRequest => NodeResponse;
+        invoke node_drain = drain: NodeDrainRequest => NodeResponse;
         /// Removes a drained node from the cluster.
-        within node_remove = remove: NodeRemoveRequest => NodeResponse;
+        invoke node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.
-        within zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
+        invoke zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
         /// Adds a witness zone, whose nodes vote in the Raft group that stores the catalog but
         /// store no keys.
-        within witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
+        invoke witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Removes a zone that has no nodes and no keyspaces.
-        within zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
+        invoke zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
         /// Retires a zone that is permanently lost, so that the cluster continues without it.
-        within zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
+        invoke zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
         /// Makes this node transfer all of its leaderships and lead no shard until it is restarted.
-        within node_rest = rest: NodeRestRequest => NodeRestResponse;
+        invoke node_rest = rest: NodeRestRequest => NodeRestResponse;
     }
 
     calls! { BackupsClient:
@@ -174,16 +174,16 @@ impl NodeAdmin {
         /// open [`View`](crate::View).
         read backup_changed = changed: ChangedRequest => ChangedResponse;
         /// Records the start of a backup. Call it before opening the backup's view.
-        within backup_begin = backup_begin: BackupBeginRequest => BackupBeginResponse;
+        invoke backup_begin = backup_begin: BackupBeginRequest => BackupBeginResponse;
         /// Records that a backup is complete.
-        within backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
+        invoke backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
         /// Starts a restore by creating a keyspace that clients cannot access yet.
-        within restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
+        invoke restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
         /// Sends versions to a keyspace that is being restored, and returns the progress of earlier
         /// calls. The call is idempotent.
         read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
-        within restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
+        invoke restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
     }
 
     calls! { UsersClient:
@@ -194,27 +194,27 @@ impl NodeAdmin {
         /// Lists users and roles.
         read user_list = list: UserListRequest => UserListResponse;
         /// Creates a role.
-        within role_create = role_create: RoleCreateRequest => AccessResponse;
+        invoke role_create = role_create: RoleCreateRequest => AccessResponse;
         /// Deletes a role.
-        within role_delete = role_delete: RoleDeleteRequest => AccessResponse;
+        invoke role_delete = role_delete: RoleDeleteRequest => AccessResponse;
         /// Grants permissions to a role.
-        within role_grant = role_grant: RoleGrantRequest => AccessResponse;
+        invoke role_grant = role_grant: RoleGrantRequest => AccessResponse;
         /// Revokes permissions from a role.
-        within role_revoke = role_revoke: RoleRevokeRequest => AccessResponse;
+        invoke role_revoke = role_revoke: RoleRevokeRequest => AccessResponse;
         /// Creates a user.
-        within user_create = user_create: UserCreateRequest => AccessResponse;
+        invoke user_create = user_create: UserCreateRequest => AccessResponse;
         /// Assigns roles to a user or removes them.
-        within user_roles = user_roles: UserRolesRequest => AccessResponse;
+        invoke user_roles = user_roles: UserRolesRequest => AccessResponse;
         /// Sets or removes a user's password.
-        within user_password = user_password: UserPasswordRequest => AccessResponse;
+        invoke user_password = user_password: UserPasswordRequest => AccessResponse;
         /// Revokes all certificates issued to a user so far.
-        within user_revoke = user_revoke: UserRevokeRequest => AccessResponse;
+        invoke user_revoke = user_revoke: UserRevokeRequest => AccessResponse;
         /// Deletes a user.
-        within user_delete = user_delete: UserDeleteRequest => AccessResponse;
+        invoke user_delete = user_delete: UserDeleteRequest => AccessResponse;
         /// Exports users and roles, including password hashes, for import into another cluster.
         read user_export = export: UserExportRequest => UserExportResponse;
         /// Imports one user that was exported from another cluster.
-        within user_import = import: UserImportRequest => AccessResponse;
+        invoke user_import = import: UserImportRequest => AccessResponse;
     }
 
     /// Creates a handle for the node at `addr`, without TLS and without fetching the topology.
@@ -224,22 +224,22 @@ impl NodeAdmin {
             zone: String::new(),
             node: String::new(),
             addr: addr.to_owned(),
-            channel: Wire::default().channel(&Place::anybody_at(addr))?,
+            channel: Transport::default().channel(&NodeAddress::unnamed(addr))?,
             timeout,
             fault_for_ms: 0,
         })
     }
 
-    pub(crate) fn of_nobody_known(
-        place: &Place,
-        links: &Links,
+    pub(crate) fn from_address(
+        address: &NodeAddress,
+        links: &LinkPool,
         timeout: Duration,
     ) -> Result<Self, Error> {
         Ok(Self {
             zone: String::new(),
             node: String::new(),
-            addr: place.addr.clone(),
-            channel: links.to(place)?.channel(),
+            addr: address.addr.clone(),
+            channel: links.get_or_create(address)?.channel(),
             timeout,
             fault_for_ms: 0,
         })
@@ -255,18 +255,18 @@ impl NodeAdmin {
 
     /// Queries the node's gRPC health service for readiness.
     pub async fn health(&self) -> Result<Health, Error> {
-        self.health_of("").await
+        self.check_health("").await
     }
 
     /// Returns whether the node process at `addr` is alive, even if it cannot serve requests.
     ///
     /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(addr: &str, timeout: Duration) -> Result<bool, Error> {
-        Self::at(addr, timeout)?.lives().await
+        Self::at(addr, timeout)?.check_liveness().await
     }
 
-    async fn lives(&self) -> Result<bool, Error> {
-        match self.health_of(LIVE).await {
+    async fn check_liveness(&self) -> Result<bool, Error> {
+        match self.check_health(LIVENESS_SERVICE).await {
             Ok(health) => Ok(health == Health::Serving),
             // Older releases have no liveness service. The response itself proves that the node is
             // alive.
@@ -275,13 +275,13 @@ impl NodeAdmin {
         }
     }
 
-    async fn health_of(&self, service: &str) -> Result<Health, Error> {
+    async fn check_health(&self, service: &str) -> Result<Health, Error> {
         let mut client = HealthClient::new(self.channel.clone());
         let request = self.request(HealthCheckRequest {
             service: service.to_owned(),
         });
-        let answer = self.read(client.check(request)).await?;
-        match answer.status() {
+        let response = self.read(client.check(request)).await?;
+        match response.status() {
             ServingStatus::Serving => Ok(Health::Serving),
             ServingStatus::NotServing | ServingStatus::Unknown | ServingStatus::ServiceUnknown => {
                 Ok(Health::NotServing)
@@ -304,17 +304,17 @@ impl NodeAdmin {
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Error> {
-        self.within(call).await.map_err(Error::without_effect)
+        self.invoke(call).await.map_err(Error::without_effect)
     }
 
-    async fn within<T>(
+    async fn invoke<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Error> {
         match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(link::explain(&self.addr, &status)),
-            Err(_elapsed) => Err(Error::unanswered(format!(
+            Ok(Err(status)) => Err(link::status_to_error(&self.addr, &status)),
+            Err(_elapsed) => Err(Error::outcome_unknown(format!(
                 "request to {} timed out",
                 self.addr
             ))),
@@ -323,17 +323,17 @@ impl NodeAdmin {
 }
 
 /// Returns whether the node process at the first endpoint is alive.
-pub(crate) async fn first_lives(
+pub(crate) async fn is_first_endpoint_alive(
     endpoints: &Endpoints,
-    links: &Links,
+    links: &LinkPool,
     timeout: Duration,
 ) -> Result<bool, Error> {
-    let first = endpoints.places().first();
-    let place = first.ok_or_else(|| {
+    let first = endpoints.addresses().first();
+    let address = first.ok_or_else(|| {
         Error::invalid("no endpoint given: specify the HOST:PORT of at least one node")
     })?;
-    NodeAdmin::of_nobody_known(place, links, timeout)?
-        .lives()
+    NodeAdmin::from_address(address, links, timeout)?
+        .check_liveness()
         .await
 }
 
@@ -380,7 +380,7 @@ impl Admin {
         F: Future<Output = Result<T, Error>>,
     {
         let nodes = self.nodes();
-        first_answer(nodes, &call)
+        first_success(nodes, &call)
             .await
             .map_err(|failed| failed.error)
     }
@@ -401,10 +401,10 @@ impl Admin {
             }
         }
         zones.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let asked = zones
+        let calls = zones
             .into_iter()
-            .map(|(_, nodes)| first_answer(nodes, &call));
-        join_all(asked).await
+            .map(|(_, nodes)| first_success(nodes, &call));
+        join_all(calls).await
     }
 
     /// Runs `call` on every node concurrently, and returns each node with its result.
@@ -415,11 +415,11 @@ impl Admin {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let asked = self.nodes().into_iter().map(|node| {
-            let answer = call(node.clone());
-            async move { (node, answer.await) }
+        let calls = self.nodes().into_iter().map(|node| {
+            let result = call(node.clone());
+            async move { (node, result.await) }
         });
-        join_all(asked).await
+        join_all(calls).await
     }
 
     /// Fetches the topology again, so that the client sees recent changes to nodes, zones and
@@ -429,33 +429,34 @@ impl Admin {
     }
 }
 
-async fn first_answer<T, F>(
+async fn first_success<T, F>(
     nodes: Vec<NodeAdmin>,
     call: &impl Fn(NodeAdmin) -> F,
 ) -> Result<T, Failed>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut last = None;
+    let mut last_failure = None;
     for node in nodes {
         let (zone, name) = (node.zone.clone(), node.node.clone());
         match call(node).await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(error) => {
-                let may_pass = error.is_retryable() || error.reason() == reason::UNIMPLEMENTED;
-                let go_on = may_pass && error.effect() == Effect::None;
-                last = Some(Failed {
+                let is_node_specific =
+                    error.is_retryable() || error.reason() == reason::UNIMPLEMENTED;
+                let try_next = is_node_specific && error.effect() == Effect::None;
+                last_failure = Some(Failed {
                     zone,
                     node: name,
                     error,
                 });
-                if !go_on {
+                if !try_next {
                     break;
                 }
             }
         }
     }
-    Err(last.unwrap_or_else(|| Failed {
+    Err(last_failure.unwrap_or_else(|| Failed {
         zone: String::new(),
         node: String::new(),
         error: Error::unreachable(

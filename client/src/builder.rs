@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::DEFAULT_KEYSPACE;
-use crate::admin::first_lives;
-use crate::client::{Client, Inner, Links};
-use crate::discover::first_contact;
+use crate::admin::is_first_endpoint_alive;
+use crate::client::{Client, Inner, LinkPool};
+use crate::discover::discover_initial;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::login::Login;
-use crate::place::Wire;
+use crate::place::Transport;
 use crate::routes::Routes;
 
 /// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.
@@ -28,14 +28,14 @@ pub struct ClientBuilder {
     pub(crate) timeout: Duration,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
-    pub(crate) login: Option<Named>,
+    pub(crate) login: Option<Credentials>,
 }
 
 /// A user name and password. The `Debug` output omits the password.
 #[derive(Clone)]
-pub(crate) struct Named(String, String);
+pub(crate) struct Credentials(String, String);
 
-impl fmt::Debug for Named {
+impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -137,17 +137,17 @@ impl ClientBuilder {
     /// Nodes accept passwords only over TLS or from their own machine.
     #[must_use]
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
-        self.login = Some(Named(name.into(), password.into()));
+        self.login = Some(Credentials(name.into(), password.into()));
         self
     }
 
-    fn wire(&self) -> Result<Wire, Error> {
+    fn build_transport(&self) -> Result<Transport, Error> {
         let login = match &self.login {
-            Some(Named(name, password)) => Login::new(name, password)?,
+            Some(Credentials(name, password)) => Login::new(name, password)?,
             None => Login::default(),
         };
-        let wire = Wire::new(self.ca.clone(), self.cert.clone())?;
-        Ok(wire.in_name_of(login))
+        let transport = Transport::new(self.ca.clone(), self.cert.clone())?;
+        Ok(transport.with_login(login))
     }
 
     /// Returns whether the node process at the first endpoint is alive, even if it cannot serve
@@ -155,8 +155,8 @@ impl ClientBuilder {
     ///
     /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(self) -> Result<bool, Error> {
-        let links = Links::new(self.wire()?);
-        first_lives(&Endpoints::new(&self.endpoints)?, &links, self.timeout).await
+        let links = LinkPool::new(self.build_transport()?);
+        is_first_endpoint_alive(&Endpoints::new(&self.endpoints)?, &links, self.timeout).await
     }
 
     /// Fetches the cluster topology from an endpoint and returns the client.
@@ -171,11 +171,13 @@ impl ClientBuilder {
                 self.endpoints.len()
             )));
         }
-        let links = Links::new(self.wire()?);
+        let links = LinkPool::new(self.build_transport()?);
         let endpoints = Endpoints::new(&self.endpoints)?;
-        let finds_zone = self.zone.is_none();
-        let topology = first_contact(&endpoints, &links, self.timeout, finds_zone).await?;
-        let routes = Routes::new(&topology, self.zone.as_deref(), |place| links.to(place))?;
+        let selects_zone = self.zone.is_none();
+        let topology = discover_initial(&endpoints, &links, self.timeout, selects_zone).await?;
+        let routes = Routes::new(&topology, self.zone.as_deref(), |address| {
+            links.get_or_create(address)
+        })?;
         links.retain(&routes);
         let keyspace = self.keyspace.clone();
         Ok(Client::from_parts(

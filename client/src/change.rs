@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_holds_the_same_text_is_the_same_change() {
+    fn string_and_byte_types_convert_to_the_same_put() {
         let name = String::from("Ada");
         let changes: [Change; 9] = [
             "Ada".into(),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_deletes_and_an_empty_text_does_not() {
+    fn none_converts_to_delete_and_empty_string_to_put() {
         assert_eq!(Change::from(None::<&str>), Change::Delete);
         assert_eq!(Change::from(Some("")), Change::Put(Bytes::new()));
     }

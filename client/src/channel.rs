@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyStream, StreamBody};
-use meridian_tls::{Dial, connect_plain, connector};
+use meridian_tls::{Dialer as TlsDialer, connect_plain, connector};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -47,7 +47,7 @@ pub(crate) type PinnedCluster = Arc<OnceLock<Identity>>;
 pub(crate) struct Dialer {
     endpoint: Endpoint,
     /// The TLS settings, or `None` for plain text.
-    tls: Option<Dial>,
+    tls: Option<TlsDialer>,
     current: Mutex<Option<Arc<Connection>>>,
 }
 
@@ -61,7 +61,7 @@ struct Connection {
 }
 
 impl Dialer {
-    pub(crate) fn new(endpoint: Endpoint, tls: Option<Dial>) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, tls: Option<TlsDialer>) -> Self {
         Self {
             endpoint,
             tls,
@@ -91,7 +91,7 @@ impl Dialer {
                 let dial = dial.clone();
                 async move {
                     // Load a renewed certificate, if there is one, before each new connection.
-                    dial.keeper.refresh();
+                    dial.reloader.refresh();
                     dial.connect(&authority).await
                 }
             }),
@@ -130,7 +130,7 @@ impl Dialer {
                     // no effect.
                     let stream = timeout(CONNECT_TIME_MAX, connecting)
                         .await
-                        .unwrap_or_else(|_late| Err(timed_out()))?;
+                        .unwrap_or_else(|_elapsed| Err(connect_timeout_error()))?;
                     has_connected.store(true, Ordering::Release);
                     Ok(stream)
                 }
@@ -158,12 +158,12 @@ impl Connection {
                 // A status without a source error is a response from the server. Return it
                 // unchanged to preserve its reason.
                 if std::error::Error::source(&status).is_some() {
-                    not_sent(status)
+                    not_sent_status(status)
                 } else {
                     status
                 }
             }),
-            Err(_late) => Err(not_sent(timed_out())),
+            Err(_elapsed) => Err(not_sent_status(connect_timeout_error())),
         }
     }
 }
@@ -217,7 +217,7 @@ impl VerifiedChannel {
         let Some(cluster) = self.cluster.get() else {
             return Ok(());
         };
-        let (found, verdict) = match connection.identify(&self.login).await? {
+        let (found, admission) = match connection.identify(&self.login).await? {
             Handshake::Complete(found) => (found, Ok(())),
             Handshake::NotAdmitted(found, _) if is_diagnostic => (found, Ok(())),
             Handshake::NotAdmitted(found, rejection) => (found, Err(rejection)),
@@ -231,9 +231,9 @@ impl VerifiedChannel {
         };
         if let Err(mismatch) = expected.check(&found) {
             self.dialer.discard(connection);
-            return Err(not_sent(mismatch));
+            return Err(not_sent_status(mismatch));
         }
-        verdict
+        admission
     }
 }
 
@@ -258,11 +258,11 @@ fn lazy_body(unsent: &Arc<Mutex<Option<Body>>>) -> Body {
     Body::new(StreamBody::new(body.flat_map(BodyStream::new)))
 }
 
-fn not_sent(cause: impl std::error::Error + Send + Sync + 'static) -> Status {
+fn not_sent_status(cause: impl std::error::Error + Send + Sync + 'static) -> Status {
     Status::from_error(Box::new(ConnectError(Box::new(cause))))
 }
 
-fn timed_out() -> io::Error {
+fn connect_timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "connection attempt timed out")
 }
 

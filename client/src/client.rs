@@ -11,19 +11,19 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::builder::ClientBuilder;
-use crate::cache::own::Caches;
+use crate::cache::own::CacheRegistry;
 use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::execute::{Execution, may_leave_zone};
+use crate::execute::{RetryLoop, can_fail_over};
 use crate::identity::Identity;
 use crate::ids::SessionToken;
 use crate::link::{Link, Reply};
-use crate::place::{Place, Wire};
+use crate::place::{NodeAddress, Transport};
 use crate::results::ServedBy;
-use crate::retry::{Budget, attempt_time};
-use crate::routes::{Reach, Routes};
-use crate::session::{Borne, Session};
+use crate::retry::{RetryBudget, attempt_timeout};
+use crate::routes::{Routes, RoutingScope};
+use crate::session::{RequestTokens, Session};
 
 /// Minimum interval between background refreshes of the topology.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,52 +34,58 @@ pub(crate) struct Inner {
     pub(crate) stay_in_zone: bool,
     pub(crate) forward: bool,
     pub(crate) timeout: Duration,
-    pub(crate) budget: Budget,
-    pub(crate) caches: Caches,
+    pub(crate) budget: RetryBudget,
+    pub(crate) caches: CacheRegistry,
     routes: RwLock<Arc<Routes>>,
-    links: Arc<Links>,
-    refreshed: Mutex<Instant>,
-    turn: AtomicUsize,
+    links: Arc<LinkPool>,
+    last_refresh: Mutex<Instant>,
+    rotation: AtomicUsize,
 }
 
 /// The client's links, one per address and node name. Links are reused when the topology changes.
-pub(crate) struct Links {
-    wire: Wire,
-    known: Mutex<HashMap<Place, Arc<Link>>>,
+pub(crate) struct LinkPool {
+    transport: Transport,
+    by_address: Mutex<HashMap<NodeAddress, Arc<Link>>>,
 }
 
-impl Links {
-    pub(crate) fn new(wire: Wire) -> Self {
+impl LinkPool {
+    pub(crate) fn new(transport: Transport) -> Self {
         Self {
-            wire,
-            known: Mutex::default(),
+            transport,
+            by_address: Mutex::default(),
         }
     }
 
-    pub(crate) fn to(&self, place: &Place) -> Result<Arc<Link>, Error> {
-        let mut links = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(link) = links.get(place) {
+    pub(crate) fn get_or_create(&self, address: &NodeAddress) -> Result<Arc<Link>, Error> {
+        let mut links = self
+            .by_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(link) = links.get(address) {
             return Ok(Arc::clone(link));
         }
         // Share the connection that is already open to an endpoint at this address, so that a
         // short-lived client does not have to open a second one.
-        let endpoint = links.get(&Place::anybody_at(&place.addr));
-        let link = Arc::new(match endpoint.filter(|_| self.wire.is_plain()) {
-            Some(endpoint) => endpoint.renamed(place),
-            None => Link::new(place, &self.wire)?,
+        let endpoint = links.get(&NodeAddress::unnamed(&address.addr));
+        let link = Arc::new(match endpoint.filter(|_| self.transport.is_plain()) {
+            Some(endpoint) => endpoint.share_connection(address),
+            None => Link::new(address, &self.transport)?,
         });
-        links.insert(place.clone(), Arc::clone(&link));
+        links.insert(address.clone(), Arc::clone(&link));
         Ok(link)
     }
 
     /// Restricts all links to the cluster that `server` belongs to.
     pub(crate) fn pin_cluster(&self, server: Identity) {
-        self.wire.pin_cluster(server);
+        self.transport.pin_cluster(server);
     }
 
     /// Drops the links to endpoints and to nodes that `routes` no longer lists.
     pub(crate) fn retain(&self, routes: &Routes) {
-        let mut links = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self
+            .by_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         links.retain(|_, link| {
             routes
                 .nodes
@@ -93,7 +99,7 @@ impl Inner {
     pub(crate) fn new(
         builder: ClientBuilder,
         endpoints: Endpoints,
-        links: Links,
+        links: LinkPool,
         routes: Routes,
     ) -> Self {
         Self {
@@ -101,12 +107,12 @@ impl Inner {
             stay_in_zone: builder.stay_in_zone,
             forward: builder.forward,
             timeout: builder.timeout,
-            budget: Budget::new(),
-            caches: Caches::default(),
+            budget: RetryBudget::new(),
+            caches: CacheRegistry::default(),
             routes: RwLock::new(Arc::new(routes)),
             links: Arc::new(links),
-            refreshed: Mutex::new(Instant::now()),
-            turn: AtomicUsize::new(rand::random_range(0..1024)),
+            last_refresh: Mutex::new(Instant::now()),
+            rotation: AtomicUsize::new(rand::random_range(0..1024)),
         }
     }
 
@@ -116,19 +122,19 @@ impl Inner {
     /// A refresh is normally triggered by a failed connection, which cannot happen while there is
     /// no node to connect to.
     pub(crate) fn routes(self: &Arc<Self>) -> Arc<Routes> {
-        let routes = self.known_routes();
-        if !routes.has_home_nodes() {
+        let routes = self.cached_routes();
+        if !routes.has_local_nodes() {
             self.refresh_soon();
         }
         routes
     }
 
-    fn known_routes(&self) -> Arc<Routes> {
+    fn cached_routes(&self) -> Arc<Routes> {
         Arc::clone(&self.routes.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_rotation(&self) -> usize {
+        self.rotation.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Refreshes the topology in the background, unless a refresh started within
@@ -139,14 +145,14 @@ impl Inner {
             return;
         };
         {
-            let mut refreshed = self
-                .refreshed
+            let mut last_refresh = self
+                .last_refresh
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
-            if refreshed.elapsed() < REFRESH_INTERVAL {
+            if last_refresh.elapsed() < REFRESH_INTERVAL {
                 return;
             }
-            *refreshed = Instant::now();
+            *last_refresh = Instant::now();
         }
         let inner = Arc::clone(self);
         runtime.spawn(async move {
@@ -158,35 +164,37 @@ impl Inner {
 
     /// Fetches the topology from the known nodes or the endpoints, and replaces the routes.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let known = self.known_routes();
-        let nodes = known.nodes.iter();
-        let nodes: Vec<Place> = nodes
-            .map(|node| Place::of(&node.name, &node.addr))
+        let current = self.cached_routes();
+        let nodes = current.nodes.iter();
+        let nodes: Vec<NodeAddress> = nodes
+            .map(|node| NodeAddress::named(&node.name, &node.addr))
             .collect();
         let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await?;
         // The client keeps its zone even if that zone was retired, because the zone may be rebuilt.
-        let routes = Routes::with_home(&topology, &known.home, |place| self.links.to(place))?;
+        let routes = Routes::with_local_zone(&topology, &current.local_zone, |address| {
+            self.links.get_or_create(address)
+        })?;
         self.links.retain(&routes);
         *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(routes);
         Ok(())
     }
 
     /// Returns the zones to which an operation may be sent.
-    pub(crate) fn reach(&self, operation: &Operation) -> Reach {
-        if may_leave_zone(operation) {
-            self.anywhere()
+    pub(crate) fn scope_for(&self, operation: &Operation) -> RoutingScope {
+        if can_fail_over(operation) {
+            self.widest_scope()
         } else {
-            Reach::Home
+            RoutingScope::Local
         }
     }
 
     /// Returns `RoutingScope::AnyZone`, or `RoutingScope::Local` if the client was built with
     /// `stay_in_zone`.
-    pub(crate) fn anywhere(&self) -> Reach {
+    pub(crate) fn widest_scope(&self) -> RoutingScope {
         if self.stay_in_zone {
-            Reach::Home
+            RoutingScope::Local
         } else {
-            Reach::Anywhere
+            RoutingScope::AnyZone
         }
     }
 }
@@ -253,16 +261,16 @@ impl Client {
 
     /// Returns the session token to send: the request's own token if it has one, otherwise that of
     /// the client's session.
-    pub(crate) fn bear(&self, own: &SessionToken) -> Borne {
+    pub(crate) fn request_tokens(&self, request_token: &SessionToken) -> RequestTokens {
         match &self.session {
-            Some(session) if own.is_empty() => session.bear(),
-            Some(_) | None => Borne::of(own.clone()),
+            Some(session) if request_token.is_empty() => session.request_tokens(),
+            Some(_) | None => RequestTokens::from_token(request_token.clone()),
         }
     }
 
-    pub(crate) fn brought(&self, borne: &Borne, token: &SessionToken) {
+    pub(crate) fn update_session(&self, tokens: &RequestTokens, token: &SessionToken) {
         if let Some(session) = &self.session {
-            session.brought(borne, token);
+            session.record_response(tokens, token);
         }
     }
 
@@ -272,7 +280,7 @@ impl Client {
 
     /// Returns the name of the client's zone, whose nodes receive its requests first.
     pub fn zone(&self) -> String {
-        self.inner.routes().home.clone()
+        self.inner.routes().local_zone.clone()
     }
 
     /// Executes one operation given as a protobuf message, with routing and retries.
@@ -281,26 +289,30 @@ impl Client {
     /// without an op id is assigned one. Failures are returned as `Err`, never as
     /// [`Outcome::Error`].
     pub async fn operate(&self, operation: Operation) -> Result<Outcome, Error> {
-        let reach = self.inner.reach(&operation);
-        let reply = self.execute(operation, reach).await?;
+        let scope = self.inner.scope_for(&operation);
+        let reply = self.execute(operation, scope).await?;
         Ok(reply.outcome)
     }
 
-    pub(crate) async fn operate_named(
+    pub(crate) async fn operate_with_node(
         &self,
         operation: Operation,
     ) -> Result<(Outcome, Arc<wire::ServedBy>), Error> {
-        let reach = self.inner.reach(&operation);
-        let reply = self.execute(operation, reach).await?;
+        let scope = self.inner.scope_for(&operation);
+        let reply = self.execute(operation, scope).await?;
         Ok((reply.outcome, reply.via))
     }
 
-    pub(crate) async fn execute(&self, operation: Operation, reach: Reach) -> Result<Reply, Error> {
-        let written = self.inner.caches.written_by(&operation);
-        let reply = Execution::new(&self.inner, &self.keyspace, operation, reach)
+    pub(crate) async fn execute(
+        &self,
+        operation: Operation,
+        scope: RoutingScope,
+    ) -> Result<Reply, Error> {
+        let written_keys = self.inner.caches.written_keys(&operation);
+        let reply = RetryLoop::new(&self.inner, &self.keyspace, operation, scope)
             .run()
             .await;
-        self.inner.caches.forget(&self.keyspace, &written);
+        self.inner.caches.evict(&self.keyspace, &written_keys);
         reply
     }
 
@@ -311,11 +323,11 @@ impl Client {
         zone: Option<&str>,
     ) -> Result<wire::ScanResponse, Error> {
         let operation = Operation::Scan(scan);
-        let reach = match zone {
-            Some(zone) => Reach::Zone(zone.to_owned()),
-            None => self.inner.reach(&operation),
+        let scope = match zone {
+            Some(zone) => RoutingScope::Zone(zone.to_owned()),
+            None => self.inner.scope_for(&operation),
         };
-        let reply = self.execute(operation, reach).await?;
+        let reply = self.execute(operation, scope).await?;
         match reply.outcome {
             Outcome::Scan(mut page) => {
                 page.served_by
@@ -326,7 +338,7 @@ impl Client {
             | Outcome::Write(_)
             | Outcome::Transact(_)
             | Outcome::Validate(_)
-            | Outcome::Error(_) => Err(wrong_kind()),
+            | Outcome::Error(_) => Err(wrong_result_type()),
         }
     }
 
@@ -334,29 +346,34 @@ impl Client {
     ///
     /// The time comes from the first node of the client's zone that responds.
     pub async fn time_ms(&self) -> Result<u64, Error> {
-        let until = Instant::now() + self.inner.timeout;
+        let deadline = Instant::now() + self.inner.timeout;
         let routes = self.inner.routes();
-        let nodes = routes.order(&self.keyspace, None, &Reach::Home, self.inner.next_turn());
-        let mut last = Error::no_node_in(&routes.home);
+        let nodes = routes.candidates(
+            &self.keyspace,
+            None,
+            &RoutingScope::Local,
+            self.inner.next_rotation(),
+        );
+        let mut last_error = Error::no_node_in(&routes.local_zone);
         for node in nodes {
-            let left = until.saturating_duration_since(Instant::now());
+            let remaining = deadline.saturating_duration_since(Instant::now());
             match node
                 .link
-                .stamp_ms(Instant::now() + attempt_time(left))
+                .stamp_ms(Instant::now() + attempt_timeout(remaining))
                 .await
             {
                 Ok(stamp_ms) => return Ok(stamp_ms),
-                Err(error) => last = error.without_effect(),
+                Err(error) => last_error = error.without_effect(),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Returns the node that the client would currently try first for a request that needs no
     /// leader. It does not contact the node.
     pub fn nearest(&self) -> Option<ServedBy> {
         let routes = self.inner.routes();
-        let node = routes.first(&self.keyspace, None, &Reach::Anywhere, 0)?;
+        let node = routes.first_candidate(&self.keyspace, None, &RoutingScope::AnyZone, 0)?;
         Some(ServedBy {
             zone: node.zone.clone(),
             node: node.name.clone(),
@@ -364,8 +381,8 @@ impl Client {
     }
 }
 
-pub(crate) fn wrong_kind() -> Error {
-    Error::bad_answer(
+pub(crate) fn wrong_result_type() -> Error {
+    Error::bad_response(
         "invalid response from the node: the result type does not match the operation that was sent",
     )
 }

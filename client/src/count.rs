@@ -6,11 +6,11 @@ use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, wrong_kind};
-use crate::entry::{Entry, not_a_number, number_of};
+use crate::client::{Client, wrong_result_type};
+use crate::entry::{Entry, not_a_number, parse_counter};
 use crate::error::Error;
 use crate::ids::OpId;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadOptions, WriteOptions, millis};
 use crate::results::Written;
@@ -38,10 +38,10 @@ impl Client {
         by: i64,
         options: &WriteOptions,
     ) -> impl Future<Output = Result<Added, Error>> + Send + use<'_, K> {
-        let (key, options) = (bytes_of(key), options.clone());
+        let (key, options) = (copy_bytes(key), options.clone());
         async move {
-            check_plain(&options)?;
-            let borne = self.bear(&options.session);
+            check_supported_options(&options)?;
+            let tokens = self.request_tokens(&options.session);
             let add = Operation::Add(wire::Add {
                 expires_at_ms: 0,
                 key: key.clone(),
@@ -49,20 +49,20 @@ impl Client {
                 level: options.level.to_wire(),
                 op_id: options.op_id.map(OpId::to_wire),
                 ttl_ms: ttl_ms(options.ttl),
-                session: borne.token.as_bytes().clone(),
+                session: tokens.token.as_bytes().clone(),
                 renews: false,
             });
             let Outcome::Write(write) = self.operate(add).await? else {
-                return Err(wrong_kind());
+                return Err(wrong_result_type());
             };
             let sum = write.number;
             let sum = sum.ok_or_else(|| {
-                Error::bad_answer(
+                Error::bad_response(
                     "invalid response from the node: the result of the counter increment does not include the new value",
                 )
             })?;
             let written = Written::from_wire(key, write);
-            self.brought(&borne, &written.session);
+            self.update_session(&tokens, &written.session);
             Ok(Added { sum, written })
         }
     }
@@ -75,23 +75,23 @@ impl Client {
         ttl: Option<Duration>,
         options: &WriteOptions,
     ) -> impl Future<Output = Result<Written, Error>> + Send + use<'_, K> {
-        let (key, options) = (bytes_of(key), options.clone());
+        let (key, options) = (copy_bytes(key), options.clone());
         async move {
-            check_plain(&options)?;
-            let borne = self.bear(&options.session);
+            check_supported_options(&options)?;
+            let tokens = self.request_tokens(&options.session);
             let expire = Operation::Expire(wire::Expire {
                 expires_at_ms: 0,
                 key: key.clone(),
                 ttl_ms: ttl_ms(ttl),
                 level: options.level.to_wire(),
                 op_id: options.op_id.map(OpId::to_wire),
-                session: borne.token.as_bytes().clone(),
+                session: tokens.token.as_bytes().clone(),
             });
             let Outcome::Write(write) = self.operate(expire).await? else {
-                return Err(wrong_kind());
+                return Err(wrong_result_type());
             };
             let written = Written::from_wire(key, write);
-            self.brought(&borne, &written.session);
+            self.update_session(&tokens, &written.session);
             Ok(written)
         }
     }
@@ -105,7 +105,7 @@ impl Client {
         key: K,
         options: &ReadOptions,
     ) -> impl Future<Output = Result<Entry, Error>> + Send + use<'_, K> {
-        let (key, options) = (bytes_of(key), options.clone());
+        let (key, options) = (copy_bytes(key), options.clone());
         async move { self.read(key, &options, true).await }
     }
 }
@@ -133,13 +133,13 @@ impl Keyspace {
         if !entry.found {
             return Ok(0);
         }
-        let number = entry.value().and_then(number_of);
+        let number = entry.value().and_then(parse_counter);
         number.ok_or_else(not_a_number)
     }
 }
 
 /// Rejects the options `intent` and `lease`, which adds and TTL changes do not support.
-fn check_plain(options: &WriteOptions) -> Result<(), Error> {
+fn check_supported_options(options: &WriteOptions) -> Result<(), Error> {
     if options.intent == Intent::Blind && options.lease.is_none() {
         return Ok(());
     }

@@ -14,24 +14,24 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::NodeAdmin;
-use crate::client::Links;
+use crate::client::LinkPool;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::identity::Identity;
-use crate::place::{CONNECT_TIME_MAX, Place};
+use crate::place::{CONNECT_TIME_MAX, NodeAddress};
 use crate::reason;
 use crate::retry::backoff;
 use crate::routes::is_witness;
 
 /// Delay before the next address is also tried, when a response from any node is sufficient.
-const HEAD_START: Duration = Duration::from_millis(15);
+const STAGGER_DELAY: Duration = Duration::from_millis(15);
 
 /// Delay before the next address is also tried, when the responding node determines the client's
 /// zone.
-const HEAD_START_OF_ZONE: Duration = Duration::from_secs(1);
+const ZONE_STAGGER_DELAY: Duration = Duration::from_secs(1);
 
 /// Endpoints that accept a connection within this time of each other count as equally near.
-const AS_NEAR: Duration = Duration::from_millis(15);
+const LATENCY_TOLERANCE: Duration = Duration::from_millis(15);
 
 /// Timeout of a DNS lookup.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
@@ -39,83 +39,85 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 /// Requests the topology from the known nodes and the endpoints, trying each at most once.
 pub(crate) async fn discover(
     endpoints: &Endpoints,
-    known: &[Place],
-    links: &Links,
-    time: Duration,
+    known: &[NodeAddress],
+    links: &LinkPool,
+    time_limit: Duration,
 ) -> Result<wire::TopologyResponse, Error> {
-    let mut places = [known, endpoints.places()].concat();
-    places.dedup();
-    let asking = Asking {
+    let mut addresses = [known, endpoints.addresses()].concat();
+    addresses.dedup();
+    let request = StaggeredRequest {
         links,
-        until: Instant::now() + time,
-        head_start: HEAD_START,
+        deadline: Instant::now() + time_limit,
+        stagger_delay: STAGGER_DELAY,
     };
-    let topology = asking.run(&places, false).await?;
-    Ok(endpoints.seen_from_here(topology))
+    let topology = request.run(&addresses, false).await?;
+    Ok(endpoints.apply_overrides(topology))
 }
 
 /// Requests the topology from the endpoints until one responds or `time_limit` elapses, and pins
 /// the cluster of the responding node.
 ///
 /// `selects_zone` is true if the responding node's zone will become the client's zone.
-pub(crate) async fn first_contact(
+pub(crate) async fn discover_initial(
     endpoints: &Endpoints,
-    links: &Links,
-    time: Duration,
-    finds_zone: bool,
+    links: &LinkPool,
+    time_limit: Duration,
+    selects_zone: bool,
 ) -> Result<wire::TopologyResponse, Error> {
-    let until = Instant::now() + time;
-    let mut places = endpoints.places().to_vec();
-    let mut head_start = HEAD_START;
-    if finds_zone && places.len() > 1 {
-        head_start = HEAD_START_OF_ZONE;
-        let nearest = nearest(&places).await.map(|at| places.remove(at));
-        places.splice(0..0, nearest);
+    let deadline = Instant::now() + time_limit;
+    let mut addresses = endpoints.addresses().to_vec();
+    let mut stagger_delay = STAGGER_DELAY;
+    if selects_zone && addresses.len() > 1 {
+        stagger_delay = ZONE_STAGGER_DELAY;
+        let nearest = find_nearest(&addresses)
+            .await
+            .map(|index| addresses.remove(index));
+        addresses.splice(0..0, nearest);
     }
-    let asking = Asking {
+    let request = StaggeredRequest {
         links,
-        until,
-        head_start,
+        deadline,
+        stagger_delay,
     };
-    let topology = endpoints.seen_from_here(asking.run(&places, true).await?);
-    links.pin_cluster(Identity::of(&topology));
-    if finds_zone && is_witness(&topology, &topology.zone) {
-        let of_data_zone = topology_of_data_zone(endpoints, &topology, asking).await;
+    let topology = endpoints.apply_overrides(request.run(&addresses, true).await?);
+    links.pin_cluster(Identity::from_topology(&topology));
+    if selects_zone && is_witness(&topology, &topology.zone) {
+        let data_zone_topology = fetch_data_zone_topology(endpoints, &topology, request).await;
         // Fall back to the witness if all data zones are down. Operators still need a client to
         // view the status and to retire a zone.
-        return Ok(of_data_zone.unwrap_or(topology));
+        return Ok(data_zone_topology.unwrap_or(topology));
     }
     Ok(topology)
 }
 
 /// Requests the topology from the nearest node that is not a witness. Among equally near nodes,
 /// configured endpoints are preferred, in the order in which they were given.
-async fn topology_of_data_zone(
+async fn fetch_data_zone_topology(
     endpoints: &Endpoints,
-    of_witness: &wire::TopologyResponse,
-    asking: Asking<'_>,
+    witness_topology: &wire::TopologyResponse,
+    request: StaggeredRequest<'_>,
 ) -> Option<wire::TopologyResponse> {
-    let nodes = of_witness.nodes.iter();
-    let nodes = nodes.filter(|node| !is_witness(of_witness, &node.zone));
-    let mut places: Vec<Place> = nodes
-        .map(|node| Place::of(&node.name, &node.addr))
+    let nodes = witness_topology.nodes.iter();
+    let nodes = nodes.filter(|node| !is_witness(witness_topology, &node.zone));
+    let mut addresses: Vec<NodeAddress> = nodes
+        .map(|node| NodeAddress::named(&node.name, &node.addr))
         .collect();
-    places.sort_by_key(|place| {
-        let mut given = endpoints.places().iter();
+    addresses.sort_by_key(|address| {
+        let mut given = endpoints.addresses().iter();
         given
-            .position(|given| given.addr == place.addr)
+            .position(|given| given.addr == address.addr)
             .unwrap_or(usize::MAX)
     });
-    let nearest = tokio::time::timeout_at(asking.until, nearest(&places))
+    let nearest = tokio::time::timeout_at(request.deadline, find_nearest(&addresses))
         .await
         .ok()??;
-    places.get_mut(..=nearest)?.rotate_right(1);
-    let asking = Asking {
-        head_start: HEAD_START_OF_ZONE,
-        ..asking
+    addresses.get_mut(..=nearest)?.rotate_right(1);
+    let request = StaggeredRequest {
+        stagger_delay: ZONE_STAGGER_DELAY,
+        ..request
     };
-    match asking.run(&places, false).await {
-        Ok(topology) => Some(endpoints.seen_from_here(topology)),
+    match request.run(&addresses, false).await {
+        Ok(topology) => Some(endpoints.apply_overrides(topology)),
         Err(error) => {
             tracing::debug!(%error, "no node that stores data responded; using the cluster topology reported by a witness (a \
                 node that only votes and stores no keys)");
@@ -126,18 +128,18 @@ async fn topology_of_data_zone(
 
 /// Returns the index of the address that accepts a TCP connection first. Among equally near
 /// addresses, the lowest index wins.
-async fn nearest(places: &[Place]) -> Option<usize> {
+async fn find_nearest(addresses: &[NodeAddress]) -> Option<usize> {
     // Resolve all host names first, because DNS latency is unrelated to the distance to a node.
-    let lookups = places.iter().map(|place| async {
-        let found = timeout(LOOKUP_TIME_MAX, lookup_host(&place.addr)).await;
-        found.ok()?.ok().map(Iterator::collect::<Vec<_>>)
+    let lookups = addresses.iter().map(|address| async {
+        let resolved = timeout(LOOKUP_TIME_MAX, lookup_host(&address.addr)).await;
+        resolved.ok()?.ok().map(Iterator::collect::<Vec<_>>)
     });
-    let found = join_all(lookups).await;
-    let found = found.into_iter().enumerate();
-    let connecting = found.filter_map(|(at, addrs)| Some((at, addrs?)));
-    let connecting = connecting.map(|(at, addrs)| async move {
+    let resolved = join_all(lookups).await;
+    let resolved = resolved.into_iter().enumerate();
+    let connecting = resolved.filter_map(|(index, addrs)| Some((index, addrs?)));
+    let connecting = connecting.map(|(index, addrs)| async move {
         let connected = TcpStream::connect(addrs.as_slice()).await;
-        connected.ok().map(|_left_at_once| at)
+        connected.ok().map(|_stream| index)
     });
     let connecting: FuturesUnordered<_> = connecting.collect();
     let mut connected = connecting.filter_map(std::future::ready);
@@ -145,32 +147,32 @@ async fn nearest(places: &[Place]) -> Option<usize> {
     let mut nearest = first.ok()??;
     let others = async {
         while nearest > 0
-            && let Some(at) = connected.next().await
+            && let Some(index) = connected.next().await
         {
-            nearest = nearest.min(at);
+            nearest = nearest.min(index);
         }
     };
     // A timeout is the expected outcome here, not an error.
-    drop(timeout(AS_NEAR, others).await);
+    drop(timeout(LATENCY_TOLERANCE, others).await);
     Some(nearest)
 }
 
 /// A topology request that is sent to several addresses at staggered times.
-struct Asking<'a> {
-    links: &'a Links,
-    until: Instant,
+struct StaggeredRequest<'a> {
+    links: &'a LinkPool,
+    deadline: Instant,
     /// Delay between the first attempts at two consecutive addresses.
-    head_start: Duration,
+    stagger_delay: Duration,
 }
 
 /// The result of one attempt at one address.
-struct Said<'p> {
-    place: &'p Place,
+struct AttemptResult<'p> {
+    address: &'p NodeAddress,
     attempt: u32,
-    answer: Result<wire::TopologyResponse, Error>,
+    result: Result<wire::TopologyResponse, Error>,
 }
 
-impl Asking<'_> {
+impl StaggeredRequest<'_> {
     /// Returns the first successful response. The next address is tried when an attempt fails or
     /// `stagger_delay` has elapsed.
     ///
@@ -178,55 +180,60 @@ impl Asking<'_> {
     /// address returns a permanent error.
     async fn run(
         &self,
-        places: &[Place],
-        mut patient: bool,
+        addresses: &[NodeAddress],
+        mut should_retry: bool,
     ) -> Result<wire::TopologyResponse, Error> {
-        let mut waiting = places.iter();
-        let mut asked = FuturesUnordered::new();
-        let mut told =
+        let mut untried = addresses.iter();
+        let mut in_flight = FuturesUnordered::new();
+        let mut best_error =
             Error::invalid("no endpoint given: specify the HOST:PORT of at least one node");
         loop {
-            asked.extend(
-                waiting
+            in_flight.extend(
+                untried
                     .next()
-                    .map(|place| self.ask(place, 1, Duration::ZERO)),
+                    .map(|address| self.try_address(address, 1, Duration::ZERO)),
             );
-            let said = if waiting.len() == 0 {
-                asked.next().await
-            } else if let Ok(said) = timeout(self.head_start, asked.next()).await {
-                said
+            let finished = if untried.len() == 0 {
+                in_flight.next().await
+            } else if let Ok(finished) = timeout(self.stagger_delay, in_flight.next()).await {
+                finished
             } else {
                 continue;
             };
-            let Some(said) = said else {
-                return Err(told);
+            let Some(finished) = finished else {
+                return Err(best_error);
             };
-            let error = match said.answer {
+            let error = match finished.result {
                 Ok(topology) => return Ok(topology),
                 Err(error) => error,
             };
-            patient &= error.may_pass();
-            let wait = backoff(said.attempt, rand::random());
-            if patient && Instant::now() + wait < self.until {
-                asked.push(self.ask(said.place, said.attempt + 1, wait));
+            should_retry &= error.is_transient();
+            let wait = backoff(finished.attempt, rand::random());
+            if should_retry && Instant::now() + wait < self.deadline {
+                in_flight.push(self.try_address(finished.address, finished.attempt + 1, wait));
             }
-            told = more_telling(told, error);
+            best_error = more_informative_error(best_error, error);
         }
     }
 
-    async fn ask<'p>(&self, place: &'p Place, attempt: u32, wait: Duration) -> Said<'p> {
+    async fn try_address<'p>(
+        &self,
+        address: &'p NodeAddress,
+        attempt: u32,
+        wait: Duration,
+    ) -> AttemptResult<'p> {
         sleep(wait).await;
-        let left = self.until.saturating_duration_since(Instant::now());
-        let answer = match NodeAdmin::of_nobody_known(place, self.links, left) {
-            Ok(node) => topology_of(&node)
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        let result = match NodeAdmin::from_address(address, self.links, remaining) {
+            Ok(node) => fetch_topology(&node)
                 .await
-                .and_then(|topology| check_name(place, topology)),
+                .and_then(|topology| check_name(address, topology)),
             Err(error) => Err(error),
         };
-        Said {
-            place,
+        AttemptResult {
+            address,
             attempt,
-            answer,
+            result,
         }
     }
 }
@@ -234,25 +241,25 @@ impl Asking<'_> {
 /// Checks that the responding node has the name given in a `NODE=HOST:PORT` endpoint. Channels
 /// perform this check only after a cluster has been pinned.
 fn check_name(
-    place: &Place,
+    address: &NodeAddress,
     topology: wire::TopologyResponse,
 ) -> Result<wire::TopologyResponse, Error> {
     let expected = Identity {
-        node: place.node.clone().unwrap_or_default(),
+        node: address.node.clone().unwrap_or_default(),
         ..Identity::default()
     };
-    match expected.check(&Identity::of(&topology)) {
+    match expected.check(&Identity::from_topology(&topology)) {
         Ok(()) => Ok(topology),
         Err(mismatch) => Err(Error::unreachable(format!(
             "cannot reach {}: {mismatch}",
-            place.addr
+            address.addr
         ))),
     }
 }
 
 /// Requests a node's topology. If the node has not joined a cluster yet, returns `NOT_ADMITTED`
 /// with the reason from its status.
-async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> {
+async fn fetch_topology(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> {
     let topology = node.topology(wire::TopologyRequest {}).await?;
     if !topology.zones.is_empty() {
         return Ok(topology);
@@ -267,16 +274,16 @@ async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> 
 
 /// Returns the more informative of two errors. A permanent error ranks highest, then any other
 /// response from a node, then a connection failure.
-fn more_telling(told: Error, error: Error) -> Error {
+fn more_informative_error(best_error: Error, error: Error) -> Error {
     let rank = |error: &Error| match error.reason() {
         reason::INVALID_ARGUMENT => 0,
-        _ if !error.may_pass() => 3,
+        _ if !error.is_transient() => 3,
         reason::UNREACHABLE | reason::DEADLINE_EXCEEDED => 1,
         _ => 2,
     };
-    if rank(&error) >= rank(&told) {
+    if rank(&error) >= rank(&best_error) {
         error
     } else {
-        told
+        best_error
     }
 }

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use meridian_proto::admin::v1::TopologyResponse;
 
 use crate::error::Error;
-use crate::place::Place;
+use crate::place::NodeAddress;
 
 /// The endpoints that a client was configured with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Endpoints {
-    places: Vec<Place>,
-    by_node: BTreeMap<String, String>,
+    addresses: Vec<NodeAddress>,
+    overrides: BTreeMap<String, String>,
 }
 
 impl Endpoints {
@@ -26,25 +26,25 @@ impl Endpoints {
                 Some((node, addr)) => (Some(node), addr),
                 None => (None, endpoint.as_str()),
             };
-            check(addr)?;
+            check_addr(addr)?;
             if let Some(node) = node {
-                endpoints.places.push(Place::of(node, addr));
-                endpoints.by_node.insert(node.to_owned(), addr.to_owned());
+                endpoints.addresses.push(NodeAddress::named(node, addr));
+                endpoints.overrides.insert(node.to_owned(), addr.to_owned());
             } else {
-                endpoints.places.push(Place::anybody_at(addr));
+                endpoints.addresses.push(NodeAddress::unnamed(addr));
             }
         }
         Ok(endpoints)
     }
 
-    pub(crate) fn places(&self) -> &[Place] {
-        &self.places
+    pub(crate) fn addresses(&self) -> &[NodeAddress] {
+        &self.addresses
     }
 
     /// Replaces the advertised addresses in `topology` with the `NODE=HOST:PORT` overrides.
-    pub(crate) fn seen_from_here(&self, mut topology: TopologyResponse) -> TopologyResponse {
+    pub(crate) fn apply_overrides(&self, mut topology: TopologyResponse) -> TopologyResponse {
         for node in &mut topology.nodes {
-            if let Some(addr) = self.by_node.get(&node.name) {
+            if let Some(addr) = self.overrides.get(&node.name) {
                 node.addr.clone_from(addr);
             }
         }
@@ -54,14 +54,14 @@ impl Endpoints {
 
 /// Checks that `addr` has the form `HOST:PORT`. Without this check, a missing port would default to
 /// 80, and a URL scheme would be parsed as a host name.
-fn check(addr: &str) -> Result<(), Error> {
+fn check_addr(addr: &str) -> Result<(), Error> {
     let parts = addr.rsplit_once(':');
-    let is_good = parts.is_some_and(|(host, port)| {
+    let is_valid = parts.is_some_and(|(host, port)| {
         let is_bracketed = host.starts_with('[') && host.ends_with(']');
         let is_name = !host.is_empty() && !host.contains([':', '/']);
         (is_bracketed || is_name) && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
-    if is_good {
+    if is_valid {
         return Ok(());
     }
     Err(Error::invalid(format!(
@@ -76,17 +76,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_named_is_asked_where_it_is_said_to_be_and_others_where_the_cluster_says() {
+    fn named_endpoint_overrides_only_that_nodes_advertised_address() {
         let given = ["n1=127.0.0.1:7411", "[::1]:7400"].map(str::to_owned);
         let endpoints = Endpoints::new(&given).unwrap();
-        let (named, other) = (Place::of("n1", "127.0.0.1:7411"), "[::1]:7400");
-        assert_eq!(endpoints.places(), [named, Place::anybody_at(other)]);
+        let (named, other) = (NodeAddress::named("n1", "127.0.0.1:7411"), "[::1]:7400");
+        assert_eq!(endpoints.addresses(), [named, NodeAddress::unnamed(other)]);
         let nodes = ["n1", "n2"].map(|name| Node {
             name: name.to_owned(),
             addr: format!("{name}:7400"),
             ..Node::default()
         });
-        let topology = endpoints.seen_from_here(TopologyResponse {
+        let topology = endpoints.apply_overrides(TopologyResponse {
             nodes: nodes.to_vec(),
             ..TopologyResponse::default()
         });
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_form_of_one() {
+    fn malformed_endpoint_is_rejected_with_the_expected_format() {
         for addr in [
             "localhost",
             "http://a:7400",

@@ -55,9 +55,10 @@ pub struct LostField {
 
 impl Map {
     /// Takes the map out of the sibling that has one, and returns it with that sibling's index.
-    pub(crate) fn among(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
-        let mut all = siblings.iter_mut().enumerate();
-        let (place, map) = all.find_map(|(place, one)| Some((place, one.map.take()?)))?;
+    pub(crate) fn take_from(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
+        let mut indexed = siblings.iter_mut().enumerate();
+        let (index, map) =
+            indexed.find_map(|(index, sibling)| Some((index, sibling.map.take()?)))?;
         let lost = |field: wire::Field| LostField {
             name: field.name,
             value: field.value,
@@ -69,7 +70,7 @@ impl Map {
             .into_iter()
             .map(|field| (field.name, field.value));
         Some((
-            place,
+            index,
             Self {
                 fields: fields.collect(),
                 lost: map.lost.into_iter().map(lost).collect(),
@@ -98,7 +99,7 @@ impl Expiry {
     }
 
     /// Returns the expiry time of each sibling in a response.
-    pub(crate) fn of_all(siblings: &[wire::Sibling]) -> Vec<Option<Self>> {
+    pub(crate) fn from_siblings(siblings: &[wire::Sibling]) -> Vec<Option<Self>> {
         siblings.iter().map(Self::from_wire).collect()
     }
 }
@@ -128,7 +129,7 @@ impl Entry {
     pub fn map(&self, sibling: usize) -> Option<&Map> {
         self.map
             .as_ref()
-            .filter(|(place, _)| *place == sibling)
+            .filter(|(index, _)| *index == sibling)
             .map(|(_, map)| map)
     }
 
@@ -151,8 +152,8 @@ impl Entry {
 
     pub(crate) fn from_wire(key: Bytes, mut get: wire::GetResponse) -> Self {
         Self {
-            map: Map::among(&mut get.siblings),
-            expiries: Expiry::of_all(&get.siblings),
+            map: Map::take_from(&mut get.siblings),
+            expiries: Expiry::from_siblings(&get.siblings),
             versions: Versions::from_wire(key, get),
         }
     }
@@ -185,7 +186,7 @@ impl From<Entry> for Versions {
 
 /// Parses an integer in the canonical decimal form that nodes use. Forms such as `+1` and `007` are
 /// rejected.
-pub(crate) fn number_of(text: &Bytes) -> Option<i64> {
+pub(crate) fn parse_counter(text: &Bytes) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)
 }
@@ -220,7 +221,7 @@ mod tests {
         assert_eq!(entry.values().collect::<Vec<_>>(), ["a", "b"]);
         let left = Duration::from_millis(1_500);
         let second = Expiry { at_ms: 3_000, left };
-        let expiries = [0, 1, 2, 3].map(|place| entry.expiry(place));
+        let expiries = [0, 1, 2, 3].map(|index| entry.expiry(index));
         assert_eq!(expiries, [None, None, Some(second), None]);
     }
 }

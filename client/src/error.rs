@@ -161,7 +161,7 @@ impl Error {
 
     /// Creates an `OUTCOME_UNKNOWN` error: the request may have been sent, and then the connection
     /// broke or the response timed out.
-    pub(crate) fn unanswered(message: impl Into<String>) -> Self {
+    pub(crate) fn outcome_unknown(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::OUTCOME_UNKNOWN, message);
         error.0.retryable = true;
         error.0.effect = Effect::Unknown;
@@ -169,7 +169,7 @@ impl Error {
     }
 
     /// Creates a `BAD_ANSWER` error: a node's response violates the protocol.
-    pub(crate) fn bad_answer(message: impl Into<String>) -> Self {
+    pub(crate) fn bad_response(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Internal, reason::BAD_ANSWER, message);
         error.0.effect = Effect::Unknown;
         error
@@ -249,7 +249,7 @@ impl Error {
             return Self::new(kind, reason::UNIMPLEMENTED, message);
         }
         match kind {
-            ErrorKind::Unavailable => Self::unanswered(status.message()),
+            ErrorKind::Unavailable => Self::outcome_unknown(status.message()),
             ErrorKind::InvalidArgument
             | ErrorKind::NotFound
             | ErrorKind::AlreadyExists
@@ -279,8 +279,11 @@ impl Error {
     /// operation may have taken effect.
     pub(crate) fn after_unknown_attempt(mut self) -> Self {
         if self.0.effect == Effect::None {
-            let last = std::mem::replace(&mut self.0.reason, reason::OUTCOME_UNKNOWN.to_owned());
-            self.0.metadata.insert("last_reason".to_owned(), last);
+            let last_reason =
+                std::mem::replace(&mut self.0.reason, reason::OUTCOME_UNKNOWN.to_owned());
+            self.0
+                .metadata
+                .insert("last_reason".to_owned(), last_reason);
             self.0.kind = ErrorKind::Unavailable;
             self.0.effect = Effect::Unknown;
         }
@@ -288,14 +291,14 @@ impl Error {
     }
 
     /// Marks the error as permanent for this node. Another node may still succeed.
-    pub(crate) fn lasting(mut self) -> Self {
+    pub(crate) fn into_permanent(mut self) -> Self {
         self.0.lasts = true;
         self
     }
 
     /// Makes an internal transport error retryable, because a broken connection can be reported as
     /// such an error. Use it only for calls that have no effect.
-    pub(crate) fn again_if_broken(mut self) -> Self {
+    pub(crate) fn retryable_if_broken(mut self) -> Self {
         if self.0.reason == reason::TRANSPORT && self.0.kind == ErrorKind::Internal {
             (self.0.kind, self.0.retryable) = (ErrorKind::Unavailable, true);
         }
@@ -303,7 +306,7 @@ impl Error {
     }
 
     /// Returns whether the error is transient, so that a later retry at the same node may succeed.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.0.retryable && !self.0.lasts
     }
 
@@ -340,7 +343,7 @@ impl Error {
     }
 
     /// Returns whether no response was received, so that another node is worth trying.
-    pub(crate) fn is_unanswered(&self) -> bool {
+    pub(crate) fn has_no_response(&self) -> bool {
         matches!(self.reason(), reason::UNREACHABLE | reason::OUTCOME_UNKNOWN)
     }
 
@@ -390,9 +393,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_details_of_a_status_become_facts() {
-        let facts = HashMap::from([("effect".to_owned(), "none".to_owned())]);
-        let mut details = ErrorDetails::with_error_info("NO_QUORUM", "meridian", facts);
+    fn status_details_provide_reason_effect_and_retry_delay() {
+        let metadata = HashMap::from([("effect".to_owned(), "none".to_owned())]);
+        let mut details = ErrorDetails::with_error_info("NO_QUORUM", "meridian", metadata);
         details.set_retry_info(Some(Duration::from_millis(200)));
         let status = Status::with_error_details(Code::Unavailable, "no majority", details);
 
@@ -404,24 +407,24 @@ mod tests {
     }
 
     #[test]
-    fn a_transport_error_leaves_the_outcome_unknown() {
+    fn transport_error_has_unknown_outcome() {
         let error = Error::from_status(&Status::unknown("transport error"));
         assert_eq!(error.effect(), Effect::Unknown);
         assert_eq!(error.reason(), "OUTCOME_UNKNOWN");
     }
 
     #[test]
-    fn a_refusal_after_an_unanswered_attempt_is_an_unknown_outcome() {
-        let refused = Error::unreachable("connection refused");
-        assert_eq!(refused.effect(), Effect::None);
-        let error = refused.after_unknown_attempt();
+    fn rejection_after_an_attempt_without_response_has_unknown_outcome() {
+        let rejection = Error::unreachable("connection refused");
+        assert_eq!(rejection.effect(), Effect::None);
+        let error = rejection.after_unknown_attempt();
         assert_eq!(error.effect(), Effect::Unknown);
         assert_eq!(error.reason(), "OUTCOME_UNKNOWN");
         assert_eq!(error.metadata().get("last_reason").unwrap(), "UNREACHABLE");
     }
 
     #[test]
-    fn a_request_that_an_older_node_does_not_know_is_told_in_words() {
+    fn request_unsupported_by_an_older_node_gets_a_readable_error() {
         let error = Error::from_status(&Status::unimplemented(""));
         assert_eq!(error.reason(), reason::UNIMPLEMENTED);
         assert_eq!(error.effect(), Effect::None);
@@ -429,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_without_a_stated_effect_may_have_had_one() {
+    fn missing_or_unrecognized_effect_is_treated_as_unknown() {
         for effect in [0, 77] {
             let error = Error::from(wire::Error {
                 effect,

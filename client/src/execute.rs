@@ -12,18 +12,18 @@ use crate::client::Inner;
 use crate::error::{Error, ErrorKind};
 use crate::failures::Failures;
 use crate::ids::OpId;
-use crate::link::{Reply, size_of};
+use crate::link::{Reply, payload_size};
 use crate::options::millis;
 use crate::reason;
-use crate::retry::{attempt_time, backoff, wait_after_refusal};
-use crate::routes::{Reach, RouteNode, Routes};
-use crate::transaction::{Place, place_of_compare, place_of_transact};
+use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
+use crate::routes::{RouteNode, Routes, RoutingScope};
+use crate::transaction::{ShardRef, shard_for_compare, shard_for_transact};
 
 /// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.
 ///
 /// The limit is short because the responding node may be partitioned for hours, while a connected
 /// majority elects a leader quickly.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
+const NO_QUORUM_RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum size of an operation that the client sends.
 ///
@@ -32,42 +32,42 @@ const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 const OPERATION_BYTES_MAX: usize = 8 << 20;
 
 /// The state of one operation across its attempts.
-pub(crate) struct Execution<'a> {
+pub(crate) struct RetryLoop<'a> {
     inner: &'a Arc<Inner>,
     keyspace: &'a Arc<str>,
     operation: Operation,
-    reach: Reach,
-    time: Duration,
+    scope: RoutingScope,
+    timeout: Duration,
     deadline: Instant,
     /// Addresses that have failed in the current round over the eligible nodes.
     tried: Vec<String>,
     /// The round-robin offset that selects a node when the leader is unknown.
-    spread: usize,
+    rotation: usize,
     attempts: u32,
     failures: Failures,
     /// The `CORRUPTION` error that made this read move to another zone.
-    damage: Option<Error>,
+    corruption_error: Option<Error>,
 }
 
-impl<'a> Execution<'a> {
+impl<'a> RetryLoop<'a> {
     pub(crate) fn new(
         inner: &'a Arc<Inner>,
         keyspace: &'a Arc<str>,
         operation: Operation,
-        reach: Reach,
+        scope: RoutingScope,
     ) -> Self {
         Self {
             inner,
             keyspace,
             operation,
-            reach,
-            time: inner.timeout,
+            scope,
+            timeout: inner.timeout,
             deadline: Instant::now() + inner.timeout,
             tried: Vec::new(),
-            spread: inner.next_turn(),
+            rotation: inner.next_rotation(),
             attempts: 0,
             failures: Failures::default(),
-            damage: None,
+            corruption_error: None,
         }
     }
 
@@ -77,16 +77,16 @@ impl<'a> Execution<'a> {
         loop {
             let error = match self.attempt().await {
                 Ok(reply) => {
-                    self.inner.budget.succeeded();
+                    self.inner.budget.record_success();
                     return Ok(reply);
                 }
                 Err(error) => error,
             };
             self.failures.record(&error);
-            if self.redirected(&error) || self.leaves_damaged_zone(&error) {
+            if self.try_redirect(&error) || self.try_leave_corrupt_zone(&error) {
                 continue;
             }
-            match self.wait_before_retry(&error) {
+            match self.retry_delay(&error) {
                 Some(wait) if wait.is_zero() => {}
                 Some(wait) => tokio::time::sleep(wait).await,
                 None => return Err(self.finish(error)),
@@ -96,24 +96,24 @@ impl<'a> Execution<'a> {
 
     async fn attempt(&mut self) -> Result<Reply, Error> {
         let routes = self.inner.routes();
-        let shard = match place_of(&self.operation) {
-            Some(Place::Key(key)) => routes.shard(self.keyspace, key),
-            Some(Place::Shard(shard)) => Some(shard),
+        let shard = match target_shard(&self.operation) {
+            Some(ShardRef::Key(key)) => routes.shard(self.keyspace, key),
+            Some(ShardRef::Shard(shard)) => Some(shard),
             None => None,
         };
-        let node = self.choose(&routes, shard)?;
+        let node = self.choose_node(&routes, shard)?;
         self.attempts += 1;
-        let until = Instant::now() + attempt_time(self.time_left());
-        let sent = async {
+        let until = Instant::now() + attempt_timeout(self.time_left());
+        let send = async {
             self.ensure_op_id(node, until).await?;
             node.link
-                .call(self.keyspace, self.message(until), until)
+                .call(self.keyspace, self.build_message(until), until)
                 .await
         };
-        let result = match sent.await {
-            Ok(reply) => without_errors(reply),
+        let result = match send.await {
+            Ok(reply) => reply_to_result(reply),
             Err(error) => {
-                node.link.shun();
+                node.link.mark_suspect();
                 self.inner.refresh_soon();
                 Err(error)
             }
@@ -126,13 +126,13 @@ impl<'a> Execution<'a> {
                 self.inner.refresh_soon();
             }
         }
-        let effectless = is_read(&self.operation);
+        let is_read_only = is_read(&self.operation);
         match result {
             Ok(reply) => {
-                self.learn(&routes, shard, &reply);
+                self.record_leader(&routes, shard, &reply);
                 Ok(reply)
             }
-            Err(error) if effectless => Err(error.without_effect()),
+            Err(error) if is_read_only => Err(error.without_effect()),
             Err(error) => Err(error),
         }
     }
@@ -141,34 +141,37 @@ impl<'a> Execution<'a> {
     ///
     /// Nodes of other zones are used only if all local nodes are unreachable, or half of the
     /// timeout has elapsed.
-    fn choose<'r>(
+    fn choose_node<'r>(
         &mut self,
         routes: &'r Routes,
         shard: Option<u32>,
     ) -> Result<&'r RouteNode, Error> {
-        let nobody = || Error::no_node_in(&routes.home);
+        let no_node_error = || Error::no_node_in(&routes.local_zone);
         if self.attempts == 0 {
-            let first = routes.first(self.keyspace, shard, &self.reach, self.spread);
-            return first.ok_or_else(nobody);
+            let first = routes.first_candidate(self.keyspace, shard, &self.scope, self.rotation);
+            return first.ok_or_else(no_node_error);
         }
-        let mut order = routes.order(self.keyspace, shard, &self.reach, self.spread);
-        let at_home = |node: &&RouteNode| node.zone == routes.home;
-        let home_reachable = order
+        let mut order = routes.candidates(self.keyspace, shard, &self.scope, self.rotation);
+        let is_local = |node: &&RouteNode| node.zone == routes.local_zone;
+        let is_local_reachable = order
             .iter()
-            .any(|node| at_home(node) && !node.link.is_shunned());
-        if self.reach == Reach::Anywhere && home_reachable && self.time_left() > self.time / 2 {
-            order.retain(at_home);
+            .any(|node| is_local(node) && !node.link.is_suspect());
+        if self.scope == RoutingScope::AnyZone
+            && is_local_reachable
+            && self.time_left() > self.timeout / 2
+        {
+            order.retain(is_local);
         }
-        let fit = |node: &&&RouteNode| !node.link.is_shunned();
+        let is_healthy = |node: &&&RouteNode| !node.link.is_suspect();
         let untried = order
             .iter()
-            .filter(fit)
+            .filter(is_healthy)
             .find(|node| !self.tried.contains(&node.addr));
         if untried.is_none() {
             self.tried.clear();
         }
-        let choice = untried.or(order.iter().find(fit)).or(order.first());
-        choice.copied().ok_or_else(nobody)
+        let choice = untried.or(order.iter().find(is_healthy)).or(order.first());
+        choice.copied().ok_or_else(no_node_error)
     }
 
     fn time_left(&self) -> Duration {
@@ -178,7 +181,7 @@ impl<'a> Execution<'a> {
     /// Assigns an op id to a write that has none, with a timestamp from the first node that is
     /// reached.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
-        if let Some(op_id) = op_id_of(&mut self.operation)
+        if let Some(op_id) = op_id_mut(&mut self.operation)
             && op_id.is_none()
         {
             let stamp_ms = node.link.stamp_ms(until).await?;
@@ -187,18 +190,18 @@ impl<'a> Execution<'a> {
         Ok(())
     }
 
-    fn message(&self, until: Instant) -> wire::Operation {
-        let left = until.saturating_duration_since(Instant::now());
+    fn build_message(&self, until: Instant) -> wire::Operation {
+        let remaining = until.saturating_duration_since(Instant::now());
         wire::Operation {
             id: 0,
-            deadline_ms: u32::try_from(millis(left)).unwrap_or(u32::MAX).max(1),
+            deadline_ms: u32::try_from(millis(remaining)).unwrap_or(u32::MAX).max(1),
             forward: self.inner.forward,
             operation: Some(self.operation.clone()),
         }
     }
 
     /// Records the node that served a write or a linearizable read as the leader of the shard.
-    fn learn(&self, routes: &Routes, shard: Option<u32>, reply: &Reply) {
+    fn record_leader(&self, routes: &Routes, shard: Option<u32>, reply: &Reply) {
         let served_by = match &reply.outcome {
             Outcome::Get(get) if get.level.is_none_or(is_linearizable) => &get.served_by,
             Outcome::Write(write) => &write.served_by,
@@ -206,42 +209,45 @@ impl<'a> Execution<'a> {
             Outcome::Get(_) | Outcome::Scan(_) | Outcome::Validate(_) | Outcome::Error(_) => return,
         };
         let node = served_by.as_ref().unwrap_or(&reply.via);
-        routes.learn(self.keyspace, shard, &node.node);
+        routes.record_leader(self.keyspace, shard, &node.node);
     }
 
     /// Redirects a session read to the zone named in a `STALE` error, if the read allows redirects.
     /// Returns whether the read was redirected.
-    fn redirected(&mut self, error: &Error) -> bool {
-        let redirects = behind_of(&self.operation) == Some(wire::OnBehind::Redirect.into());
-        let Some(zone) = error.metadata().get("zone").filter(|_| redirects) else {
+    fn try_redirect(&mut self, error: &Error) -> bool {
+        let allows_redirect =
+            on_behind_policy(&self.operation) == Some(wire::OnBehind::Redirect.into());
+        let Some(zone) = error.metadata().get("zone").filter(|_| allows_redirect) else {
             return false;
         };
-        let elsewhere = Reach::Zone(zone.clone());
-        let may = self.reach == Reach::Anywhere && error.reason() == reason::STALE;
-        if may {
+        let target_scope = RoutingScope::Zone(zone.clone());
+        let should_redirect =
+            self.scope == RoutingScope::AnyZone && error.reason() == reason::STALE;
+        if should_redirect {
             // A read is redirected only once. From then on, only the nodes of that zone are tried.
-            self.reach = elsewhere;
+            self.scope = target_scope;
         }
-        may
+        should_redirect
     }
 
     /// Moves a read to another zone if no replica in the client's zone has an intact copy. Returns
     /// whether the read was moved, which happens at most once.
-    fn leaves_damaged_zone(&mut self, error: &Error) -> bool {
-        let may_leave = self.reach == Reach::Anywhere && is_read(&self.operation);
-        if !may_leave || error.reason() != reason::CORRUPTION {
+    fn try_leave_corrupt_zone(&mut self, error: &Error) -> bool {
+        let can_leave = self.scope == RoutingScope::AnyZone && is_read(&self.operation);
+        if !can_leave || error.reason() != reason::CORRUPTION {
             return false;
         }
         let routes = self.inner.routes();
         let mut nodes = routes
-            .order(self.keyspace, None, &self.reach, 0)
+            .candidates(self.keyspace, None, &self.scope, 0)
             .into_iter();
-        let Some(other) = nodes.find(|node| node.zone != routes.home && !node.link.is_shunned())
+        let Some(other) =
+            nodes.find(|node| node.zone != routes.local_zone && !node.link.is_suspect())
         else {
             return false;
         };
-        self.reach = Reach::Zone(other.zone.clone());
-        self.damage = Some(error.clone());
+        self.scope = RoutingScope::Zone(other.zone.clone());
+        self.corruption_error = Some(error.clone());
         true
     }
 
@@ -249,16 +255,16 @@ impl<'a> Execution<'a> {
     ///
     /// There is no fixed limit on the number of attempts, because a mode change or a leader
     /// election ends after some time.
-    fn wait_before_retry(&self, error: &Error) -> Option<Duration> {
+    fn retry_delay(&self, error: &Error) -> Option<Duration> {
         if is_final(&self.operation, error) {
             return None;
         }
         if !self.failures.should_resend(error) {
             return None;
         }
-        let waited = self.time.saturating_sub(self.time_left());
+        let waited = self.timeout.saturating_sub(self.time_left());
         if error.reason() == reason::NO_QUORUM
-            && waited >= QUORUM_PATIENCE
+            && waited >= NO_QUORUM_RETRY_TIME
             && self.inner.routes().spans_zones(self.keyspace)
         {
             return None;
@@ -267,8 +273,8 @@ impl<'a> Execution<'a> {
             return None;
         }
         let wait = match error.retry_after() {
-            Some(asked_for) => wait_after_refusal(asked_for, waited),
-            None if error.reason() == reason::UNREACHABLE && self.reaches_another() => {
+            Some(retry_after) => delay_after_rejection(retry_after, waited),
+            None if error.reason() == reason::UNREACHABLE && self.has_healthy_node() => {
                 Duration::ZERO
             }
             None => backoff(self.attempts, rand::random()),
@@ -277,18 +283,20 @@ impl<'a> Execution<'a> {
     }
 
     /// Returns whether an eligible node remains that has not failed recently.
-    fn reaches_another(&self) -> bool {
+    fn has_healthy_node(&self) -> bool {
         let routes = self.inner.routes();
-        let order = routes.order(self.keyspace, None, &self.reach, 0);
-        order.iter().any(|node| !node.link.is_shunned())
+        let order = routes.candidates(self.keyspace, None, &self.scope, 0);
+        order.iter().any(|node| !node.link.is_suspect())
     }
 
     /// Returns the error that ends the operation.
     fn finish(mut self, error: Error) -> Error {
-        let op_id = op_id_of(&mut self.operation)
+        let op_id = op_id_mut(&mut self.operation)
             .and_then(|op_id| op_id.as_ref())
             .and_then(OpId::from_wire);
-        let error = self.damage.unwrap_or_else(|| self.failures.finish(error));
+        let error = self
+            .corruption_error
+            .unwrap_or_else(|| self.failures.finish(error));
         error.with_op_id(op_id)
     }
 }
@@ -296,7 +304,7 @@ impl<'a> Execution<'a> {
 /// Rejects an operation that may exceed a node's message size limit. Sending it would close the
 /// stream and fail other operations.
 fn check_size(operation: &Operation) -> Result<(), Error> {
-    let bytes = size_of(operation);
+    let bytes = payload_size(operation);
     if bytes <= OPERATION_BYTES_MAX {
         return Ok(());
     }
@@ -317,7 +325,7 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
 
 /// Returns the [`wire::OnBehind`] value of a read at the session level, or `None` for any other
 /// operation.
-fn behind_of(operation: &Operation) -> Option<i32> {
+fn on_behind_policy(operation: &Operation) -> Option<i32> {
     let level = match operation {
         Operation::Get(get) => get.level.as_ref(),
         Operation::Scan(scan) => scan.level.as_ref(),
@@ -338,12 +346,12 @@ fn behind_of(operation: &Operation) -> Option<i32> {
 fn is_final(operation: &Operation, error: &Error) -> bool {
     match error.reason() {
         reason::RATE_LIMITED | reason::ZONES_SHORT => true,
-        reason::STALE => behind_of(operation) != Some(wire::OnBehind::Wait.into()),
+        reason::STALE => on_behind_policy(operation) != Some(wire::OnBehind::Wait.into()),
         _ => false,
     }
 }
 
-fn without_errors(reply: Reply) -> Result<Reply, Error> {
+fn reply_to_result(reply: Reply) -> Result<Reply, Error> {
     let via = reply.via;
     match reply.outcome {
         Outcome::Error(error) => Err(Error::from(error)),
@@ -373,22 +381,22 @@ fn is_read(operation: &Operation) -> bool {
 
 /// Returns the key or shard by which an operation is routed. Scans and reads from a view can go to
 /// any node.
-fn place_of(operation: &Operation) -> Option<Place<'_>> {
+fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
     match operation {
-        Operation::Get(get) => get.view.is_empty().then_some(Place::Key(&get.key)),
-        Operation::Put(put) => Some(Place::Key(&put.key)),
-        Operation::Delete(delete) => Some(Place::Key(&delete.key)),
-        Operation::Add(add) => Some(Place::Key(&add.key)),
-        Operation::Expire(expire) => Some(Place::Key(&expire.key)),
-        Operation::ChangeFields(change) => Some(Place::Key(&change.key)),
-        Operation::Transact(transact) => place_of_transact(transact),
-        Operation::Validate(validate) => place_of_compare(&validate.compare),
+        Operation::Get(get) => get.view.is_empty().then_some(ShardRef::Key(&get.key)),
+        Operation::Put(put) => Some(ShardRef::Key(&put.key)),
+        Operation::Delete(delete) => Some(ShardRef::Key(&delete.key)),
+        Operation::Add(add) => Some(ShardRef::Key(&add.key)),
+        Operation::Expire(expire) => Some(ShardRef::Key(&expire.key)),
+        Operation::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
+        Operation::Transact(transact) => shard_for_transact(transact),
+        Operation::Validate(validate) => shard_for_compare(&validate.compare),
         Operation::Scan(_) => None,
     }
 }
 
 /// Returns the op id field of a write, or `None` for a read.
-fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
+fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     match operation {
         Operation::Put(put) => Some(&mut put.op_id),
         Operation::Delete(delete) => Some(&mut delete.op_id),
@@ -405,7 +413,7 @@ fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
 /// This holds for plain reads, the first page of a scan, and unconditional writes without a lease
 /// (a lease is valid only in its zone). The conditional writes of an update may fail over too; the
 /// `update` module explains why.
-pub(crate) fn may_leave_zone(operation: &Operation) -> bool {
+pub(crate) fn can_fail_over(operation: &Operation) -> bool {
     // An intent that this client does not recognize is treated as conditional.
     let unconditional = |intent| match wire::Intent::try_from(intent) {
         Ok(wire::Intent::Blind | wire::Intent::Context | wire::Intent::Overwrite) => true,
@@ -444,24 +452,24 @@ mod tests {
     }
 
     #[test]
-    fn only_reads_and_writes_without_a_condition_leave_their_zone() {
-        assert!(may_leave_zone(&Operation::Get(wire::Get::default())));
-        assert!(may_leave_zone(&put(wire::Intent::Blind)));
-        assert!(!may_leave_zone(&Operation::Add(wire::Add::default())));
-        assert!(!may_leave_zone(&put(wire::Intent::IfAbsent)));
-        assert!(!may_leave_zone(&put(wire::Intent::IfContext)));
-        assert!(!may_leave_zone(&Operation::Put(wire::Put {
+    fn only_reads_and_unconditional_writes_fail_over() {
+        assert!(can_fail_over(&Operation::Get(wire::Get::default())));
+        assert!(can_fail_over(&put(wire::Intent::Blind)));
+        assert!(!can_fail_over(&Operation::Add(wire::Add::default())));
+        assert!(!can_fail_over(&put(wire::Intent::IfAbsent)));
+        assert!(!can_fail_over(&put(wire::Intent::IfContext)));
+        assert!(!can_fail_over(&Operation::Put(wire::Put {
             intent: 77,
             ..wire::Put::default()
         })));
-        assert!(!may_leave_zone(&Operation::Put(wire::Put {
+        assert!(!can_fail_over(&Operation::Put(wire::Put {
             lease: Some(wire::LeaseRef::default()),
             ..wire::Put::default()
         })));
     }
 
     #[test]
-    fn a_replica_that_is_behind_is_waited_for_only_by_a_session_that_waits() {
+    fn stale_error_is_retried_only_for_session_reads_that_wait() {
         let stale = Error::from(wire::Error {
             reason: "STALE".to_owned(),
             ..wire::Error::default()
@@ -483,10 +491,10 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_goes_on_where_it_began() {
+    fn only_first_page_of_a_scan_fails_over() {
         let mut scan = wire::Scan::default();
-        assert!(may_leave_zone(&Operation::Scan(scan.clone())));
+        assert!(can_fail_over(&Operation::Scan(scan.clone())));
         scan.page_token = Bytes::from_static(b"token");
-        assert!(!may_leave_zone(&Operation::Scan(scan)));
+        assert!(!can_fail_over(&Operation::Scan(scan)));
     }
 }

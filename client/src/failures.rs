@@ -27,7 +27,7 @@ impl Failures {
     }
 
     /// Returns whether any recorded attempt may have taken effect.
-    pub(crate) fn is_unknown(&self) -> bool {
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
         self.attempts.effect() == wire::Effect::Unknown
     }
 
@@ -45,7 +45,7 @@ impl Failures {
     /// attempt was rejected.
     pub(crate) fn finish(mut self, last: Error) -> Error {
         self.record(&last);
-        let is_unknown = self.is_unknown();
+        let is_unknown = self.is_outcome_unknown();
         let error = self.last_response.unwrap_or(last);
         if is_unknown {
             error.after_unknown_attempt()
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::error::ErrorKind;
 
-    fn reported(errors: &[Error]) -> (String, Effect) {
+    fn final_reason_and_effect(errors: &[Error]) -> (String, Effect) {
         let (last, earlier) = errors.split_last().unwrap();
         let mut failures = Failures::default();
         for error in earlier {
@@ -70,21 +70,30 @@ mod tests {
         (error.reason().to_owned(), error.effect())
     }
 
-    fn held() -> Error {
+    fn lease_held_error() -> Error {
         Error::new(ErrorKind::ConditionNotMet, reason::LEASE_HELD, "held")
     }
 
     #[test]
-    fn a_node_that_is_down_does_not_hide_the_rejection_of_another_node() {
+    fn unreachable_node_does_not_hide_another_nodes_rejection() {
         let down = || Error::unreachable("connection refused");
         let expected = (reason::LEASE_HELD.to_owned(), Effect::None);
-        assert_eq!(reported(&[down(), held(), down()]), expected);
-        assert_eq!(reported(&[down(), down()]).0, reason::UNREACHABLE);
+        assert_eq!(
+            final_reason_and_effect(&[down(), lease_held_error(), down()]),
+            expected
+        );
+        assert_eq!(
+            final_reason_and_effect(&[down(), down()]).0,
+            reason::UNREACHABLE
+        );
     }
 
     #[test]
-    fn a_rejection_does_not_hide_an_attempt_that_may_have_taken_effect() {
+    fn rejection_does_not_hide_an_attempt_that_may_have_taken_effect() {
         let expected = (reason::OUTCOME_UNKNOWN.to_owned(), Effect::Unknown);
-        assert_eq!(reported(&[Error::unanswered("timeout"), held()]), expected);
+        assert_eq!(
+            final_reason_and_effect(&[Error::outcome_unknown("timeout"), lease_held_error()]),
+            expected
+        );
     }
 }

@@ -43,7 +43,7 @@ pub(crate) enum Handshake {
 
 impl Identity {
     /// Returns the identity of the node that sent this topology.
-    pub(crate) fn of(topology: &TopologyResponse) -> Self {
+    pub(crate) fn from_topology(topology: &TopologyResponse) -> Self {
         Self {
             cluster: topology.cluster.clone(),
             cluster_id: topology.cluster_id.clone(),
@@ -92,7 +92,7 @@ pub(crate) async fn handshake(
     channel: &transport::Channel,
     login: &Login,
 ) -> Result<Handshake, Status> {
-    let channel = login.over(channel.clone());
+    let channel = login.wrap_channel(channel.clone());
     let hello = match KvClient::new(channel.clone()).hello(HelloRequest {}).await {
         Ok(hello) => hello.into_inner(),
         Err(status) if is_denied(&status) => return Ok(Handshake::Denied),
@@ -110,7 +110,9 @@ pub(crate) async fn handshake(
     // Earlier releases report the cluster id only in the topology, which is much larger.
     let mut admin = AdminClient::new(channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
     match admin.topology(TopologyRequest {}).await {
-        Ok(topology) => Ok(Handshake::Complete(Identity::of(topology.get_ref()))),
+        Ok(topology) => Ok(Handshake::Complete(Identity::from_topology(
+            topology.get_ref(),
+        ))),
         Err(status) if status.code() == Code::Unimplemented => Ok(Handshake::Complete(identity)),
         Err(status) if Error::from_status(&status).reason() == reason::NOT_ADMITTED => {
             Ok(Handshake::NotAdmitted(identity, status))
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_name_cluster_id_or_node_name_is_a_mismatch() {
+    fn different_cluster_name_cluster_id_or_node_name_is_a_mismatch() {
         let expected = identity(["shop", "1", "n1"]);
         for found in [["test", "", "n1"], ["shop", "2", "n1"], ["shop", "1", "n2"]] {
             let message = expected.check(&identity(found)).unwrap_err().to_string();

@@ -130,17 +130,17 @@ pub struct OpId {
 }
 
 /// Number of low bits of an id that hold the sequence number. A process cannot exhaust them.
-const NUMBER_BITS: u32 = 48;
+const SEQUENCE_BITS: u32 = 48;
 
 /// Returns random bits that stay the same for this thread until the process forks.
 ///
 /// The function avoids `rand::random`, whose state a fork copies, and avoids locks, which a fork
 /// could copy in the locked state.
-fn of_thread() -> u128 {
+fn thread_random_bits() -> u128 {
     thread_local!(static CHOSEN: Cell<Option<(u32, u128)>> = const { Cell::new(None) });
-    let process = std::process::id();
-    let chosen = CHOSEN.get().filter(|(by, _)| *by == process);
-    let chosen = chosen.unwrap_or_else(|| (process, StdRng::from_os_rng().random()));
+    let pid = std::process::id();
+    let chosen = CHOSEN.get().filter(|(owner_pid, _)| *owner_pid == pid);
+    let chosen = chosen.unwrap_or_else(|| (pid, StdRng::from_os_rng().random()));
     CHOSEN.set(Some(chosen));
     chosen.1
 }
@@ -152,11 +152,11 @@ impl OpId {
     /// Ids from one thread differ only in their sequence number, so batches of records compress
     /// well. Ids from different threads or forked processes differ in 80 random bits.
     pub fn fresh(stamp_ms: u64) -> Self {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        static NEXT_SEQUENCE: AtomicU64 = AtomicU64::new(0);
+        let sequence = NEXT_SEQUENCE.fetch_add(1, Ordering::Relaxed);
         Self {
             stamp_ms,
-            id: (of_thread() << NUMBER_BITS) | u128::from(number),
+            id: (thread_random_bits() << SEQUENCE_BITS) | u128::from(sequence),
         }
     }
 
@@ -208,21 +208,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_op_id_survives_its_text_and_its_wire_form() {
+    fn op_id_round_trips_through_text_and_protobuf() {
         let op_id = OpId::fresh(1_700_000_000_123);
         assert_eq!(op_id.to_string().parse(), Ok(op_id));
         assert_eq!(OpId::from_wire(&op_id.to_wire()), Some(op_id));
     }
 
     #[test]
-    fn fresh_op_ids_differ_in_their_number_only() {
+    fn fresh_op_ids_differ_only_in_sequence_number() {
         let (one, two) = (OpId::fresh(7).id, OpId::fresh(7).id);
         assert!(one < two);
-        assert_eq!(one >> NUMBER_BITS, two >> NUMBER_BITS);
+        assert_eq!(one >> SEQUENCE_BITS, two >> SEQUENCE_BITS);
     }
 
     #[test]
-    fn malformed_op_ids_are_refused() {
+    fn malformed_op_ids_are_rejected() {
         for text in [
             "",
             "1",
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_survives_its_text_form_and_bad_text_is_refused() {
+    fn context_round_trips_through_text_and_invalid_text_is_rejected() {
         let context = Context::from(Bytes::from_static(&[0, 255, 62, 63]));
         assert_eq!(context.to_string().parse(), Ok(context));
         assert!("not base64!".parse::<Context>().is_err());

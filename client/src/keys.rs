@@ -10,15 +10,15 @@ use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, wrong_kind};
+use crate::client::{Client, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::Error;
 use crate::ids::OpId;
 use crate::lease::LeaseRef;
 use crate::options::{ReadOptions, WriteOptions, millis};
 use crate::results::{Versions, Written};
-use crate::routes::Reach;
-use crate::session::Borne;
+use crate::routes::RoutingScope;
+use crate::session::RequestTokens;
 
 /// Maximum number of operations of one batch in flight.
 const BATCH_IN_FLIGHT: usize = 256;
@@ -45,8 +45,8 @@ pub enum Write {
 }
 
 /// Copies borrowed bytes into a `Bytes`.
-pub(crate) fn bytes_of(text: impl AsRef<[u8]>) -> Bytes {
-    Bytes::copy_from_slice(text.as_ref())
+pub(crate) fn copy_bytes(data: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(data.as_ref())
 }
 
 impl Client {
@@ -68,7 +68,7 @@ impl Client {
         key: K,
         options: &ReadOptions,
     ) -> impl Future<Output = Result<Entry, Error>> + Send + use<'_, K> {
-        let (key, options) = (bytes_of(key), options.clone());
+        let (key, options) = (copy_bytes(key), options.clone());
         async move { self.read(key, &options, false).await }
     }
 
@@ -78,23 +78,23 @@ impl Client {
         options: &ReadOptions,
         every_version: bool,
     ) -> Result<Entry, Error> {
-        let borne = self.bear(&options.session);
+        let tokens = self.request_tokens(&options.session);
         let get = wire::Get {
             key: key.clone(),
             level: options.level_to_wire(),
-            session: borne.token.as_bytes().clone(),
+            session: tokens.token.as_bytes().clone(),
             stamped: false,
             view: Bytes::new(),
             every_version,
         };
-        let (outcome, served_by) = self.operate_named(Operation::Get(get)).await?;
+        let (outcome, served_by) = self.operate_with_node(Operation::Get(get)).await?;
         let Outcome::Get(mut get) = outcome else {
-            return Err(wrong_kind());
+            return Err(wrong_result_type());
         };
         get.served_by
             .get_or_insert_with(|| served_by.as_ref().clone());
         let entry = Entry::from_wire(key, get);
-        self.brought(&borne, &entry.session);
+        self.update_session(&tokens, &entry.session);
         Ok(entry)
     }
 
@@ -127,14 +127,14 @@ impl Client {
         key: Bytes,
         value: Option<Bytes>,
         options: &WriteOptions,
-        reach: Option<Reach>,
+        scope: Option<RoutingScope>,
     ) -> Result<Written, Error> {
-        let borne = self.bear(&options.session);
+        let tokens = self.request_tokens(&options.session);
         let operation = match value {
-            Some(value) => Operation::Put(put_of(key.clone(), value, options, &borne)),
-            None => Operation::Delete(delete_of(key.clone(), options, &borne)),
+            Some(value) => Operation::Put(build_put(key.clone(), value, options, &tokens)),
+            None => Operation::Delete(build_delete(key.clone(), options, &tokens)),
         };
-        self.written(key, operation, borne, reach).await
+        self.execute_write(key, operation, tokens, scope).await
     }
 
     /// Stores a value that expires at `expires_at_ms`, in milliseconds since the Unix epoch.
@@ -153,27 +153,28 @@ impl Client {
                  `expires_at_ms`",
             ));
         }
-        let borne = self.bear(&options.session);
+        let tokens = self.request_tokens(&options.session);
         let put = wire::Put {
             expires_at_ms,
-            ..put_of(key.clone(), value, options, &borne)
+            ..build_put(key.clone(), value, options, &tokens)
         };
-        self.written(key, Operation::Put(put), borne, None).await
+        self.execute_write(key, Operation::Put(put), tokens, None)
+            .await
     }
 
-    async fn written(
+    async fn execute_write(
         &self,
         key: Bytes,
         operation: Operation,
-        borne: Borne,
-        reach: Option<Reach>,
+        tokens: RequestTokens,
+        scope: Option<RoutingScope>,
     ) -> Result<Written, Error> {
-        let reach = reach.unwrap_or_else(|| self.inner().reach(&operation));
-        let Outcome::Write(write) = self.execute(operation, reach).await?.outcome else {
-            return Err(wrong_kind());
+        let scope = scope.unwrap_or_else(|| self.inner().scope_for(&operation));
+        let Outcome::Write(write) = self.execute(operation, scope).await?.outcome else {
+            return Err(wrong_result_type());
         };
         let written = Written::from_wire(key, write);
-        self.brought(&borne, &written.session);
+        self.update_session(&tokens, &written.session);
         Ok(written)
     }
 
@@ -217,7 +218,12 @@ impl Client {
     }
 }
 
-fn put_of(key: Bytes, value: Bytes, options: &WriteOptions, borne: &Borne) -> wire::Put {
+fn build_put(
+    key: Bytes,
+    value: Bytes,
+    options: &WriteOptions,
+    tokens: &RequestTokens,
+) -> wire::Put {
     let intent = options.intent.to_wire();
     wire::Put {
         key,
@@ -227,14 +233,14 @@ fn put_of(key: Bytes, value: Bytes, options: &WriteOptions, borne: &Borne) -> wi
         level: options.level.to_wire(),
         op_id: options.op_id.map(OpId::to_wire),
         ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
-        session: borne.token.as_bytes().clone(),
+        session: tokens.token.as_bytes().clone(),
         expected: intent.expected,
         lease: options.lease.as_ref().map(LeaseRef::to_wire),
         expires_at_ms: 0,
     }
 }
 
-fn delete_of(key: Bytes, options: &WriteOptions, borne: &Borne) -> wire::Delete {
+fn build_delete(key: Bytes, options: &WriteOptions, tokens: &RequestTokens) -> wire::Delete {
     let intent = options.intent.to_wire();
     wire::Delete {
         key,
@@ -242,7 +248,7 @@ fn delete_of(key: Bytes, options: &WriteOptions, borne: &Borne) -> wire::Delete 
         context: intent.context,
         level: options.level.to_wire(),
         op_id: options.op_id.map(OpId::to_wire),
-        session: borne.token.as_bytes().clone(),
+        session: tokens.token.as_bytes().clone(),
         expected: intent.expected,
     }
 }

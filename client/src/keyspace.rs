@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::lease::{Lease, LeaseOptions};
 use crate::options::{Intent, ReadLevel, ReadOptions, ScanQuery, WriteOptions};
 use crate::results::Written;
@@ -140,7 +140,7 @@ impl Keyspace {
         value: impl AsRef<[u8]>,
         options: &WriteOptions,
     ) -> Result<Written, Error> {
-        let (key, value) = (bytes_of(key), bytes_of(value));
+        let (key, value) = (copy_bytes(key), copy_bytes(value));
         self.client.put(key, value, options).await
     }
 
@@ -148,14 +148,14 @@ impl Keyspace {
     /// deleted, as with [`Keyspace::put`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
         self.client
-            .delete(bytes_of(key), &WriteOptions::default())
+            .delete(copy_bytes(key), &WriteOptions::default())
             .await
     }
 
     /// Returns a stream of all entries whose keys start with `prefix`, in key order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Entries {
         let query = ScanQuery {
-            prefix: bytes_of(prefix),
+            prefix: copy_bytes(prefix),
             read: self.read.clone(),
             ..ScanQuery::default()
         };
@@ -205,7 +205,7 @@ impl Keyspace {
         name: N,
         options: &LeaseOptions,
     ) -> impl Future<Output = Result<Lease, Error>> + Send + use<'_, N> {
-        self.client.lease(bytes_of(name), options)
+        self.client.lease(copy_bytes(name), options)
     }
 
     /// Returns a stream of all future changes to keys that start with `prefix`.
@@ -214,7 +214,7 @@ impl Keyspace {
     /// client's zone.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> Changes {
         self.client
-            .watch(WatchQuery::prefix(bytes_of(prefix)))
+            .watch(WatchQuery::prefix(copy_bytes(prefix)))
             .events()
     }
 
@@ -247,7 +247,7 @@ impl Keyspace {
             ..self.read.clone()
         };
         let query = ScanQuery {
-            prefix: bytes_of(prefix),
+            prefix: copy_bytes(prefix),
             read,
             ..ScanQuery::default()
         };

@@ -24,8 +24,8 @@ impl Login {
                 "invalid user name {name:?}: it must not be empty or contain a colon"
             )));
         }
-        let coded = STANDARD.encode(format!("{name}:{password}"));
-        let value = format!("Basic {coded}").parse::<MetadataValue<Ascii>>();
+        let encoded = STANDARD.encode(format!("{name}:{password}"));
+        let value = format!("Basic {encoded}").parse::<MetadataValue<Ascii>>();
         let mut value = value.map_err(|error| Error::invalid(error.to_string()))?;
         // Keep the credentials out of the `Debug` output of a request.
         value.set_sensitive(true);
@@ -33,7 +33,7 @@ impl Login {
     }
 
     /// Wraps a channel so that its calls carry these credentials.
-    pub(crate) fn over<C>(&self, channel: C) -> InterceptedService<C, Self> {
+    pub(crate) fn wrap_channel<C>(&self, channel: C) -> InterceptedService<C, Self> {
         InterceptedService::new(channel, self.clone())
     }
 }
@@ -54,17 +54,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_bears_the_name_and_nobody_reads_the_password_in_a_message() {
+    fn call_carries_credentials_and_debug_output_hides_them() {
         let mut login = Login::new("alice", "secret").unwrap();
         let request = login.call(Request::new(())).unwrap();
         let value = request.metadata().get("authorization").unwrap();
         assert_eq!(value.as_bytes(), b"Basic YWxpY2U6c2VjcmV0");
-        let coded = "YWxpY2U6c2VjcmV0";
-        assert!(!format!("{login:?} {request:?}").contains(coded));
+        let encoded = "YWxpY2U6c2VjcmV0";
+        assert!(!format!("{login:?} {request:?}").contains(encoded));
     }
 
     #[test]
-    fn a_name_that_would_be_read_as_another_one_is_refused() {
+    fn empty_name_or_name_with_colon_is_rejected() {
         assert!(Login::new("a:b", "c").is_err());
         assert!(Login::new("", "c").is_err());
     }

@@ -8,10 +8,10 @@ use wire::field_change::Change;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, wrong_kind};
+use crate::client::{Client, wrong_result_type};
 use crate::error::Error;
 use crate::ids::OpId;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{WireIntent, WriteOptions, millis};
 use crate::results::Written;
@@ -34,13 +34,13 @@ impl Fields {
 
     /// Sets a field to `value`.
     pub fn put(self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.with(name, Change::Put(bytes_of(value)))
+        self.with(name, Change::Put(copy_bytes(value)))
     }
 
     /// Sets a field that does not exist yet. If it exists, the whole write fails with
     /// `VERSION_MISMATCH` and has no effect.
     pub fn put_if_absent(self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.with(name, Change::PutIfAbsent(bytes_of(value)))
+        self.with(name, Change::PutIfAbsent(copy_bytes(value)))
     }
 
     /// Deletes a field.
@@ -61,7 +61,7 @@ impl Fields {
     }
 
     fn with(mut self, name: impl AsRef<[u8]>, change: Change) -> Self {
-        self.changes.insert(bytes_of(name), change);
+        self.changes.insert(copy_bytes(name), change);
         self
     }
 
@@ -111,14 +111,14 @@ impl Client {
         fields: Fields,
         options: &WriteOptions,
     ) -> impl Future<Output = Result<FieldsChanged, Error>> + Send + use<'_, K> {
-        let (key, options) = (bytes_of(key), options.clone());
+        let (key, options) = (copy_bytes(key), options.clone());
         async move {
             if options.lease.is_some() {
                 return Err(Error::invalid(
                     "map fields cannot be attached to a lease: leave the option `lease` unset",
                 ));
             }
-            let borne = self.bear(&options.session);
+            let tokens = self.request_tokens(&options.session);
             let WireIntent {
                 intent,
                 context,
@@ -134,20 +134,20 @@ impl Client {
                 level: options.level.to_wire(),
                 op_id: options.op_id.map(OpId::to_wire),
                 ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
-                session: borne.token.as_bytes().clone(),
+                session: tokens.token.as_bytes().clone(),
                 expected,
             });
             let Outcome::Write(write) = self.operate(change).await? else {
-                return Err(wrong_kind());
+                return Err(wrong_result_type());
             };
             let number = write.number.ok_or_else(|| {
-                Error::bad_answer(
+                Error::bad_response(
                     "the map fields were updated, so do not repeat the update; only the number of changed fields is unknown, because \
                      the response to the retried request does not include it",
                 )
             })?;
             let written = Written::from_wire(key, write);
-            self.brought(&borne, &written.session);
+            self.update_session(&tokens, &written.session);
             Ok(FieldsChanged { number, written })
         }
     }

@@ -152,14 +152,14 @@ pub(crate) struct WireIntent {
 
 impl Intent {
     pub(crate) fn to_wire(&self) -> WireIntent {
-        let nothing = Bytes::new();
+        let empty = Bytes::new();
         let (intent, context, expected) = match self {
-            Self::Blind => (wire::Intent::Blind, &nothing, &nothing),
-            Self::Context(context) => (wire::Intent::Context, context.as_bytes(), &nothing),
-            Self::Overwrite => (wire::Intent::Overwrite, &nothing, &nothing),
-            Self::IfAbsent => (wire::Intent::IfAbsent, &nothing, &nothing),
-            Self::IfContext(context) => (wire::Intent::IfContext, context.as_bytes(), &nothing),
-            Self::IfValue(value) => (wire::Intent::IfValue, &nothing, value),
+            Self::Blind => (wire::Intent::Blind, &empty, &empty),
+            Self::Context(context) => (wire::Intent::Context, context.as_bytes(), &empty),
+            Self::Overwrite => (wire::Intent::Overwrite, &empty, &empty),
+            Self::IfAbsent => (wire::Intent::IfAbsent, &empty, &empty),
+            Self::IfContext(context) => (wire::Intent::IfContext, context.as_bytes(), &empty),
+            Self::IfValue(value) => (wire::Intent::IfValue, &empty, value),
         };
         WireIntent {
             intent: intent.into(),
@@ -169,7 +169,7 @@ impl Intent {
     }
 
     /// Returns the size of the context or expected value, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Blind | Self::Overwrite | Self::IfAbsent => 0,
             Self::Context(context) | Self::IfContext(context) => context.as_bytes().len(),
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_survive_the_wire() {
+    fn levels_round_trip_through_protobuf() {
         for level in [
             ReadLevel::OfKeyspace,
             ReadLevel::Linearizable,
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_only_newer_nodes_know_is_taken_for_the_one_that_promises_least() {
+    fn unknown_level_is_treated_as_the_weakest() {
         let read = wire::ReadLevel {
             kind: 77,
             ..wire::ReadLevel::default()
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_context_is_not_the_absence_of_one() {
+    fn empty_context_differs_from_no_context() {
         let blind = Intent::Blind.to_wire();
         let with_empty = Intent::Context(Context::default()).to_wire();
         assert_ne!(blind.intent, with_empty.intent);

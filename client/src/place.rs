@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_tls::{Dial, Files, Keeper};
+use meridian_tls::{CertFiles, CertReloader, Dialer as TlsDialer};
 use tonic::transport::Endpoint;
 
 use crate::channel::{Dialer, PinnedCluster, VerifiedChannel};
@@ -20,20 +20,20 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An address, with the name of the node expected there if it is known.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct NodeAddress {
     pub(crate) addr: String,
     pub(crate) node: Option<String>,
 }
 
-impl Place {
-    pub(crate) fn anybody_at(addr: &str) -> Self {
+impl NodeAddress {
+    pub(crate) fn unnamed(addr: &str) -> Self {
         Self {
             addr: addr.to_owned(),
             node: None,
         }
     }
 
-    pub(crate) fn of(node: &str, addr: &str) -> Self {
+    pub(crate) fn named(node: &str, addr: &str) -> Self {
         Self {
             addr: addr.to_owned(),
             node: Some(node.to_owned()),
@@ -43,29 +43,30 @@ impl Place {
 
 /// The transport settings of a client: TLS files, credentials and the pinned cluster.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wire {
-    keeper: Option<Arc<Keeper>>,
+pub(crate) struct Transport {
+    cert_reloader: Option<Arc<CertReloader>>,
     login: Login,
     cluster: PinnedCluster,
 }
 
-impl Wire {
+impl Transport {
     /// Loads the TLS files. If neither path is given, connections use plain text.
     pub(crate) fn new(ca: Option<PathBuf>, cert: Option<PathBuf>) -> Result<Self, Error> {
         let files = match (ca, cert) {
             (None, None) => return Ok(Self::default()),
-            (Some(ca), cert) => Files { ca, cert },
-            (None, Some(cert)) => Files::beside(cert),
+            (Some(ca), cert) => CertFiles { ca, cert },
+            (None, Some(cert)) => CertFiles::from_cert(cert),
         };
-        let keeper = Keeper::open(files).map_err(|error| Error::invalid(error.to_string()))?;
+        let reloader =
+            CertReloader::open(files).map_err(|error| Error::invalid(error.to_string()))?;
         Ok(Self {
-            keeper: Some(Arc::new(keeper)),
+            cert_reloader: Some(Arc::new(reloader)),
             ..Self::default()
         })
     }
 
     /// Adds a user's credentials to all calls.
-    pub(crate) fn in_name_of(self, login: Login) -> Self {
+    pub(crate) fn with_login(self, login: Login) -> Self {
         Self { login, ..self }
     }
 
@@ -78,26 +79,30 @@ impl Wire {
     /// Returns whether connections use plain text. Only a plain-text connection can be shared
     /// between node names, because the TLS handshake checks the name.
     pub(crate) const fn is_plain(&self) -> bool {
-        self.keeper.is_none()
+        self.cert_reloader.is_none()
     }
 
     /// Returns a channel with a connection of its own, which is opened when first used.
-    pub(crate) fn channel(&self, place: &Place) -> Result<Channel, Error> {
-        Ok(self.channel_over(self.dialer(place)?, place))
+    pub(crate) fn channel(&self, address: &NodeAddress) -> Result<Channel, Error> {
+        Ok(self.channel_with_dialer(self.dialer(address)?, address))
     }
 
     /// Returns a channel to `address` that uses the connections of `dialer`.
-    pub(crate) fn channel_over(&self, dialer: Arc<Dialer>, place: &Place) -> Channel {
-        self.login.over(VerifiedChannel {
+    pub(crate) fn channel_with_dialer(
+        &self,
+        dialer: Arc<Dialer>,
+        address: &NodeAddress,
+    ) -> Channel {
+        self.login.wrap_channel(VerifiedChannel {
             dialer,
             cluster: Arc::clone(&self.cluster),
-            node: place.node.as_deref().unwrap_or_default().into(),
+            node: address.node.as_deref().unwrap_or_default().into(),
             login: self.login.clone(),
         })
     }
 
-    pub(crate) fn dialer(&self, place: &Place) -> Result<Arc<Dialer>, Error> {
-        let addr = &place.addr;
+    pub(crate) fn dialer(&self, address: &NodeAddress) -> Result<Arc<Dialer>, Error> {
+        let addr = &address.addr;
         let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|reason| {
             Error::invalid(format!(
                 "invalid node address {addr:?} ({reason}): expected HOST:PORT"
@@ -109,9 +114,9 @@ impl Wire {
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let tls = self.keeper.as_ref().map(|keeper| Dial {
-            keeper: Arc::clone(keeper),
-            node: place.node.clone(),
+        let tls = self.cert_reloader.as_ref().map(|reloader| TlsDialer {
+            reloader: Arc::clone(reloader),
+            node: address.node.clone(),
         });
         Ok(Arc::new(Dialer::new(endpoint, tls)))
     }
@@ -128,13 +133,13 @@ mod tests {
 
     use super::*;
     use crate::admin::NodeAdmin;
-    use crate::client::Links;
+    use crate::client::LinkPool;
     use crate::error::Effect;
     use crate::reason;
 
     /// Returns an address that never accepts a connection, like that of a powered-off machine, by
     /// filling a listener's accept queue.
-    async fn silent() -> (String, impl Sized) {
+    async fn unresponsive_address() -> (String, impl Sized) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
@@ -147,15 +152,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_was_done_by_a_machine_that_is_off_by_tls_as_by_plain_text() {
-        let (addr, _held) = silent().await;
-        let folder = tempfile::tempdir().unwrap();
-        let ends = SystemTime::now() + Duration::from_hours(1);
-        Authority::create(folder.path(), "demo", ends).unwrap();
-        let certified = Wire::new(Some(folder.path().join("ca.crt")), None).unwrap();
-        for wire in [Wire::default(), certified] {
-            let (place, links) = (Place::anybody_at(&addr), Links::new(wire));
-            let node = NodeAdmin::of_nobody_known(&place, &links, Duration::from_secs(5)).unwrap();
+    async fn connect_timeout_has_no_effect_with_and_without_tls() {
+        let (addr, _sockets) = unresponsive_address().await;
+        let dir = tempfile::tempdir().unwrap();
+        let expires_at = SystemTime::now() + Duration::from_hours(1);
+        Authority::create(dir.path(), "demo", expires_at).unwrap();
+        let with_tls = Transport::new(Some(dir.path().join("ca.crt")), None).unwrap();
+        for transport in [Transport::default(), with_tls] {
+            let (address, links) = (NodeAddress::unnamed(&addr), LinkPool::new(transport));
+            let node = NodeAdmin::from_address(&address, &links, Duration::from_secs(5)).unwrap();
             let request = KeyspaceDeleteRequest::default();
             let error = node.keyspace_delete(request).await.unwrap_err();
             assert_eq!(

@@ -174,11 +174,11 @@ mod tests {
     use super::ALL;
 
     /// Collects the text between double quotes in all Rust files under a directory.
-    fn said_in(folder: &Path, found: &mut BTreeSet<String>) {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    fn collect_string_literals(dir: &Path, found: &mut BTreeSet<String>) {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                said_in(&path, found);
+                collect_string_literals(&path, found);
             } else if path.extension().is_some_and(|kind| kind == "rs") {
                 let text = std::fs::read_to_string(&path).unwrap();
                 found.extend(text.split('"').map(str::to_owned));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_that_a_node_gives_has_a_constant() {
+    fn every_reason_that_a_node_returns_has_a_constant() {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let errors = std::fs::read_to_string(project.join("node/core/src/error.rs")).unwrap();
         let reasons = errors.split("=> \"").skip(1);
@@ -199,23 +199,23 @@ mod tests {
     }
 
     #[test]
-    fn every_constant_is_a_reason_that_somebody_gives() {
+    fn every_constant_is_used_by_the_node_or_the_client() {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let mut said = BTreeSet::new();
-        for folder in ["node/core/src", "node/src", "client/src"] {
-            said_in(&project.join(folder), &mut said);
+        let mut literals = BTreeSet::new();
+        for dir in ["node/core/src", "node/src", "client/src"] {
+            collect_string_literals(&project.join(dir), &mut literals);
         }
         for reason in ALL {
-            let by_name = reason_is_used(&project.join("client/src"), reason);
-            assert!(said.contains(*reason) || by_name, "{reason}");
+            let is_referenced = is_reason_used(&project.join("client/src"), reason);
+            assert!(literals.contains(*reason) || is_referenced, "{reason}");
         }
     }
 
-    fn reason_is_used(folder: &Path, reason: &str) -> bool {
-        std::fs::read_dir(folder).unwrap().any(|entry| {
+    fn is_reason_used(dir: &Path, reason: &str) -> bool {
+        std::fs::read_dir(dir).unwrap().any(|entry| {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                return reason_is_used(&path, reason);
+                return is_reason_used(&path, reason);
             }
             let text = std::fs::read_to_string(&path).unwrap();
             text.contains(&format!("reason::{reason}"))

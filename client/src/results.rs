@@ -251,15 +251,15 @@ pub struct Page {
 }
 
 /// Returns the entries of a scan response and the token of the next page.
-pub(crate) fn entries_of(wire: wire::ScanResponse) -> (Vec<Entry>, Bytes) {
+pub(crate) fn parse_scan_response(wire: wire::ScanResponse) -> (Vec<Entry>, Bytes) {
     let level = ReadLevel::from_wire(wire.level.as_ref());
     let served_by = wire.served_by.map(ServedBy::from).unwrap_or_default();
     let staleness = staleness(wire.staleness_ms, wire.staleness_unknown);
     let session = SessionToken::from(wire.session);
     let mirror = wire.mirror.map(MirrorStamp::boxed);
     let entries = wire.entries.into_iter().map(|mut entry| Entry {
-        map: Map::among(&mut entry.siblings),
-        expiries: Expiry::of_all(&entry.siblings),
+        map: Map::take_from(&mut entry.siblings),
+        expiries: Expiry::from_siblings(&entry.siblings),
         versions: Versions {
             key: entry.key,
             found: entry.siblings.iter().any(|sibling| !sibling.deleted),

@@ -22,25 +22,25 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 /// The delay grows with `waited`, the time already spent on the operation, up to `ATTEMPT_MIN`.
 /// During a long outage the client thus retries less often, but still notices the recovery quickly.
 /// If the delay would pass the deadline, the caller does not retry.
-pub(crate) fn wait_after_refusal(asked_for: Duration, waited: Duration) -> Duration {
-    asked_for.max((waited / 8).min(ATTEMPT_MIN))
+pub(crate) fn delay_after_rejection(retry_after: Duration, waited: Duration) -> Duration {
+    retry_after.max((waited / 8).min(ATTEMPT_MIN))
 }
 
 /// Returns the delay before retry number `retry`, counted from 1.
 ///
 /// `jitter`, between 0 and 1, scales the delay to between 50% and 100% of the exponential backoff.
-pub(crate) fn backoff(retry: u32, chance: f64) -> Duration {
+pub(crate) fn backoff(retry: u32, jitter: f64) -> Duration {
     let doublings = retry.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST
         .saturating_mul(1_u32 << doublings)
         .min(BACKOFF_MAX);
-    full.mul_f64(0.5 + 0.5 * chance.clamp(0.0, 1.0))
+    full.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0))
 }
 
 /// Returns the timeout of one attempt: half of the remaining time, so that another node can be
 /// tried if this one hangs.
-pub(crate) fn attempt_time(left: Duration) -> Duration {
-    (left / 2).max(ATTEMPT_MIN).min(left)
+pub(crate) fn attempt_timeout(remaining: Duration) -> Duration {
+    (remaining / 2).max(ATTEMPT_MIN).min(remaining)
 }
 
 /// A token bucket that limits retries. A retry takes one token, and a success returns a fifth of a
@@ -49,32 +49,32 @@ pub(crate) fn attempt_time(left: Duration) -> Duration {
 /// A failing cluster receives a burst of at most [`RetryBudget::CAPACITY`] retries, and then one
 /// retry per five successes.
 #[derive(Debug)]
-pub(crate) struct Budget {
-    fifths: AtomicI64,
+pub(crate) struct RetryBudget {
+    token_fifths: AtomicI64,
 }
 
-impl Budget {
+impl RetryBudget {
     /// Capacity of the bucket. It allows all operations in flight to be retried a few times, as
     /// during a leader change.
-    pub(crate) const FULL: i64 = 8_192;
+    pub(crate) const CAPACITY: i64 = 8_192;
 
     pub(crate) const fn new() -> Self {
         Self {
-            fifths: AtomicI64::new(Self::FULL * 5),
+            token_fifths: AtomicI64::new(Self::CAPACITY * 5),
         }
     }
 
-    pub(crate) fn succeeded(&self) {
-        if self.fifths.load(Ordering::Relaxed) < Self::FULL * 5 {
-            self.fifths.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn record_success(&self) {
+        if self.token_fifths.load(Ordering::Relaxed) < Self::CAPACITY * 5 {
+            self.token_fifths.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Takes a token, and returns false if none is left.
     pub(crate) fn try_retry(&self) -> bool {
-        let before = self.fifths.fetch_sub(5, Ordering::Relaxed);
+        let before = self.token_fifths.fetch_sub(5, Ordering::Relaxed);
         if before < 5 {
-            self.fifths.fetch_add(5, Ordering::Relaxed);
+            self.token_fifths.fetch_add(5, Ordering::Relaxed);
         }
         before >= 5
     }
@@ -90,40 +90,43 @@ mod tests {
         assert_eq!(backoff(1, 1.0), Duration::from_millis(20));
         assert_eq!(backoff(3, 1.0), Duration::from_millis(80));
         for retry in [0, 1, 7, 16, 17, u32::MAX] {
-            for chance in [0.0, 0.3, 1.0, 7.0, -1.0] {
-                let wait = backoff(retry, chance);
+            for jitter in [0.0, 0.3, 1.0, 7.0, -1.0] {
+                let wait = backoff(retry, jitter);
                 assert!(wait >= BACKOFF_FIRST / 2 && wait <= BACKOFF_MAX, "{wait:?}");
             }
         }
     }
 
     #[test]
-    fn who_is_refused_for_long_asks_less_often_and_still_several_times_a_second() {
+    fn delay_after_rejection_grows_with_time_waited_up_to_a_cap() {
         let wait = |waited_ms| {
             let waited = Duration::from_millis(waited_ms);
-            wait_after_refusal(Duration::from_millis(50), waited).as_millis()
+            delay_after_rejection(Duration::from_millis(50), waited).as_millis()
         };
         assert_eq!([0, 400, 1_600, 60_000].map(wait), [50, 50, 200, 250]);
         let long = Duration::from_secs(7);
-        assert_eq!(wait_after_refusal(long, Duration::ZERO), long);
+        assert_eq!(delay_after_rejection(long, Duration::ZERO), long);
     }
 
     #[test]
-    fn an_attempt_leaves_time_for_another_and_never_passes_the_deadline() {
-        assert_eq!(attempt_time(Duration::from_secs(4)), Duration::from_secs(2));
+    fn attempt_leaves_time_for_a_retry_and_never_exceeds_the_deadline() {
         assert_eq!(
-            attempt_time(Duration::from_millis(100)),
+            attempt_timeout(Duration::from_secs(4)),
+            Duration::from_secs(2)
+        );
+        assert_eq!(
+            attempt_timeout(Duration::from_millis(100)),
             Duration::from_millis(100)
         );
-        assert_eq!(attempt_time(Duration::ZERO), Duration::ZERO);
+        assert_eq!(attempt_timeout(Duration::ZERO), Duration::ZERO);
     }
 
     #[test]
-    fn the_budget_runs_dry_and_refills_by_successes() {
-        let budget = Budget::new();
-        assert!((0..Budget::FULL).all(|_| budget.try_retry()));
+    fn budget_is_exhausted_by_retries_and_refilled_by_successes() {
+        let budget = RetryBudget::new();
+        assert!((0..RetryBudget::CAPACITY).all(|_| budget.try_retry()));
         assert!(!budget.try_retry());
-        (0..5).for_each(|_| budget.succeeded());
+        (0..5).for_each(|_| budget.record_success());
         assert!(budget.try_retry());
         assert!(!budget.try_retry());
     }

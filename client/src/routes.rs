@@ -13,11 +13,11 @@ use meridian_proto::routing::shard_of;
 
 use crate::error::{Error, ErrorKind};
 use crate::link::Link;
-use crate::place::Place;
+use crate::place::NodeAddress;
 use crate::reason;
 
 /// Marks a shard whose leader is unknown.
-const NOBODY: usize = usize::MAX;
+const UNKNOWN_LEADER: usize = usize::MAX;
 
 /// A node listed in the topology, with the link to it.
 pub(crate) struct RouteNode {
@@ -40,20 +40,20 @@ struct KeyspaceRoutes {
 
 /// The routing table for one version of the topology. The nodes of the client's zone come first.
 pub(crate) struct Routes {
-    pub(crate) home: String,
+    pub(crate) local_zone: String,
     pub(crate) nodes: Vec<RouteNode>,
     /// The number of nodes in the client's zone.
-    home_nodes: usize,
+    local_node_count: usize,
     keyspaces: BTreeMap<String, KeyspaceRoutes>,
 }
 
 /// The zones to which an operation may be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum RoutingScope {
     /// Only the client's zone.
-    Home,
+    Local,
     /// The client's zone first, then any other zone.
-    Anywhere,
+    AnyZone,
     /// Only the named zone.
     Zone(String),
 }
@@ -63,39 +63,39 @@ impl Routes {
     /// return the same link for the same address.
     pub(crate) fn new(
         topology: &TopologyResponse,
-        wanted_zone: Option<&str>,
-        link_to: impl Fn(&Place) -> Result<Arc<Link>, Error>,
+        requested_zone: Option<&str>,
+        link_to: impl Fn(&NodeAddress) -> Result<Arc<Link>, Error>,
     ) -> Result<Self, Error> {
-        let home = wanted_zone.unwrap_or_else(|| default_zone(topology));
-        if !topology.zones.iter().any(|zone| zone.name == home) {
-            return Err(unknown_zone(home, topology));
+        let local_zone = requested_zone.unwrap_or_else(|| default_zone(topology));
+        if !topology.zones.iter().any(|zone| zone.name == local_zone) {
+            return Err(unknown_zone(local_zone, topology));
         }
-        Self::with_home(topology, home, link_to)
+        Self::with_local_zone(topology, local_zone, link_to)
     }
 
     /// Builds the routing table like [`new`](Self::new), but does not require `local_zone` to
     /// exist.
-    pub(crate) fn with_home(
+    pub(crate) fn with_local_zone(
         topology: &TopologyResponse,
-        home: &str,
-        link_to: impl Fn(&Place) -> Result<Arc<Link>, Error>,
+        local_zone: &str,
+        link_to: impl Fn(&NodeAddress) -> Result<Arc<Link>, Error>,
     ) -> Result<Self, Error> {
-        let home = home.to_owned();
+        let local_zone = local_zone.to_owned();
         let mut listed: Vec<_> = topology.nodes.iter().collect();
-        listed.sort_by_key(|node| (node.zone != home, node.id));
+        listed.sort_by_key(|node| (node.zone != local_zone, node.id));
         let mut nodes = Vec::with_capacity(listed.len());
         for node in listed {
             nodes.push(RouteNode {
                 name: node.name.clone(),
                 zone: node.zone.clone(),
                 addr: node.addr.clone(),
-                link: link_to(&Place::of(&node.name, &node.addr))?,
+                link: link_to(&NodeAddress::named(&node.name, &node.addr))?,
                 is_witness: is_witness(topology, &node.zone),
             });
         }
-        let home_nodes = nodes.iter().filter(|node| node.zone == home).count();
+        let local_node_count = nodes.iter().filter(|node| node.zone == local_zone).count();
         let keyspaces = topology.keyspaces.iter().map(|keyspace| {
-            let leaders = (0..keyspace.shards.max(1)).map(|_| AtomicUsize::new(NOBODY));
+            let leaders = (0..keyspace.shards.max(1)).map(|_| AtomicUsize::new(UNKNOWN_LEADER));
             let routes = KeyspaceRoutes {
                 shards: keyspace.shards.max(1),
                 spans_zones: keyspace.mode == "sync",
@@ -104,21 +104,21 @@ impl Routes {
             (keyspace.name.clone(), routes)
         });
         let routes = Self {
-            home,
-            home_nodes,
+            local_zone,
+            local_node_count,
             keyspaces: keyspaces.collect(),
             nodes,
         };
         for leader in &topology.leaders {
-            if leader.zone.is_empty() || leader.zone == routes.home {
-                routes.learn(&leader.keyspace, Some(leader.shard), &leader.node);
+            if leader.zone.is_empty() || leader.zone == routes.local_zone {
+                routes.record_leader(&leader.keyspace, Some(leader.shard), &leader.node);
             }
         }
         Ok(routes)
     }
 
-    pub(crate) const fn has_home_nodes(&self) -> bool {
-        self.home_nodes > 0
+    pub(crate) const fn has_local_nodes(&self) -> bool {
+        self.local_node_count > 0
     }
 
     /// Returns the shard of `key`, or `None` if the keyspace is unknown.
@@ -134,9 +134,9 @@ impl Routes {
     }
 
     /// Records `node` as the leader of a shard. Nodes outside the client's zone are ignored.
-    pub(crate) fn learn(&self, keyspace: &str, shard: Option<u32>, node: &str) {
+    pub(crate) fn record_leader(&self, keyspace: &str, shard: Option<u32>, node: &str) {
         let position = self.nodes.iter().position(|known| known.name == node);
-        let Some(position) = position.filter(|at| *at < self.home_nodes) else {
+        let Some(position) = position.filter(|index| *index < self.local_node_count) else {
             return;
         };
         if let Some(leader) = self.leader_cell(keyspace, shard)
@@ -153,46 +153,48 @@ impl Routes {
 
     fn leader(&self, keyspace: &str, shard: Option<u32>) -> Option<usize> {
         let leader = self.leader_cell(keyspace, shard)?.load(Ordering::Relaxed);
-        (leader < self.home_nodes).then_some(leader)
+        (leader < self.local_node_count).then_some(leader)
     }
 
     /// Returns the node to try first, or `None` if no node is eligible. This is the presumed
     /// leader, unless the leader failed recently.
     ///
     /// If the leader is unknown, `rotation` selects among the zone's nodes round-robin.
-    pub(crate) fn first(
+    pub(crate) fn first_candidate(
         &self,
         keyspace: &str,
         shard: Option<u32>,
-        reach: &Reach,
-        spread: usize,
+        scope: &RoutingScope,
+        rotation: usize,
     ) -> Option<&RouteNode> {
-        let leader = match reach {
-            Reach::Home | Reach::Anywhere => self.leader(keyspace, shard),
-            Reach::Zone(_) => None,
+        let leader = match scope {
+            RoutingScope::Local | RoutingScope::AnyZone => self.leader(keyspace, shard),
+            RoutingScope::Zone(_) => None,
         };
-        let leader = leader.and_then(|at| self.nodes.get(at));
-        if let Some(leader) = leader.filter(|node| !node.link.is_shunned()) {
+        let leader = leader.and_then(|index| self.nodes.get(index));
+        if let Some(leader) = leader.filter(|node| !node.link.is_suspect()) {
             return Some(leader);
         }
-        let order = self.order(keyspace, shard, reach, spread);
-        let fit = order.iter().find(|node| !node.link.is_shunned());
-        fit.or(order.first()).copied()
+        let candidates = self.candidates(keyspace, shard, scope, rotation);
+        let healthy = candidates.iter().find(|node| !node.link.is_suspect());
+        healthy.or(candidates.first()).copied()
     }
 
     /// Returns all eligible nodes in order of preference.
     ///
     /// The leader comes first, then the other nodes of the client's zone. With
     /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except witnesses.
-    pub(crate) fn order(
+    pub(crate) fn candidates(
         &self,
         keyspace: &str,
         shard: Option<u32>,
-        reach: &Reach,
-        spread: usize,
+        scope: &RoutingScope,
+        rotation: usize,
     ) -> Vec<&RouteNode> {
-        let (home, away) = self.nodes.split_at(self.home_nodes.min(self.nodes.len()));
-        if let Reach::Zone(zone) = reach {
+        let (local, remote) = self
+            .nodes
+            .split_at(self.local_node_count.min(self.nodes.len()));
+        if let RoutingScope::Zone(zone) = scope {
             return self
                 .nodes
                 .iter()
@@ -200,13 +202,18 @@ impl Routes {
                 .collect();
         }
         let leader = self.leader(keyspace, shard);
-        let turn = spread.checked_rem(home.len()).unwrap_or(0);
-        let mut order: Vec<&RouteNode> = home.iter().cycle().skip(turn).take(home.len()).collect();
-        if let Some(leader) = leader.and_then(|at| home.get(at)) {
+        let offset = rotation.checked_rem(local.len()).unwrap_or(0);
+        let mut order: Vec<&RouteNode> = local
+            .iter()
+            .cycle()
+            .skip(offset)
+            .take(local.len())
+            .collect();
+        if let Some(leader) = leader.and_then(|index| local.get(index)) {
             order.sort_by_key(|node| node.name != leader.name);
         }
-        if *reach == Reach::Anywhere {
-            order.extend(away.iter().filter(|node| !node.is_witness));
+        if *scope == RoutingScope::AnyZone {
+            order.extend(remote.iter().filter(|node| !node.is_witness));
         }
         order
     }
@@ -250,7 +257,7 @@ fn unknown_zone(zone: &str, topology: &TopologyResponse) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::place::Wire;
+    use crate::place::Transport;
     use meridian_proto::admin::v1::{Keyspace, LeaderHint, Node, Zone};
 
     use super::*;
@@ -299,8 +306,8 @@ mod tests {
         Routes::new(&topology(), zone, link_to)
     }
 
-    fn link_to(place: &Place) -> Result<Arc<Link>, Error> {
-        Link::new(place, &Wire::default()).map(Arc::new)
+    fn link_to(address: &NodeAddress) -> Result<Arc<Link>, Error> {
+        Link::new(address, &Transport::default()).map(Arc::new)
     }
 
     fn names(order: Vec<&RouteNode>) -> Vec<&str> {
@@ -308,61 +315,71 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leader_of_the_wanted_zone_comes_first_and_other_zones_last() {
+    async fn local_leader_comes_first_and_other_zones_last() {
         let routes = routes(Some("a")).unwrap();
-        let order = names(routes.order("default", Some(0), &Reach::Anywhere, 0));
+        let order = names(routes.candidates("default", Some(0), &RoutingScope::AnyZone, 0));
         assert_eq!(order, ["a2", "a1", "b1", "b2"]);
-        let first = routes.first("default", Some(0), &Reach::Home, 7).unwrap();
+        let first = routes
+            .first_candidate("default", Some(0), &RoutingScope::Local, 7)
+            .unwrap();
         assert_eq!(first.name, "a2");
     }
 
     #[tokio::test]
-    async fn without_a_wanted_zone_the_answering_nodes_zone_is_home() {
+    async fn local_zone_defaults_to_the_responding_nodes_zone() {
         let routes = routes(None).unwrap();
         assert_eq!(
-            names(routes.order("default", None, &Reach::Home, 1)),
+            names(routes.candidates("default", None, &RoutingScope::Local, 1)),
             ["b2", "b1"]
         );
     }
 
     #[tokio::test]
-    async fn a_conditional_write_never_leaves_its_zone() {
+    async fn single_zone_scope_excludes_other_zones() {
         let routes = routes(Some("a")).unwrap();
         assert_eq!(
-            names(routes.order("default", Some(0), &Reach::Home, 0)),
+            names(routes.candidates("default", Some(0), &RoutingScope::Local, 0)),
             ["a2", "a1"]
         );
-        let zone = Reach::Zone("b".to_owned());
+        let zone = RoutingScope::Zone("b".to_owned());
         assert_eq!(
-            names(routes.order("default", Some(0), &zone, 0)),
+            names(routes.candidates("default", Some(0), &zone, 0)),
             ["b1", "b2"]
         );
     }
 
     #[tokio::test]
-    async fn a_leader_that_failed_is_passed_over_until_all_have() {
+    async fn failed_leader_is_skipped_until_all_nodes_have_failed() {
         let routes = routes(Some("a")).unwrap();
-        let first = || routes.first("default", Some(0), &Reach::Home, 0).unwrap();
-        first().link.shun();
+        let first = || {
+            routes
+                .first_candidate("default", Some(0), &RoutingScope::Local, 0)
+                .unwrap()
+        };
+        first().link.mark_suspect();
         assert_eq!(first().name, "a1");
-        first().link.shun();
+        first().link.mark_suspect();
         assert_eq!(first().name, "a2");
     }
 
     #[tokio::test]
-    async fn a_learned_leader_is_asked_and_one_of_another_zone_is_not_believed() {
+    async fn recorded_leader_is_tried_first_and_remote_leader_is_ignored() {
         let routes = routes(Some("a")).unwrap();
-        let first = || routes.first("default", Some(0), &Reach::Home, 0).unwrap();
-        routes.learn("default", Some(0), "a1");
+        let first = || {
+            routes
+                .first_candidate("default", Some(0), &RoutingScope::Local, 0)
+                .unwrap()
+        };
+        routes.record_leader("default", Some(0), "a1");
         assert_eq!(first().name, "a1");
-        routes.learn("default", Some(0), "b1");
-        routes.learn("default", Some(9), "a2");
-        routes.learn("elsewhere", Some(0), "a2");
+        routes.record_leader("default", Some(0), "b1");
+        routes.record_leader("default", Some(9), "a2");
+        routes.record_leader("elsewhere", Some(0), "a2");
         assert_eq!(first().name, "a1");
     }
 
     #[tokio::test]
-    async fn only_a_sync_keyspace_spans_zones() {
+    async fn only_sync_keyspace_spans_zones() {
         let mut topology = topology();
         topology.keyspaces.push(Keyspace {
             name: "ledger".to_owned(),
@@ -376,7 +393,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_zone_is_named_with_the_known_ones() {
+    async fn unknown_zone_error_lists_the_existing_zones() {
         let error = routes(Some("c")).err().unwrap();
         assert_eq!(error.reason(), "ZONE_NOT_FOUND");
         assert!(error.message().contains("a, b"));

@@ -8,7 +8,7 @@ use crate::entry::Entry;
 use crate::error::Error;
 use crate::ids::SessionToken;
 use crate::options::ScanQuery;
-use crate::results::{Page, Versions, entries_of};
+use crate::results::{Page, Versions, parse_scan_response};
 use crate::streams::Entries;
 
 /// A paginated scan of a key range, returned by [`Client::scan`].
@@ -57,7 +57,7 @@ impl Scan {
     }
 
     /// Creates a scan that reads from an open view.
-    pub(crate) fn of_view(client: Client, query: ScanQuery, view: Bytes) -> Self {
+    pub(crate) fn from_view(client: Client, query: ScanQuery, view: Bytes) -> Self {
         Self {
             view,
             ..Self::new(client, query)
@@ -92,10 +92,10 @@ impl Scan {
             self.zone = response.served_by.as_ref().map(|by| by.zone.clone());
         }
         self.session = response.session.clone().into();
-        let (entries, token) = entries_of(response);
+        let (entries, token) = parse_scan_response(response);
         if !token.is_empty() && token == self.token {
             self.done = true;
-            return Err(Error::bad_answer(
+            return Err(Error::bad_response(
                 "invalid response from the node: the scan returned the same page token twice",
             ));
         }
@@ -113,8 +113,8 @@ impl Scan {
     /// Converts the scan into a stream like [`Scan::entries`], but includes expiry times and map
     /// fields.
     pub fn into_entries(self) -> Entries {
-        let nothing = Vec::new().into_iter();
-        Entries::new(stream::unfold(Some((self, nothing)), |state| async move {
+        let empty = Vec::new().into_iter();
+        Entries::new(stream::unfold(Some((self, empty)), |state| async move {
             let (mut scan, mut entries) = state?;
             loop {
                 if let Some(entry) = entries.next() {

@@ -14,7 +14,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use crate::ids::SessionToken;
 
 /// First byte of a bundle of tokens. A single token never starts with this byte.
-const BUNDLE: u8 = 255;
+const BUNDLE_MARKER: u8 = 255;
 
 /// Provides read-your-writes and monotonic reads across zones and processes.
 ///
@@ -33,16 +33,19 @@ struct Kept {
 
 /// The session token to send with one request. It may be a bundle of several stored tokens.
 #[derive(Clone, Debug)]
-pub(crate) struct Borne {
+pub(crate) struct RequestTokens {
     pub(crate) token: SessionToken,
     /// The response to the request covers all stored tokens with a sequence number below this one.
-    below: u64,
+    covers_below: u64,
 }
 
-impl Borne {
+impl RequestTokens {
     /// Wraps a token that does not belong to a `Session`.
-    pub(crate) const fn of(token: SessionToken) -> Self {
-        Self { token, below: 0 }
+    pub(crate) const fn from_token(token: SessionToken) -> Self {
+        Self {
+            token,
+            covers_below: 0,
+        }
     }
 }
 
@@ -62,31 +65,33 @@ impl Session {
 
     /// Returns a token with which another process can continue this session, in any zone.
     pub fn token(&self) -> SessionToken {
-        self.bear().token
+        self.request_tokens().token
     }
 
-    pub(crate) fn bear(&self) -> Borne {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let token = match kept.tokens.as_slice() {
+    pub(crate) fn request_tokens(&self) -> RequestTokens {
+        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let token = match state.tokens.as_slice() {
             [] => SessionToken::begin(),
             [(_, only)] => only.clone().into(),
-            many => bundle(many).into(),
+            many => encode_bundle(many).into(),
         };
-        Borne {
+        RequestTokens {
             token,
-            below: kept.next,
+            covers_below: state.next,
         }
     }
 
     /// Stores the token from a response, and drops the stored tokens that were sent with its
     /// request.
-    pub(crate) fn brought(&self, borne: &Borne, token: &SessionToken) {
+    pub(crate) fn record_response(&self, sent: &RequestTokens, token: &SessionToken) {
         if token.is_empty() {
             return;
         }
         {
-            let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            kept.tokens.retain(|(number, _)| *number >= borne.below);
+            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            state
+                .tokens
+                .retain(|(number, _)| *number >= sent.covers_below);
         }
         self.add(token.as_bytes());
     }
@@ -95,17 +100,17 @@ impl Session {
         if token.is_empty() {
             return;
         }
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = kept.next;
-        kept.next += 1;
-        kept.tokens.push((number, token.clone()));
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = state.next;
+        state.next += 1;
+        state.tokens.push((number, token.clone()));
     }
 }
 
 /// Encodes a bundle: the marker byte, then each token with a 4-byte length prefix.
-fn bundle(tokens: &[(u64, Bytes)]) -> Bytes {
+fn encode_bundle(tokens: &[(u64, Bytes)]) -> Bytes {
     let mut bundle = BytesMut::new();
-    bundle.put_u8(BUNDLE);
+    bundle.put_u8(BUNDLE_MARKER);
     for (_, token) in tokens {
         bundle.put_u32(u32::try_from(token.len()).unwrap_or(u32::MAX));
         bundle.put_slice(token);
@@ -122,35 +127,39 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_replaces_what_its_request_bore() {
+    fn response_token_replaces_the_token_of_its_request() {
         let session = Session::new();
-        let first = session.bear();
+        let first = session.request_tokens();
         assert_eq!(first.token, SessionToken::begin());
-        session.brought(&first, &token(1));
-        let second = session.bear();
+        session.record_response(&first, &token(1));
+        let second = session.request_tokens();
         assert_eq!(second.token, token(1));
-        session.brought(&second, &token(2));
+        session.record_response(&second, &token(2));
         assert_eq!(session.token(), token(2));
     }
 
     #[test]
-    fn answers_side_by_side_are_all_kept_until_one_answer_covers_them() {
+    fn concurrent_response_tokens_are_kept_until_one_response_covers_them() {
         let session = Session::from_token(token(1));
-        let (one, two) = (session.bear(), session.bear());
-        session.brought(&one, &token(2));
-        session.brought(&two, &token(3));
-        let both = session.bear();
-        let expected = [&[BUNDLE, 0, 0, 0, 3, 2, 2, 2][..], &[0, 0, 0, 3, 3, 3, 3]].concat();
+        let (one, two) = (session.request_tokens(), session.request_tokens());
+        session.record_response(&one, &token(2));
+        session.record_response(&two, &token(3));
+        let both = session.request_tokens();
+        let expected = [
+            &[BUNDLE_MARKER, 0, 0, 0, 3, 2, 2, 2][..],
+            &[0, 0, 0, 3, 3, 3, 3],
+        ]
+        .concat();
         assert_eq!(both.token.as_bytes(), &expected);
-        session.brought(&both, &token(4));
+        session.record_response(&both, &token(4));
         assert_eq!(session.token(), token(4));
     }
 
     #[test]
-    fn an_answer_without_a_token_forgets_nothing() {
+    fn response_without_a_token_keeps_the_stored_tokens() {
         let session = Session::from_token(token(1));
-        let borne = session.bear();
-        session.brought(&borne, &SessionToken::default());
+        let sent = session.request_tokens();
+        session.record_response(&sent, &SessionToken::default());
         assert_eq!(session.token(), token(1));
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use crate::change::Change;
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadLevel, WriteOptions};
 use crate::reason;
@@ -60,8 +60,8 @@ impl Keyspace {
         key: impl AsRef<[u8]>,
         mut change: impl FnMut(&Entry) -> C,
     ) -> Result<Option<Written>, Error> {
-        let key = bytes_of(key);
-        let until = Instant::now() + self.client().timeout();
+        let key = copy_bytes(key);
+        let deadline = Instant::now() + self.client().timeout();
         let mut read = self.read_options().clone();
         let mut round = 0;
         loop {
@@ -69,10 +69,10 @@ impl Keyspace {
             let entry = self.client().entry(&key, &read).await?;
             let error = match self.replace(&entry, change(&entry).into()).await {
                 Err(error) if error.reason() == reason::VERSION_MISMATCH => error,
-                done => return done,
+                result => return result,
             };
             let wait = backoff(round, rand::random());
-            if Instant::now() + wait >= until {
+            if Instant::now() + wait >= deadline {
                 return Err(error);
             }
             sleep(wait).await;
@@ -95,8 +95,8 @@ impl Keyspace {
             ..WriteOptions::default()
         };
         let client = self.client();
-        let anywhere = Some(client.inner().anywhere());
-        let written = client.write(read.key.clone(), value, &options, anywhere);
+        let scope = Some(client.inner().widest_scope());
+        let written = client.write(read.key.clone(), value, &options, scope);
         written.await.map(Some)
     }
 }

@@ -3,76 +3,80 @@
 
 use crate::finding::Finding;
 use crate::remedy::RETIRE_NEEDS_QUORUM;
-use crate::survey::{Node, Survey};
-use crate::words::listed;
+use crate::survey::{ClusterView, Node};
+use crate::words::join_names;
 
-const MEND: &str =
+const NETWORK_ADVICE: &str =
     "Check the network. Pending writes are replicated when the connection is restored.";
 
-pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
-    let mut found = zones(survey);
-    found.extend(survey.nodes.iter().filter_map(|node| absent(survey, node)));
-    found.extend(late(survey).or_else(|| unheard_by_some(survey)));
+pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
+    let mut found = check_zones(view);
+    found.extend(view.nodes.iter().filter_map(|node| check_node(view, node)));
+    found.extend(check_slow_nodes(view).or_else(|| check_node_links(view)));
     found
 }
 
-fn zones(survey: &Survey<'_>) -> Vec<Finding> {
-    let zones = survey.zones();
+fn check_zones(view: &ClusterView<'_>) -> Vec<Finding> {
+    let zones = view.zones();
     // If both zones of a two-zone cluster are up, neither is the isolated one, so the link between
     // them is reported instead.
-    let is_named = |zone| {
-        if survey.answers(zone) {
+    let can_be_blamed = |zone| {
+        if view.has_responded(zone) {
             zones.len() > 2
         } else {
-            !survey.is_seen_from_island()
+            !view.is_from_isolated_zone()
         }
     };
-    let (mut found, mut rest) = (Vec::new(), Vec::<&str>::new());
+    let (mut found, mut checked) = (Vec::new(), Vec::<&str>::new());
     for zone in zones.iter().copied() {
-        if let Some(ms) = survey.isolation(zone).filter(|_| is_named(zone)) {
-            found.push(isolated(survey, zone, ms).at(zone));
+        if let Some(ms) = view.isolation_ms(zone).filter(|_| can_be_blamed(zone)) {
+            found.push(isolated_zone_finding(view, zone, ms).with_location(zone));
         } else {
-            found.extend(rest.iter().filter_map(|other| pair(survey, other, zone)));
-            rest.push(zone);
+            found.extend(
+                checked
+                    .iter()
+                    .filter_map(|other| check_zone_link(view, other, zone)),
+            );
+            checked.push(zone);
         }
     }
     found
 }
 
-fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
-    let since = survey.since(ms);
-    if survey.answers(zone) {
+fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding {
+    let since = view.format_since(ms);
+    if view.has_responded(zone) {
         return Finding::bad(
             format!("Zone {zone} has been partitioned from the other zones {since}"),
-            MEND,
+            NETWORK_ADVICE,
         );
     }
-    let what = format!("Zone {zone} has been down or partitioned {since}");
-    if survey.lacks_quorum() {
-        return Finding::bad(what, &format!("{RETIRE_NEEDS_QUORUM}."));
+    let problem = format!("Zone {zone} has been down or partitioned {since}");
+    if view.is_quorum_lost() {
+        return Finding::bad(problem, &format!("{RETIRE_NEEDS_QUORUM}."));
     }
     let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, read \
         docs/operations/disaster-recovery.md first. Then remove the zone from the cluster:";
-    Finding::bad(what, advice).by(format!("kv zone retire {zone}"))
+    Finding::bad(problem, advice).with_command(format!("kv zone retire {zone}"))
 }
 
-fn pair(survey: &Survey<'_>, one: &str, other: &str) -> Option<Finding> {
-    let since = survey.since(survey.cut(one, other)?);
+fn check_zone_link(view: &ClusterView<'_>, zone: &str, other: &str) -> Option<Finding> {
+    let since = view.format_since(view.partition_ms(zone, other)?);
     Some(Finding::bad(
-        format!("The network link between zones {one} and {other} has been down {since}"),
-        MEND,
+        format!("The network link between zones {zone} and {other} has been down {since}"),
+        NETWORK_ADVICE,
     ))
 }
 
-fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
-    let ms = survey
-        .absence(node)
-        .filter(|_| survey.isolation(node.zone).is_none())?;
-    let (name, zone, since) = (node.name, node.zone, survey.since(ms));
-    let found = if node.status.is_some() {
+fn check_node<'a>(view: &ClusterView<'a>, node: &Node<'a>) -> Option<Finding> {
+    let ms = view
+        .unreachable_ms(node)
+        .filter(|_| view.isolation_ms(node.zone).is_none())?;
+    let (name, zone, since) = (node.name, node.zone, view.format_since(ms));
+    let finding = if node.status.is_some() {
         Finding::bad(
             format!("Node {name} in zone {zone} has been partitioned from the other nodes {since}"),
-            MEND,
+            NETWORK_ADVICE,
         )
     } else {
         let advice = "Start the node. If its disk is lost, use an empty data directory. Then wait until its replicas have caught up:";
@@ -80,69 +84,70 @@ fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
             format!("Node {name} in zone {zone} has been down or partitioned {since}"),
             advice,
         )
-        .by("kv node settle")
+        .with_command("kv node settle")
     };
-    Some(found.at(name))
+    Some(finding.with_location(name))
 }
 
 /// Reports nodes whose status request failed or whose heartbeat is overdue, but that do not count
 /// as unreachable yet.
-fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
+fn check_slow_nodes<'a>(view: &ClusterView<'a>) -> Option<Finding> {
     let advice = "The cause may be overload, a network partition or a crash. A node is reported as unreachable after 5 s without \
         contact.";
-    let is_open = |node: &Node<'a>| {
-        let is_behind_cut =
-            !survey.answers(node.zone) && survey.cut(&survey.topology.zone, node.zone).is_some();
-        !node.is_known() && survey.absence(node).is_none() && !is_behind_cut
+    let is_unexplained = |node: &Node<'a>| {
+        let is_partitioned = !view.has_responded(node.zone)
+            && view.partition_ms(&view.topology.zone, node.zone).is_some();
+        !node.has_known_state() && view.unreachable_ms(node).is_none() && !is_partitioned
     };
-    let places = survey.places(is_open);
-    if !places.is_empty() {
+    let names = view.names_matching(is_unexplained);
+    if !names.is_empty() {
         return Some(Finding::warn(
             format!(
                 "The status request to {} failed or timed out",
-                listed(&places)
+                join_names(&names)
             ),
             advice,
         ));
     }
-    let is_overdue = |listener: &Node<'a>, node: &Node<'a>| {
-        listener.view_of(node).is_some_and(|peer| peer.overdue)
+    let is_overdue = |observer: &Node<'a>, node: &Node<'a>| {
+        observer.peer_status(node).is_some_and(|peer| peer.overdue)
     };
-    let places = survey.places(|node| {
-        survey
-            .nodes
-            .iter()
-            .any(|listener| is_overdue(listener, node))
-    });
-    (!places.is_empty()).then(|| {
+    let names =
+        view.names_matching(|node| view.nodes.iter().any(|observer| is_overdue(observer, node)));
+    (!names.is_empty()).then(|| {
         Finding::warn(
-            format!("Heartbeats from {} are late", listed(&places)),
+            format!("Heartbeats from {} are late", join_names(&names)),
             advice,
         )
     })
 }
 
 /// Reports broken links between individual nodes.
-fn unheard_by_some<'a>(survey: &Survey<'a>) -> Option<Finding> {
-    let there: Vec<&Node<'a>> = survey
+fn check_node_links<'a>(view: &ClusterView<'a>) -> Option<Finding> {
+    let reachable: Vec<&Node<'a>> = view
         .nodes
         .iter()
-        .filter(|node| survey.absence(node).is_none())
+        .filter(|node| view.unreachable_ms(node).is_none())
         .collect();
-    let missed_by = |listener: &Node<'a>| -> Vec<&str> {
-        let others = there
+    let unreachable_from = |observer: &Node<'a>| -> Vec<&str> {
+        let others = reachable
             .iter()
-            .filter(|other| survey.cut(listener.zone, other.zone).is_none());
+            .filter(|other| view.partition_ms(observer.zone, other.zone).is_none());
         others
-            .filter(|other| listener.misses(other).is_some())
+            .filter(|other| observer.silence_ms(other).is_some())
             .map(|other| other.name)
             .collect()
     };
-    let all = there.iter().map(|node| (node.name, missed_by(node)));
-    let (name, missed) = all.max_by_key(|(_, missed)| missed.len())?;
-    (!missed.is_empty()).then(|| {
+    let per_node = reachable
+        .iter()
+        .map(|node| (node.name, unreachable_from(node)));
+    let (name, peers) = per_node.max_by_key(|(_, peers)| peers.len())?;
+    (!peers.is_empty()).then(|| {
         Finding::warn(
-            format!("Node {name} receives no messages from {}", listed(&missed)),
+            format!(
+                "Node {name} receives no messages from {}",
+                join_names(&peers)
+            ),
             "Check the network connections between these nodes.",
         )
     })

@@ -48,14 +48,14 @@ impl Finding {
         }
     }
 
-    pub(crate) fn by(self, command: impl Into<String>) -> Self {
+    pub(crate) fn with_command(self, command: impl Into<String>) -> Self {
         Self {
             command: Some(command.into()),
             ..self
         }
     }
 
-    pub(crate) fn at(self, place: &str) -> Self {
+    pub(crate) fn with_location(self, place: &str) -> Self {
         Self {
             place: Some(place.to_owned()),
             ..self

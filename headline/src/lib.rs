@@ -31,13 +31,13 @@ use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
 pub use finding::{Finding, Severity};
-pub use remedy::{RETIRE_NEEDS_QUORUM, lacks_quorum, mirror_to_promote};
-use survey::Survey;
-use words::counted;
+pub use remedy::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
+use survey::ClusterView;
+use words::pluralize;
 
 /// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Headline {
+pub struct HealthSummary {
     /// The severity of the most severe finding.
     pub severity: Severity,
     /// A description of the most severe finding, followed by the impact on clients.
@@ -46,27 +46,30 @@ pub struct Headline {
     pub findings: Vec<Finding>,
 }
 
-impl Headline {
+impl HealthSummary {
     /// Builds the summary from the status of each node that responded. `now_ms` is the current time
     /// in milliseconds since the Unix epoch.
-    pub fn of<'a>(
+    pub fn new<'a>(
         topology: &'a pb::TopologyResponse,
-        answers: impl IntoIterator<Item = &'a pb::StatusResponse>,
+        statuses: impl IntoIterator<Item = &'a pb::StatusResponse>,
         now_ms: u64,
     ) -> Self {
-        let survey = Survey::new(topology, answers, now_ms);
-        let mut findings = apart::findings(&survey);
-        findings.extend(ailing::findings(&survey));
-        if findings.iter().all(|one| one.severity < Severity::Bad) {
-            findings.extend(ailing::not_serving(&survey));
+        let view = ClusterView::new(topology, statuses, now_ms);
+        let mut findings = apart::findings(&view);
+        findings.extend(ailing::findings(&view));
+        if findings
+            .iter()
+            .all(|finding| finding.severity < Severity::Bad)
+        {
+            findings.extend(ailing::check_serving(&view));
         }
-        findings.sort_by_key(|one| std::cmp::Reverse(one.severity));
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         let (severity, text) = match findings.first() {
             Some(first) => (
                 first.severity,
-                format!("{}. {}", first.what, effect::of(&survey, first)),
+                format!("{}. {}", first.what, effect::describe(&view, first)),
             ),
-            None => (Severity::Well, all_well(&survey)),
+            None => (Severity::Well, healthy_text(&view)),
         };
         Self {
             severity,
@@ -76,11 +79,11 @@ impl Headline {
     }
 }
 
-fn all_well(survey: &Survey<'_>) -> String {
-    let (nodes, zones) = (survey.nodes.len(), survey.zones().len());
+fn healthy_text(view: &ClusterView<'_>) -> String {
+    let (nodes, zones) = (view.nodes.len(), view.zones().len());
     format!(
         "The cluster is healthy: {} in {}.",
-        counted(nodes, "node is serving", "nodes are serving"),
-        counted(zones, "zone", "zones")
+        pluralize(nodes, "node is serving", "nodes are serving"),
+        pluralize(zones, "zone", "zones")
     )
 }

@@ -10,50 +10,54 @@ pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the c
 
 /// Returns whether the control group has lost its quorum: at least one node has reported its state,
 /// and none of those nodes reaches a leader of the control group.
-pub fn lacks_quorum(answers: &[&pb::StatusResponse]) -> bool {
+pub fn is_quorum_lost(statuses: &[&pb::StatusResponse]) -> bool {
     // A node whose cores did not respond reports no leader, even if there is one.
-    let known = || answers.iter().filter(|status| !status.cores_silent);
+    let responsive = || statuses.iter().filter(|status| !status.cores_silent);
     let reaches_leader = |status: &pb::StatusResponse| {
         let leader = &status.control_leader;
-        let is_silent = status
+        let is_unreachable = status
             .peers
             .iter()
             .any(|peer| peer.node == *leader && peer.silent_ms > 0);
         // A learner keeps reporting a leader that has stepped down, so the leader's own status
         // takes precedence.
-        let has_stepped_down =
-            known().any(|own| own.node == *leader && own.control_leader != *leader);
-        !(leader.is_empty() || is_silent || has_stepped_down)
+        let has_stepped_down = responsive()
+            .any(|candidate| candidate.node == *leader && candidate.control_leader != *leader);
+        !(leader.is_empty() || is_unreachable || has_stepped_down)
     };
-    known().next().is_some() && !known().copied().any(reaches_leader)
+    responsive().next().is_some() && !responsive().copied().any(reaches_leader)
 }
 
 /// Returns the first zone that responded and has an intact mirror of `keyspace`. That mirror does
 /// not necessarily have the newest snapshot.
 pub fn mirror_to_promote<'a>(
     topology: &'a pb::TopologyResponse,
-    answers: &[&pb::StatusResponse],
+    statuses: &[&pb::StatusResponse],
     keyspace: &str,
 ) -> Option<&'a str> {
-    let found = topology.keyspaces.iter().find(|one| one.name == keyspace)?;
+    let found = topology
+        .keyspaces
+        .iter()
+        .find(|entry| entry.name == keyspace)?;
     let policy = found.policy.as_ref()?;
     let has_lost_disks = |zone: &pb::Zone| {
-        answers
+        statuses
             .iter()
             .flat_map(|status| &status.keyspaces)
-            .filter(|one| {
-                one.keyspace
+            .filter(|entry| {
+                entry
+                    .keyspace
                     .as_ref()
-                    .is_some_and(|own| own.name == keyspace)
+                    .is_some_and(|record| record.name == keyspace)
             })
-            .any(|one| one.disk_lost_zones.contains(&zone.name))
+            .any(|entry| entry.disk_lost_zones.contains(&zone.name))
     };
     let mirror = topology.zones.iter().find(|zone| {
         !zone.witness
             && zone.retiring.is_none()
             && zone.name != policy.home
             && (policy.zones.is_empty() || policy.zones.contains(&zone.name))
-            && answers.iter().any(|status| status.zone == zone.name)
+            && statuses.iter().any(|status| status.zone == zone.name)
             && !has_lost_disks(zone)
     })?;
     Some(&mirror.name)

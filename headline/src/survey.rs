@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meridian_proto::admin::v1 as pb;
 
 use crate::remedy;
-use crate::words::moment;
+use crate::words::format_time;
 
 /// A member of the cluster, with its status if it responded.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    pub(crate) fn view_of(&self, other: &Self) -> Option<&'a pb::PeerStatus> {
+    pub(crate) fn peer_status(&self, other: &Self) -> Option<&'a pb::PeerStatus> {
         self.status?
             .peers
             .iter()
@@ -26,46 +26,49 @@ impl<'a> Node<'a> {
 
     /// Returns for how many milliseconds this node has received nothing from `other`, if it
     /// considers `other` unreachable.
-    pub(crate) fn misses(&self, other: &Self) -> Option<u64> {
-        self.view_of(other)
+    pub(crate) fn silence_ms(&self, other: &Self) -> Option<u64> {
+        self.peer_status(other)
             .map(|peer| peer.silent_ms)
             .filter(|ms| *ms > 0)
     }
 
-    pub(crate) fn is_known(&self) -> bool {
+    pub(crate) fn has_known_state(&self) -> bool {
         self.status.is_some_and(|status| !status.cores_silent)
     }
 }
 
 /// The members of a cluster, their status responses, and the connectivity between their zones.
 #[derive(Debug)]
-pub(crate) struct Survey<'a> {
+pub(crate) struct ClusterView<'a> {
     pub(crate) topology: &'a pb::TopologyResponse,
     pub(crate) nodes: Vec<Node<'a>>,
     pub(crate) now_ms: u64,
     /// For each pair of zones (observer, target), the time in milliseconds for which no responding
     /// node of the observer has received a message from any node of the target. Connected pairs
     /// have no entry.
-    silences: BTreeMap<(&'a str, &'a str), u64>,
+    partitions_ms: BTreeMap<(&'a str, &'a str), u64>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> ClusterView<'a> {
     pub(crate) fn new(
         topology: &'a pb::TopologyResponse,
-        answers: impl IntoIterator<Item = &'a pb::StatusResponse>,
+        statuses: impl IntoIterator<Item = &'a pb::StatusResponse>,
         now_ms: u64,
     ) -> Self {
-        let answers: BTreeMap<&str, _> = answers.into_iter().map(|one| (&*one.node, one)).collect();
+        let statuses: BTreeMap<&str, _> = statuses
+            .into_iter()
+            .map(|status| (&*status.node, status))
+            .collect();
         let members = topology.nodes.iter().filter(|node| !node.awaited);
         let node = |node: &'a pb::Node| Node {
             name: &node.name,
             zone: &node.zone,
-            status: answers.get(&*node.name).copied(),
+            status: statuses.get(&*node.name).copied(),
         };
         let nodes: Vec<Node<'a>> = members.map(node).collect();
         Self {
             topology,
-            silences: silences(&nodes),
+            partitions_ms: find_partitions(&nodes),
             nodes,
             now_ms,
         }
@@ -86,91 +89,93 @@ impl<'a> Survey<'a> {
         self.nodes.iter().filter_map(|node| node.status)
     }
 
-    pub(crate) fn lacks_quorum(&self) -> bool {
-        let answers: Vec<_> = self.statuses().collect();
-        remedy::lacks_quorum(&answers)
+    pub(crate) fn is_quorum_lost(&self) -> bool {
+        let statuses: Vec<_> = self.statuses().collect();
+        remedy::is_quorum_lost(&statuses)
     }
 
     /// Returns the command that promotes a mirror of `keyspace`. If no mirror responded, the
     /// command has a placeholder for the zone.
-    pub(crate) fn promotion(&self, keyspace: &str) -> String {
-        let answers: Vec<_> = self.statuses().collect();
-        let zone = remedy::mirror_to_promote(self.topology, &answers, keyspace).unwrap_or("ZONE");
+    pub(crate) fn promote_command(&self, keyspace: &str) -> String {
+        let statuses: Vec<_> = self.statuses().collect();
+        let zone = remedy::mirror_to_promote(self.topology, &statuses, keyspace).unwrap_or("ZONE");
         format!("kv promote {keyspace} --zone {zone} --force")
     }
 
-    pub(crate) fn answers(&self, zone: &str) -> bool {
+    pub(crate) fn has_responded(&self, zone: &str) -> bool {
         self.nodes_of(zone).any(|node| node.status.is_some())
     }
 
     /// Returns for how many milliseconds two zones have been partitioned in at least one direction,
     /// or `None` if they are connected.
-    pub(crate) fn cut(&self, one: &str, other: &str) -> Option<u64> {
-        self.silences
-            .get(&(one, other))
-            .max(self.silences.get(&(other, one)))
+    pub(crate) fn partition_ms(&self, zone: &str, other: &str) -> Option<u64> {
+        self.partitions_ms
+            .get(&(zone, other))
+            .max(self.partitions_ms.get(&(other, zone)))
             .copied()
     }
 
     /// Returns for how many milliseconds `zone` has been partitioned from all other zones, or
     /// `None` if it is not. Only pairs of zones of which at least one responded are considered.
-    pub(crate) fn isolation(&self, zone: &str) -> Option<u64> {
+    pub(crate) fn isolation_ms(&self, zone: &str) -> Option<u64> {
         let others = self.zones().into_iter().filter(|other| *other != zone);
-        let known = others.filter(|other| self.answers(zone) || self.answers(other));
-        known.map(|other| self.cut(zone, other)).min()?
+        let observed = others.filter(|other| self.has_responded(zone) || self.has_responded(other));
+        observed.map(|other| self.partition_ms(zone, other)).min()?
     }
 
     /// Returns whether all responses come from a single zone that is partitioned from two or more
     /// other zones. Those other zones may still reach each other.
-    pub(crate) fn is_seen_from_island(&self) -> bool {
-        let (answering, silent): (Vec<_>, Vec<_>) = self
+    pub(crate) fn is_from_isolated_zone(&self) -> bool {
+        let (responding, unresponsive): (Vec<_>, Vec<_>) = self
             .zones()
             .into_iter()
-            .partition(|zone| self.answers(zone));
-        matches!(answering[..], [only] if silent.len() > 1 && self.isolation(only).is_some())
+            .partition(|zone| self.has_responded(zone));
+        matches!(responding[..], [only] if unresponsive.len() > 1 && self.isolation_ms(only).is_some())
     }
 
     /// Returns for how many milliseconds `node` has been unreachable from all other nodes that
     /// responded, or `None` if any of them reaches it.
-    pub(crate) fn absence(&self, node: &Node<'a>) -> Option<u64> {
+    pub(crate) fn unreachable_ms(&self, node: &Node<'a>) -> Option<u64> {
         let others = self
             .nodes
             .iter()
             .filter(|other| other.name != node.name && other.status.is_some());
-        others.map(|other| other.misses(node)).min()?
+        others.map(|other| other.silence_ms(node)).min()?
     }
 
     /// Returns the names of the nodes that match `predicate`. If all nodes of a zone match, the
     /// name of the zone replaces theirs.
-    pub(crate) fn places(&self, is_meant: impl Fn(&Node<'a>) -> bool) -> Vec<&'a str> {
-        let of_zone = |zone| {
-            if self.nodes_of(zone).all(&is_meant) {
+    pub(crate) fn names_matching(&self, predicate: impl Fn(&Node<'a>) -> bool) -> Vec<&'a str> {
+        let names_in_zone = |zone| {
+            if self.nodes_of(zone).all(&predicate) {
                 return vec![zone];
             }
             self.nodes_of(zone)
-                .filter(|node| is_meant(node))
+                .filter(|node| predicate(node))
                 .map(|node| node.name)
                 .collect()
         };
-        self.zones().into_iter().flat_map(of_zone).collect()
+        self.zones().into_iter().flat_map(names_in_zone).collect()
     }
 
-    pub(crate) fn since(&self, ago_ms: u64) -> String {
+    pub(crate) fn format_since(&self, ago_ms: u64) -> String {
         format!(
             "since {}",
-            moment(self.now_ms.saturating_sub(ago_ms), self.now_ms)
+            format_time(self.now_ms.saturating_sub(ago_ms), self.now_ms)
         )
     }
 }
 
-fn silences<'a>(nodes: &[Node<'a>]) -> BTreeMap<(&'a str, &'a str), u64> {
-    let mut least = BTreeMap::new();
-    for listener in nodes.iter().filter(|node| node.status.is_some()) {
-        for other in nodes.iter().filter(|other| other.zone != listener.zone) {
-            let known = least.entry((listener.zone, other.zone)).or_insert(u64::MAX);
-            *known = listener.misses(other).unwrap_or(0).min(*known);
+fn find_partitions<'a>(nodes: &[Node<'a>]) -> BTreeMap<(&'a str, &'a str), u64> {
+    let mut shortest = BTreeMap::new();
+    for observer in nodes.iter().filter(|node| node.status.is_some()) {
+        for other in nodes.iter().filter(|other| other.zone != observer.zone) {
+            let entry = shortest
+                .entry((observer.zone, other.zone))
+                .or_insert(u64::MAX);
+            *entry = observer.silence_ms(other).unwrap_or(0).min(*entry);
         }
     }
-    least.retain(|_, ms| *ms > 0);
-    least
+    shortest.retain(|_, ms| *ms > 0);
+    shortest
 }

@@ -12,7 +12,7 @@ fn zone_of(node: &str) -> String {
 }
 
 impl Cluster {
-    fn well() -> Self {
+    fn healthy() -> Self {
         let peer = |node: &str| pb::PeerStatus {
             node: node.into(),
             zone: zone_of(node),
@@ -34,24 +34,24 @@ impl Cluster {
     }
 
     /// Applies `change` to the status of every node whose name starts with `prefix`.
-    fn with(mut self, who: &str, change: impl Fn(&mut pb::StatusResponse)) -> Self {
+    fn with(mut self, prefix: &str, change: impl Fn(&mut pb::StatusResponse)) -> Self {
         self.0
             .iter_mut()
-            .filter(|one| one.node.starts_with(who))
+            .filter(|status| status.node.starts_with(prefix))
             .for_each(change);
         self
     }
 
-    fn cut(mut self, one: &str, others: &[&str]) -> Self {
-        for (listener, silent) in others
+    fn partition(mut self, prefix: &str, others: &[&str]) -> Self {
+        for (observer, target) in others
             .iter()
-            .flat_map(|other| [(one, *other), (*other, one)])
+            .flat_map(|other| [(prefix, *other), (*other, prefix)])
         {
-            self = self.with(listener, |status| {
+            self = self.with(observer, |status| {
                 for peer in status
                     .peers
                     .iter_mut()
-                    .filter(|peer| peer.node.starts_with(silent))
+                    .filter(|peer| peer.node.starts_with(target))
                 {
                     peer.silent_ms = 60_000;
                 }
@@ -60,8 +60,8 @@ impl Cluster {
         self
     }
 
-    fn refusing(self, who: &str) -> Self {
-        self.with(who, |status| {
+    fn rejecting(self, prefix: &str) -> Self {
+        self.with(prefix, |status| {
             status.serving = false;
             status.refused.push(pb::Refusal {
                 keyspace: "orders".into(),
@@ -70,8 +70,8 @@ impl Cluster {
         })
     }
 
-    fn waiting(self, who: &str, zone: &str, entries: u64) -> Self {
-        self.with(who, |status| {
+    fn with_backlog(self, prefix: &str, zone: &str, entries: u64) -> Self {
+        self.with(prefix, |status| {
             status.waiting.push(pb::ZoneWaiting {
                 zone: zone.into(),
                 entries,
@@ -80,13 +80,13 @@ impl Cluster {
         })
     }
 
-    fn without(mut self, who: &str) -> Self {
-        self.0.retain(|one| !one.node.starts_with(who));
+    fn without(mut self, prefix: &str) -> Self {
+        self.0.retain(|status| !status.node.starts_with(prefix));
         self
     }
 
     #[track_caller]
-    fn says(&self, text: &str) -> Headline {
+    fn expect_text(&self, text: &str) -> HealthSummary {
         let keyspace = |(name, mode): (&str, &str)| pb::Keyspace {
             name: name.into(),
             mode: mode.into(),
@@ -119,69 +119,69 @@ impl Cluster {
             .into(),
             ..Default::default()
         };
-        let headline = Headline::of(&topology, &self.0, (14 * 60 + 3) * 60_000);
-        assert_eq!(headline.text, text);
-        headline
+        let summary = HealthSummary::new(&topology, &self.0, (14 * 60 + 3) * 60_000);
+        assert_eq!(summary.text, text);
+        summary
     }
 }
 
-fn a_is_cut_off() -> Cluster {
-    Cluster::well()
-        .cut("a", &["b", "c"])
-        .refusing("a")
-        .waiting("a1", "b", 23)
-        .waiting("a1", "c", 23)
-        .waiting("b1", "a", 1)
+fn zone_a_partitioned() -> Cluster {
+    Cluster::healthy()
+        .partition("a", &["b", "c"])
+        .rejecting("a")
+        .with_backlog("a1", "b", 23)
+        .with_backlog("a1", "c", 23)
+        .with_backlog("b1", "a", 1)
 }
 
 #[test]
-fn all_is_well_only_where_all_have_said_so() {
+fn cluster_is_healthy_only_if_every_node_responded() {
     assert!(
-        Cluster::well()
-            .says("The cluster is healthy: 6 nodes are serving in 3 zones.")
+        Cluster::healthy()
+            .expect_text("The cluster is healthy: 6 nodes are serving in 3 zones.")
             .findings
             .is_empty()
     );
-    Cluster::well()
-        .with("b1", |one| one.cores_silent = true)
-        .says(
+    Cluster::healthy()
+        .with("b1", |status| status.cores_silent = true)
+        .expect_text(
             "The status request to b1 failed or timed out. It is unknown whether requests to b1 are being served.",
         );
 }
 
 #[test]
-fn a_zone_that_is_cut_off_is_named_once_with_what_it_refuses_and_what_waits() {
-    let headline = a_is_cut_off().says(
+fn partitioned_zone_is_reported_once_with_its_rejections_and_backlog() {
+    let summary = zone_a_partitioned().expect_text(
         "Zone a has been partitioned from the other zones since 14:02 UTC. Keyspace orders rejects \
         writes in a. Other requests are served normally. 24 writes are waiting to be replicated.",
     );
-    assert_eq!(headline.findings.len(), 1);
+    assert_eq!(summary.findings.len(), 1);
 }
 
 #[test]
-fn a_zone_that_nobody_reaches_may_be_lost() {
-    let headline = a_is_cut_off().without("a").says("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
+fn unreachable_zone_gets_the_suggestion_to_retire_it() {
+    let summary = zone_a_partitioned().without("a").expect_text("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
         writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
     assert_eq!(
-        headline.findings[0].command.as_deref(),
+        summary.findings[0].command.as_deref(),
         Some("kv zone retire a")
     );
 }
 
 #[test]
-fn no_zone_is_retired_without_a_control_quorum() {
-    let cluster = a_is_cut_off()
+fn retirement_is_not_suggested_without_a_control_quorum() {
+    let cluster = zone_a_partitioned()
         .without("a")
-        .with("c1", |one| one.control_leader.clear());
-    let headline = cluster.says("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
+        .with("c1", |status| status.control_leader.clear());
+    let summary = cluster.expect_text("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
         writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
-    assert_eq!(headline.findings[0].command, None);
-    assert!(headline.findings[0].advice.contains("has no quorum"));
+    assert_eq!(summary.findings[0].command, None);
+    assert!(summary.findings[0].advice.contains("has no quorum"));
 }
 
 #[test]
-fn the_promotion_names_a_mirror_that_responds() {
-    Cluster::well().cut("b", &["a", "c"]).without("b").says(
+fn suggested_promotion_names_a_mirror_that_responds() {
+    Cluster::healthy().partition("b", &["a", "c"]).without("b").expect_text(
         "Zone b has been down or partitioned since 14:02 UTC. Keyspace orders rejects writes in b. Keyspace prices has an \
         unreachable home (primary) zone. To accept writes in another zone, promote that zone's read-only mirror (kv promote \
         prices --zone a --force). Other requests are served normally.",
@@ -189,41 +189,46 @@ fn the_promotion_names_a_mirror_that_responds() {
 }
 
 #[test]
-fn who_is_cut_off_says_nothing_of_the_others_and_retires_none() {
-    let headline = a_is_cut_off().without("b").without("c").says("Zone a has been partitioned from the other zones since 14:02 UTC. \
+fn isolated_zone_reports_other_zones_as_unknown_and_suggests_no_retirement() {
+    let summary = zone_a_partitioned().without("b").without("c").expect_text("Zone a has been partitioned from the other zones since 14:02 UTC. \
         Keyspace orders rejects writes in a. It is unknown whether requests to b and c are being served. At least 23 writes are \
         waiting to be replicated.");
-    assert!(headline.findings.iter().all(|one| one.command.is_none()));
+    assert!(
+        summary
+            .findings
+            .iter()
+            .all(|status| status.command.is_none())
+    );
 }
 
 #[test]
-fn what_is_slow_is_not_cut() {
-    Cluster::well().without("c").says(
+fn slow_node_is_not_reported_as_partitioned() {
+    Cluster::healthy().without("c").expect_text(
         "The status request to c failed or timed out. It is unknown whether requests to c are being served.",
     );
-    Cluster::well()
-        .with("a1", |one| one.peers[1].overdue = true)
-        .says("Heartbeats from b1 are late. Some requests may be delayed.");
+    Cluster::healthy()
+        .with("a1", |status| status.peers[1].overdue = true)
+        .expect_text("Heartbeats from b1 are late. Some requests may be delayed.");
 }
 
 #[test]
-fn less_than_a_zone_is_named_as_what_it_is() {
-    Cluster::well()
-        .cut("a", &["c"])
-        .says("The network link between zones a and c has been down since 14:02 UTC. Reads and writes are served normally.");
-    Cluster::well()
-        .cut("b2", &[""])
+fn link_and_node_failures_are_not_reported_as_zone_failures() {
+    Cluster::healthy()
+        .partition("a", &["c"])
+        .expect_text("The network link between zones a and c has been down since 14:02 UTC. Reads and writes are served normally.");
+    Cluster::healthy()
+        .partition("b2", &[""])
         .without("b2")
-        .says("Node b2 in zone b has been down or partitioned since 14:02 UTC. Other requests are served normally.");
-    Cluster::well()
-        .cut("a1", &["b", "c"])
-        .says("Node a1 receives no messages from b1, b2, c1 and c2. Reads and writes are served normally.");
+        .expect_text("Node b2 in zone b has been down or partitioned since 14:02 UTC. Other requests are served normally.");
+    Cluster::healthy()
+        .partition("a1", &["b", "c"])
+        .expect_text("Node a1 receives no messages from b1, b2, c1 and c2. Reads and writes are served normally.");
 }
 
 #[test]
-fn an_unavailable_mirror_rejects_reads_and_an_unavailable_home_rejects_writes() {
+fn unavailable_mirror_rejects_reads_and_unavailable_home_rejects_writes() {
     for (down, survivor, effect) in [("a2", "a1", "reads in a"), ("b2", "b1", "writes in b")] {
-        let cluster = Cluster::well().cut(down, &[""]).without(down);
+        let cluster = Cluster::healthy().partition(down, &[""]).without(down);
         let cluster = cluster.with(survivor, |status| {
             status.refused.push(pb::Refusal {
                 keyspace: "prices".into(),
@@ -231,39 +236,42 @@ fn an_unavailable_mirror_rejects_reads_and_an_unavailable_home_rejects_writes() 
             });
         });
         let zone = zone_of(down);
-        cluster.says(&format!("Node {down} in zone {zone} has been down or partitioned since 14:02 UTC. Keyspace prices rejects \
+        cluster.expect_text(&format!("Node {down} in zone {zone} has been down or partitioned since 14:02 UTC. Keyspace prices rejects \
             {effect}. Other requests are served normally."));
     }
 }
 
 #[test]
-fn the_worst_comes_first() {
+fn most_severe_finding_comes_first() {
     let clock = pb::ClockStatus {
         node: "a1".into(),
         ..Default::default()
     };
-    let cluster = Cluster::well()
-        .with("", |one| one.clocks_apart.push(clock.clone()))
-        .with("c1", |one| one.disk = "full".into());
-    cluster.says(
+    let cluster = Cluster::healthy()
+        .with("", |status| status.clocks_apart.push(clock.clone()))
+        .with("c1", |status| status.disk = "full".into());
+    cluster.expect_text(
         "The disk of node c1 is full. Puts may be rejected. Other requests are served normally.",
     );
-    let headline = cluster
-        .refusing("")
-        .says("The disk of node c1 is full. Keyspace orders rejects writes in all zones. Other requests are served normally.");
-    assert_eq!(headline.findings.len(), 2);
+    let summary = cluster
+        .rejecting("")
+        .expect_text("The disk of node c1 is full. Keyspace orders rejects writes in all zones. Other requests are served normally.");
+    assert_eq!(summary.findings.len(), 2);
 }
 
 #[test]
-fn another_day_has_its_date_and_many_names_their_number() {
-    assert_eq!(words::moment(60_000, words::DAY_MS), "1970-01-01 00:01 UTC");
-    assert_eq!(words::listed(&NODES), "a1, a2, b1 and 3 more");
+fn time_on_another_day_includes_the_date_and_long_lists_are_shortened() {
+    assert_eq!(
+        words::format_time(60_000, words::DAY_MS),
+        "1970-01-01 00:01 UTC"
+    );
+    assert_eq!(words::join_names(&NODES), "a1, a2, b1 and 3 more");
 }
 
 #[test]
-fn a_node_with_damaged_values_is_named() {
-    let cluster = Cluster::well().with("b2", |one| one.damaged_records = 2);
-    let headline =
-        cluster.says("Node b2 has damaged values on disk. Reads and writes are served normally.");
-    assert_eq!(headline.findings.len(), 1);
+fn node_with_damaged_values_is_reported() {
+    let cluster = Cluster::healthy().with("b2", |status| status.damaged_records = 2);
+    let summary = cluster
+        .expect_text("Node b2 has damaged values on disk. Reads and writes are served normally.");
+    assert_eq!(summary.findings.len(), 1);
 }

@@ -9,7 +9,7 @@ const NAMES_MAX: usize = 4;
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
 /// Joins names into a list such as `a`, `a and b` or `a, b, c and 9 more`.
-pub(crate) fn listed(names: &[&str]) -> String {
+pub(crate) fn join_names(names: &[&str]) -> String {
     if let Some((first, rest @ [_, _, ..])) = names.split_at_checked(NAMES_MAX - 1) {
         return format!("{} and {} more", first.join(", "), rest.len());
     }
@@ -20,46 +20,52 @@ pub(crate) fn listed(names: &[&str]) -> String {
 }
 
 /// Joins `names` and appends the singular or the plural form of a verb, depending on their number.
-pub(crate) fn doing(names: &[&str], one: &str, several: &str) -> String {
+pub(crate) fn names_with_verb(names: &[&str], singular: &str, plural: &str) -> String {
     format!(
         "{} {}",
-        listed(names),
-        if names.len() == 1 { one } else { several }
+        join_names(names),
+        if names.len() == 1 { singular } else { plural }
     )
 }
 
 /// Returns the start of a sentence about keyspaces, such as `Keyspace a rejects` or
 /// `Keyspaces a and b reject`.
-pub(crate) fn keyspaces_doing(names: &[&str], one: &str, several: &str) -> String {
+pub(crate) fn keyspaces_with_verb(names: &[&str], singular: &str, plural: &str) -> String {
     let noun = if names.len() == 1 {
         "Keyspace"
     } else {
         "Keyspaces"
     };
-    format!("{noun} {}", doing(names, one, several))
+    format!("{noun} {}", names_with_verb(names, singular, plural))
 }
 
-pub(crate) fn counted<N: Display + PartialEq + From<u8>>(
+pub(crate) fn pluralize<N: Display + PartialEq + From<u8>>(
     count: N,
-    one: &str,
-    several: &str,
+    singular: &str,
+    plural: &str,
 ) -> String {
     format!(
         "{count} {}",
-        if count == N::from(1) { one } else { several }
+        if count == N::from(1) {
+            singular
+        } else {
+            plural
+        }
     )
 }
 
 /// Formats a time as `14:02 UTC`, preceded by the date unless that is today. UTC is the only time
 /// zone that operators at different sites share.
-pub(crate) fn moment(at_ms: u64, now_ms: u64) -> String {
-    let whole =
+pub(crate) fn format_time(at_ms: u64, now_ms: u64) -> String {
+    let rfc3339 =
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string();
-    let from = if at_ms / DAY_MS == now_ms / DAY_MS {
+    let start = if at_ms / DAY_MS == now_ms / DAY_MS {
         "1970-01-01T".len()
     } else {
         0
     };
-    let shown = whole.get(from.."1970-01-01T00:00".len()).unwrap_or(&whole);
-    format!("{} UTC", shown.replace('T', " "))
+    let text = rfc3339
+        .get(start.."1970-01-01T00:00".len())
+        .unwrap_or(&rfc3339);
+    format!("{} UTC", text.replace('T', " "))
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{GroupStatus, Refused};
+use meridian_core::api::request::{GroupStatus, RejectReasons};
 use meridian_core::catalog::mirrors::mirror_node;
 use meridian_core::catalog::{Ack, Catalog, GroupRecord, Keyspace, Mode, OnZoneLoss};
 use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
@@ -18,7 +18,7 @@ use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 pub(crate) struct UnavailableShard {
     /// The shard's group. For a mirror, `zone` is the mirror's zone.
     pub(crate) group: GroupId,
-    pub(crate) refused: Refused,
+    pub(crate) rejected: RejectReasons,
     /// Whether only this zone's mirror of the shard is unavailable.
     pub(crate) is_mirror: bool,
 }
@@ -65,19 +65,21 @@ struct Placement<'a> {
 
 impl Placement<'_> {
     fn check(&self, keyspace: &Keyspace, shard: ShardId) -> Option<UnavailableShard> {
-        let group = self.catalog.serving(keyspace.id, shard, self.zone)?;
+        let group = self.catalog.serving_group(keyspace.id, shard, self.zone)?;
         if keyspace.policy.mode == Mode::Snapshot && group.id.zone != self.zone {
             return self.check_mirror(keyspace, group.id);
         }
         let local = self.local.get(&group.id);
-        let refused = match local {
-            Some(status) if status.leads || status.refused.writes.is_some() => status.refused,
-            None if !self.has_quorum(group) => Refused::both(&Error::NoQuorum),
+        let rejected = match local {
+            Some(status) if status.is_leader || status.rejections.writes.is_some() => {
+                status.rejections
+            }
+            None if !self.has_quorum(group) => RejectReasons::both(&Error::NoQuorum),
             Some(_) | None => self.check_zones(keyspace, group),
         };
-        refused.writes.map(|_| UnavailableShard {
+        rejected.writes.map(|_| UnavailableShard {
             group: group.id,
-            refused,
+            rejected,
             is_mirror: false,
         })
     }
@@ -92,7 +94,7 @@ impl Placement<'_> {
                 zone: self.zone,
                 ..home
             },
-            refused: Refused::both(&Error::NoQuorum),
+            rejected: RejectReasons::both(&Error::NoQuorum),
             is_mirror: true,
         })
     }
@@ -101,7 +103,12 @@ impl Placement<'_> {
         let live = self.live_replicas(group).count();
         // During a membership change, the catalog does not record which replicas are currently
         // voters.
-        if self.catalog.members.moving.contains_key(&group.id) {
+        if self
+            .catalog
+            .members
+            .reconfigurations
+            .contains_key(&group.id)
+        {
             return live > 0;
         }
         2 * live > group.voters.len()
@@ -109,22 +116,22 @@ impl Placement<'_> {
 
     /// Checks that writes can reach enough zones. With `--ack all`, they need a live replica in
     /// every zone of the keyspace.
-    fn check_zones(&self, keyspace: &Keyspace, group: &GroupRecord) -> Refused {
+    fn check_zones(&self, keyspace: &Keyspace, group: &GroupRecord) -> RejectReasons {
         let policy = &keyspace.policy;
         if policy.ack != Ack::All || policy.on_zone_loss != OnZoneLoss::Refuse {
-            return Refused::default();
+            return RejectReasons::default();
         }
         let nodes = self.live_replicas(group);
         let nodes = nodes.filter_map(|replica| self.catalog.nodes.get(&replica.node()));
         let zones: BTreeSet<ZoneId> = nodes.map(|node| node.zone).collect();
         if policy.zones.iter().all(|zone| zones.contains(zone)) {
-            return Refused::default();
+            return RejectReasons::default();
         }
         let error = Error::ZonesShort {
             zones: zones.into_iter().collect(),
             need: u16::try_from(policy.zones.len()).unwrap_or(u16::MAX),
         };
-        Refused {
+        RejectReasons {
             writes: Some(error.reason()),
             reads: None,
         }
@@ -132,7 +139,7 @@ impl Placement<'_> {
 
     fn live_replicas(&self, group: &GroupRecord) -> impl Iterator<Item = ReplicaId> {
         let replicas = group.voters.iter().copied();
-        let replicas = replicas.chain(self.catalog.leaving(group.id));
+        let replicas = replicas.chain(self.catalog.leaving_replicas(group.id));
         replicas.filter(|replica| !self.down.contains(&replica.node()))
     }
 }
@@ -141,7 +148,7 @@ impl Placement<'_> {
 pub(crate) mod tests {
     use meridian_causal::Incarnation;
     use meridian_core::api::request::ShardCounts;
-    use meridian_core::catalog::members::Moving;
+    use meridian_core::catalog::members::Reconfiguration;
     use meridian_core::catalog::{NodeRecord, Policy};
     use meridian_core::ids::KeyspaceId;
 
@@ -155,7 +162,7 @@ pub(crate) mod tests {
         GroupStatus {
             group,
             leader: None,
-            leads: false,
+            is_leader: false,
             term: 1,
             commit: 1,
             applied: 1,
@@ -163,14 +170,14 @@ pub(crate) mod tests {
             log_bytes: 0,
             outbox_bytes: 0,
             op_ids: 0,
-            comparing: false,
+            in_anti_entropy: false,
             disk_lost: false,
             degraded: Vec::new(),
             breach_ms: None,
             backup_ms: 0,
-            leases_from_ms: None,
-            holds: ShardCounts::default(),
-            refused: Refused::default(),
+            lease_grace_until_ms: None,
+            counts: ShardCounts::default(),
+            rejections: RejectReasons::default(),
         }
     }
 
@@ -189,7 +196,7 @@ pub(crate) mod tests {
         let group = |(shard, nodes): (u16, &&[u64])| GroupRecord {
             id: group_id(zone, shard),
             incarnation: Incarnation::new(zone, 1),
-            founders: Vec::new(),
+            initial_voters: Vec::new(),
             voters: nodes.iter().map(|id| replica(*id)).collect(),
             disk_lost: false,
         };
@@ -241,12 +248,12 @@ pub(crate) mod tests {
         };
         let shards = liveness.unavailable_shards(catalog, local).into_iter();
         shards
-            .map(|shard| (shard.group.shard.0, shard.refused.writes.unwrap()))
+            .map(|shard| (shard.group.shard.0, shard.rejected.writes.unwrap()))
             .collect()
     }
 
     #[test]
-    fn a_shard_without_a_local_replica_is_unavailable_once_a_majority_is_down() {
+    fn shard_without_a_local_replica_is_unavailable_once_a_majority_is_down() {
         let catalog = sync(Ack::Majority, OnZoneLoss::Refuse);
         assert_eq!(check(&catalog, &[11, 22, 33], &[]), HEALTHY);
         assert_eq!(check(&catalog, &[11, 21], &[]), [(0, "NO_QUORUM")]);
@@ -265,7 +272,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_zone_reports_its_own_async_shards_only() {
+    fn zone_reports_only_its_own_async_shards() {
         let voters: [&[u64]; 2] = [&[11], &[12]];
         let own = catalog(Policy::default(), ZONES[0], &voters);
         assert_eq!(check(&own, &[12], &[]), [(1, "NO_QUORUM")]);
@@ -274,19 +281,20 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_group_that_changes_members_is_unavailable_only_without_any_live_replica() {
+    fn reconfiguring_group_is_unavailable_only_if_all_replicas_are_down() {
         let mut catalog = catalog(Policy::default(), ZONES[0], &[&[12]]);
-        let moving = Moving {
+        let reconfiguration = Reconfiguration {
             leaving: BTreeSet::from([replica(13)]),
             since: 1,
         };
-        catalog.members.moving = BTreeMap::from([(group_id(ZONES[0], 0), moving)]);
+        catalog.members.reconfigurations =
+            BTreeMap::from([(group_id(ZONES[0], 0), reconfiguration)]);
         assert_eq!(check(&catalog, &[12], &[]), HEALTHY);
         assert_eq!(check(&catalog, &[12, 13], &[]), [(0, "NO_QUORUM")]);
     }
 
     #[test]
-    fn a_mirror_zone_reports_the_shards_whose_mirror_node_is_down() {
+    fn mirror_zone_reports_the_shards_whose_mirror_node_is_down() {
         let policy = Policy {
             mode: Mode::Snapshot,
             home: Some(ZONES[1]),

@@ -8,36 +8,36 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::Error;
-use meridian_core::api::copies::Copies;
-use meridian_core::api::mirror::{MirrorStamp, MirrorStatus, MirrorWant};
+use meridian_core::api::copies::ReplicaHealth;
+use meridian_core::api::mirror::{MirrorRequest, MirrorStamp, MirrorStatus};
 use meridian_core::api::request::{GroupStatus, ReadLevel, Request, Response, ZoneLag};
 use meridian_core::catalog::{Keyspace, Mode};
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use crate::access::Verdict;
-use crate::cores::{Cores, Done, Kind, Replies, Submission, Ticket};
+use crate::access::Authorized;
+use crate::cores::{Completion, Cores, RequestKind, ResponseQueue, Submission, Ticket};
 use crate::links::Links;
-use crate::shared::Shared;
+use crate::shared::NodeState;
 
 /// Extra time to wait for a response after its deadline. A core reports an expired deadline only on
 /// its next tick.
-const GRACE: Duration = Duration::from_secs(2);
+const DEADLINE_GRACE: Duration = Duration::from_secs(2);
 
 /// A request for a core, with the keyspace and shard that it is routed by.
 #[derive(Debug)]
-pub(crate) struct Ask {
-    pub(crate) kind: Kind,
+pub(crate) struct CoreCall {
+    pub(crate) kind: RequestKind,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) shard: ShardId,
     pub(crate) request: Request,
     /// Proof that the caller is authorized to make the request.
-    pub(crate) verdict: Verdict,
+    pub(crate) authorized: Authorized,
 }
 
-impl Ask {
+impl CoreCall {
     /// If `forward` is set, marks the request so that a mirror zone forwards it to the home zone.
-    pub(crate) fn forwardable(self, forward: bool) -> Self {
+    pub(crate) fn with_forwarding(self, forward: bool) -> Self {
         let request = if forward {
             Request::AtHome(Box::new(self.request))
         } else {
@@ -49,84 +49,84 @@ impl Ask {
 
 /// The handle through which services send requests to this node's cores.
 #[derive(Debug)]
-pub(crate) struct Calls {
-    pub(crate) shared: Arc<Shared>,
+pub(crate) struct CoreClient {
+    pub(crate) shared: Arc<NodeState>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
     /// A round-robin counter that selects the core on which a view is opened.
-    pub(crate) turn: AtomicUsize,
+    pub(crate) round_robin: AtomicUsize,
 }
 
-impl Calls {
+impl CoreClient {
     /// Creates a ticket that routes the response to `replies`. The fields that are only needed to
     /// encode a client response, such as the key and the session, are left empty.
-    pub(crate) fn ticket(
+    pub(crate) fn new_ticket(
         &self,
-        ask: &Ask,
+        call: &CoreCall,
         slot: u64,
-        replies: &Arc<Replies>,
+        replies: &Arc<ResponseQueue>,
         timeout: Duration,
     ) -> Ticket {
         Ticket {
-            replies: Arc::clone(replies),
+            responses: Arc::clone(replies),
             slot,
-            kind: ask.kind,
+            kind: call.kind,
             started: Instant::now(),
             deadline_ns: self.shared.clock.now().after_ms(millis(timeout)),
-            keyspace: ask.keyspace,
-            shard: ask.shard,
+            keyspace: call.keyspace,
+            shard: call.shard,
             key: Bytes::new(),
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
-            every_version: false,
+            all_versions: false,
             op_id: None,
             action_keys: None,
-            verdict: ask.verdict,
+            authorized: call.authorized,
         }
     }
 
     /// Submits all requests together, and returns their responses in the order of the requests.
-    pub(crate) async fn ask(
+    pub(crate) async fn call_all(
         &self,
-        asks: Vec<Ask>,
+        calls: Vec<CoreCall>,
         timeout: Duration,
     ) -> Vec<Result<Response, Error>> {
-        if self.shared.is_founding() {
-            return asks.iter().map(|_| Err(Error::NotAdmitted)).collect();
+        if self.shared.is_bootstrapping() {
+            return calls.iter().map(|_| Err(Error::NotAdmitted)).collect();
         }
-        let replies = Replies::new();
-        let count = asks.len();
-        let submissions = (0..).zip(asks).map(|(slot, ask)| Submission {
-            ticket: self.ticket(&ask, slot, &replies, timeout),
-            request: ask.request,
+        let replies = ResponseQueue::new();
+        let count = calls.len();
+        let submissions = (0..).zip(calls).map(|(slot, call)| Submission {
+            ticket: self.new_ticket(&call, slot, &replies, timeout),
+            request: call.request,
         });
         self.cores.submit(submissions.collect());
-        let done = self.gather(&replies, count, timeout).await;
-        in_order(done, count)
+        let done = self.collect_responses(&replies, count, timeout).await;
+        order_by_slot(done, count)
     }
 
     /// Submits one request and returns its response.
-    pub(crate) async fn ask_one(&self, ask: Ask, timeout: Duration) -> Result<Response, Error> {
-        self.ask(vec![ask], timeout)
+    pub(crate) async fn call(&self, call: CoreCall, timeout: Duration) -> Result<Response, Error> {
+        self.call_all(vec![call], timeout)
             .await
             .pop()
-            .unwrap_or(Err(LATE))
+            .unwrap_or(Err(TIMED_OUT))
     }
 
     /// Sends a request to the core with the given index, regardless of which core owns the shard.
-    pub(crate) async fn ask_core(
+    pub(crate) async fn call_core(
         &self,
         index: usize,
-        ask: Ask,
+        call: CoreCall,
         timeout: Duration,
     ) -> Result<Response, Error> {
-        let replies = Replies::new();
-        let ticket = self.ticket(&ask, 0, &replies, timeout);
-        let request = ask.request;
+        let replies = ResponseQueue::new();
+        let ticket = self.new_ticket(&call, 0, &replies, timeout);
+        let request = call.request;
         self.cores
             .submit_to(index, vec![Submission { request, ticket }]);
-        let done = self.gather(&replies, 1, timeout).await;
-        in_order(done, 1).pop().unwrap_or(Err(LATE))
+        let done = self.collect_responses(&replies, 1, timeout).await;
+        order_by_slot(done, 1).pop().unwrap_or(Err(TIMED_OUT))
     }
 
     /// Returns the mirror generation of `keyspace` that this node currently serves, or `None` if
@@ -134,7 +134,7 @@ impl Calls {
     ///
     /// To read several shards consistently, call this first and then request that generation from
     /// each shard.
-    pub(crate) async fn mirror_shown(
+    pub(crate) async fn visible_generation(
         &self,
         keyspace: &Keyspace,
         timeout: Duration,
@@ -143,20 +143,20 @@ impl Calls {
         {
             return Ok(None);
         }
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard: ShardId(0),
             request: Request::Mirrors {
                 keyspace: keyspace.id,
-                want: MirrorWant::Shown,
+                request: MirrorRequest::CurrentGeneration,
             },
-            verdict: Verdict::of_node(),
+            authorized: Authorized::internal(),
         };
-        if let Response::MirrorShown(shown) = self.ask_one(ask, timeout).await? {
-            Ok(shown)
+        if let Response::MirrorGeneration(generation) = self.call(call, timeout).await? {
+            Ok(generation)
         } else {
-            Err(LATE)
+            Err(TIMED_OUT)
         }
     }
 
@@ -167,17 +167,17 @@ impl Calls {
         keyspace: KeyspaceId,
         timeout: Duration,
     ) -> Option<MirrorStatus> {
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace,
             shard: ShardId(0),
             request: Request::Mirrors {
                 keyspace,
-                want: MirrorWant::Status,
+                request: MirrorRequest::Status,
             },
-            verdict: Verdict::of_node(),
+            authorized: Authorized::internal(),
         };
-        if let Ok(Response::Mirror(status)) = self.ask_one(ask, timeout).await {
+        if let Ok(Response::Mirror(status)) = self.call(call, timeout).await {
             Some(*status)
         } else {
             None
@@ -186,50 +186,50 @@ impl Calls {
 
     /// Returns the index of the next core in round-robin order.
     pub(crate) fn next_core(&self) -> usize {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        turn.checked_rem(self.cores.count()).unwrap_or(0)
+        let counter = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        counter.checked_rem(self.cores.count()).unwrap_or(0)
     }
 
     /// Waits for `count` responses and returns those that arrive. Stops waiting shortly after
     /// `timeout`.
-    pub(crate) async fn gather(
+    pub(crate) async fn collect_responses(
         &self,
-        replies: &Replies,
+        replies: &ResponseQueue,
         count: usize,
         timeout: Duration,
-    ) -> Vec<Done> {
+    ) -> Vec<Completion> {
         let mut all = Vec::with_capacity(count);
-        let take = |done: Vec<Done>| all.extend(done);
-        self.gather_each(replies, count, timeout, take).await;
+        let on_batch = |done: Vec<Completion>| all.extend(done);
+        self.for_each_batch(replies, count, timeout, on_batch).await;
         all
     }
 
     /// Like `collect_responses`, but passes each batch of responses to `on_batch` as it arrives.
-    pub(crate) async fn gather_each(
+    pub(crate) async fn for_each_batch(
         &self,
-        replies: &Replies,
-        mut missing: usize,
+        replies: &ResponseQueue,
+        mut remaining: usize,
         timeout: Duration,
-        mut take: impl FnMut(Vec<Done>) + Send,
+        mut on_batch: impl FnMut(Vec<Completion>) + Send,
     ) {
-        let gathered = tokio::time::timeout(timeout + GRACE, async {
-            while missing > 0 {
+        let collected = tokio::time::timeout(timeout + DEADLINE_GRACE, async {
+            while remaining > 0 {
                 let done = replies.take().await;
-                missing = missing.saturating_sub(done.len());
-                for one in &done {
-                    self.count(one);
+                remaining = remaining.saturating_sub(done.len());
+                for response in &done {
+                    self.record_response(response);
                 }
-                take(done);
+                on_batch(done);
             }
         });
         // A request that still has no response is reported to the client as timed out.
-        drop(gathered.await);
+        drop(collected.await);
     }
 
     /// Records a completed request in the metrics and the history.
-    pub(crate) fn count(&self, done: &Done) {
+    pub(crate) fn record_response(&self, done: &Completion) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
-        self.answered(
+        self.record_outcome(
             done.ticket.keyspace,
             done.ticket.kind,
             outcome,
@@ -239,28 +239,30 @@ impl Calls {
 
     /// Records the outcome and latency of a request in the metrics and the history. `outcome` is
     /// `ok` or an error reason.
-    pub(crate) fn answered(
+    pub(crate) fn record_outcome(
         &self,
         keyspace: KeyspaceId,
-        kind: Kind,
+        kind: RequestKind,
         outcome: &'static str,
-        took: Duration,
+        latency: Duration,
     ) {
-        self.shared.metrics.answered(kind, outcome, took);
-        self.shared.history.answered(keyspace, kind, outcome, took);
+        self.shared.metrics.record_request(kind, outcome, latency);
+        self.shared
+            .history
+            .record_request(keyspace, kind, outcome, latency);
     }
 
     /// Sends the current condition of this node to its cores.
-    pub(crate) fn tell_fitness(&self) {
+    pub(crate) fn publish_condition(&self) {
         let shared = &self.shared;
-        self.cores.tell_fitness(shared.node, shared.fitness());
+        self.cores.report_condition(shared.node, shared.condition());
     }
 
     /// Returns the status of every group on this node, or `None` if a core does not respond.
     pub(crate) async fn groups(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
         let mut groups = Vec::new();
-        for answer in self.each_core(&Request::Groups, timeout).await {
-            let Ok(Response::Groups(part)) = answer else {
+        for response in self.call_each_core(&Request::Groups, timeout).await {
+            let Ok(Response::Groups(part)) = response else {
                 return None;
             };
             groups.extend(part);
@@ -270,62 +272,67 @@ impl Calls {
 
     /// Returns the replica health that all cores report, merged into one value, or `None` if a core
     /// does not respond.
-    pub(crate) async fn copies(&self, timeout: Duration) -> Option<Copies> {
-        let answers = self.each_core(&Request::Copies, timeout).await;
-        let said = answers.into_iter().map(|answer| match answer {
-            Ok(Response::Copies(copies)) => Some(*copies),
+    pub(crate) async fn replica_health(&self, timeout: Duration) -> Option<ReplicaHealth> {
+        let responses = self.call_each_core(&Request::ReplicaHealth, timeout).await;
+        let reports = responses.into_iter().map(|response| match response {
+            Ok(Response::ReplicaHealth(copies)) => Some(*copies),
             Ok(_) | Err(_) => None,
         });
-        let said: Option<Vec<Copies>> = said.collect();
-        said?.into_iter().reduce(Copies::and)
+        let reports: Option<Vec<ReplicaHealth>> = reports.collect();
+        reports?.into_iter().reduce(ReplicaHealth::merge)
     }
 
     /// Sends `request` to every core, and returns the responses in the order of the cores.
-    async fn each_core(
+    async fn call_each_core(
         &self,
         request: &Request,
         timeout: Duration,
     ) -> Vec<Result<Response, Error>> {
-        let replies = Replies::new();
+        let replies = ResponseQueue::new();
         let cores = self.cores.count();
         for index in 0..cores {
-            let ask = Ask {
-                kind: Kind::Admin,
+            let call = CoreCall {
+                kind: RequestKind::Admin,
                 keyspace: KeyspaceId::CONTROL,
                 shard: ShardId(0),
                 request: request.clone(),
-                verdict: Verdict::of_node(),
+                authorized: Authorized::internal(),
             };
             let slot = u64::try_from(index).unwrap_or(u64::MAX);
-            let ticket = self.ticket(&ask, slot, &replies, timeout);
+            let ticket = self.new_ticket(&call, slot, &replies, timeout);
             self.cores.submit_to(
                 index,
                 vec![Submission {
-                    request: ask.request,
+                    request: call.request,
                     ticket,
                 }],
             );
         }
-        in_order(self.gather(&replies, cores, timeout).await, cores)
+        order_by_slot(
+            self.collect_responses(&replies, cores, timeout).await,
+            cores,
+        )
     }
 
     /// Returns the replication lag of the given shards. Shards that do not respond are omitted.
-    pub(crate) async fn lag_of(
+    pub(crate) async fn shard_lag(
         &self,
         shards: Vec<(KeyspaceId, ShardId)>,
         timeout: Duration,
     ) -> Vec<(KeyspaceId, ZoneLag)> {
-        let ask = |&(keyspace, shard): &(KeyspaceId, ShardId)| Ask {
-            kind: Kind::Admin,
+        let lag_request = |&(keyspace, shard): &(KeyspaceId, ShardId)| CoreCall {
+            kind: RequestKind::Admin,
             keyspace,
             shard,
             request: Request::Lag { keyspace, shard },
-            verdict: Verdict::of_node(),
+            authorized: Authorized::internal(),
         };
-        let answers = self.ask(shards.iter().map(ask).collect(), timeout).await;
+        let responses = self
+            .call_all(shards.iter().map(lag_request).collect(), timeout)
+            .await;
         let mut lags = Vec::new();
-        for ((keyspace, _), answer) in shards.into_iter().zip(answers) {
-            if let Ok(Response::Lag(zones)) = answer {
+        for ((keyspace, _), response) in shards.into_iter().zip(responses) {
+            if let Ok(Response::Lag(zones)) = response {
                 lags.extend(zones.into_iter().map(|lag| (keyspace, lag)));
             }
         }
@@ -334,18 +341,18 @@ impl Calls {
 }
 
 /// The error for a request to which the core did not respond in time.
-const LATE: Error = Error::DeadlineExceeded {
-    effect: EffectOf::Unknown,
+const TIMED_OUT: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
 };
 
-fn in_order(done: Vec<Done>, count: usize) -> Vec<Result<Response, Error>> {
+fn order_by_slot(done: Vec<Completion>, count: usize) -> Vec<Result<Response, Error>> {
     let mut by_slot: BTreeMap<u64, Result<Response, Error>> = done
         .into_iter()
         .map(|done| (done.ticket.slot, done.result))
         .collect();
     (0..)
         .take(count)
-        .map(|slot| by_slot.remove(&slot).unwrap_or(Err(LATE)))
+        .map(|slot| by_slot.remove(&slot).unwrap_or(Err(TIMED_OUT)))
         .collect()
 }
 

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
-use meridian_core::time::clocks::{APART_MS, Agreed, Clocks};
-use meridian_core::time::reading::Telling;
-use meridian_core::time::stamps::Stamps;
+use meridian_core::time::clocks::{AgreedClock, CLOCK_SKEW_MS_MAX, ClusterClock};
+use meridian_core::time::reading::ClockReport;
+use meridian_core::time::stamps::OpIdClock;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
@@ -21,19 +21,19 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(crate) struct Clock {
     start: Instant,
-    clocks: Mutex<Clocks>,
+    cluster: Mutex<ClusterClock>,
     /// The offset from the monotonic clock to the cluster clock.
     offset_ms: AtomicI64,
     is_certain: watch::Sender<bool>,
     /// The offset from the monotonic clock to the largest op id timestamp observed.
-    stamps_offset_ms: AtomicU64,
+    op_id_offset_ms: AtomicU64,
     /// Signals that the timestamps for new op ids have jumped.
     jumped: watch::Sender<()>,
 }
 
 /// The current times against which a request is validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Times {
+pub(crate) struct RequestTimes {
     /// The cluster clock, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: u64,
     /// The timestamp for an op id that is created now.
@@ -42,7 +42,7 @@ pub(crate) struct Times {
 
 /// Uses the wall clock for both times, as is the case when no op id has had a timestamp ahead of
 /// the wall clock.
-impl From<u64> for Times {
+impl From<u64> for RequestTimes {
     fn from(wall_ms: u64) -> Self {
         Self {
             wall_ms,
@@ -53,8 +53,8 @@ impl From<u64> for Times {
 
 /// The clock state that nodes send to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Said {
-    pub(crate) clocks: Telling,
+pub(crate) struct PeerClockReport {
+    pub(crate) cluster: ClockReport,
     /// The largest op id timestamp that the sender has observed, plus the time elapsed since.
     pub(crate) stamp_ms: u64,
 }
@@ -65,20 +65,20 @@ impl Clock {
     pub(crate) fn start(node: NodeId, nodes: usize) -> Self {
         let clock = Self {
             start: Instant::now(),
-            clocks: Mutex::new(Clocks::new(node, nodes)),
+            cluster: Mutex::new(ClusterClock::new(node, nodes)),
             offset_ms: AtomicI64::new(0),
             is_certain: watch::Sender::new(false),
-            stamps_offset_ms: AtomicU64::new(0),
+            op_id_offset_ms: AtomicU64::new(0),
             jumped: watch::Sender::new(()),
         };
-        clock.look();
+        clock.recompute();
         clock
     }
 
     /// Updates the set of nodes that belong to the cluster.
-    pub(crate) fn follow(&self, nodes: impl IntoIterator<Item = NodeId>) {
-        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        clocks.follow(nodes);
+    pub(crate) fn set_members(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        cluster.set_nodes(nodes);
     }
 
     /// Returns the current monotonic time and cluster time.
@@ -86,7 +86,7 @@ impl Clock {
         let mono_ns = self.mono_ns();
         Now {
             mono_ns,
-            wall_ms: Agreed::reads_ms(self.offset_ms.load(Ordering::Relaxed), mono_ns),
+            wall_ms: AgreedClock::wall_ms_at(self.offset_ms.load(Ordering::Relaxed), mono_ns),
         }
     }
 
@@ -113,11 +113,11 @@ impl Clock {
         drop(tokio::time::timeout(timeout, certain.wait_for(|certain| *certain)).await);
     }
 
-    pub(crate) fn times(&self) -> Times {
+    pub(crate) fn times(&self) -> RequestTimes {
         let now = self.now();
-        Times {
+        RequestTimes {
             wall_ms: now.wall_ms,
-            stamp_ms: self.stamps().issue_ms(now),
+            stamp_ms: self.op_id_clock().issue_ms(now),
         }
     }
 
@@ -126,22 +126,22 @@ impl Clock {
         self.times().stamp_ms
     }
 
-    fn stamps(&self) -> Stamps {
-        Stamps {
-            offset_ms: self.stamps_offset_ms.load(Ordering::Relaxed),
+    fn op_id_clock(&self) -> OpIdClock {
+        OpIdClock {
+            offset_ms: self.op_id_offset_ms.load(Ordering::Relaxed),
         }
     }
 
     /// Records an op id timestamp that this node applied or another node observed, so that new
     /// timestamps are larger.
-    pub(crate) fn saw_stamp(&self, stamp_ms: u64) {
-        let (now, before) = (self.now(), self.stamps());
-        let Some(after) = before.after(now, stamp_ms) else {
+    pub(crate) fn observe_stamp(&self, stamp_ms: u64) {
+        let (now, before) = (self.now(), self.op_id_clock());
+        let Some(after) = before.advanced_to(now, stamp_ms) else {
             return;
         };
-        self.stamps_offset_ms
+        self.op_id_offset_ms
             .fetch_max(after.offset_ms, Ordering::Relaxed);
-        if after.jumps(now, before) {
+        if after.has_jumped(now, before) {
             self.jumped.send_replace(());
         }
     }
@@ -153,39 +153,42 @@ impl Clock {
     }
 
     /// Returns the clock report that this node sends to its peers.
-    pub(crate) fn say(&self) -> Said {
-        Said {
-            clocks: self.clocks().tell(machine()),
-            stamp_ms: self.stamps().seen_ms(self.now()),
+    pub(crate) fn report(&self) -> PeerClockReport {
+        PeerClockReport {
+            cluster: self.lock_cluster().report(read_system_clocks()),
+            stamp_ms: self.op_id_clock().seen_ms(self.now()),
         }
     }
 
     /// Processes a clock report from another node.
-    pub(crate) fn hear(&self, from: NodeId, said: Said) {
-        self.saw_stamp(said.stamp_ms);
-        let is_news = self.clocks().hear(machine().mono_ns, from, said.clocks);
-        if is_news {
-            self.look();
+    pub(crate) fn receive_report(&self, from: NodeId, report: PeerClockReport) {
+        self.observe_stamp(report.stamp_ms);
+        let is_first_report =
+            self.lock_cluster()
+                .record_report(read_system_clocks().mono_ns, from, report.cluster);
+        if is_first_report {
+            self.recompute();
         }
     }
 
     /// Recomputes the cluster clock. This runs several times per second, and when the first report
     /// of a node arrives.
-    pub(crate) fn look(&self) {
+    pub(crate) fn recompute(&self) {
         let before = self.stamp_ms();
-        let mut clocks = self.clocks();
-        let own = machine();
-        let agreed = clocks.agree(own);
+        let mut cluster = self.lock_cluster();
+        let system = read_system_clocks();
+        let agreed = cluster.update(system);
         let [since_boot_ms, since_start_ms] =
-            [own.mono_ns, self.mono_ns()].map(|ns| (ns / 1_000_000).cast_signed());
+            [system.mono_ns, self.mono_ns()].map(|ns| (ns / 1_000_000).cast_signed());
         let offset_ms = agreed.offset_ms + since_boot_ms - since_start_ms;
         // Store the offset first, so that a thread that observes `is_certain` also reads the agreed
         // time.
         self.offset_ms.store(offset_ms, Ordering::Relaxed);
-        self.is_certain
-            .send_if_modified(|is| std::mem::replace(is, agreed.is_certain) != agreed.is_certain);
-        drop(clocks);
-        if self.stamp_ms().abs_diff(before) > APART_MS {
+        self.is_certain.send_if_modified(|current| {
+            std::mem::replace(current, agreed.is_certain) != agreed.is_certain
+        });
+        drop(cluster);
+        if self.stamp_ms().abs_diff(before) > CLOCK_SKEW_MS_MAX {
             self.jumped.send_replace(());
         }
     }
@@ -193,19 +196,19 @@ impl Clock {
     /// Returns, for each node whose clock is known, by how many milliseconds that clock is ahead of
     /// the cluster clock.
     pub(crate) fn ahead_ms(&self) -> Vec<(NodeId, i64)> {
-        self.clocks().ahead_ms().collect()
+        self.lock_cluster().ahead_ms().collect()
     }
 
     /// Like `ahead_ms`, but returns only the nodes whose skew is large enough to report to
     /// operators.
-    pub(crate) fn apart(&self) -> Vec<(NodeId, i64)> {
-        let mut all = self.ahead_ms();
-        all.retain(|(_, ahead_ms)| ahead_ms.unsigned_abs() > APART_MS);
-        all
+    pub(crate) fn skewed_nodes(&self) -> Vec<(NodeId, i64)> {
+        let mut skewed = self.ahead_ms();
+        skewed.retain(|(_, ahead_ms)| ahead_ms.unsigned_abs() > CLOCK_SKEW_MS_MAX);
+        skewed
     }
 
-    fn clocks(&self) -> MutexGuard<'_, Clocks> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_cluster(&self) -> MutexGuard<'_, ClusterClock> {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -214,12 +217,12 @@ impl Clock {
 ///
 /// Unlike the monotonic clock, the time since boot advances while the machine is suspended, so
 /// resuming does not look like a clock jump.
-fn machine() -> Now {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let wall_ms = since.map_or(0, |since| since.as_millis());
-    let on = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
+fn read_system_clocks() -> Now {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let wall_ms = since_epoch.map_or(0, |since_epoch| since_epoch.as_millis());
+    let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
     Now {
-        mono_ns: u64::try_from(on.as_nanos()).unwrap_or(u64::MAX),
+        mono_ns: u64::try_from(uptime.as_nanos()).unwrap_or(u64::MAX),
         wall_ms: u64::try_from(wall_ms).unwrap_or(u64::MAX),
     }
 }
@@ -232,52 +235,52 @@ mod tests {
 
     /// Returns a report as a node of the previous release sends it, with the reading of its wall
     /// clock and no agreed time.
-    fn says(wall_ms: u64, stamp_ms: u64) -> Said {
-        let clocks = Telling {
+    fn legacy_report(wall_ms: u64, stamp_ms: u64) -> PeerClockReport {
+        let cluster = ClockReport {
             wall_ms,
-            ..Telling::default()
+            ..ClockReport::default()
         };
-        Said { clocks, stamp_ms }
+        PeerClockReport { cluster, stamp_ms }
     }
 
     #[test]
-    fn a_stamp_that_others_have_seen_is_passed_and_clients_are_told() {
+    fn peer_timestamp_advances_the_op_id_clock_and_signals_a_jump() {
         let clock = Clock::start(NodeId(1), 3);
         let mut jumps = clock.watch_jumps();
         jumps.mark_unchanged();
-        let wall_ms = machine().wall_ms;
+        let wall_ms = read_system_clocks().wall_ms;
         let stamp_ms = wall_ms + DAY_MS;
-        clock.hear(NodeId(2), says(wall_ms, stamp_ms));
+        clock.receive_report(NodeId(2), legacy_report(wall_ms, stamp_ms));
         assert!(clock.stamp_ms() >= stamp_ms);
         assert!(clock.now().wall_ms < stamp_ms);
-        assert!(clock.say().stamp_ms >= stamp_ms);
+        assert!(clock.report().stamp_ms >= stamp_ms);
         assert!(jumps.has_changed().unwrap());
     }
 
     #[test]
-    fn a_node_that_was_heard_for_the_first_time_counts_at_once() {
+    fn first_report_of_a_node_takes_effect_immediately() {
         let clock = Clock::start(NodeId(1), 3);
         assert!(!clock.is_certain());
-        let wall_ms = machine().wall_ms;
-        clock.hear(NodeId(2), says(wall_ms, 0));
+        let wall_ms = read_system_clocks().wall_ms;
+        clock.receive_report(NodeId(2), legacy_report(wall_ms, 0));
         assert!(clock.is_certain());
-        clock.hear(NodeId(3), says(wall_ms + DAY_MS, 0));
-        let apart = clock.apart();
+        clock.receive_report(NodeId(3), legacy_report(wall_ms + DAY_MS, 0));
+        let skewed = clock.skewed_nodes();
         assert!(
-            matches!(apart[..], [(NodeId(3), ahead_ms)] if ahead_ms > 80_000_000),
-            "{apart:?}"
+            matches!(skewed[..], [(NodeId(3), ahead_ms)] if ahead_ms > 80_000_000),
+            "{skewed:?}"
         );
     }
 
     #[test]
-    fn a_node_that_starts_goes_by_the_clock_that_another_one_knows_to_be_agreed_on() {
+    fn starting_node_adopts_the_agreed_time_that_a_peer_reports() {
         let clock = Clock::start(NodeId(1), 3);
-        let mut said = says(machine().wall_ms + DAY_MS, 0);
-        said.clocks.agreed_ms = machine().wall_ms + 2 * DAY_MS;
-        clock.hear(NodeId(2), said);
+        let mut report = legacy_report(read_system_clocks().wall_ms + DAY_MS, 0);
+        report.cluster.agreed_ms = read_system_clocks().wall_ms + 2 * DAY_MS;
+        clock.receive_report(NodeId(2), report);
         assert!(clock.is_certain());
-        let ahead_ms = clock.now().wall_ms - machine().wall_ms;
+        let ahead_ms = clock.now().wall_ms - read_system_clocks().wall_ms;
         assert!((2 * DAY_MS).abs_diff(ahead_ms) < DAY_MS, "{ahead_ms}");
-        assert!(clock.say().clocks.agreed_ms > said.clocks.wall_ms);
+        assert!(clock.report().cluster.agreed_ms > report.cluster.wall_ms);
     }
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use meridian_core::ids::NodeId;
-use meridian_storage::create_folder;
+use meridian_storage::create_dir_durably;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -26,16 +26,16 @@ use thiserror::Error;
 const FORMAT: u32 = 1;
 
 /// The interval between attempts to lock a directory that another process still holds.
-const LOCK_POLL: Duration = Duration::from_millis(20);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An error from opening a data directory.
 #[derive(Debug, Error)]
 pub enum DataDirError {
     /// A file system operation failed.
-    #[error("cannot {what} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// The operation that failed, as a verb for the message.
-        what: &'static str,
+        action: &'static str,
         /// The file or directory that was accessed.
         path: PathBuf,
         /// The underlying error.
@@ -64,13 +64,13 @@ pub enum DataDirError {
         detail: String,
     },
     /// The directory belongs to another cluster or node.
-    #[error("data directory {} belongs to {what} {found}, but the configuration specifies {what} {expected}; use the directory of \
+    #[error("data directory {} belongs to {field} {found}, but the configuration specifies {field} {expected}; use the directory of \
         this node, or an empty one", path.display())]
-    Foreign {
+    WrongOwner {
         /// The data directory.
         path: PathBuf,
         /// The part of the identity that differs: the cluster, the node id or the node name.
-        what: &'static str,
+        field: &'static str,
         /// The value that is recorded in the directory.
         found: String,
         /// The value from this node's configuration.
@@ -104,31 +104,31 @@ impl DataDir {
         name: &str,
         timeout: Duration,
     ) -> Result<Self, DataDirError> {
-        create_folder(path).map_err(|source| failed("create", path, source))?;
-        let lock = lock(path, timeout)?;
+        create_dir_durably(path).map_err(|source| io_error("create", path, source))?;
+        let lock = lock_dir(path, timeout)?;
         let dir = Self {
             path: path.to_owned(),
             _lock: lock,
         };
-        match dir.format()? {
+        match dir.read_format()? {
             Some(found) if found > FORMAT => {
                 return Err(DataDirError::NewerFormat {
                     path: dir.path,
                     found,
                 });
             }
-            Some(_) => dir.check(cluster, node, name)?,
-            None => dir.make(cluster, node, name)?,
+            Some(_) => dir.check_identity(cluster, node, name)?,
+            None => dir.initialize(cluster, node, name)?,
         }
         Ok(dir)
     }
 
     /// Returns the directory of the storage engine.
-    pub fn store(&self) -> PathBuf {
+    pub fn store_dir(&self) -> PathBuf {
         self.path.join("store")
     }
 
-    fn format(&self) -> Result<Option<u32>, DataDirError> {
+    fn read_format(&self) -> Result<Option<u32>, DataDirError> {
         let path = self.path.join("FORMAT");
         match fs::read_to_string(&path) {
             Ok(text) => match text.trim().parse() {
@@ -139,43 +139,43 @@ impl DataDir {
                 }),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(failed("read", &path, source)),
+            Err(source) => Err(io_error("read", &path, source)),
         }
     }
 
-    fn check(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
+    fn check_identity(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
         let path = self.path.join("node.toml");
-        let text = fs::read_to_string(&path).map_err(|source| failed("read", &path, source))?;
+        let text = fs::read_to_string(&path).map_err(|source| io_error("read", &path, source))?;
         let identity: Identity = toml::from_str(&text).map_err(|error| DataDirError::Damaged {
             path,
             detail: error.to_string(),
         })?;
-        self.same("cluster", identity.cluster, cluster.to_owned())?;
-        self.same("node id", identity.node_id.to_string(), node.to_string())?;
-        self.same("node", identity.node, name.to_owned())
+        self.check_field("cluster", identity.cluster, cluster.to_owned())?;
+        self.check_field("node id", identity.node_id.to_string(), node.to_string())?;
+        self.check_field("node", identity.node, name.to_owned())
     }
 
-    fn same(
+    fn check_field(
         &self,
-        what: &'static str,
+        field: &'static str,
         found: String,
         expected: String,
     ) -> Result<(), DataDirError> {
         if found == expected {
             return Ok(());
         }
-        Err(DataDirError::Foreign {
+        Err(DataDirError::WrongOwner {
             path: self.path.clone(),
-            what,
+            field,
             found,
             expected,
         })
     }
 
-    fn make(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
+    fn initialize(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
         let mut store = [0; 16];
         getrandom::fill(&mut store).map_err(|error| {
-            failed(
+            io_error(
                 "encode the node identity for",
                 &self.path,
                 io::Error::other(error.to_string()),
@@ -191,51 +191,51 @@ impl DataDir {
             path: self.path.clone(),
             detail: error.to_string(),
         })?;
-        self.write("node.toml", &text)?;
-        self.write("FORMAT", &format!("{FORMAT}\n"))?;
-        let sync = File::open(&self.path).and_then(|folder| folder.sync_all());
-        sync.map_err(|source| failed("sync", &self.path, source))
+        self.write_file("node.toml", &text)?;
+        self.write_file("FORMAT", &format!("{FORMAT}\n"))?;
+        let sync = File::open(&self.path).and_then(|dir| dir.sync_all());
+        sync.map_err(|source| io_error("sync", &self.path, source))
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
+    fn write_file(&self, name: &str, text: &str) -> Result<(), DataDirError> {
         let path = self.path.join(name);
         let write = || {
             let mut file = File::create(&path)?;
             file.write_all(text.as_bytes())?;
             file.sync_all()
         };
-        write().map_err(|source| failed("write", &path, source))
+        write().map_err(|source| io_error("write", &path, source))
     }
 }
 
-fn lock(folder: &Path, timeout: Duration) -> Result<File, DataDirError> {
-    let path = folder.join("LOCK");
+fn lock_dir(dir: &Path, timeout: Duration) -> Result<File, DataDirError> {
+    let path = dir.join("LOCK");
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(|source| failed("open", &path, source))?;
-    let began = Instant::now();
+        .map_err(|source| io_error("open", &path, source))?;
+    let started = Instant::now();
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if began.elapsed() < timeout => {
-                std::thread::sleep(LOCK_POLL);
+            Err(TryLockError::WouldBlock) if started.elapsed() < timeout => {
+                std::thread::sleep(LOCK_POLL_INTERVAL);
             }
             Err(TryLockError::WouldBlock) => {
                 return Err(DataDirError::InUse {
-                    path: folder.to_owned(),
+                    path: dir.to_owned(),
                 });
             }
-            Err(TryLockError::Error(source)) => return Err(failed("lock", &path, source)),
+            Err(TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
         }
     }
 }
 
-fn failed(what: &'static str, path: &Path, source: io::Error) -> DataDirError {
+fn io_error(action: &'static str, path: &Path, source: io::Error) -> DataDirError {
     DataDirError::Io {
-        what,
+        action,
         path: path.to_owned(),
         source,
     }
@@ -251,9 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_made_once_and_found_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a/b");
+    fn reopened_directory_keeps_its_identity() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a/b");
         drop(open(&path, "demo", 1, "n1").unwrap());
         let identity = fs::read_to_string(path.join("node.toml")).unwrap();
         drop(open(&path, "demo", 1, "n1").unwrap());
@@ -265,59 +265,59 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_somebody_else_is_refused_by_name() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(open(folder.path(), "demo", 1, "n1").unwrap());
-        let refused = |cluster, id, name| open(folder.path(), cluster, id, name).unwrap_err();
+    fn directory_of_another_node_or_cluster_is_rejected_with_its_owner_named() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "demo", 1, "n1").unwrap());
+        let open_error = |cluster, id, name| open(dir.path(), cluster, id, name).unwrap_err();
         assert!(
-            refused("prod", 1, "n1")
+            open_error("prod", 1, "n1")
                 .contains("belongs to cluster demo, but the configuration specifies cluster prod")
         );
         assert!(
-            refused("demo", 2, "n1")
+            open_error("demo", 2, "n1")
                 .contains("belongs to node id 1, but the configuration specifies node id 2")
         );
         assert!(
-            refused("demo", 1, "n2")
+            open_error("demo", 1, "n2")
                 .contains("belongs to node n1, but the configuration specifies node n2")
         );
     }
 
     #[test]
-    fn a_newer_or_damaged_directory_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(open(folder.path(), "demo", 1, "n1").unwrap());
-        fs::write(folder.path().join("node.toml"), "cluster = 7").unwrap();
+    fn newer_or_damaged_directory_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "demo", 1, "n1").unwrap());
+        fs::write(dir.path().join("node.toml"), "cluster = 7").unwrap();
         assert!(
-            open(folder.path(), "demo", 1, "n1")
+            open(dir.path(), "demo", 1, "n1")
                 .unwrap_err()
                 .contains("node.toml is damaged")
         );
-        fs::write(folder.path().join("FORMAT"), "2\n").unwrap();
+        fs::write(dir.path().join("FORMAT"), "2\n").unwrap();
         assert!(
-            open(folder.path(), "demo", 1, "n1")
+            open(dir.path(), "demo", 1, "n1")
                 .unwrap_err()
                 .contains("format 2, but this release supports formats up to 1")
         );
-        fs::write(folder.path().join("FORMAT"), "two").unwrap();
+        fs::write(dir.path().join("FORMAT"), "two").unwrap();
         assert!(
-            open(folder.path(), "demo", 1, "n1")
+            open(dir.path(), "demo", 1, "n1")
                 .unwrap_err()
                 .contains("FORMAT is damaged")
         );
     }
 
     #[test]
-    fn a_directory_in_use_is_refused_and_an_interrupted_one_is_made_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = open(folder.path(), "demo", 1, "n1").unwrap();
+    fn locked_directory_is_rejected_and_interrupted_initialization_is_repeated() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = open(dir.path(), "demo", 1, "n1").unwrap();
         assert!(
-            open(folder.path(), "demo", 1, "n1")
+            open(dir.path(), "demo", 1, "n1")
                 .unwrap_err()
                 .contains("in use by another process")
         );
         drop(first);
-        fs::remove_file(folder.path().join("FORMAT")).unwrap();
-        open(folder.path(), "demo", 1, "n1").unwrap();
+        fs::remove_file(dir.path().join("FORMAT")).unwrap();
+        open(dir.path(), "demo", 1, "n1").unwrap();
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::request::GroupStatus;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -17,27 +17,27 @@ use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use crate::availability::{Liveness, UnavailableShard};
 
 /// The interval between health checks.
-pub(crate) const EVERY: Duration = Duration::from_millis(500);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for querying the cores during a health check.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a problem must last before it is reported. Several elections could complete in this
 /// time.
-const GRACE: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The error reason with which a keyspace rejects writes when replication to other zones exceeds
 /// its lag limit.
-const BOUND: &str = "RATE_LIMITED";
+const LAG_LIMIT_REASON: &str = "RATE_LIMITED";
 
 /// The shards of one keyspace that reject writes for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct RejectingShards {
     pub(crate) keyspace: KeyspaceId,
     /// The error reason that clients receive.
     pub(crate) reason: &'static str,
     /// Whether the shards also reject linearizable reads.
-    pub(crate) reads: bool,
+    pub(crate) includes_reads: bool,
     /// Whether only this zone's mirror of the shards is unavailable.
     is_mirror: bool,
     pub(crate) shards: Vec<ShardId>,
@@ -46,15 +46,15 @@ pub(crate) struct Refusal {
 /// The result of a health check: the client requests that this node is rejecting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Health {
-    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) rejections: Vec<RejectingShards>,
     /// Whether the disk is full or a core has been unresponsive for the grace period.
     is_stuck: bool,
 }
 
 impl Health {
     /// Returns whether the node is rejecting any client requests.
-    pub(crate) fn refuses(&self) -> bool {
-        self.is_stuck || !self.refusals.is_empty()
+    pub(crate) fn is_rejecting(&self) -> bool {
+        self.is_stuck || !self.rejections.is_empty()
     }
 
     /// Returns whether a load balancer should take this node out of service.
@@ -63,20 +63,22 @@ impl Health {
     /// ignored, because no other node would accept those writes either, and removing the node would
     /// deprive its clients of the other keyspaces. Unavailable mirrors are also ignored, because
     /// one stopped node would otherwise take its entire zone out of service.
-    pub(crate) fn refuses_here(&self) -> bool {
-        let mut refusals = self.refusals.iter();
-        self.is_stuck || refusals.any(|refusal| refusal.reason != BOUND && !refusal.is_mirror)
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        let mut rejections = self.rejections.iter();
+        self.is_stuck
+            || rejections
+                .any(|rejection| rejection.reason != LAG_LIMIT_REASON && !rejection.is_mirror)
     }
 
     /// Returns whether the node is rejecting any linearizable reads.
-    pub(crate) fn refuses_reads(&self) -> bool {
-        let mut refusals = self.refusals.iter();
-        refusals.any(|refusal| refusal.reads && !refusal.is_mirror)
+    pub(crate) fn is_rejecting_reads(&self) -> bool {
+        let mut rejections = self.rejections.iter();
+        rejections.any(|rejection| rejection.includes_reads && !rejection.is_mirror)
     }
 
     /// Describes the first problem for an operator. Returns an empty string if the node is healthy.
     pub(crate) fn reason(&self, catalog: &Catalog) -> String {
-        let Some(refusal) = self.refusals.first() else {
+        let Some(rejection) = self.rejections.first() else {
             let stuck = if self.is_stuck {
                 "one of the node's worker threads is not responding"
             } else {
@@ -84,76 +86,86 @@ impl Health {
             };
             return stuck.to_owned();
         };
-        let keyspace = catalog.keyspaces.get(&refusal.keyspace);
+        let keyspace = catalog.keyspaces.get(&rejection.keyspace);
         let name = keyspace.map_or("(unknown)", |keyspace| &keyspace.name);
-        let what = if refusal.reads { "requests" } else { "writes" };
-        let (count, reason) = (refusal.shards.len(), refusal.reason);
-        format!("keyspace {name} rejects {what} in {count} shards: {reason}")
+        let operations = if rejection.includes_reads {
+            "requests"
+        } else {
+            "writes"
+        };
+        let (count, reason) = (rejection.shards.len(), rejection.reason);
+        format!("keyspace {name} rejects {operations} in {count} shards: {reason}")
     }
 }
 
 /// Tracks across health checks since when each group has been rejecting requests, and since when
 /// the cores have been unresponsive.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
-    refused_since: BTreeMap<GroupId, Instant>,
-    silent_since: Option<Instant>,
+pub(crate) struct HealthHistory {
+    rejecting_since: BTreeMap<GroupId, Instant>,
+    unresponsive_since: Option<Instant>,
 }
 
-impl Looks {
+impl HealthHistory {
     /// Runs one health check on the group statuses that the cores reported. `groups` is `None` if a
     /// core did not respond.
-    pub(crate) fn look(
+    pub(crate) fn check(
         &mut self,
         catalog: &Catalog,
         groups: Option<Vec<GroupStatus>>,
         liveness: &Liveness,
-        disk: Fitness,
+        disk: NodeCondition,
     ) -> Health {
-        let refusing = groups.map(|groups| liveness.unavailable_shards(catalog, &groups));
-        let mut health = self.judge(Instant::now(), refusing);
-        health.is_stuck |= disk == Fitness::Full;
+        let unavailable = groups.map(|groups| liveness.unavailable_shards(catalog, &groups));
+        let mut health = self.apply_grace_period(Instant::now(), unavailable);
+        health.is_stuck |= disk == NodeCondition::DiskFull;
         health
     }
 
-    fn judge(&mut self, now: Instant, refusing: Option<Vec<UnavailableShard>>) -> Health {
-        let lasts = |since: &mut Instant| now.saturating_duration_since(*since) >= GRACE;
-        let Some(mut refusing) = refusing else {
+    fn apply_grace_period(
+        &mut self,
+        now: Instant,
+        unavailable: Option<Vec<UnavailableShard>>,
+    ) -> Health {
+        let has_persisted =
+            |since: &mut Instant| now.saturating_duration_since(*since) >= GRACE_PERIOD;
+        let Some(mut unavailable) = unavailable else {
             return Health {
-                refusals: Vec::new(),
-                is_stuck: lasts(self.silent_since.get_or_insert(now)),
+                rejections: Vec::new(),
+                is_stuck: has_persisted(self.unresponsive_since.get_or_insert(now)),
             };
         };
-        self.silent_since = None;
-        self.refused_since
-            .retain(|id, _| refusing.iter().any(|group| group.group == *id));
-        refusing.retain(|group| lasts(self.refused_since.entry(group.group).or_insert(now)));
+        self.unresponsive_since = None;
+        self.rejecting_since
+            .retain(|id, _| unavailable.iter().any(|group| group.group == *id));
+        unavailable
+            .retain(|group| has_persisted(self.rejecting_since.entry(group.group).or_insert(now)));
         Health {
-            refusals: by_reason(&refusing),
+            rejections: group_by_reason(&unavailable),
             is_stuck: false,
         }
     }
 }
 
-fn by_reason(refusing: &[UnavailableShard]) -> Vec<Refusal> {
+fn group_by_reason(unavailable: &[UnavailableShard]) -> Vec<RejectingShards> {
     let mut shards: BTreeMap<_, Vec<ShardId>> = BTreeMap::new();
-    for group in refusing {
-        let refused = group.refused;
-        let Some(reason) = refused.writes else {
+    for group in unavailable {
+        let rejected = group.rejected;
+        let Some(reason) = rejected.writes else {
             continue;
         };
-        let reads = refused.reads.is_some();
-        let of = (group.group.keyspace, reason, reads, group.is_mirror);
-        shards.entry(of).or_default().push(group.group.shard);
+        let reads = rejected.reads.is_some();
+        let key = (group.group.keyspace, reason, reads, group.is_mirror);
+        shards.entry(key).or_default().push(group.group.shard);
     }
-    let refusals = shards.into_iter();
-    refusals
+    let rejections = shards.into_iter();
+    rejections
         .map(|((keyspace, reason, reads, is_mirror), mut shards)| {
             shards.sort_unstable();
-            Refusal {
+            RejectingShards {
                 keyspace,
                 reason,
-                reads,
+                includes_reads: reads,
                 is_mirror,
                 shards,
             }
@@ -164,7 +176,7 @@ fn by_reason(refusing: &[UnavailableShard]) -> Vec<Refusal> {
 #[cfg(test)]
 mod tests {
     use meridian_causal::{Incarnation, ZoneId};
-    use meridian_core::api::request::Refused;
+    use meridian_core::api::request::RejectReasons;
     use meridian_core::catalog::{GroupRecord, Keyspace, Policy};
 
     use super::*;
@@ -172,7 +184,7 @@ mod tests {
 
     const ZONE: ZoneId = ZoneId(1);
 
-    fn id(shard: u16) -> GroupId {
+    fn group_id(shard: u16) -> GroupId {
         GroupId {
             keyspace: KeyspaceId::DEFAULT,
             shard: ShardId(shard),
@@ -183,18 +195,18 @@ mod tests {
 
     fn catalog() -> Catalog {
         let mut keyspace = Keyspace::new(KeyspaceId::DEFAULT, "default", 4, Policy::default());
-        keyspace.groups = (0..4).map(record).collect();
+        keyspace.groups = (0..4).map(group_record).collect();
         Catalog {
             keyspaces: BTreeMap::from([(keyspace.id, keyspace)]),
             ..Catalog::default()
         }
     }
 
-    fn record(shard: u16) -> GroupRecord {
+    fn group_record(shard: u16) -> GroupRecord {
         GroupRecord {
-            id: id(shard),
+            id: group_id(shard),
             incarnation: Incarnation::new(ZONE, 1),
-            founders: Vec::new(),
+            initial_voters: Vec::new(),
             voters: Vec::new(),
             disk_lost: false,
         }
@@ -202,13 +214,13 @@ mod tests {
 
     fn groups(writes: Option<&'static str>, reads: Option<&'static str>) -> Vec<GroupStatus> {
         let group = |shard| GroupStatus {
-            refused: Refused { writes, reads },
-            ..follower(id(shard))
+            rejections: RejectReasons { writes, reads },
+            ..follower(group_id(shard))
         };
         (0..4).rev().map(group).collect()
     }
 
-    fn refusing(
+    fn unavailable_shards(
         catalog: &Catalog,
         groups: Option<Vec<GroupStatus>>,
     ) -> Option<Vec<UnavailableShard>> {
@@ -220,75 +232,85 @@ mod tests {
     }
 
     #[test]
-    fn an_unavailable_mirror_is_reported_but_keeps_the_node_in_the_load_balancer() {
+    fn unavailable_mirror_is_reported_but_keeps_the_node_in_the_load_balancer() {
         let mirror = UnavailableShard {
-            group: id(0),
-            refused: Refused::both(&meridian_core::Error::NoQuorum),
+            group: group_id(0),
+            rejected: RejectReasons::both(&meridian_core::Error::NoQuorum),
             is_mirror: true,
         };
-        let (mut looks, begun) = (Looks::default(), Instant::now());
-        looks.judge(begun, Some(vec![mirror]));
-        let health = looks.judge(begun + GRACE, Some(vec![mirror]));
-        assert!(health.refuses() && !health.refuses_here() && !health.refuses_reads());
+        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        history.apply_grace_period(start, Some(vec![mirror]));
+        let health = history.apply_grace_period(start + GRACE_PERIOD, Some(vec![mirror]));
+        assert!(
+            health.is_rejecting() && !health.is_out_of_service() && !health.is_rejecting_reads()
+        );
     }
 
     /// Returns the health after the cores have reported `groups` continuously for `time`.
-    fn after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
-        let (mut looks, begun) = (Looks::default(), Instant::now());
-        looks.judge(begun, refusing(&catalog(), groups.clone()));
-        looks.judge(begun + time, refusing(&catalog(), groups))
+    fn health_after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
+        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        history.apply_grace_period(start, unavailable_shards(&catalog(), groups.clone()));
+        history.apply_grace_period(start + time, unavailable_shards(&catalog(), groups))
     }
 
     #[test]
-    fn shards_that_refuse_for_long_are_named_with_their_reason() {
-        let health = after(GRACE, Some(groups(Some("DISK_FULL"), None)));
-        assert!(health.refuses() && !health.refuses_reads());
-        assert_eq!(health.refusals.len(), 1);
-        assert_eq!(health.refusals[0].shards, [0, 1, 2, 3].map(ShardId));
+    fn persistently_rejecting_shards_are_reported_with_their_reason() {
+        let health = health_after(GRACE_PERIOD, Some(groups(Some("DISK_FULL"), None)));
+        assert!(health.is_rejecting() && !health.is_rejecting_reads());
+        assert_eq!(health.rejections.len(), 1);
+        assert_eq!(health.rejections[0].shards, [0, 1, 2, 3].map(ShardId));
         let reason = health.reason(&catalog());
         assert_eq!(
             reason,
             "keyspace default rejects writes in 4 shards: DISK_FULL"
         );
-        let lost = Some("NO_QUORUM");
-        assert!(after(GRACE, Some(groups(lost, lost))).refuses_reads());
-        assert!(after(GRACE, Some(groups(lost, lost))).refuses_here());
-        let bound = after(GRACE, Some(groups(Some(BOUND), None)));
-        assert!(bound.refuses() && !bound.refuses_here());
+        let no_quorum = Some("NO_QUORUM");
+        assert!(
+            health_after(GRACE_PERIOD, Some(groups(no_quorum, no_quorum))).is_rejecting_reads()
+        );
+        assert!(health_after(GRACE_PERIOD, Some(groups(no_quorum, no_quorum))).is_out_of_service());
+        let lagging = health_after(GRACE_PERIOD, Some(groups(Some(LAG_LIMIT_REASON), None)));
+        assert!(lagging.is_rejecting() && !lagging.is_out_of_service());
     }
 
     #[test]
-    fn an_election_and_a_core_that_is_late_once_are_no_outage() {
-        let short = GRACE / 2;
-        let lost = Some("NO_QUORUM");
-        assert!(!after(short, Some(groups(lost, lost))).refuses());
-        assert!(!after(short, None).refuses());
-        assert!(after(GRACE, None).refuses());
-        assert!(!after(GRACE, Some(groups(None, None))).refuses());
+    fn election_or_briefly_unresponsive_core_is_not_an_outage() {
+        let short = GRACE_PERIOD / 2;
+        let no_quorum = Some("NO_QUORUM");
+        assert!(!health_after(short, Some(groups(no_quorum, no_quorum))).is_rejecting());
+        assert!(!health_after(short, None).is_rejecting());
+        assert!(health_after(GRACE_PERIOD, None).is_rejecting());
+        assert!(!health_after(GRACE_PERIOD, Some(groups(None, None))).is_rejecting());
     }
 
     #[test]
-    fn what_is_taken_again_in_between_begins_anew() {
-        let (mut looks, begun) = (Looks::default(), Instant::now());
-        let refused = || Some(groups(Some("NO_QUORUM"), None));
-        looks.judge(begun, refusing(&catalog(), refused()));
-        looks.judge(
-            begun + GRACE / 2,
-            refusing(&catalog(), Some(groups(None, None))),
+    fn grace_period_restarts_after_a_shard_recovers() {
+        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        let rejected = || Some(groups(Some("NO_QUORUM"), None));
+        history.apply_grace_period(start, unavailable_shards(&catalog(), rejected()));
+        history.apply_grace_period(
+            start + GRACE_PERIOD / 2,
+            unavailable_shards(&catalog(), Some(groups(None, None))),
         );
         assert!(
-            !looks
-                .judge(begun + GRACE, refusing(&catalog(), refused()))
-                .refuses()
+            !history
+                .apply_grace_period(
+                    start + GRACE_PERIOD,
+                    unavailable_shards(&catalog(), rejected())
+                )
+                .is_rejecting()
         );
     }
 
     #[test]
-    fn a_keyspace_that_is_gone_refuses_nobody() {
-        let (mut looks, begun) = (Looks::default(), Instant::now());
-        let refused = || Some(groups(Some("KEYSPACE_MOVING"), None));
-        looks.judge(begun, refusing(&Catalog::default(), refused()));
-        let health = looks.judge(begun + GRACE, refusing(&Catalog::default(), refused()));
+    fn deleted_keyspace_reports_no_rejections() {
+        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        let rejected = || Some(groups(Some("KEYSPACE_MOVING"), None));
+        history.apply_grace_period(start, unavailable_shards(&Catalog::default(), rejected()));
+        let health = history.apply_grace_period(
+            start + GRACE_PERIOD,
+            unavailable_shards(&Catalog::default(), rejected()),
+        );
         assert_eq!(health, Health::default());
     }
 }

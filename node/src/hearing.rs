@@ -10,19 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_core::ids::NodeId;
 
 /// A peer that sends nothing for this long has missed several heartbeats, and is considered
 /// partitioned or down.
-const SILENT: Duration = Duration::from_secs(5);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A peer that sends nothing for this long has missed one heartbeat.
-const OVERDUE: Duration = Duration::from_millis(1_700);
+const OVERDUE_AFTER: Duration = Duration::from_millis(1_700);
 
 /// The time of the last contact with each node of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Hearing(Mutex<BTreeMap<NodeId, Contact>>);
+pub(crate) struct Reachability(Mutex<BTreeMap<NodeId, Contact>>);
 
 /// The last contact with one peer.
 #[derive(Clone, Copy, Debug)]
@@ -30,30 +30,30 @@ struct Contact {
     /// When the last message arrived. Before the first message, this is when this node learned of
     /// the peer.
     at: Instant,
-    is_heard: bool,
+    has_message: bool,
 }
 
-impl Hearing {
+impl Reachability {
     /// Updates the set of nodes that belong to the cluster.
-    pub(crate) fn follow(&self, nodes: impl IntoIterator<Item = NodeId>) {
+    pub(crate) fn set_members(&self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
         let mut contacts = self.contacts();
         contacts.retain(|node, _| nodes.contains(node));
-        let unheard = Contact {
+        let initial = Contact {
             at: Instant::now(),
-            is_heard: false,
+            has_message: false,
         };
         for node in nodes {
-            contacts.entry(node).or_insert(unheard);
+            contacts.entry(node).or_insert(initial);
         }
     }
 
     /// Records that a message from `node` has arrived.
-    pub(crate) fn hear(&self, node: NodeId) {
+    pub(crate) fn record_message(&self, node: NodeId) {
         if let Some(contact) = self.contacts().get_mut(&node) {
             *contact = Contact {
                 at: Instant::now(),
-                is_heard: true,
+                has_message: true,
             };
         }
     }
@@ -61,9 +61,13 @@ impl Hearing {
     /// Returns the time since the last contact with `node` if it is unreachable, and `None`
     /// otherwise. `level` is the feature level that the node announced on its link, if that link is
     /// connected.
-    pub(crate) fn silence(&self, node: NodeId, level: Option<Level>) -> Option<Duration> {
+    pub(crate) fn unreachable_for(
+        &self,
+        node: NodeId,
+        level: Option<FeatureLevel>,
+    ) -> Option<Duration> {
         let contact = self.contacts().get(&node).copied()?;
-        contact.silence(Instant::now(), level)
+        contact.unreachable_for(Instant::now(), level)
     }
 
     /// Returns whether `node` has sent messages before and has now missed a heartbeat, but does not
@@ -71,16 +75,19 @@ impl Hearing {
     pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
         let contact = self.contacts().get(&node).copied();
         contact.is_some_and(|contact| {
-            contact.is_heard && (OVERDUE..SILENT).contains(&contact.at.elapsed())
+            contact.has_message
+                && (OVERDUE_AFTER..UNREACHABLE_AFTER).contains(&contact.at.elapsed())
         })
     }
 
     /// Returns the time since the last message of each node that has ever sent one.
-    pub(crate) fn heard(&self) -> Vec<(NodeId, Duration)> {
+    pub(crate) fn last_contact_ages(&self) -> Vec<(NodeId, Duration)> {
         let (now, contacts) = (Instant::now(), self.contacts());
-        let heard = contacts.iter().filter(|(_, contact)| contact.is_heard);
-        let ago = |contact: &Contact| now.saturating_duration_since(contact.at);
-        heard.map(|(node, contact)| (*node, ago(contact))).collect()
+        let contacted = contacts.iter().filter(|(_, contact)| contact.has_message);
+        let age = |contact: &Contact| now.saturating_duration_since(contact.at);
+        contacted
+            .map(|(node, contact)| (*node, age(contact)))
+            .collect()
     }
 
     fn contacts(&self) -> MutexGuard<'_, BTreeMap<NodeId, Contact>> {
@@ -89,10 +96,10 @@ impl Hearing {
 }
 
 impl Contact {
-    fn silence(self, now: Instant, level: Option<Level>) -> Option<Duration> {
-        let since = now.saturating_duration_since(self.at);
-        let is_mute = level == Some(Level::FIRST) && !self.is_heard;
-        (since >= SILENT && !is_mute).then_some(since)
+    fn unreachable_for(self, now: Instant, level: Option<FeatureLevel>) -> Option<Duration> {
+        let elapsed = now.saturating_duration_since(self.at);
+        let sends_no_heartbeats = level == Some(FeatureLevel::FIRST) && !self.has_message;
+        (elapsed >= UNREACHABLE_AFTER && !sends_no_heartbeats).then_some(elapsed)
     }
 }
 
@@ -100,40 +107,47 @@ impl Contact {
 mod tests {
     use super::*;
 
-    const LINKED: Option<Level> = Some(Level::NEWEST);
+    const CONNECTED: Option<FeatureLevel> = Some(FeatureLevel::NEWEST);
 
-    fn silence(is_heard: bool, after: Duration, level: Option<Level>) -> Option<Duration> {
+    fn unreachable_for(
+        has_message: bool,
+        after: Duration,
+        level: Option<FeatureLevel>,
+    ) -> Option<Duration> {
         let at = Instant::now();
-        Contact { at, is_heard }.silence(at + after, level)
+        Contact { at, has_message }.unreachable_for(at + after, level)
     }
 
     #[test]
-    fn a_node_that_says_nothing_for_a_while_is_silent_since_its_last_message() {
-        let (short, long) = (SILENT / 2, SILENT * 2);
-        assert_eq!(silence(true, short, LINKED), None);
+    fn node_without_heartbeats_is_unreachable_since_its_last_message() {
+        let (short, long) = (UNREACHABLE_AFTER / 2, UNREACHABLE_AFTER * 2);
+        assert_eq!(unreachable_for(true, short, CONNECTED), None);
         // A link can stay connected while it drops all messages, even the first one.
-        assert_eq!(silence(true, long, LINKED), Some(long));
-        assert_eq!(silence(false, long, LINKED), Some(long));
-        assert_eq!(silence(true, long, None), Some(long));
+        assert_eq!(unreachable_for(true, long, CONNECTED), Some(long));
+        assert_eq!(unreachable_for(false, long, CONNECTED), Some(long));
+        assert_eq!(unreachable_for(true, long, None), Some(long));
     }
 
     #[test]
-    fn a_node_of_the_first_release_is_silent_once_its_link_is_gone() {
-        let long = SILENT * 2;
-        assert_eq!(silence(false, long, None), Some(long));
-        assert_eq!(silence(false, long, Some(Level::FIRST)), None);
+    fn first_release_node_is_unreachable_only_while_disconnected() {
+        let long = UNREACHABLE_AFTER * 2;
+        assert_eq!(unreachable_for(false, long, None), Some(long));
+        assert_eq!(
+            unreachable_for(false, long, Some(FeatureLevel::FIRST)),
+            None
+        );
     }
 
     #[test]
     fn nodes_that_left_the_cluster_are_forgotten() {
-        let (hearing, node) = (Hearing::default(), NodeId(2));
-        hearing.hear(node);
+        let (reachability, node) = (Reachability::default(), NodeId(2));
+        reachability.record_message(node);
         assert!(
-            hearing.contacts().is_empty(),
+            reachability.contacts().is_empty(),
             "it is not of the cluster yet"
         );
-        hearing.follow([NodeId(1), node]);
-        hearing.follow([NodeId(1)]);
-        assert_eq!(hearing.contacts().len(), 1);
+        reachability.set_members([NodeId(1), node]);
+        reachability.set_members([NodeId(1)]);
+        assert_eq!(reachability.contacts().len(), 1);
     }
 }

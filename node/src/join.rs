@@ -23,23 +23,23 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse};
-use meridian_storage::create_folder;
-use meridian_tls::{Dial, Keeper};
+use meridian_storage::create_dir_durably;
+use meridian_tls::{CertReloader, Dialer};
 use thiserror::Error;
 use tonic::{Code, Status};
 
-use crate::config::{Args, Cluster, ConfigError, Joining};
+use crate::config::{Args, Cluster, ConfigError, JoinConfig};
 use crate::links::connect_to;
 
 /// The timeout for one join attempt.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to retry while no attempt has been able to connect. The node then exits, and its
 /// supervisor restarts it.
-const UNANSWERED: Duration = Duration::from_secs(30);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The initial and the maximum delay between attempts.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
 /// An error from joining a cluster.
 #[derive(Debug, Error)]
@@ -49,7 +49,7 @@ pub enum JoinError {
     Config(#[from] ConfigError),
     /// The member rejected the request or could not be reached.
     #[error("cannot join the cluster through {address}: {reason}")]
-    Refused {
+    NotAdmitted {
         /// The address of the member that was contacted.
         address: String,
         /// The reason for the failure.
@@ -74,88 +74,95 @@ pub enum JoinError {
 /// # Errors
 /// Fails if the cluster does not admit this node, or if the response cannot be saved.
 pub fn join(mut args: Args) -> Result<Args, JoinError> {
-    let Some(joining) = Joining::of(&args)? else {
+    let Some(config) = JoinConfig::from_args(&args)? else {
         return Ok(args);
     };
-    let path = joining.data.join("cluster.toml");
-    if !is_kept(&path) {
-        let text = written(&answer(&joining)?);
+    let path = config.data.join("cluster.toml");
+    if !is_saved(&path) {
+        let text = format_cluster_file(&join_response(&config)?);
         // Validate the response in the same way as a cluster file that an operator wrote.
         Cluster::parse(&text, &path)?;
-        keep(&path, &text)?;
+        save(&path, &text)?;
     }
     args.cluster = Some(path);
-    args.join = Some(joining.through);
+    args.join = Some(config.join_addr);
     Ok(args)
 }
 
-fn answer(joining: &Joining) -> Result<JoinResponse, JoinError> {
-    let refused = |reason: String| JoinError::Refused {
-        address: joining.through.clone(),
+fn join_response(config: &JoinConfig) -> Result<JoinResponse, JoinError> {
+    let not_admitted = |reason: String| JoinError::NotAdmitted {
+        address: config.join_addr.clone(),
         reason,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| refused(error.to_string()))?;
-    let answer = runtime.block_on(ask_until_answered(joining));
-    answer.map_err(|status| refused(status.message().to_owned()))
+        .map_err(|error| not_admitted(error.to_string()))?;
+    let response = runtime.block_on(request_with_retries(config));
+    response.map_err(|status| not_admitted(status.message().to_owned()))
 }
 
-async fn ask_until_answered(joining: &Joining) -> Result<JoinResponse, Status> {
-    let (mut pause, longest) = PAUSES;
-    let begun = Instant::now();
-    let mut is_reached = false;
+async fn request_with_retries(config: &JoinConfig) -> Result<JoinResponse, Status> {
+    let (mut delay, max_delay) = BACKOFF;
+    let started = Instant::now();
+    let mut has_connected = false;
     loop {
-        let asked = tokio::time::timeout(TIMEOUT, ask(joining, &mut is_reached)).await;
-        let late = |_elapsed| Err(Status::deadline_exceeded("the request timed out"));
-        let status = match asked.unwrap_or_else(late) {
-            Ok(answer) => return Ok(answer),
-            Err(status) if may_pass(&status) && (is_reached || begun.elapsed() < UNANSWERED) => {
+        let attempt =
+            tokio::time::timeout(ATTEMPT_TIMEOUT, send_request(config, &mut has_connected)).await;
+        let timed_out = |_elapsed| Err(Status::deadline_exceeded("the request timed out"));
+        let status = match attempt.unwrap_or_else(timed_out) {
+            Ok(response) => return Ok(response),
+            Err(status)
+                if is_transient(&status)
+                    && (has_connected || started.elapsed() < UNREACHABLE_TIMEOUT) =>
+            {
                 status
             }
             Err(status) => return Err(status),
         };
-        let (address, reason) = (&joining.through, status.message());
+        let (address, reason) = (&config.join_addr, status.message());
         tracing::warn!(address, reason, "waiting to join the cluster");
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(longest);
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(max_delay);
     }
 }
 
-fn may_pass(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 /// Sends one join request. Sets `has_connected` as soon as a connection is established.
-async fn ask(joining: &Joining, is_reached: &mut bool) -> Result<JoinResponse, Status> {
-    let files = joining.tls.files.clone();
-    let keeper = files.map(Keeper::open).transpose();
-    let keeper = keeper.map_err(|error| Status::failed_precondition(error.to_string()))?;
-    let dial = keeper.map(|keeper| Dial {
-        keeper: Arc::new(keeper),
+async fn send_request(
+    config: &JoinConfig,
+    has_connected: &mut bool,
+) -> Result<JoinResponse, Status> {
+    let files = config.tls.files.clone();
+    let reloader = files.map(CertReloader::open).transpose();
+    let reloader = reloader.map_err(|error| Status::failed_precondition(error.to_string()))?;
+    let dialer = reloader.map(|reloader| Dialer {
+        reloader: Arc::new(reloader),
         node: None,
     });
-    let channel = connect_to(&joining.through, dial, joining.tls.mode).await?;
-    *is_reached = true;
+    let channel = connect_to(&config.join_addr, dialer, config.tls.mode).await?;
+    *has_connected = true;
     let request = JoinRequest {
-        node: joining.node.clone(),
-        zone: joining.zone.clone(),
-        addr: joining.addr.clone(),
-        peer_addr: joining.peer_addr.clone(),
+        node: config.node.clone(),
+        zone: config.zone.clone(),
+        addr: config.addr.clone(),
+        peer_addr: config.peer_addr.clone(),
     };
-    let answer = PeerClient::new(channel).join(request).await?;
-    Ok(answer.into_inner())
+    let response = PeerClient::new(channel).join(request).await?;
+    Ok(response.into_inner())
 }
 
 /// Formats a join response as a cluster file.
-fn written(cluster: &JoinResponse) -> String {
+fn format_cluster_file(cluster: &JoinResponse) -> String {
     let mut text = format!("cluster = {:?}\n", cluster.cluster);
-    for (place, zone) in (1..).zip(&cluster.zones) {
+    for (position, zone) in (1..).zip(&cluster.zones) {
         // Writing to a string cannot fail.
         let _written = write!(text, "\n[[zone]]\nname = {zone:?}\n");
-        let id = cluster.zone_ids.get(place - 1).copied();
-        if let Some(id) = id.filter(|id| usize::try_from(*id) != Ok(place)) {
+        let id = cluster.zone_ids.get(position - 1).copied();
+        if let Some(id) = id.filter(|id| usize::try_from(*id) != Ok(position)) {
             let _written = writeln!(text, "id = {id}");
         }
     }
@@ -172,23 +179,23 @@ fn written(cluster: &JoinResponse) -> String {
 /// Returns whether a cluster file has been saved at `path`. A file that is empty or contains only
 /// zeros does not count: earlier releases did not fsync the file, so a power loss could leave it in
 /// that state.
-fn is_kept(path: &Path) -> bool {
-    let found = fs::read(path);
-    found.map_or(path.exists(), |bytes| bytes.iter().any(|byte| *byte != 0))
+fn is_saved(path: &Path) -> bool {
+    let contents = fs::read(path);
+    contents.map_or(path.exists(), |bytes| bytes.iter().any(|byte| *byte != 0))
 }
 
 /// Writes the cluster file atomically and durably, so that a power loss cannot leave a partial
 /// file.
-fn keep(path: &Path, text: &str) -> Result<(), JoinError> {
-    let folder = path.parent().unwrap_or(path);
+fn save(path: &Path, text: &str) -> Result<(), JoinError> {
+    let dir = path.parent().unwrap_or(path);
     let write = || {
-        create_folder(folder)?;
-        let next = path.with_extension("next");
-        let mut file = File::create(&next)?;
+        create_dir_durably(dir)?;
+        let temp_path = path.with_extension("next");
+        let mut file = File::create(&temp_path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&next, path)?;
-        File::open(folder)?.sync_all()
+        fs::rename(&temp_path, path)?;
+        File::open(dir)?.sync_all()
     };
     write().map_err(|source| JoinError::Write {
         path: path.to_owned(),
@@ -202,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(zone: &str) -> JoinResponse {
+    fn join_response(zone: &str) -> JoinResponse {
         JoinResponse {
             cluster: "demo".to_owned(),
             zones: vec!["a".to_owned(), "b".to_owned()],
@@ -218,41 +225,42 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_is_told_reads_back_as_a_cluster_file() {
+    fn join_response_parses_as_a_cluster_file() {
         let path = Path::new("cluster.toml");
-        let cluster = Cluster::parse(&written(&answer("b")), path).unwrap();
+        let cluster = Cluster::parse(&format_cluster_file(&join_response("b")), path).unwrap();
         assert_eq!(cluster.seed.cluster, "demo");
         assert_eq!(cluster.node_named("n7").unwrap().zone.0, 2);
-        assert!(Cluster::parse(&written(&answer("c")), path).is_err());
+        assert!(Cluster::parse(&format_cluster_file(&join_response("c")), path).is_err());
     }
 
     #[test]
-    fn a_zone_that_came_after_others_had_gone_keeps_its_number() {
+    fn zone_added_after_others_were_removed_keeps_its_id() {
         let later = JoinResponse {
             zone_ids: vec![1, 4],
-            ..answer("b")
+            ..join_response("b")
         };
-        let cluster = Cluster::parse(&written(&later), Path::new("cluster.toml")).unwrap();
+        let cluster =
+            Cluster::parse(&format_cluster_file(&later), Path::new("cluster.toml")).unwrap();
         assert_eq!(cluster.node_named("n7").unwrap().zone.0, 4);
     }
 
     #[test]
-    fn an_answer_that_a_power_loss_has_taken_is_asked_for_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("data/cluster.toml");
-        assert!(!is_kept(&path));
-        keep(&path, "cluster = \"demo\"\n").unwrap();
-        assert!(is_kept(&path));
+    fn cluster_file_emptied_by_a_power_loss_counts_as_not_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("data/cluster.toml");
+        assert!(!is_saved(&path));
+        save(&path, "cluster = \"demo\"\n").unwrap();
+        assert!(is_saved(&path));
         for lost in ["", "\0\0\0"] {
             fs::write(&path, lost).unwrap();
-            assert!(!is_kept(&path));
+            assert!(!is_saved(&path));
         }
     }
 
     #[test]
-    fn what_may_pass_is_waited_for_and_a_refusal_is_not() {
-        assert!(may_pass(&Status::unavailable("no majority")));
-        assert!(!may_pass(&Status::permission_denied(
+    fn unavailability_is_transient_but_a_rejection_is_not() {
+        assert!(is_transient(&Status::unavailable("no majority")));
+        assert!(!is_transient(&Status::permission_denied(
             "node n4 was not added"
         )));
     }

@@ -30,19 +30,19 @@ pub(crate) const PAGE_BYTES_MAX: usize = 3 << 20;
 
 /// Maximum size of a response if the call does not specify a limit. This is the fixed limit of
 /// older clients, which cannot specify one.
-pub(crate) const ANSWER_BYTES_UNSAID: usize = 16 << 20;
+pub(crate) const RESPONSE_BYTES_DEFAULT: usize = 16 << 20;
 
 /// Maximum size of any response. It fits a key that has 32 siblings of the maximum size from each
 /// of seven zones.
-pub(crate) const ANSWER_BYTES_MAX: usize = 256 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum size of a message between nodes. Like a response, it must fit everything that is stored
 /// for one key.
-pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = RESPONSE_BYTES_MAX;
 
 /// Maximum size of a message to a peer that does not announce a limit. This is the fixed limit of
 /// older releases, which announce none.
-pub(crate) const LINK_MESSAGE_BYTES_UNSAID: usize = 16 << 20;
+pub(crate) const LINK_MESSAGE_BYTES_DEFAULT: usize = 16 << 20;
 
 /// Maximum number of operations in one message, and of keys in one unary batch.
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 4096;
@@ -95,7 +95,7 @@ pub(crate) const CONNECTIONS_MIN: usize = 16;
 
 /// Maximum number of concurrent connections above the limit. They are accepted only to return an
 /// error that reports the limit.
-pub(crate) const CONNECTIONS_BEYOND_MAX: usize = 64;
+pub(crate) const EXCESS_CONNECTIONS_MAX: usize = 64;
 
 /// Maximum number of commands of one Redis connection that are processed as a batch. Batches above
 /// a few dozen commands gain nothing, and their replies are buffered in memory.
@@ -141,11 +141,11 @@ pub(crate) const REDIS_KEYS_BYTES_MAX: usize = 16 << 20;
 
 /// Number of key latches, and therefore the maximum number of concurrent read-modify-write commands
 /// from Redis clients. Keys are assigned to latches by hash.
-pub(crate) const REDIS_TURNS: usize = 4096;
+pub(crate) const REDIS_KEY_LATCHES: usize = 4096;
 
 /// Maximum number of queued scripts on the same keys that are batched into one transaction. Each of
 /// them may use its full time limit.
-pub(crate) const REDIS_CROWD_MAX: usize = 63;
+pub(crate) const REDIS_SCRIPT_BATCH_MAX: usize = 63;
 
 /// Maximum number of scripts that run concurrently. A script that loops leaves threads for other
 /// scripts, and most of the CPU time for the cores.
@@ -193,14 +193,14 @@ pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 
 /// How long a script continues speculatively after it accesses a key that has not been fetched.
 /// Other keys that it accesses in this time are fetched in the same batch.
-pub(crate) const REDIS_SCRIPT_AHEAD: Duration = Duration::from_millis(5);
+pub(crate) const REDIS_SPECULATION_TIME: Duration = Duration::from_millis(5);
 
 /// Maximum number of unfetched keys that a script may access while it continues speculatively.
-pub(crate) const REDIS_SCRIPT_AHEAD_KEYS: usize = 256;
+pub(crate) const REDIS_SPECULATION_KEYS_MAX: usize = 256;
 
 /// Maximum total size of the scripts that a node caches in memory. Other scripts are read from the
 /// node's script files.
-pub(crate) const REDIS_SCRIPTS_KNOWN_BYTES_MAX: usize = 16 << 20;
+pub(crate) const REDIS_SCRIPT_CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number and total size of a node's script files. Above either limit, the least recently
 /// used files are deleted.
@@ -209,13 +209,13 @@ pub(crate) const REDIS_SCRIPT_FILES_BYTES_MAX: u64 = 64 << 20;
 
 /// Maximum number of new `EVAL` scripts per hour that a node stores and sends to its peers. Some
 /// clients generate a different script for each call.
-pub(crate) const REDIS_SCRIPTS_TOLD_MAX: usize = 1000;
+pub(crate) const REDIS_SCRIPTS_SHARED_MAX: usize = 1000;
 
 /// Maximum number of connections to the metrics endpoint.
 pub(crate) const SCRAPERS_MAX: usize = 16;
 
 /// Maximum number of browser connections to the console. Each browser opens up to six.
-pub(crate) const VISITORS_MAX: usize = 64;
+pub(crate) const CONSOLE_CONNECTIONS_MAX: usize = 64;
 
 /// Maximum number of console sessions, and of login links that open a session. The oldest are
 /// evicted.
@@ -241,7 +241,7 @@ pub(crate) const WATCH_MESSAGES_MAX: usize = 8;
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If a watcher has been sent nothing for this long, the node sends it the current revision.
-pub(crate) const WATCH_SILENCE: Duration = Duration::from_secs(5);
+pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of changes of one shard that are examined before the matching ones are sent to
 /// the watcher.
@@ -264,24 +264,24 @@ pub(crate) const PARTS_BYTES_PER_S_DEFAULT: u64 = 32 << 20;
 
 /// The bytes that each key is charged against the rate limit in addition to its size, because small
 /// keys take as much work as large ones.
-pub(crate) const PART_ROW_BYTES: usize = 64;
+pub(crate) const PART_ROW_OVERHEAD_BYTES: usize = 64;
 
 /// Maximum number of pages of keyspace parts that a node reads concurrently. One page makes
 /// progress while the other waits for the disk or for another node.
 pub(crate) const PART_PAGES_MAX: usize = 2;
 
 /// Maximum time for which an invalidation poll from a client cache waits for a change.
-pub(crate) const TOUCHED_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CACHE_POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Minimum wait of an invalidation poll, per shard of the keyspace. At any write rate, one cache
 /// then causes at most 1,000 shard reads per second on a node.
-pub(crate) const TOUCHED_PAUSE_PER_SHARD: Duration = Duration::from_millis(1);
+pub(crate) const CACHE_POLL_WAIT_PER_SHARD: Duration = Duration::from_millis(1);
 
 /// How long an invalidation poll waits if it cannot be notified of changes, because the node has no
 /// replica of some shard or has too many watchers.
-pub(crate) const TOUCHED_UNWOKEN: Duration = Duration::from_millis(200);
+pub(crate) const CACHE_POLL_FALLBACK_WAIT: Duration = Duration::from_millis(200);
 
 /// Invalidation polls register for change notifications only while the node has fewer watchers than
 /// this, counting the polls themselves. The remaining capacity is reserved for watches, which have
 /// no fallback.
-pub(crate) const CACHES_WOKEN_MAX: usize = WATCHERS_MAX / 2;
+pub(crate) const CACHE_POLL_WATCHERS_MAX: usize = WATCHERS_MAX / 2;

@@ -15,9 +15,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     let args = Args::parse();
     if args.manual {
-        return manual();
+        return print_man_page();
     }
-    start_log(log_format(&args));
+    init_logging(log_format(&args));
     match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -33,7 +33,7 @@ fn run(args: Args) -> Result<(), String> {
     meridian_node::run(config).map_err(|error| error.to_string())
 }
 
-fn manual() -> ExitCode {
+fn print_man_page() -> ExitCode {
     let page = clap_mangen::Man::new(Args::command());
     match page.render(&mut std::io::stdout()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -55,19 +55,19 @@ fn log_format(args: &Args) -> LogFormat {
 
 /// Returns the log filter. The `audit` target, which records who changed the cluster, is enabled at
 /// any log level unless `RUST_LOG` configures that target explicitly.
-fn filter() -> EnvFilter {
+fn log_filter() -> EnvFilter {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     if filter.to_string().contains("audit") {
         return filter;
     }
     match "audit=info".parse() {
-        Ok(told) => filter.add_directive(told),
+        Ok(directive) => filter.add_directive(directive),
         Err(_) => filter,
     }
 }
 
-fn start_log(format: LogFormat) {
-    let filter = filter();
+fn init_logging(format: LogFormat) {
+    let filter = log_filter();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr);

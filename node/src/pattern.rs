@@ -15,24 +15,27 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
             after_star = Some((rest, text));
             continue;
         }
-        match (step(pattern, text.first().copied()), text.split_first()) {
-            (Some(rest), Some((_, left))) => (pattern, text) = (rest, left),
+        match (
+            match_element(pattern, text.first().copied()),
+            text.split_first(),
+        ) {
+            (Some(rest), Some((_, text_rest))) => (pattern, text) = (rest, text_rest),
             (None, None) if pattern.is_empty() => return true,
             (_, None) => return false,
             (None, Some(_)) => {
-                let Some((begin, taken)) = after_star else {
+                let Some((retry_pattern, retry_text)) = after_star else {
                     return false;
                 };
-                let taken = taken.get(1..).unwrap_or_default();
-                after_star = Some((begin, taken));
-                (pattern, text) = (begin, taken);
+                let retry_text = retry_text.get(1..).unwrap_or_default();
+                after_star = Some((retry_pattern, retry_text));
+                (pattern, text) = (retry_pattern, retry_text);
             }
         }
     }
 }
 
 /// Returns the literal prefix that every text matching `pattern` starts with.
-pub(crate) fn prefix(pattern: &[u8]) -> Vec<u8> {
+pub(crate) fn literal_prefix(pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     let mut rest = pattern;
     while let Some((byte, after)) = rest.split_first() {
@@ -53,14 +56,14 @@ pub(crate) fn prefix(pattern: &[u8]) -> Vec<u8> {
 
 /// Matches `byte` against the first element of `pattern`, and returns the rest of the pattern on
 /// success.
-fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
+fn match_element(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     let byte = byte?;
     let (first, rest) = pattern.split_first()?;
     match (first, rest.split_first()) {
         (b'?', _) => Some(rest),
         (b'[', _) => {
-            let (holds, rest) = class(rest, byte);
-            holds.then_some(rest)
+            let (is_match, rest) = match_class(rest, byte);
+            is_match.then_some(rest)
         }
         (b'\\', Some((escaped, rest))) => (*escaped == byte).then_some(rest),
         _ => (*first == byte).then_some(rest),
@@ -69,12 +72,12 @@ fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
 
 /// Matches `byte` against a character class, and returns the result and the pattern after the
 /// class. An unterminated class extends to the end of the pattern.
-fn class(mut rest: &[u8], byte: u8) -> (bool, &[u8]) {
+fn match_class(mut rest: &[u8], byte: u8) -> (bool, &[u8]) {
     let is_negated = rest.first() == Some(&b'^');
     if is_negated {
         rest = rest.get(1..).unwrap_or_default();
     }
-    let mut holds = false;
+    let mut is_match = false;
     loop {
         rest = match rest {
             [] => break,
@@ -83,20 +86,20 @@ fn class(mut rest: &[u8], byte: u8) -> (bool, &[u8]) {
                 break;
             }
             [b'\\', escaped, after @ ..] => {
-                holds |= *escaped == byte;
+                is_match |= *escaped == byte;
                 after
             }
             [from, b'-', to, after @ ..] => {
-                holds |= (*from.min(to)..=*from.max(to)).contains(&byte);
+                is_match |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 after
             }
-            [one, after @ ..] => {
-                holds |= *one == byte;
+            [literal, after @ ..] => {
+                is_match |= *literal == byte;
                 after
             }
         };
     }
-    (holds != is_negated, rest)
+    (is_match != is_negated, rest)
 }
 
 #[cfg(test)]
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_means_what_it_does_in_redis() {
+    fn patterns_match_as_in_redis() {
         let cases = [
             ("*", "", true),
             ("", "", true),
@@ -131,15 +134,15 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_take_no_longer_than_one() {
+    fn many_stars_do_not_cause_exponential_backtracking() {
         let pattern = "*a".repeat(2_000);
         assert!(!matches(format!("{pattern}b").as_bytes(), &[b'a'; 4_000]));
     }
 
     #[test]
-    fn a_prefix_is_what_all_texts_have() {
-        assert_eq!(prefix(b"user:*"), b"user:");
-        assert_eq!(prefix(b"a\\*b?c"), b"a*b");
-        assert_eq!(prefix(b"plain"), b"plain");
+    fn literal_prefix_ends_at_the_first_unescaped_wildcard() {
+        assert_eq!(literal_prefix(b"user:*"), b"user:");
+        assert_eq!(literal_prefix(b"a\\*b?c"), b"a*b");
+        assert_eq!(literal_prefix(b"plain"), b"plain");
     }
 }

@@ -20,7 +20,7 @@ use sha1::{Digest as _, Sha1};
 use crate::limits::{REDIS_SCRIPT_FILES_BYTES_MAX, REDIS_SCRIPT_FILES_MAX};
 
 /// Returns the name of a script: its SHA-1 in lower-case hexadecimal.
-pub(crate) fn name_of(text: &[u8]) -> String {
+pub(crate) fn script_name(text: &[u8]) -> String {
     let mut name = String::new();
     for byte in Sha1::digest(text) {
         // Writing to a string cannot fail.
@@ -31,7 +31,7 @@ pub(crate) fn name_of(text: &[u8]) -> String {
 
 /// Returns whether `name` is a well-formed script name, which also makes it safe to use as a file
 /// name.
-pub(crate) fn is_name(name: &str) -> bool {
+pub(crate) fn is_script_name(name: &str) -> bool {
     name.len() == 40
         && name
             .bytes()
@@ -90,7 +90,7 @@ impl ScriptFiles {
                 *usage = None;
                 let removed = fs::remove_dir_all(&self.directory);
                 self.flushes.fetch_add(1, Ordering::Release);
-                if_found(removed)?;
+                ignore_not_found(removed)?;
             }
         }
         Ok(None)
@@ -98,11 +98,13 @@ impl ScriptFiles {
 
     /// Reads a script, and marks it as recently used.
     fn read(&self, name: &str) -> io::Result<Option<Bytes>> {
-        if !is_name(name) {
+        if !is_script_name(name) {
             return Ok(None);
         }
         let path = self.directory.join(name);
-        let Some(text) = if_found(fs::read(&path))?.filter(|text| name_of(text) == name) else {
+        let Some(text) =
+            ignore_not_found(fs::read(&path))?.filter(|text| script_name(text) == name)
+        else {
             return Ok(None);
         };
         File::open(path)?.set_modified(SystemTime::now())?;
@@ -110,7 +112,7 @@ impl ScriptFiles {
     }
 
     fn store(&self, text: &[u8], usage: &mut Option<Usage>) -> io::Result<()> {
-        let name = name_of(text);
+        let name = script_name(text);
         if self.read(&name)?.is_some() {
             return Ok(());
         }
@@ -152,7 +154,7 @@ impl ScriptFiles {
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -167,7 +169,7 @@ mod tests {
         files
             .execute_blocking(&Action::Store(text.to_owned().into()))
             .unwrap();
-        name_of(text.as_bytes())
+        script_name(text.as_bytes())
     }
 
     fn fetch(files: &ScriptFiles, name: &str) -> Option<Bytes> {
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_survives_a_restart_but_not_a_flush() {
+    fn script_survives_a_restart_but_not_a_flush() {
         let data = tempfile::tempdir().unwrap();
         let name = store(&ScriptFiles::new(data.path()), "return 1");
         let files = ScriptFiles::new(data.path());
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_and_an_invalid_name_are_not_found() {
+    fn damaged_file_and_invalid_name_are_not_found() {
         let data = tempfile::tempdir().unwrap();
         let files = ScriptFiles::new(data.path());
         let name = store(&files, "return 1");
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_files_are_deleted_at_the_limit() {
+    fn least_recently_used_files_are_deleted_at_the_limit() {
         let data = tempfile::tempdir().unwrap();
         let mut files = ScriptFiles::new(data.path());
         files.limit.files = 20;

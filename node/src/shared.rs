@@ -7,25 +7,25 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
-use meridian_core::api::clearance::{Clearance, Denial};
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::clearance::{StoreRejection, StoreValidity};
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::level::Announcement;
+use meridian_core::catalog::level::VersionAnnouncement;
 use meridian_core::catalog::users::Users;
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 use tokio::sync::watch;
 
-use crate::channels::Channels;
+use crate::channels::PubSub;
 use crate::clock::Clock;
-use crate::config::{NodeConfig, OnlyHere};
+use crate::config::{LoopbackName, NodeConfig};
 use crate::health::Health;
-use crate::hearing::Hearing;
+use crate::hearing::Reachability;
 use crate::history::History;
 use crate::metrics::Metrics;
 use crate::script_files::ScriptFiles;
 use crate::tls::Tls;
-use crate::watched::Watched;
+use crate::watched::ChangeNotifier;
 
 /// The last known leader of a group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) struct Leader {
 
 /// The process-wide state that does not belong to any core.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct NodeState {
     pub(crate) cluster: String,
     pub(crate) node: NodeId,
     pub(crate) node_name: String,
@@ -45,38 +45,38 @@ pub(crate) struct Shared {
     pub(crate) metrics_addrs: BTreeMap<u64, String>,
     /// Configured host names that resolve only to loopback addresses, which other machines cannot
     /// reach.
-    pub(crate) only_here: Vec<OnlyHere>,
+    pub(crate) loopback_names: Vec<LoopbackName>,
     /// The zone ids by name, from the cluster file or from the response to this node's join
     /// request.
     zones: BTreeMap<String, ZoneId>,
     /// Whether the node joined an existing cluster instead of being an initial member.
     pub(crate) joins: bool,
     pub(crate) clock: Clock,
-    pub(crate) hearing: Hearing,
+    pub(crate) reachability: Reachability,
     pub(crate) tls: Arc<Tls>,
     pub(crate) metrics: Metrics,
     /// The release information that this node announces to its peers.
-    pub(crate) announcement: Announcement,
+    pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
     users: watch::Sender<Arc<Users>>,
     leaders: RwLock<BTreeMap<GroupId, Leader>>,
-    differences: Mutex<BTreeSet<String>>,
+    config_mismatches: Mutex<BTreeSet<String>>,
     /// Whether the store is valid, so that the node may serve requests from it.
-    clearance: watch::Sender<Clearance>,
+    store_validity: watch::Sender<StoreValidity>,
     /// The path of the data directory, for error messages.
-    data: PathBuf,
+    data_dir: PathBuf,
     /// Whether the node started with an empty store and `run::bootstrap` has not admitted clients
     /// yet.
-    founding: AtomicBool,
+    bootstrapping: AtomicBool,
     draining: AtomicBool,
     /// Whether an operator is about to restart the node.
-    resting: AtomicBool,
+    restart_pending: AtomicBool,
     /// Whether streams should close once all their requests have received a response.
     closing: watch::Sender<bool>,
     /// The condition of the disk according to the last check of free space.
-    disk: Mutex<Fitness>,
+    disk: Mutex<NodeCondition>,
     /// The number of core threads that are waiting for free disk space.
-    stalled: AtomicUsize,
+    stalled_cores: AtomicUsize,
     /// The number of records that are known to refer to a damaged value.
     damaged_records: AtomicUsize,
     health: watch::Sender<Arc<Health>>,
@@ -84,13 +84,13 @@ pub(crate) struct Shared {
     in_flight: AtomicUsize,
     poisoned: watch::Sender<Option<String>>,
     /// The watchers that core threads wake when shards change.
-    pub(crate) watched: Arc<Watched>,
-    pub(crate) channels: Channels,
+    pub(crate) change_notifier: Arc<ChangeNotifier>,
+    pub(crate) pubsub: PubSub,
     pub(crate) history: History,
     pub(crate) script_files: Arc<ScriptFiles>,
 }
 
-impl Shared {
+impl NodeState {
     pub(crate) fn new(config: &NodeConfig, clock: Clock, tls: &Arc<Tls>) -> Arc<Self> {
         Arc::new(Self {
             cluster: config.cluster.cluster.clone(),
@@ -99,7 +99,7 @@ impl Shared {
             zone: config.node.zone,
             zone_name: config.zone_name.clone(),
             metrics_addrs: config.metrics_addrs.clone(),
-            only_here: config.only_here.clone(),
+            loopback_names: config.loopback_names.clone(),
             zones: config
                 .cluster
                 .zones
@@ -108,28 +108,28 @@ impl Shared {
                 .collect(),
             joins: config.joins,
             clock,
-            hearing: Hearing::default(),
+            reachability: Reachability::default(),
             tls: Arc::clone(tls),
-            metrics: Metrics::new(&tls.refused),
+            metrics: Metrics::new(&tls.rejections),
             announcement: config.announcement(),
             catalog: watch::Sender::new(Arc::new(Catalog::default())),
             users: watch::Sender::default(),
             leaders: RwLock::default(),
-            differences: Mutex::default(),
-            clearance: watch::Sender::default(),
-            data: config.data.clone(),
-            founding: AtomicBool::new(false),
+            config_mismatches: Mutex::default(),
+            store_validity: watch::Sender::default(),
+            data_dir: config.data.clone(),
+            bootstrapping: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-            resting: AtomicBool::new(false),
+            restart_pending: AtomicBool::new(false),
             closing: watch::Sender::new(false),
             disk: Mutex::default(),
-            stalled: AtomicUsize::new(0),
+            stalled_cores: AtomicUsize::new(0),
             damaged_records: AtomicUsize::new(0),
             health: watch::Sender::default(),
             in_flight: AtomicUsize::new(0),
             poisoned: watch::Sender::new(None),
-            watched: Arc::default(),
-            channels: Channels::default(),
+            change_notifier: Arc::default(),
+            pubsub: PubSub::default(),
             history: History::default(),
             script_files: Arc::new(ScriptFiles::new(&config.data)),
         })
@@ -150,7 +150,7 @@ impl Shared {
     }
 
     /// Looks up a zone by name among the zones in this node's cluster file.
-    pub(crate) fn zone_named(&self, name: &str) -> Option<ZoneId> {
+    pub(crate) fn zone_by_name(&self, name: &str) -> Option<ZoneId> {
         self.zones.get(name).copied()
     }
 
@@ -159,9 +159,9 @@ impl Shared {
         self.catalog.subscribe()
     }
 
-    pub(crate) fn learn_catalog(&self, catalog: Arc<Catalog>) {
-        self.clock.follow(catalog.nodes.keys().copied());
-        self.hearing.follow(catalog.nodes.keys().copied());
+    pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
+        self.clock.set_members(catalog.nodes.keys().copied());
+        self.reachability.set_members(catalog.nodes.keys().copied());
         self.catalog.send_replace(catalog);
     }
 
@@ -170,11 +170,11 @@ impl Shared {
         self.users.subscribe()
     }
 
-    pub(crate) fn learn_users(&self, users: Arc<Users>) {
+    pub(crate) fn set_users(&self, users: Arc<Users>) {
         self.users.send_replace(users);
     }
 
-    pub(crate) fn learn_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
+    pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
         let mut leaders = self.leaders.write().unwrap_or_else(PoisonError::into_inner);
         match leader {
             Some(node) => leaders.insert(group, Leader { node, term }),
@@ -214,16 +214,16 @@ impl Shared {
             .map(|(_, leader)| leader.node)
     }
 
-    pub(crate) fn learn_difference(&self, difference: String) {
-        self.differences
+    pub(crate) fn record_config_mismatch(&self, mismatch: String) {
+        self.config_mismatches
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(difference);
+            .insert(mismatch);
     }
 
     /// Returns the recorded differences between the cluster file and the catalog.
-    pub(crate) fn differences(&self) -> Vec<String> {
-        self.differences
+    pub(crate) fn config_mismatches(&self) -> Vec<String> {
+        self.config_mismatches
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
@@ -231,30 +231,30 @@ impl Shared {
             .collect()
     }
 
-    pub(crate) fn begin_founding(&self) {
-        self.founding.store(true, Ordering::Release);
+    pub(crate) fn begin_bootstrap(&self) {
+        self.bootstrapping.store(true, Ordering::Release);
     }
 
-    pub(crate) fn end_founding(&self) {
-        self.founding.store(false, Ordering::Release);
+    pub(crate) fn end_bootstrap(&self) {
+        self.bootstrapping.store(false, Ordering::Release);
     }
 
-    pub(crate) fn is_founding(&self) -> bool {
-        self.founding.load(Ordering::Acquire)
+    pub(crate) fn is_bootstrapping(&self) -> bool {
+        self.bootstrapping.load(Ordering::Acquire)
     }
 
     /// Returns whether clients should see this node as a member of the cluster: it has a catalog,
     /// and the bootstrap has finished.
     pub(crate) fn is_member(&self) -> bool {
-        !self.is_founding() && self.catalog.borrow().revision > 0
+        !self.is_bootstrapping() && self.catalog.borrow().revision > 0
     }
 
-    pub(crate) fn drain(&self) {
+    pub(crate) fn start_draining(&self) {
         self.draining.store(true, Ordering::Release);
     }
 
     /// Signals streams to close once their pending requests have completed.
-    pub(crate) fn close(&self) {
+    pub(crate) fn close_streams(&self) {
         self.closing.send_replace(true);
     }
 
@@ -263,52 +263,52 @@ impl Shared {
     }
 
     /// Makes the node ineligible to lead until it restarts. The node keeps serving requests.
-    pub(crate) fn rest(&self) {
-        self.resting.store(true, Ordering::Release);
+    pub(crate) fn prepare_restart(&self) {
+        self.restart_pending.store(true, Ordering::Release);
     }
 
     pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Acquire)
     }
 
-    pub(crate) fn learn_disk(&self, fitness: Fitness) {
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = fitness;
+    pub(crate) fn set_disk_condition(&self, condition: NodeCondition) {
+        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = condition;
     }
 
     /// Records that a core thread started (`true`) or stopped waiting for free disk space.
-    pub(crate) fn stalls(&self, begins: bool) {
-        if begins {
-            self.stalled.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn record_disk_stall(&self, started: bool) {
+        if started {
+            self.stalled_cores.fetch_add(1, Ordering::AcqRel);
         } else {
-            self.stalled.fetch_sub(1, Ordering::AcqRel);
+            self.stalled_cores.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Returns how full the disk is. The disk counts as full while any core thread is waiting for
     /// space.
-    pub(crate) fn disk(&self) -> Fitness {
-        if self.stalled.load(Ordering::Acquire) > 0 {
-            return Fitness::Full;
+    pub(crate) fn disk_condition(&self) -> NodeCondition {
+        if self.stalled_cores.load(Ordering::Acquire) > 0 {
+            return NodeCondition::DiskFull;
         }
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the condition of this node, which is reported to its own cores and to its peers.
-    pub(crate) fn fitness(&self) -> Fitness {
-        if self.is_draining() || self.resting.load(Ordering::Acquire) {
-            return Fitness::Stopping;
+    pub(crate) fn condition(&self) -> NodeCondition {
+        if self.is_draining() || self.restart_pending.load(Ordering::Acquire) {
+            return NodeCondition::Stopping;
         }
         // Low disk space takes precedence over damage, because the cores reject writes based on it.
         // It also makes the node ineligible to lead.
-        let disk = self.disk();
-        if disk == Fitness::Fit && self.damaged_records() > 0 {
-            Fitness::Damaged
+        let disk = self.disk_condition();
+        if disk == NodeCondition::Healthy && self.damaged_records() > 0 {
+            NodeCondition::Damaged
         } else {
             disk
         }
     }
 
-    pub(crate) fn learn_damaged_records(&self, count: usize) {
+    pub(crate) fn set_damaged_records(&self, count: usize) {
         self.damaged_records.store(count, Ordering::Release);
     }
 
@@ -317,7 +317,7 @@ impl Shared {
         self.damaged_records.load(Ordering::Acquire)
     }
 
-    pub(crate) fn learn_health(&self, health: Health) {
+    pub(crate) fn set_health(&self, health: Health) {
         self.health.send_replace(Arc::new(health));
     }
 
@@ -326,35 +326,35 @@ impl Shared {
         Arc::clone(&self.health.borrow())
     }
 
-    pub(crate) fn learn_clearance(&self, clearance: Clearance) {
-        self.clearance.send_replace(clearance);
-        if let Some(reason) = self.withheld()
-            && clearance != Clearance::Asked
+    pub(crate) fn set_store_validity(&self, validity: StoreValidity) {
+        self.store_validity.send_replace(validity);
+        if let Some(reason) = self.invalid_store_reason()
+            && validity != StoreValidity::Checking
         {
             tracing::error!("not serving requests: {reason}");
         }
     }
 
     /// Subscribes to changes of the store's validity.
-    pub(crate) fn watch_clearance(&self) -> watch::Receiver<Clearance> {
-        self.clearance.subscribe()
+    pub(crate) fn watch_store_validity(&self) -> watch::Receiver<StoreValidity> {
+        self.store_validity.subscribe()
     }
 
     /// Returns the reason why the node may not serve requests from its store, or `None` if the
     /// store is valid.
-    pub(crate) fn withheld(&self) -> Option<String> {
-        let (data, node) = (self.data.display(), &self.node_name);
-        match *self.clearance.borrow() {
-            Clearance::Given => None,
-            Clearance::Asked => Some(
+    pub(crate) fn invalid_store_reason(&self) -> Option<String> {
+        let (dir, node) = (self.data_dir.display(), &self.node_name);
+        match *self.store_validity.borrow() {
+            StoreValidity::Valid => None,
+            StoreValidity::Checking => Some(
                 "the node is checking with its peers that its data directory is not an outdated copy"
                     .to_owned(),
             ),
-            Clearance::Denied(Denial::Replaced) => Some(format!(
-                "{data} is an outdated data directory of node {node}: the cluster has seen this node run with a newer one. Stop \
+            StoreValidity::Rejected(StoreRejection::Replaced) => Some(format!(
+                "{dir} is an outdated data directory of node {node}: the cluster has seen this node run with a newer one. Stop \
                  {node}, then restore the newer directory or start with an empty one"
             )),
-            Clearance::Denied(Denial::Removed) => Some(format!(
+            StoreValidity::Rejected(StoreRejection::Removed) => Some(format!(
                 "node {node} was removed from the cluster. To add it again, run kv node add {node} --in ZONE --addr HOST:PORT \
                  --peer-addr HOST:PORT, then start it with --join and an empty data directory"
             )),
@@ -363,27 +363,27 @@ impl Shared {
 
     /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
     /// problem.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn not_serving_reason(&self) -> Option<String> {
         if let Some(reason) = self.poisoned.borrow().clone() {
             return Some(reason);
         }
         if self.is_draining() {
             return Some("the node is shutting down".to_owned());
         }
-        let is_full = self.disk() == Fitness::Full;
+        let is_full = self.disk_condition() == NodeCondition::DiskFull;
         let full = is_full.then(|| "the disk is full".to_owned());
-        self.withheld().or(full)
+        self.invalid_store_reason().or(full)
     }
 
     /// Records that the store has failed, which makes the node exit with an error. Only the first
     /// reason is kept.
     pub(crate) fn poison(&self, reason: String) {
-        self.poisoned.send_if_modified(|known| {
-            let first = known.is_none();
-            if first {
-                *known = Some(reason);
+        self.poisoned.send_if_modified(|current| {
+            let is_first = current.is_none();
+            if is_first {
+                *current = Some(reason);
             }
-            first
+            is_first
         });
     }
 
@@ -396,11 +396,11 @@ impl Shared {
         self.clock.mono_ns() / meridian_core::time::MS
     }
 
-    pub(crate) fn began(&self, requests: usize) {
+    pub(crate) fn add_in_flight(&self, requests: usize) {
         self.in_flight.fetch_add(requests, Ordering::Relaxed);
     }
 
-    pub(crate) fn finished(&self, requests: usize) {
+    pub(crate) fn remove_in_flight(&self, requests: usize) {
         self.in_flight.fetch_sub(requests, Ordering::Relaxed);
     }
 

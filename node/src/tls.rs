@@ -4,29 +4,31 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::{Credentials, Dial, Identity, Keeper, Look, Role, TlsError, Trouble};
+use meridian_tls::{
+    CertReloader, Credentials, Dialer, HandshakeError, Identity, ReloadOutcome, Role, TlsError,
+};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::config::{NodeConfig, TlsMode};
-use crate::links::log_limit::LogLimit;
-use crate::metrics::{Refused, Why};
+use crate::links::log_limit::LogLimiter;
+use crate::metrics::{RejectionCounters, RejectionReason};
 use crate::task::AbortOnDrop;
 
 /// The interval between checks of the certificate files. Each check reads three small files.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS mode and the current certificate of this node.
 #[derive(Debug)]
 pub(crate) struct Tls {
     pub(crate) mode: TlsMode,
-    keeper: Option<Arc<Keeper>>,
+    reloader: Option<Arc<CertReloader>>,
     /// The cluster for which the certificate must be issued. It must also name `node`.
     cluster: String,
     node: String,
-    pub(crate) refused: Refused,
-    troubles: LogLimit,
+    pub(crate) rejections: RejectionCounters,
+    log_limit: LogLimiter,
     /// The current problem with the certificate files, or an empty string if there is none.
-    unused: Mutex<String>,
+    cert_error: Mutex<String>,
 }
 
 impl Tls {
@@ -35,20 +37,20 @@ impl Tls {
         let files = config.tls.files.clone();
         let tls = Self {
             mode: config.tls.mode,
-            keeper: files.map(Keeper::open).transpose()?.map(Arc::new),
+            reloader: files.map(CertReloader::open).transpose()?.map(Arc::new),
             cluster: config.cluster.cluster.clone(),
             node: config.node.name.clone(),
-            refused: Refused::default(),
-            troubles: LogLimit::default(),
-            unused: Mutex::default(),
+            rejections: RejectionCounters::default(),
+            log_limit: LogLimiter::default(),
+            cert_error: Mutex::default(),
         };
         if let Some(credentials) = tls.credentials() {
-            tls.judge(&credentials)?;
+            tls.validate(&credentials)?;
             // Only log the error. At startup there is no previous certificate to fall back on, and
             // a single-node cluster has no peer that would reject this one.
-            if let Err(error) = credentials.are_taken_by(&credentials) {
+            if let Err(error) = credentials.check_accepted_by(&credentials) {
                 tracing::error!("other nodes will reject this node's certificate: {error}");
-                tls.note(error.to_string());
+                tls.set_cert_error(error.to_string());
             }
         }
         Ok(Arc::new(tls))
@@ -58,77 +60,91 @@ impl Tls {
     pub(crate) fn off() -> Arc<Self> {
         Arc::new(Self {
             mode: TlsMode::Off,
-            keeper: None,
+            reloader: None,
             cluster: String::new(),
             node: String::new(),
-            refused: Refused::default(),
-            troubles: LogLimit::default(),
-            unused: Mutex::default(),
+            rejections: RejectionCounters::default(),
+            log_limit: LogLimiter::default(),
+            cert_error: Mutex::default(),
         })
     }
 
     /// Returns the current credentials, or `None` if TLS is off.
     pub(crate) fn credentials(&self) -> Option<Arc<Credentials>> {
-        self.keeper.as_ref().map(|keeper| keeper.current())
+        self.reloader.as_ref().map(|reloader| reloader.current())
     }
 
     /// Returns a dialer for TLS connections to the peer named `node`, or `None` if TLS is off.
-    pub(crate) fn dial(&self, node: &str) -> Option<Dial> {
-        let keeper = self.keeper.as_ref()?;
-        Some(Dial {
-            keeper: Arc::clone(keeper),
+    pub(crate) fn dialer(&self, node: &str) -> Option<Dialer> {
+        let reloader = self.reloader.as_ref()?;
+        Some(Dialer {
+            reloader: Arc::clone(reloader),
             node: Some(node.to_owned()),
         })
     }
 
     /// Returns the expiry time of the certificate, in milliseconds since the Unix epoch.
-    pub(crate) fn ends_ms(&self) -> Option<u64> {
-        let ends = self.credentials()?.own.as_ref()?.ends;
-        let since = ends.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        u64::try_from(since.as_millis()).ok()
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        let expiry = self.credentials()?.own.as_ref()?.expiry;
+        let since_epoch = expiry.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        u64::try_from(since_epoch.as_millis()).ok()
     }
 
     /// Returns why the certificate on disk is not in use or would be rejected by peers. Returns an
     /// empty string if there is no problem.
-    pub(crate) fn trouble(&self) -> String {
-        let unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
-        unused.clone()
+    pub(crate) fn cert_error(&self) -> String {
+        let error = self
+            .cert_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        error.clone()
     }
 
-    fn note(&self, trouble: String) {
-        *self.unused.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    fn set_cert_error(&self, error: String) {
+        *self
+            .cert_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = error;
     }
 
     /// Counts a failed handshake in the metrics and logs it, subject to a rate limit.
-    pub(crate) fn failed(&self, port: &str, remote: SocketAddr, trouble: Trouble) {
-        let why = trouble.word();
-        self.refused.handshakes.get_or_create(&Why { why }).inc();
-        if let Some(suppressed) = self.troubles.allow() {
-            tracing::warn!(port, %remote, suppressed, "TLS handshake failed: {trouble}");
+    pub(crate) fn record_failed_handshake(
+        &self,
+        port: &str,
+        remote: SocketAddr,
+        error: HandshakeError,
+    ) {
+        let why = error.metric_label();
+        self.rejections
+            .handshakes
+            .get_or_create(&RejectionReason { why })
+            .inc();
+        if let Some(suppressed) = self.log_limit.allow() {
+            tracing::warn!(port, %remote, suppressed, "TLS handshake failed: {error}");
         }
     }
 
     /// Reloads renewed certificates in the background until the returned handle is dropped.
-    pub(crate) fn watch(self: &Arc<Self>) -> AbortOnDrop {
-        AbortOnDrop(tokio::spawn(look(Arc::clone(self))))
+    pub(crate) fn spawn_reloader(self: &Arc<Self>) -> AbortOnDrop {
+        AbortOnDrop(tokio::spawn(reload_loop(Arc::clone(self))))
     }
 
     /// Checks that the certificate was issued to this node and has not expired. Peers would reject
     /// any other certificate, so it must not replace the current one.
-    fn judge(&self, credentials: &Credentials) -> Result<(), TlsError> {
-        let Some(own) = &credentials.own else {
-            return Err(TlsError::Refused("the node has no certificate".to_owned()));
+    fn validate(&self, credentials: &Credentials) -> Result<(), TlsError> {
+        let Some(cert) = &credentials.own else {
+            return Err(TlsError::Invalid("the node has no certificate".to_owned()));
         };
-        let wanted = Identity::new(&self.cluster, Role::Node, &self.node);
-        if wanted.as_ref() != Some(&own.identity) {
+        let expected = Identity::new(&self.cluster, Role::Node, &self.node);
+        if expected.as_ref() != Some(&cert.identity) {
             let (cluster, node) = (&self.cluster, &self.node);
-            let (found, of) = (&own.identity, own.identity.cluster());
-            return Err(TlsError::Refused(format!(
-                "this is node {node} of cluster {cluster}, but the certificate was issued to {found} of cluster {of}"
+            let (found, found_cluster) = (&cert.identity, cert.identity.cluster());
+            return Err(TlsError::Invalid(format!(
+                "this is node {node} of cluster {cluster}, but the certificate was issued to {found} of cluster {found_cluster}"
             )));
         }
-        if own.ends <= SystemTime::now() {
-            return Err(TlsError::Refused("the certificate has expired".to_owned()));
+        if cert.expiry <= SystemTime::now() {
+            return Err(TlsError::Invalid("the certificate has expired".to_owned()));
         }
         Ok(())
     }
@@ -139,13 +155,13 @@ impl Tls {
     ///
     /// Peers are assumed to trust the CAs that this node currently trusts, but not yet a CA that
     /// was just added to this node's file.
-    fn may_follow(&self, renewed: &Credentials) -> Result<(), TlsError> {
-        self.judge(renewed)?;
-        renewed.are_taken_by(renewed)?;
+    fn validate_renewal(&self, renewed: &Credentials) -> Result<(), TlsError> {
+        self.validate(renewed)?;
+        renewed.check_accepted_by(renewed)?;
         let current = self.credentials();
-        let known = current.is_none_or(|current| renewed.are_taken_by(&current).is_ok());
-        known.then_some(()).ok_or_else(|| {
-            TlsError::Refused(
+        let is_trusted = current.is_none_or(|current| renewed.check_accepted_by(&current).is_ok());
+        is_trusted.then_some(()).ok_or_else(|| {
+            TlsError::Invalid(
                 "the new certificate was issued by a CA that the other nodes do not trust yet; first install a ca.crt with both the \
                  old and the new CA on every node"
                     .to_owned(),
@@ -154,25 +170,25 @@ impl Tls {
     }
 }
 
-async fn look(tls: Arc<Tls>) {
-    let Some(keeper) = &tls.keeper else {
+async fn reload_loop(tls: Arc<Tls>) {
+    let Some(reloader) = &tls.reloader else {
         return;
     };
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(RELOAD_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        match keeper.look(|renewed| tls.may_follow(renewed)) {
-            Ok(Look::Same) => {}
-            Ok(Look::Renewed(_)) => {
+        match reloader.poll(|renewed| tls.validate_renewal(renewed)) {
+            Ok(ReloadOutcome::Unchanged) => {}
+            Ok(ReloadOutcome::Renewed(_)) => {
                 tracing::info!("loaded a renewed TLS certificate");
-                tls.note(String::new());
+                tls.set_cert_error(String::new());
             }
             Err(error) => {
                 tracing::error!(
                     "cannot load the new TLS files; keeping the current certificate: {error}"
                 );
-                tls.note(error.to_string());
+                tls.set_cert_error(error.to_string());
             }
         }
     }

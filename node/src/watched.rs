@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 /// The registry of watchers, through which core threads signal changed shards.
 #[derive(Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct ChangeNotifier {
     count: AtomicUsize,
     wakers: RwLock<BTreeMap<KeyspaceId, Vec<Arc<Waker>>>>,
 }
@@ -32,12 +32,12 @@ struct Waker {
 /// A registered watcher. Dropping this value unregisters it.
 #[derive(Debug)]
 pub(crate) struct Registration {
-    watched: Arc<Watched>,
+    notifier: Arc<ChangeNotifier>,
     keyspace: KeyspaceId,
     waker: Arc<Waker>,
 }
 
-impl Watched {
+impl ChangeNotifier {
     /// Registers a watcher for `shards`, or returns `None` if there are already `max` watchers. All
     /// of the shards are initially marked as changed.
     pub(crate) fn register(
@@ -58,14 +58,14 @@ impl Watched {
         let mut wakers = self.wakers.write().unwrap_or_else(PoisonError::into_inner);
         wakers.entry(keyspace).or_default().push(Arc::clone(&waker));
         Some(Registration {
-            watched: Arc::clone(self),
+            notifier: Arc::clone(self),
             keyspace,
             waker,
         })
     }
 
     /// Wakes the watchers of `groups`. The changes must already be in the store.
-    pub(crate) fn changed(&self, groups: &[GroupId]) {
+    pub(crate) fn notify_changed(&self, groups: &[GroupId]) {
         // Orders the store's last write before the load of `count`. Without the fence, `count`
         // could be read before the change is visible to a new watcher.
         fence(Ordering::SeqCst);
@@ -94,17 +94,17 @@ impl Waker {
 
 impl Registration {
     /// Returns and clears the set of changed shards, without waiting.
-    pub(crate) fn taken(&self) -> BTreeSet<ShardId> {
+    pub(crate) fn take_changed(&self) -> BTreeSet<ShardId> {
         let changed = &self.waker.changed;
         std::mem::take(&mut *changed.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits until at least one shard has changed, then returns and clears the set of changed
     /// shards.
-    pub(crate) async fn take(&self) -> BTreeSet<ShardId> {
+    pub(crate) async fn wait_for_change(&self) -> BTreeSet<ShardId> {
         loop {
             let notified = self.waker.notify.notified();
-            let changed = self.taken();
+            let changed = self.take_changed();
             if !changed.is_empty() {
                 return changed;
             }
@@ -116,18 +116,18 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut wakers = self
-            .watched
+            .notifier
             .wakers
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(of) = wakers.get_mut(&self.keyspace) {
-            of.retain(|waker| !Arc::ptr_eq(waker, &self.waker));
-            if of.is_empty() {
+        if let Some(registered) = wakers.get_mut(&self.keyspace) {
+            registered.retain(|waker| !Arc::ptr_eq(waker, &self.waker));
+            if registered.is_empty() {
                 wakers.remove(&self.keyspace);
             }
         }
         drop(wakers);
-        self.watched.count.fetch_sub(1, Ordering::SeqCst);
+        self.notifier.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -146,35 +146,35 @@ mod tests {
         }
     }
 
-    fn register(watched: &Arc<Watched>, shards: &[u16]) -> Registration {
+    fn register(notifier: &Arc<ChangeNotifier>, shards: &[u16]) -> Registration {
         let shards = shards.iter().copied().map(ShardId).collect();
-        watched.register(KeyspaceId(1), shards, 2).unwrap()
+        notifier.register(KeyspaceId(1), shards, 2).unwrap()
     }
 
     fn taken(registration: &Registration) -> Option<Vec<u16>> {
-        let taken = registration.take().now_or_never()?;
-        Some(taken.into_iter().map(|shard| shard.0).collect())
+        let changed = registration.wait_for_change().now_or_never()?;
+        Some(changed.into_iter().map(|shard| shard.0).collect())
     }
 
     #[test]
-    fn a_watcher_is_woken_for_its_shards_only_and_finds_all_of_them_changed_at_first() {
-        let watched = Arc::new(Watched::default());
-        let watcher = register(&watched, &[1, 2]);
+    fn watcher_starts_with_all_shards_changed_and_is_woken_only_for_its_own() {
+        let notifier = Arc::new(ChangeNotifier::default());
+        let watcher = register(&notifier, &[1, 2]);
         assert_eq!(taken(&watcher), Some(vec![1, 2]));
         assert_eq!(taken(&watcher), None);
-        watched.changed(&[group(1, 3), group(2, 1)]);
+        notifier.notify_changed(&[group(1, 3), group(2, 1)]);
         assert_eq!(taken(&watcher), None);
-        watched.changed(&[group(1, 2)]);
-        watched.changed(&[group(1, 2), group(1, 1)]);
+        notifier.notify_changed(&[group(1, 2)]);
+        notifier.notify_changed(&[group(1, 2), group(1, 1)]);
         assert_eq!(taken(&watcher), Some(vec![1, 2]));
         assert_eq!(taken(&watcher), None);
     }
 
     #[test]
-    fn past_their_number_watchers_are_refused_until_one_leaves() {
-        let watched = Arc::new(Watched::default());
-        let (one, _two) = (register(&watched, &[1]), register(&watched, &[1]));
-        let more = || watched.register(KeyspaceId(1), BTreeSet::new(), 2);
+    fn registration_fails_at_the_limit_until_a_watcher_is_dropped() {
+        let notifier = Arc::new(ChangeNotifier::default());
+        let (one, _two) = (register(&notifier, &[1]), register(&notifier, &[1]));
+        let more = || notifier.register(KeyspaceId(1), BTreeSet::new(), 2);
         assert!(more().is_none());
         drop(one);
         assert!(more().is_some());

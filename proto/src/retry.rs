@@ -89,7 +89,7 @@ mod tests {
     /// Simulates a transaction that restarts under a new op id after a conflict. Returns the
     /// reported effect and the number of op ids that took effect. `last_attempt_only` injects the
     /// bug of ignoring all attempts but the last.
-    fn play(events: &[Event], is_forgetful: bool) -> (Effect, u32) {
+    fn simulate(events: &[Event], last_attempt_only: bool) -> (Effect, u32) {
         let mut attempts = Attempts::default();
         let (mut op_id, mut applied) = (0, 0_u32);
         for event in events {
@@ -105,7 +105,7 @@ mod tests {
                 Event::IsRejected => (false, Effect::None, "DISK_FULL", false),
             };
             applied |= u32::from(takes_effect) << op_id;
-            if is_forgetful {
+            if last_attempt_only {
                 attempts = Attempts::default();
             }
             attempts.record(effect);
@@ -122,7 +122,7 @@ mod tests {
 
     /// Returns the first sequence of events in which the operation takes effect twice or reports
     /// the wrong effect.
-    fn counterexample(is_forgetful: bool) -> Option<Vec<Event>> {
+    fn find_counterexample(last_attempt_only: bool) -> Option<Vec<Event>> {
         let base = EVENTS.len();
         let sequences = (1..=SEQUENCE_LENGTH).flat_map(|length| {
             (0..base.pow(length)).map(move |number| {
@@ -132,7 +132,7 @@ mod tests {
         });
         sequences.into_iter().find(|events| {
             !matches!(
-                play(events, is_forgetful),
+                simulate(events, last_attempt_only),
                 (Effect::None, 0) | (Effect::Applied, 1) | (Effect::Unknown, 0 | 1)
             )
         })
@@ -140,17 +140,17 @@ mod tests {
 
     #[test]
     fn every_sequence_of_outcomes_takes_effect_at_most_once_and_is_reported_correctly() {
-        let found = counterexample(false);
+        let found = find_counterexample(false);
         assert!(found.is_none(), "{found:?}");
     }
 
     #[test]
-    fn judging_by_the_last_attempt_alone_is_found() {
-        assert!(counterexample(true).is_some());
+    fn search_detects_the_bug_of_considering_only_the_last_attempt() {
+        assert!(find_counterexample(true).is_some());
     }
 
     #[test]
-    fn a_conflict_is_resent_only_to_resolve_an_unknown_outcome() {
+    fn conflict_is_resent_only_to_resolve_an_unknown_outcome() {
         let mut attempts = Attempts::default();
         assert!(!attempts.should_resend(CONFLICT, false));
         attempts.record(Effect::Unknown);

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_said_to_have_no_shards_routes_to_the_first() {
+    fn shard_count_of_zero_routes_to_the_first_shard() {
         assert_eq!(shard_of(b"k", 0), 0);
     }
 }

@@ -15,48 +15,48 @@ use pyo3::prelude::*;
 use crate::runtime::PerProcess;
 
 /// A waker that schedules a Python callback on the waker thread, at most once.
-struct Alarm {
+struct CallbackWaker {
     wake: Py<PyAny>,
-    has_rung: AtomicBool,
-    bell: Sender<Arc<Self>>,
+    is_woken: AtomicBool,
+    queue: Sender<Arc<Self>>,
 }
 
 /// Returns a `Waker` that wakes a task by calling the Python callback `wake`, which must be
 /// callable from any thread.
 pub(crate) fn waker(py: Python<'_>, wake: Py<PyAny>) -> PyResult<Waker> {
-    static BELL: PerProcess<Sender<Arc<Alarm>>> = PerProcess::new();
-    let bell = BELL.get(py, || {
-        let (bell, rung) = channel();
-        thread::spawn(move || answer(&rung));
-        Ok(bell)
+    static QUEUE: PerProcess<Sender<Arc<CallbackWaker>>> = PerProcess::new();
+    let queue = QUEUE.get(py, || {
+        let (queue, receiver) = channel();
+        thread::spawn(move || run_callbacks(&receiver));
+        Ok(queue)
     })?;
-    Ok(Waker::from(Arc::new(Alarm {
+    Ok(Waker::from(Arc::new(CallbackWaker {
         wake,
-        has_rung: AtomicBool::new(false),
-        bell,
+        is_woken: AtomicBool::new(false),
+        queue,
     })))
 }
 
-impl Wake for Alarm {
+impl Wake for CallbackWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.has_rung.swap(true, Ordering::AcqRel) {
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
             // The waker thread keeps receiving for the lifetime of the process.
-            drop(self.bell.send(Arc::clone(self)));
+            drop(self.queue.send(Arc::clone(self)));
         }
     }
 }
 
 /// Runs the waker thread, which calls all queued callbacks in one acquisition of the GIL. Once the
 /// interpreter is shutting down, callbacks are skipped.
-fn answer(rung: &Receiver<Arc<Alarm>>) {
-    while let Ok(first) = rung.recv() {
+fn run_callbacks(receiver: &Receiver<Arc<CallbackWaker>>) {
+    while let Ok(first) = receiver.recv() {
         Python::try_attach(|py| {
-            for alarm in std::iter::once(first).chain(rung.try_iter()) {
-                if let Err(error) = alarm.wake.call0(py) {
+            for queued in std::iter::once(first).chain(receiver.try_iter()) {
+                if let Err(error) = queued.wake.call0(py) {
                     error.write_unraisable(py, None);
                 }
             }

@@ -7,11 +7,11 @@ use meridian_client::CacheOptions;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-use crate::errors::{Failure, Told};
+use crate::errors::{ErrorValue, Failure};
 use crate::keyspace::Keyspace;
 use crate::pending::{Pending, locked};
-use crate::results::EntryFacts;
-use crate::runtime::{Own, runtime};
+use crate::results::EntryDict;
+use crate::runtime::{ProcessLocal, runtime};
 
 /// The Python handle to the client-side cache of one keyspace.
 #[pyclass(frozen, module = "meridian._native")]
@@ -19,10 +19,10 @@ pub(crate) struct Cache {
     keyspace: Py<Keyspace>,
     options: CacheOptions,
     /// The cache, or `None` after it is closed. This mutex is locked only while the GIL is held.
-    open: Mutex<Option<Own<meridian_client::Cache>>>,
+    open: Mutex<Option<ProcessLocal<meridian_client::Cache>>>,
 }
 
-fn begin(
+fn start_cache(
     py: Python<'_>,
     keyspace: &Keyspace,
     options: &CacheOptions,
@@ -30,20 +30,20 @@ fn begin(
     let keyspace = keyspace.client()?.into();
     let _context = runtime(py)?.enter();
     let cache = meridian_client::Cache::begin(&keyspace, options.clone());
-    cache.map_err(|error| Failure::from(error).raise(py))
+    cache.map_err(|error| Failure::from(error).into_exception(py))
 }
 
 impl Cache {
-    fn ours(&self, py: Python<'_>) -> PyResult<meridian_client::Cache> {
-        let ours = locked(&self.open)
+    fn local_cache(&self, py: Python<'_>) -> PyResult<meridian_client::Cache> {
+        let local = locked(&self.open)
             .as_ref()
-            .map(|cache| cache.ours().cloned());
-        if let Some(cache) = ours.ok_or_else(|| PyRuntimeError::new_err("the cache is closed"))? {
+            .map(|cache| cache.local().cloned());
+        if let Some(cache) = local.ok_or_else(|| PyRuntimeError::new_err("the cache is closed"))? {
             return self.keyspace.get().check_open().map(|()| cache);
         }
-        let cache = begin(py, self.keyspace.get(), &self.options)?;
-        if let Some(kept) = locked(&self.open).as_mut() {
-            *kept = Own::new(cache.clone());
+        let cache = start_cache(py, self.keyspace.get(), &self.options)?;
+        if let Some(slot) = locked(&self.open).as_mut() {
+            *slot = ProcessLocal::new(cache.clone());
         }
         Ok(cache)
     }
@@ -64,7 +64,11 @@ impl Cache {
             max_age: Duration::from_millis(max_age_ms),
             prefix: prefix.into(),
         };
-        let open = Mutex::new(Some(Own::new(begin(py, keyspace.get(), &options)?)));
+        let open = Mutex::new(Some(ProcessLocal::new(start_cache(
+            py,
+            keyspace.get(),
+            &options,
+        )?)));
         Ok(Self {
             keyspace,
             options,
@@ -73,38 +77,38 @@ impl Cache {
     }
 
     fn begun(&self, py: Python<'_>) -> PyResult<Pending> {
-        let cache = self.ours(py)?;
-        Ok(Pending::without_answer(
+        let cache = self.local_cache(py)?;
+        Ok(Pending::without_result(
             async move { Ok(cache.begun().await?) },
         ))
     }
 
-    fn in_memory(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<EntryFacts>> {
-        Ok(self.ours(py)?.in_memory(key).map(EntryFacts::from))
+    fn in_memory(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<EntryDict>> {
+        Ok(self.local_cache(py)?.in_memory(key).map(EntryDict::from))
     }
 
     fn get(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<Pending> {
-        let cache = self.ours(py)?;
+        let cache = self.local_cache(py)?;
         Ok(Pending::new(async move {
-            Ok(EntryFacts::from(cache.get(key).await?))
+            Ok(EntryDict::from(cache.get(key).await?))
         }))
     }
 
     /// Returns the hits, the misses, the size in bytes, and the error (if any) that prevents the
     /// cache from receiving invalidations.
-    fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, usize, Option<Told>)> {
-        let cache = self.ours(py)?;
+    fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, usize, Option<ErrorValue>)> {
+        let cache = self.local_cache(py)?;
         let stats = cache.stats();
         Ok((
             stats.hits,
             stats.misses,
             stats.bytes,
-            cache.failure().map(Told),
+            cache.failure().map(ErrorValue),
         ))
     }
 
     fn close(&self) {
-        let before = locked(&self.open).take();
-        drop(before);
+        let previous = locked(&self.open).take();
+        drop(previous);
     }
 }

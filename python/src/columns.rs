@@ -29,7 +29,7 @@ pub(crate) struct Columns {
     pub(crate) is_of_moment: bool,
 }
 
-fn end_of(column: &[u8]) -> [u8; 4] {
+fn end_offset(column: &[u8]) -> [u8; 4] {
     let end = i32::try_from(column.len());
     assert!(
         end.is_ok(),
@@ -43,9 +43,9 @@ impl Columns {
         Self {
             rows: 0,
             keys: Vec::new(),
-            key_ends: end_of(&[]).into(),
+            key_ends: end_offset(&[]).into(),
             values: Vec::new(),
-            value_ends: end_of(&[]).into(),
+            value_ends: end_offset(&[]).into(),
             written_at_ms: Vec::new(),
             expires_at_ms: Vec::new(),
             versions: Vec::new(),
@@ -61,9 +61,9 @@ impl Columns {
     pub(crate) fn push(&mut self, row: &Row) {
         self.rows += 1;
         self.keys.extend_from_slice(&row.key);
-        self.key_ends.extend(end_of(&self.keys));
+        self.key_ends.extend(end_offset(&self.keys));
         self.values.extend_from_slice(&row.value);
-        self.value_ends.extend(end_of(&self.values));
+        self.value_ends.extend(end_offset(&self.values));
         self.written_at_ms.extend(row.written_at_ms.to_le_bytes());
         self.expires_at_ms.extend(row.expires_at_ms.to_le_bytes());
         self.versions

@@ -10,19 +10,19 @@ use pyo3::prelude::*;
 use crate::errors::Failure;
 use crate::options::Settings;
 use crate::pending::{locked, wait_for};
-use crate::runtime::Own;
+use crate::runtime::ProcessLocal;
 
 pub(crate) struct Connection {
     /// The settings for reconnecting. They include the zone that the first connection selected, so
     /// that all processes of a program write to the same zone.
-    pub(crate) again: Settings,
+    pub(crate) settings: Settings,
     /// The connection state. This mutex is locked only while the GIL is held.
     state: Mutex<State>,
 }
 
 enum State {
-    NotYet,
-    Open(Own<Client>),
+    Unconnected,
+    Open(ProcessLocal<Client>),
     Closed,
 }
 
@@ -31,42 +31,42 @@ impl Connection {
         let client = settings.clone().builder().connect().await?;
         settings.zone = Some(client.zone());
         Ok(Self {
-            again: settings,
-            state: Mutex::new(State::Open(Own::new(client))),
+            settings,
+            state: Mutex::new(State::Open(ProcessLocal::new(client))),
         })
     }
 
-    pub(crate) const fn later(settings: Settings) -> Self {
+    pub(crate) const fn lazy(settings: Settings) -> Self {
         Self {
-            again: settings,
-            state: Mutex::new(State::NotYet),
+            settings,
+            state: Mutex::new(State::Unconnected),
         }
     }
 
     pub(crate) fn client(&self, py: Python<'_>) -> PyResult<Client> {
-        if let Some(client) = self.ours()? {
+        if let Some(client) = self.local_client()? {
             return Ok(client);
         }
-        let connected = wait_for(py, self.again.clone().builder().connect())?;
-        let client = connected.map_err(|error| Failure::from(error).raise(py))?;
+        let connected = wait_for(py, self.settings.clone().builder().connect())?;
+        let client = connected.map_err(|error| Failure::from(error).into_exception(py))?;
         // Another thread may have connected, or closed the connection, in the meantime.
-        if let Some(client) = self.ours()? {
+        if let Some(client) = self.local_client()? {
             return Ok(client);
         }
-        *locked(&self.state) = State::Open(Own::new(client.clone()));
+        *locked(&self.state) = State::Open(ProcessLocal::new(client.clone()));
         Ok(client)
     }
 
-    pub(crate) fn ours(&self) -> PyResult<Option<Client>> {
+    pub(crate) fn local_client(&self) -> PyResult<Option<Client>> {
         match &*locked(&self.state) {
-            State::NotYet => Ok(None),
-            State::Open(client) => Ok(client.ours().cloned()),
+            State::Unconnected => Ok(None),
+            State::Open(client) => Ok(client.local().cloned()),
             State::Closed => Err(PyRuntimeError::new_err("the client is closed")),
         }
     }
 
     pub(crate) fn close(&self) {
-        let before = std::mem::replace(&mut *locked(&self.state), State::Closed);
-        drop(before);
+        let previous = std::mem::replace(&mut *locked(&self.state), State::Closed);
+        drop(previous);
     }
 }

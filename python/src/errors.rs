@@ -29,7 +29,7 @@ impl From<PyErr> for Failure {
 
 /// The keyword arguments from which `meridian.errors.error_of` builds an exception.
 #[derive(IntoPyObject)]
-struct Facts {
+struct ErrorFields {
     kind: &'static str,
     reason: String,
     message: String,
@@ -42,34 +42,33 @@ struct Facts {
 
 impl Failure {
     /// Converts the failure to the Python exception to raise.
-    pub(crate) fn raise(self, py: Python<'_>) -> PyErr {
+    pub(crate) fn into_exception(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Python(error) => error,
-            Self::Client(error) => {
-                exception(py, &error).map_or_else(|failed| failed, PyErr::from_value)
-            }
+            Self::Client(error) => build_exception(py, &error)
+                .map_or_else(|build_error| build_error, PyErr::from_value),
         }
     }
 }
 
 /// An error that is returned to Python as an exception object instead of being raised, such as the
 /// error of one write in a batch.
-pub(crate) struct Told(pub(crate) Error);
+pub(crate) struct ErrorValue(pub(crate) Error);
 
-impl<'py> IntoPyObject<'py> for Told {
+impl<'py> IntoPyObject<'py> for ErrorValue {
     type Target = PyAny;
     type Output = Bound<'py, PyAny>;
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        exception(py, &self.0)
+        build_exception(py, &self.0)
     }
 }
 
-fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
-    static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let facts = Facts {
-        kind: kind(error.kind()),
+fn build_exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
+    static ERROR_FACTORY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let fields = ErrorFields {
+        kind: kind_name(error.kind()),
         reason: error.reason().to_owned(),
         message: error.message().to_owned(),
         effect: error.effect().as_str(),
@@ -78,11 +77,11 @@ fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>>
         op_id: error.op_id().map(|op_id| op_id.to_string()),
         details: error.metadata().clone(),
     };
-    let make = MAKE.import(py, "meridian.errors", "error_of")?;
-    make.call((), Some(&facts.into_pyobject(py)?))
+    let factory = ERROR_FACTORY.import(py, "meridian.errors", "error_of")?;
+    factory.call((), Some(&fields.into_pyobject(py)?))
 }
 
-const fn kind(kind: ErrorKind) -> &'static str {
+const fn kind_name(kind: ErrorKind) -> &'static str {
     match kind {
         ErrorKind::InvalidArgument => "invalid",
         ErrorKind::NotFound => "not_found",

@@ -19,31 +19,31 @@ use tokio::sync::watch;
 
 use crate::errors::Failure;
 use crate::keyspace::Keyspace;
-use crate::options::{Scanning, refused};
+use crate::options::{ScanParams, value_error};
 use crate::pending::{Pending, locked};
-use crate::results::{ChangeFacts, EntryFacts};
-use crate::runtime::Own;
+use crate::results::{ChangeDict, EntryDict};
+use crate::runtime::ProcessLocal;
 
 /// If its zone is unavailable for this long, a watch reports the error and then continues to wait.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const OUTAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of immediately available items that are queued along with the first one.
-const TOGETHER_MAX: usize = 1024;
+const BATCH_ITEMS_MAX: usize = 1024;
 
 enum Source {
-    Entries(Scan),
-    Changes(Watch),
-    Both(Follow),
+    Scan(Scan),
+    Watch(Watch),
+    Follow(Follow),
 }
 
 #[derive(IntoPyObject)]
 enum Item {
-    Entry(EntryFacts),
-    Change(ChangeFacts),
+    Entry(EntryDict),
+    Change(ChangeDict),
     /// A marker (`ready` or `reset`) that describes the items after it.
     Mark(&'static str),
 }
 
-struct Shared {
+struct FeedState {
     source: tokio::sync::Mutex<Source>,
     /// The received items and errors, in the order in which Python takes them.
     items: Mutex<VecDeque<Result<Item, Error>>>,
@@ -54,11 +54,11 @@ struct Shared {
 
 /// The Python handle to a stream of scan entries or watch events.
 #[pyclass(frozen, module = "meridian._native")]
-pub(crate) struct Feed(Own<Arc<Shared>>);
+pub(crate) struct Feed(ProcessLocal<Arc<FeedState>>);
 
 impl Feed {
     fn new(source: Source) -> Self {
-        Self(Own::new(Arc::new(Shared {
+        Self(ProcessLocal::new(Arc::new(FeedState {
             source: tokio::sync::Mutex::new(source),
             items: Mutex::default(),
             revision: Mutex::default(),
@@ -66,8 +66,8 @@ impl Feed {
         })))
     }
 
-    pub(crate) fn of_scan(scan: Scan) -> Self {
-        Self::new(Source::Entries(scan))
+    pub(crate) fn from_scan(scan: Scan) -> Self {
+        Self::new(Source::Scan(scan))
     }
 }
 
@@ -75,8 +75,8 @@ impl Feed {
 impl Feed {
     /// Returns a feed of the entries of a scan, in key order.
     #[staticmethod]
-    fn entries(keyspace: &Keyspace, scanning: Scanning) -> PyResult<Self> {
-        Ok(Self::of_scan(keyspace.client()?.scan(scanning.query()?)))
+    fn entries(keyspace: &Keyspace, scanning: ScanParams) -> PyResult<Self> {
+        Ok(Self::from_scan(keyspace.client()?.scan(scanning.query()?)))
     }
 
     /// Returns a feed of the changes to a key or a prefix, starting now or after the revision
@@ -94,36 +94,38 @@ impl Feed {
             WatchKeys::Key(keys.into())
         };
         let from = match after {
-            Some(revision) => revision.parse::<Revision>().map_err(refused)?,
+            Some(revision) => revision.parse::<Revision>().map_err(value_error)?,
             None => Revision::default(),
         };
         let watch = keyspace.client()?.watch(WatchQuery { keys, from });
-        Ok(Self::new(Source::Changes(watch.patience(SILENCE_MAX))))
+        Ok(Self::new(Source::Watch(
+            watch.patience(OUTAGE_REPORT_TIMEOUT),
+        )))
     }
 
     /// Returns a feed of all entries whose keys start with `prefix`, followed by their changes.
     #[staticmethod]
     fn follow(keyspace: &Keyspace, prefix: Vec<u8>) -> PyResult<Self> {
         let keyspace = Open::from(keyspace.client()?);
-        Ok(Self::new(Source::Both(keyspace.follow(prefix))))
+        Ok(Self::new(Source::Follow(keyspace.follow(prefix))))
     }
 
     /// Removes and returns the next queued item, or returns `None` if the queue is empty.
     fn take(&self, py: Python<'_>) -> PyResult<Option<Item>> {
         let next = locked(&self.0.get()?.items).pop_front();
         next.transpose()
-            .map_err(|error| Failure::from(error).raise(py))
+            .map_err(|error| Failure::from(error).into_exception(py))
     }
 
     /// Waits for more items. The call resolves to `false` if the feed has ended or was closed.
     fn more(&self) -> PyResult<Pending> {
-        let shared = Arc::clone(self.0.get()?);
+        let state = Arc::clone(self.0.get()?);
         Ok(Pending::new(async move {
-            let mut closed = shared.closed.subscribe();
+            let mut closed = state.closed.subscribe();
             tokio::select! {
                 biased;
                 _ = closed.wait_for(|closed| *closed) => Ok(false),
-                more = shared.receive() => Ok(more?),
+                more = state.receive() => Ok(more?),
             }
         }))
     }
@@ -137,14 +139,14 @@ impl Feed {
 
     /// Closes the feed, which also ends any calls that are waiting on it.
     fn close(&self) -> PyResult<()> {
-        let shared = self.0.get()?;
-        shared.closed.send_replace(true);
-        locked(&shared.items).clear();
+        let state = self.0.get()?;
+        state.closed.send_replace(true);
+        locked(&state.items).clear();
         Ok(())
     }
 }
 
-impl Shared {
+impl FeedState {
     /// Receives the next batch and queues its items. Returns `false` at the end of the stream.
     ///
     /// There is no `await` between receiving a response and queueing it, so cancellation cannot
@@ -152,28 +154,28 @@ impl Shared {
     async fn receive(&self) -> Result<bool, Error> {
         let mut source = self.source.lock().await;
         match &mut *source {
-            Source::Entries(scan) => {
+            Source::Scan(scan) => {
                 let entries = scan.next_entries().await?;
                 let more = entries.is_some();
-                let items = entries.into_iter().flatten().map(EntryFacts::from);
+                let items = entries.into_iter().flatten().map(EntryDict::from);
                 locked(&self.items).extend(items.map(Item::Entry).map(Ok));
                 Ok(more)
             }
-            Source::Changes(watch) => {
+            Source::Watch(watch) => {
                 let batch = watch.next_batch().await?;
-                let items = batch.events.into_iter().map(ChangeFacts::from);
+                let items = batch.events.into_iter().map(ChangeDict::from);
                 locked(&self.items).extend(items.map(Item::Change).map(Ok));
                 *locked(&self.revision) = Some(batch.revision.to_string());
                 Ok(true)
             }
-            Source::Both(follow) => {
+            Source::Follow(follow) => {
                 let Some(first) = follow.next().await else {
                     return Ok(false);
                 };
                 // Also take the items that are available without waiting.
-                let here = iter::from_fn(|| follow.next().now_or_never().flatten());
-                let shown = iter::once(first).chain(here.take(TOGETHER_MAX));
-                let items: Vec<_> = shown.filter_map(item_of).collect();
+                let ready = iter::from_fn(|| follow.next().now_or_never().flatten());
+                let events = iter::once(first).chain(ready.take(BATCH_ITEMS_MAX));
+                let items: Vec<_> = events.filter_map(to_item).collect();
                 locked(&self.items).extend(items);
                 Ok(true)
             }
@@ -181,8 +183,8 @@ impl Shared {
     }
 }
 
-fn item_of(shown: Result<Followed, Error>) -> Option<Result<Item, Error>> {
-    let item = match shown {
+fn to_item(followed: Result<Followed, Error>) -> Option<Result<Item, Error>> {
+    let item = match followed {
         Ok(Followed::Entry(entry)) => Item::Entry(entry.into()),
         Ok(Followed::Change(event)) => Item::Change(event.into()),
         Ok(Followed::Ready) => Item::Mark("ready"),

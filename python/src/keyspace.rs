@@ -7,11 +7,11 @@ use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, Write
 use pyo3::prelude::*;
 
 use crate::connection::Connection;
-use crate::errors::{Failure, Told};
-use crate::options::{Level, Settings, Writing, reading, refused};
+use crate::errors::{ErrorValue, Failure};
+use crate::options::{Level, Settings, WriteParams, read_options, value_error};
 use crate::pending::Pending;
-use crate::results::{EntryFacts, WrittenFacts};
-use crate::runtime::Own;
+use crate::results::{EntryDict, WrittenDict};
+use crate::runtime::ProcessLocal;
 use crate::update::update;
 
 /// A keyspace of a client, optionally bound to a session.
@@ -19,7 +19,7 @@ use crate::update::update;
 pub(crate) struct Keyspace {
     connection: Arc<Connection>,
     name: String,
-    session: Option<Own<Session>>,
+    session: Option<ProcessLocal<Session>>,
 }
 
 /// Connects to the cluster. The call resolves to the keyspace named in `settings`.
@@ -40,7 +40,7 @@ pub(crate) fn connect(settings: Settings) -> Pending {
 pub(crate) fn unconnected(settings: Settings) -> Keyspace {
     Keyspace {
         name: settings.keyspace.clone(),
-        connection: Arc::new(Connection::later(settings)),
+        connection: Arc::new(Connection::lazy(settings)),
         session: None,
     }
 }
@@ -57,21 +57,26 @@ impl Keyspace {
 
     /// Returns an error if the client has been closed.
     pub(crate) fn check_open(&self) -> PyResult<()> {
-        self.connection.ours().map(drop)
+        self.connection.local_client().map(drop)
     }
 
-    fn change_fields(&self, key: Vec<u8>, fields: Fields, writing: Writing) -> PyResult<Pending> {
-        let (client, options) = (self.client()?, writing.options()?);
+    fn change_fields(
+        &self,
+        key: Vec<u8>,
+        fields: Fields,
+        params: WriteParams,
+    ) -> PyResult<Pending> {
+        let (client, options) = (self.client()?, params.options()?);
         Ok(Pending::new(async move {
             Ok(client.change_fields(key, fields, &options).await?.number)
         }))
     }
 
-    fn with(&self, name: String, session: Option<Session>) -> Self {
+    fn new_handle(&self, name: String, session: Option<Session>) -> Self {
         Self {
             connection: Arc::clone(&self.connection),
             name,
-            session: session.map(Own::new),
+            session: session.map(ProcessLocal::new),
         }
     }
 }
@@ -93,29 +98,29 @@ impl Keyspace {
     /// zone.
     #[getter]
     fn settings(&self) -> PyResult<Settings> {
-        let mut settings = self.connection.again.clone();
+        let mut settings = self.connection.settings.clone();
         (settings.zone, settings.keyspace) = (Some(self.zone()?), self.name.clone());
         Ok(settings)
     }
 
     /// Returns a handle to another keyspace of the same client.
     fn keyspace(&self, name: String) -> Self {
-        self.with(name, None)
+        self.new_handle(name, None)
     }
 
     /// Returns this keyspace bound to a session, which continues from `token` or else is new.
     fn session(&self, token: Option<&str>) -> PyResult<Self> {
         let session = match token {
-            Some(token) => Session::from_token(token.parse::<SessionToken>().map_err(refused)?),
+            Some(token) => Session::from_token(token.parse::<SessionToken>().map_err(value_error)?),
             None => Session::new(),
         };
-        Ok(self.with(self.name.clone(), Some(session)))
+        Ok(self.new_handle(self.name.clone(), Some(session)))
     }
 
     /// Returns the current session token, or `None` if there is no session.
     #[getter]
     fn token(&self) -> PyResult<Option<String>> {
-        let session = self.session.as_ref().map(Own::get).transpose()?;
+        let session = self.session.as_ref().map(ProcessLocal::get).transpose()?;
         Ok(session.map(|session| session.token().to_string()))
     }
 
@@ -125,28 +130,28 @@ impl Keyspace {
     }
 
     fn get(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
-        let (client, read) = (self.client()?, reading(level.as_ref())?);
+        let (client, read) = (self.client()?, read_options(level.as_ref())?);
         Ok(Pending::new(async move {
-            Ok(EntryFacts::from(client.entry(key, &read).await?))
+            Ok(EntryDict::from(client.entry(key, &read).await?))
         }))
     }
 
     /// Reads several keys. The call resolves to their entries, in the order of `keys`.
     fn get_many(&self, keys: Vec<Vec<u8>>, level: Option<Level>) -> PyResult<Pending> {
-        let (client, read) = (self.client()?, reading(level.as_ref())?);
+        let (client, read) = (self.client()?, read_options(level.as_ref())?);
         let keys = keys.into_iter().map(Bytes::from).collect();
         Ok(Pending::new(async move {
             let read = client.batch_get(keys, &read).await.into_iter();
-            let entries = read.map(|versions| Ok(EntryFacts::from(Entry::from(versions?))));
+            let entries = read.map(|versions| Ok(EntryDict::from(Entry::from(versions?))));
             entries.collect::<Result<Vec<_>, Failure>>()
         }))
     }
 
-    fn put(&self, key: Vec<u8>, value: Vec<u8>, writing: Writing) -> PyResult<Pending> {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>, writing: WriteParams) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             let written = client.put(key, value, &options).await?;
-            Ok(WrittenFacts::from(written))
+            Ok(WrittenDict::from(written))
         }))
     }
 
@@ -155,7 +160,7 @@ impl Keyspace {
     fn write_many(
         &self,
         values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        writing: Writing,
+        writing: WriteParams,
     ) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         let values = values.into_iter();
@@ -166,16 +171,16 @@ impl Keyspace {
         }))
     }
 
-    fn delete(&self, key: Vec<u8>, writing: Writing) -> PyResult<Pending> {
+    fn delete(&self, key: Vec<u8>, writing: WriteParams) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             let written = client.delete(key, &options).await?;
-            Ok(WrittenFacts::from(written))
+            Ok(WrittenDict::from(written))
         }))
     }
 
     /// Adds `by` to a counter. The call resolves to the new value.
-    fn add(&self, key: Vec<u8>, by: i64, writing: Writing) -> PyResult<Pending> {
+    fn add(&self, key: Vec<u8>, by: i64, writing: WriteParams) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             Ok(client.add(key, by, &options).await?.sum)
@@ -188,7 +193,7 @@ impl Keyspace {
     }
 
     /// Sets or removes the TTL of a key. The call resolves to whether the key exists.
-    fn expire(&self, key: Vec<u8>, writing: Writing) -> PyResult<Pending> {
+    fn expire(&self, key: Vec<u8>, writing: WriteParams) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             match client.expire(key, options.ttl, &options).await {
@@ -201,7 +206,7 @@ impl Keyspace {
 
     /// Reads a map. The call resolves to the names and values of its fields.
     fn fields(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
-        let (client, read) = (self.client()?, reading(level.as_ref())?);
+        let (client, read) = (self.client()?, read_options(level.as_ref())?);
         Ok(Pending::new(async move {
             let entry = client.entry(key, &read).await?;
             let fields = entry
@@ -217,7 +222,7 @@ impl Keyspace {
         &self,
         key: Vec<u8>,
         values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        writing: Writing,
+        writing: WriteParams,
     ) -> PyResult<Pending> {
         let fields = values
             .into_iter()
@@ -233,7 +238,7 @@ impl Keyspace {
         key: Vec<u8>,
         name: Vec<u8>,
         by: i64,
-        writing: Writing,
+        writing: WriteParams,
     ) -> PyResult<Pending> {
         self.change_fields(key, Fields::new().add(name, by), writing)
     }
@@ -249,7 +254,7 @@ async fn write_all(
     client: &Client,
     values: Vec<(Bytes, Option<Bytes>)>,
     options: &WriteOptions,
-) -> Vec<(Bytes, Told)> {
+) -> Vec<(Bytes, ErrorValue)> {
     let keys: Vec<Bytes> = values.iter().map(|(key, _value)| key.clone()).collect();
     let writes = values.into_iter().map(|(key, value)| {
         let options = options.clone();
@@ -265,6 +270,6 @@ async fn write_all(
     let written = client.batch_write(writes.collect()).await;
     let failed = keys.into_iter().zip(written);
     failed
-        .filter_map(|(key, written)| Some((key, Told(written.err()?))))
+        .filter_map(|(key, written)| Some((key, ErrorValue(written.err()?))))
         .collect()
 }

@@ -11,9 +11,9 @@ use tokio::runtime::Handle;
 use crate::errors::Failure;
 use crate::keyspace::Keyspace;
 use crate::pending::{Pending, locked};
-use crate::runtime::Own;
+use crate::runtime::ProcessLocal;
 
-struct Held {
+struct ActiveLease {
     lease: meridian_client::Lease,
     client: Client,
     runtime: Handle,
@@ -21,7 +21,7 @@ struct Held {
 
 /// A held lease, which is renewed in the background. Dropping it releases the lease.
 #[pyclass(frozen, module = "meridian._native")]
-pub(crate) struct Lease(Mutex<Option<Own<Held>>>);
+pub(crate) struct Lease(Mutex<Option<ProcessLocal<ActiveLease>>>);
 
 /// Acquires a lease, waiting for up to `wait_ms` while another client holds it.
 #[pyfunction]
@@ -38,20 +38,20 @@ pub(crate) fn acquire(
         ..LeaseOptions::default()
     };
     Ok(Pending::new(async move {
-        let held = Held {
+        let active = ActiveLease {
             lease: client.lease(name, &options).await?,
             client,
             runtime: Handle::current(),
         };
-        Ok(Lease(Mutex::new(Some(Own::new(held)))))
+        Ok(Lease(Mutex::new(Some(ProcessLocal::new(active)))))
     }))
 }
 
 impl Lease {
-    fn held<T>(&self, look: impl FnOnce(&Held) -> T) -> PyResult<T> {
+    fn with_active<T>(&self, inspect: impl FnOnce(&ActiveLease) -> T) -> PyResult<T> {
         match locked(&self.0).as_ref() {
-            Some(held) => Ok(look(held.get()?)),
-            None => Err(given_up()),
+            Some(active) => Ok(inspect(active.get()?)),
+            None => Err(not_held_error()),
         }
     }
 }
@@ -61,28 +61,31 @@ impl Lease {
     /// Returns the fencing token, which is greater than that of every earlier holder.
     #[getter]
     fn token(&self) -> PyResult<u64> {
-        self.held(|held| held.lease.token())
+        self.with_active(|active| active.lease.token())
     }
 
     /// Returns whether the lease is lost, so that another client may hold it by now.
     #[getter]
     fn lost(&self) -> PyResult<bool> {
-        self.held(|held| held.lease.is_lost())
+        self.with_active(|active| active.lease.is_lost())
     }
 
     /// Releases the lease. The call resolves to whether the lease had already been lost.
     fn end(&self) -> PyResult<Pending> {
-        let held = locked(&self.0).take().ok_or_else(given_up)?.into_inner()?;
-        Ok(Pending::new(held.end()))
+        let active = locked(&self.0)
+            .take()
+            .ok_or_else(not_held_error)?
+            .into_inner()?;
+        Ok(Pending::new(active.release()))
     }
 }
 
-impl Held {
-    async fn end(self) -> Result<bool, Failure> {
-        let (named, lost) = (self.lease.named(), self.lease.is_lost());
+impl ActiveLease {
+    async fn release(self) -> Result<bool, Failure> {
+        let (lease_ref, lost) = (self.lease.named(), self.lease.is_lost());
         // Dropping the handle stops the renewals.
         drop(self.lease);
-        match self.client.lease_end(&named).await {
+        match self.client.lease_end(&lease_ref).await {
             Ok(()) => Ok(lost),
             Err(error) if error.reason() == reason::LEASE_LOST => Ok(true),
             Err(error) => Err(error.into()),
@@ -94,14 +97,14 @@ impl Drop for Lease {
     /// Releases the lease in the background, so that the next holder does not have to wait for it
     /// to expire.
     fn drop(&mut self) {
-        let held = locked(&self.0).take().map(Own::into_inner);
-        if let Some(Ok(held)) = held {
-            let runtime = held.runtime.clone();
-            drop(runtime.spawn(held.end()));
+        let active = locked(&self.0).take().map(ProcessLocal::into_inner);
+        if let Some(Ok(active)) = active {
+            let runtime = active.runtime.clone();
+            drop(runtime.spawn(active.release()));
         }
     }
 }
 
-fn given_up() -> PyErr {
+fn not_held_error() -> PyErr {
     PyRuntimeError::new_err("the lock is not held")
 }

@@ -36,7 +36,7 @@ pub(crate) struct Level {
 
 /// The options of a write.
 #[derive(FromPyObject)]
-pub(crate) struct Writing {
+pub(crate) struct WriteParams {
     replaces: String,
     context: String,
     expected: Vec<u8>,
@@ -56,7 +56,7 @@ pub(crate) struct Range {
 
 /// The options of a scan: its range, its read level, and which data it returns.
 #[derive(FromPyObject)]
-pub(crate) struct Scanning {
+pub(crate) struct ScanParams {
     range: Range,
     keys_only: bool,
     conflicts_only: bool,
@@ -91,42 +91,42 @@ impl Settings {
 }
 
 impl Level {
-    fn of_reads(&self) -> PyResult<ReadLevel> {
+    fn to_read_level(&self) -> PyResult<ReadLevel> {
         Ok(match self.kind.as_str() {
             "linearizable" => ReadLevel::Linearizable,
             "eventual" => ReadLevel::Eventual,
             "session" => ReadLevel::Session,
             "bounded" => ReadLevel::Bounded(Duration::from_millis(self.age_ms)),
             "zones" => ReadLevel::Zones(self.zones),
-            other => return Err(unknown("read level", other)),
+            other => return Err(unknown_kind_error("read level", other)),
         })
     }
 
-    fn of_writes(&self) -> PyResult<WriteLevel> {
+    fn to_write_level(&self) -> PyResult<WriteLevel> {
         Ok(match self.kind.as_str() {
             "zone" => WriteLevel::Zone,
             "zones" => WriteLevel::Zones(self.zones),
             "all" => WriteLevel::All,
-            other => return Err(unknown("write level", other)),
+            other => return Err(unknown_kind_error("write level", other)),
         })
     }
 }
 
-pub(crate) fn reading(level: Option<&Level>) -> PyResult<ReadOptions> {
-    let level = level.map(Level::of_reads).transpose()?;
+pub(crate) fn read_options(level: Option<&Level>) -> PyResult<ReadOptions> {
+    let level = level.map(Level::to_read_level).transpose()?;
     Ok(ReadOptions::level(level.unwrap_or_default()))
 }
 
-impl Writing {
+impl WriteParams {
     pub(crate) fn options(self) -> PyResult<WriteOptions> {
         Ok(WriteOptions {
             intent: self.intent()?,
             level: match &self.level {
-                Some(level) => level.of_writes()?,
+                Some(level) => level.to_write_level()?,
                 None => WriteLevel::default(),
             },
             op_id: match &self.op_id {
-                Some(op_id) => Some(op_id.parse().map_err(refused)?),
+                Some(op_id) => Some(op_id.parse().map_err(value_error)?),
                 None => None,
             },
             ttl: self.ttl_ms.map(Duration::from_millis),
@@ -139,7 +139,7 @@ impl Writing {
     }
 
     fn intent(&self) -> PyResult<Intent> {
-        let context = || self.context.parse().map_err(refused);
+        let context = || self.context.parse().map_err(value_error);
         Ok(match self.replaces.as_str() {
             "newest" => Intent::Blind,
             "context" => Intent::Context(context()?),
@@ -147,7 +147,7 @@ impl Writing {
             "if_absent" => Intent::IfAbsent,
             "if_context" => Intent::IfContext(context()?),
             "if_value" => Intent::IfValue(self.expected.clone().into()),
-            other => return Err(unknown("write intent", other)),
+            other => return Err(unknown_kind_error("write intent", other)),
         })
     }
 }
@@ -162,7 +162,7 @@ impl From<Range> for KeyRange {
     }
 }
 
-impl Scanning {
+impl ScanParams {
     pub(crate) fn query(self) -> PyResult<ScanQuery> {
         let range = KeyRange::from(self.range);
         Ok(ScanQuery {
@@ -171,17 +171,17 @@ impl Scanning {
             to: range.to,
             keys_only: self.keys_only,
             conflicts_only: self.conflicts_only,
-            read: reading(self.level.as_ref())?,
+            read: read_options(self.level.as_ref())?,
             ..ScanQuery::default()
         })
     }
 }
 
 /// Converts the error from parsing a token or an id to a Python `ValueError`.
-pub(crate) fn refused(error: impl ToString) -> PyErr {
+pub(crate) fn value_error(error: impl ToString) -> PyErr {
     PyValueError::new_err(error.to_string())
 }
 
-fn unknown(what: &str, kind: &str) -> PyErr {
-    PyValueError::new_err(format!("unknown {what} {kind:?}"))
+fn unknown_kind_error(option: &str, kind: &str) -> PyErr {
+    PyValueError::new_err(format!("unknown {option} {kind:?}"))
 }

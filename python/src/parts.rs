@@ -12,7 +12,7 @@ use crate::errors::Failure;
 use crate::keyspace::Keyspace;
 use crate::options::Range;
 use crate::pending::{Pending, locked};
-use crate::runtime::{Own, runtime};
+use crate::runtime::{ProcessLocal, runtime};
 
 /// The parts of a keyspace. Their shared snapshot is retained for as long as this object exists.
 #[pyclass(frozen, module = "meridian._native")]
@@ -22,7 +22,7 @@ pub(crate) struct Parts {
     all: Vec<(Bytes, u32, String)>,
     #[pyo3(get)]
     time_ms: Option<u64>,
-    open: Mutex<Option<Own<meridian_client::Parts>>>,
+    open: Mutex<Option<ProcessLocal<meridian_client::Parts>>>,
 }
 
 #[pyfunction]
@@ -50,11 +50,11 @@ pub(crate) fn open_parts(
     };
     Ok(Pending::new(async move {
         let parts = keyspace.parts(&query).await?;
-        let told = |part: &Part| (part.to_bytes(), part.shard(), part.node().to_owned());
+        let describe = |part: &Part| (part.to_bytes(), part.shard(), part.node().to_owned());
         Ok(Parts {
-            all: parts.all().iter().map(told).collect(),
+            all: parts.all().iter().map(describe).collect(),
             time_ms: parts.time_ms(),
-            open: Mutex::new(Some(Own::new(parts))),
+            open: Mutex::new(Some(ProcessLocal::new(parts))),
         })
     }))
 }
@@ -64,12 +64,12 @@ impl Parts {
     /// Closes the snapshot of the parts. Errors are ignored, because an unclosed view expires by
     /// itself. A forked process does not close its parent's view.
     fn close(&self) -> Pending {
-        let open = locked(&self.open)
+        let inner = locked(&self.open)
             .take()
-            .and_then(|open| open.into_inner().ok());
-        Pending::without_answer(async move {
-            if let Some(open) = open {
-                drop(open.close().await);
+            .and_then(|inner| inner.into_inner().ok());
+        Pending::without_result(async move {
+            if let Some(inner) = inner {
+                drop(inner.close().await);
             }
             Ok(())
         })
@@ -79,7 +79,7 @@ impl Parts {
 /// A reader for the rows of one part. Dropping it ends the read.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct PartRows {
-    rows: Own<Arc<tokio::sync::Mutex<meridian_client::PartRows>>>,
+    rows: ProcessLocal<Arc<tokio::sync::Mutex<meridian_client::PartRows>>>,
     newest_only: bool,
 }
 
@@ -87,10 +87,11 @@ pub(crate) struct PartRows {
 impl PartRows {
     #[new]
     fn new(py: Python<'_>, keyspace: &Keyspace, part: &[u8], newest_only: bool) -> PyResult<Self> {
-        let part = Part::from_bytes(part).map_err(|error| Failure::from(error).raise(py))?;
+        let part =
+            Part::from_bytes(part).map_err(|error| Failure::from(error).into_exception(py))?;
         let client = keyspace.client()?;
         let _context = runtime(py)?.enter();
-        let rows = Own::new(Arc::new(client.read_part(&part).into()));
+        let rows = ProcessLocal::new(Arc::new(client.read_part(&part).into()));
         Ok(Self { rows, newest_only })
     }
 
@@ -107,8 +108,8 @@ impl PartRows {
             {
                 let batch = batch.get_or_insert_with(Columns::new);
                 batch.is_of_moment &= page.is_of_moment;
-                let wanted = page.rows.iter().filter(|row| !(newest_only && row.older));
-                wanted.for_each(|row| batch.push(row));
+                let selected = page.rows.iter().filter(|row| !(newest_only && row.older));
+                selected.for_each(|row| batch.push(row));
             }
             Ok(batch)
         }))

@@ -20,50 +20,50 @@ use tokio::time::timeout;
 
 use crate::bell::waker;
 use crate::errors::Failure;
-use crate::runtime::{Own, runtime};
+use crate::runtime::{ProcessLocal, runtime};
 
 /// Interval at which a blocking call checks for signals. It bounds the time to react to Ctrl-C.
-const SIGNALS_INTERVAL: Duration = Duration::from_millis(50);
+const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-type Answer = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
-type Work = Pin<Box<dyn Future<Output = Result<Answer, Failure>> + Send>>;
+type ResultConverter = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<ResultConverter, Failure>> + Send>>;
 
 /// A call that has not completed yet.
 #[pyclass(frozen, module = "meridian._native")]
-pub(crate) struct Pending(Mutex<Option<Own<Work>>>);
+pub(crate) struct Pending(Mutex<Option<ProcessLocal<CallFuture>>>);
 
 impl Pending {
-    pub(crate) fn new<T>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Self
+    pub(crate) fn new<T>(future: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Self
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
-        let work: Work = Box::pin(async move {
-            let value = work.await?;
-            let answer: Answer = Box::new(move |py: Python<'_>| value.into_py_any(py));
-            Ok(answer)
+        let future: CallFuture = Box::pin(async move {
+            let value = future.await?;
+            let convert: ResultConverter = Box::new(move |py: Python<'_>| value.into_py_any(py));
+            Ok(convert)
         });
-        Self(Mutex::new(Some(Own::new(work))))
+        Self(Mutex::new(Some(ProcessLocal::new(future))))
     }
 
     /// Creates a call that resolves to `None`.
-    pub(crate) fn without_answer(
-        work: impl Future<Output = Result<(), Failure>> + Send + 'static,
+    pub(crate) fn without_result(
+        future: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Self {
         Self::new(async move {
-            work.await?;
+            future.await?;
             Ok(None::<bool>)
         })
     }
 
-    fn take(&self) -> PyResult<Work> {
-        let work = locked(&self.0).take();
-        let over = || {
+    fn take(&self) -> PyResult<CallFuture> {
+        let future = locked(&self.0).take();
+        let consumed_error = || {
             PyRuntimeError::new_err(
                 "the result of a client operation can be awaited only once: this operation has already finished, or another thread \
                  or task is waiting for it",
             )
         };
-        work.ok_or_else(over)?.into_inner()
+        future.ok_or_else(consumed_error)?.into_inner()
     }
 }
 
@@ -71,7 +71,7 @@ impl Pending {
 impl Pending {
     /// Blocks until the call completes, and returns its result. Ctrl-C interrupts the wait.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        answer(py, wait_for(py, self.take()?)?)
+        into_py_result(py, wait_for(py, self.take()?)?)
     }
 
     /// Polls the call once. If it is complete, returns its result in a 1-tuple.
@@ -80,12 +80,12 @@ impl Pending {
     /// make progress.
     fn step(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<(Py<PyAny>,)>> {
         let _context = runtime(py)?.enter();
-        let mut work = self.take()?;
+        let mut future = self.take()?;
         let waker = waker(py, wake)?;
-        match py.detach(|| work.as_mut().poll(&mut Context::from_waker(&waker))) {
-            Poll::Ready(done) => Ok(Some((answer(py, done)?,))),
+        match py.detach(|| future.as_mut().poll(&mut Context::from_waker(&waker))) {
+            Poll::Ready(result) => Ok(Some((into_py_result(py, result)?,))),
             Poll::Pending => {
-                *locked(&self.0) = Some(Own::new(work));
+                *locked(&self.0) = Some(ProcessLocal::new(future));
                 Ok(None)
             }
         }
@@ -94,8 +94,8 @@ impl Pending {
     /// Cancels the call by dropping its future.
     fn cancel(&self, py: Python<'_>) -> PyResult<()> {
         let _context = runtime(py)?.enter();
-        let work = locked(&self.0).take();
-        drop(work);
+        let future = locked(&self.0).take();
+        drop(future);
         Ok(())
     }
 }
@@ -103,24 +103,24 @@ impl Pending {
 /// Blocks on `future` with the GIL released, until it completes or Ctrl-C interrupts the wait.
 pub(crate) fn wait_for<T: Send>(
     py: Python<'_>,
-    work: impl Future<Output = T> + Send,
+    future: impl Future<Output = T> + Send,
 ) -> PyResult<T> {
     let runtime = runtime(py)?;
     let _context = runtime.enter();
-    let mut work = Box::pin(work);
+    let mut future = Box::pin(future);
     loop {
-        let slice = async { timeout(SIGNALS_INTERVAL, work.as_mut()).await };
+        let slice = async { timeout(SIGNAL_CHECK_INTERVAL, future.as_mut()).await };
         match py.detach(|| runtime.block_on(slice)) {
-            Ok(done) => return Ok(done),
+            Ok(result) => return Ok(result),
             Err(_elapsed) => py.check_signals()?,
         }
     }
 }
 
-fn answer(py: Python<'_>, done: Result<Answer, Failure>) -> PyResult<Py<PyAny>> {
-    match done {
-        Ok(answer) => answer(py),
-        Err(failure) => Err(failure.raise(py)),
+fn into_py_result(py: Python<'_>, result: Result<ResultConverter, Failure>) -> PyResult<Py<PyAny>> {
+    match result {
+        Ok(convert) => convert(py),
+        Err(failure) => Err(failure.into_exception(py)),
     }
 }
 

@@ -9,9 +9,9 @@ use pyo3::IntoPyObject;
 
 /// The result of a read: all versions of a key.
 #[derive(IntoPyObject)]
-pub(crate) struct EntryFacts {
+pub(crate) struct EntryDict {
     key: Bytes,
-    siblings: Vec<SiblingFacts>,
+    siblings: Vec<SiblingDict>,
     context: String,
     zone: String,
     staleness_ms: Option<u64>,
@@ -20,7 +20,7 @@ pub(crate) struct EntryFacts {
 
 /// One version of a key.
 #[derive(IntoPyObject)]
-struct SiblingFacts {
+struct SiblingDict {
     value: Option<Bytes>,
     dot: String,
     zone: String,
@@ -31,7 +31,7 @@ struct SiblingFacts {
 
 /// The receipt and causal context of a successful write.
 #[derive(IntoPyObject)]
-pub(crate) struct WrittenFacts {
+pub(crate) struct WrittenDict {
     dot: String,
     mode: String,
     level: String,
@@ -43,7 +43,7 @@ pub(crate) struct WrittenFacts {
 
 /// One change reported by a watch.
 #[derive(IntoPyObject)]
-pub(crate) struct ChangeFacts {
+pub(crate) struct ChangeDict {
     key: Bytes,
     value: Option<Bytes>,
     expired: bool,
@@ -54,16 +54,16 @@ pub(crate) struct ChangeFacts {
     revision: String,
 }
 
-impl From<Entry> for EntryFacts {
+impl From<Entry> for EntryDict {
     fn from(entry: Entry) -> Self {
         let expiries: Vec<_> = (0..entry.siblings.len())
-            .map(|place| entry.expiry(place))
+            .map(|index| entry.expiry(index))
             .collect();
         let versions = entry.versions;
         let siblings = versions.siblings.into_iter().zip(expiries);
         Self {
             key: versions.key,
-            siblings: siblings.map(SiblingFacts::from).collect(),
+            siblings: siblings.map(SiblingDict::from).collect(),
             context: versions.context.to_string(),
             zone: versions.served_by.zone,
             staleness_ms: versions.staleness.map(millis),
@@ -72,7 +72,7 @@ impl From<Entry> for EntryFacts {
     }
 }
 
-impl From<(Sibling, Option<Expiry>)> for SiblingFacts {
+impl From<(Sibling, Option<Expiry>)> for SiblingDict {
     fn from((sibling, expiry): (Sibling, Option<Expiry>)) -> Self {
         Self {
             value: (!sibling.deleted).then_some(sibling.value),
@@ -85,7 +85,7 @@ impl From<(Sibling, Option<Expiry>)> for SiblingFacts {
     }
 }
 
-impl From<Written> for WrittenFacts {
+impl From<Written> for WrittenDict {
     fn from(written: Written) -> Self {
         let receipt = written.receipt;
         Self {
@@ -104,7 +104,7 @@ impl From<Written> for WrittenFacts {
     }
 }
 
-impl From<WatchEvent> for ChangeFacts {
+impl From<WatchEvent> for ChangeDict {
     fn from(event: WatchEvent) -> Self {
         Self {
             key: event.key,
@@ -119,6 +119,6 @@ impl From<WatchEvent> for ChangeFacts {
     }
 }
 
-pub(crate) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

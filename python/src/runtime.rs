@@ -14,55 +14,55 @@ use tokio::runtime::{Builder, Runtime};
 
 /// Number of runtime worker threads. Few are needed, because they only transfer messages and
 /// Python's threads do the remaining work.
-const THREADS: usize = 2;
+const WORKER_THREADS: usize = 2;
 
 /// A value that belongs to the process that created it. A forked process neither uses nor drops the
 /// value.
-pub(crate) struct Own<T> {
+pub(crate) struct ProcessLocal<T> {
     value: Option<T>,
-    process: u32,
+    owner_pid: u32,
 }
 
-impl<T> Own<T> {
+impl<T> ProcessLocal<T> {
     pub(crate) fn new(value: T) -> Self {
         Self {
             value: Some(value),
-            process: process::id(),
+            owner_pid: process::id(),
         }
     }
 
     pub(crate) fn get(&self) -> PyResult<&T> {
-        self.ours().ok_or_else(forked)
+        self.local().ok_or_else(forked_error)
     }
 
-    pub(crate) fn ours(&self) -> Option<&T> {
-        self.value.as_ref().filter(|_| self.is_ours())
+    pub(crate) fn local(&self) -> Option<&T> {
+        self.value.as_ref().filter(|_| self.is_local())
     }
 
     pub(crate) fn into_inner(mut self) -> PyResult<T> {
-        let value = if self.is_ours() {
+        let value = if self.is_local() {
             self.value.take()
         } else {
             None
         };
-        value.ok_or_else(forked)
+        value.ok_or_else(forked_error)
     }
 
-    fn is_ours(&self) -> bool {
-        self.process == process::id()
+    fn is_local(&self) -> bool {
+        self.owner_pid == process::id()
     }
 }
 
-impl<T> Drop for Own<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
-        if !self.is_ours() {
+        if !self.is_local() {
             // Dropping the value could wait for a thread that does not exist in this process.
             mem::forget(self.value.take());
         }
     }
 }
 
-fn forked() -> PyErr {
+fn forked_error() -> PyErr {
     PyRuntimeError::new_err(
         "this object belongs to the parent process and cannot be used in a forked process: create a new one in this process. This \
          applies to locks, sessions, transactions, snapshot views, scans and watches",
@@ -73,19 +73,19 @@ fn forked() -> PyErr {
 ///
 /// The mutex is locked only while the GIL is held. A thread that forks also holds the GIL, so a
 /// forked process never inherits a locked mutex.
-pub(crate) struct PerProcess<T>(Mutex<Option<Own<T>>>);
+pub(crate) struct PerProcess<T>(Mutex<Option<ProcessLocal<T>>>);
 
 impl<T: Clone> PerProcess<T> {
     pub(crate) const fn new() -> Self {
         Self(Mutex::new(None))
     }
 
-    pub(crate) fn get(&self, _py: Python<'_>, make: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(ours) = kept.as_ref().and_then(Own::ours) {
-            return Ok(ours.clone());
+    pub(crate) fn get(&self, _py: Python<'_>, create: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(value) = slot.as_ref().and_then(ProcessLocal::local) {
+            return Ok(value.clone());
         }
-        kept.insert(Own::new(make()?)).get().cloned()
+        slot.insert(ProcessLocal::new(create()?)).get().cloned()
     }
 }
 
@@ -93,8 +93,10 @@ impl<T: Clone> PerProcess<T> {
 pub(crate) fn runtime(py: Python<'_>) -> PyResult<&'static Runtime> {
     static RUNTIME: PerProcess<&Runtime> = PerProcess::new();
     RUNTIME.get(py, || {
-        let mut threads = Builder::new_multi_thread();
-        threads.worker_threads(THREADS).thread_name("meridian");
-        Ok(Box::leak(Box::new(threads.enable_all().build()?)))
+        let mut builder = Builder::new_multi_thread();
+        builder
+            .worker_threads(WORKER_THREADS)
+            .thread_name("meridian");
+        Ok(Box::leak(Box::new(builder.enable_all().build()?)))
     })
 }

@@ -10,12 +10,12 @@ use crate::errors::Failure;
 use crate::keyspace::Keyspace;
 use crate::options::Range;
 use crate::pending::Pending;
-use crate::results::EntryFacts;
-use crate::runtime::Own;
+use crate::results::EntryDict;
+use crate::runtime::ProcessLocal;
 
 /// The Python handle to one attempt of a transaction.
 #[pyclass(frozen, module = "meridian._native")]
-pub(crate) struct Transaction(Own<Txn>);
+pub(crate) struct Transaction(ProcessLocal<Txn>);
 
 #[pymethods]
 impl Transaction {
@@ -26,13 +26,13 @@ impl Transaction {
             duration_max: Duration::from_millis(duration_ms),
             ..TxnOptions::default()
         };
-        Ok(Self(Own::new(keyspace.client()?.begin(&options))))
+        Ok(Self(ProcessLocal::new(keyspace.client()?.begin(&options))))
     }
 
     fn get(&self, key: Vec<u8>) -> PyResult<Pending> {
         let txn = self.0.get()?.clone();
         Ok(Pending::new(async move {
-            Ok(EntryFacts::from(txn.entry(key).await?))
+            Ok(EntryDict::from(txn.entry(key).await?))
         }))
     }
 
@@ -41,23 +41,23 @@ impl Transaction {
         let (txn, range) = (self.0.get()?.clone(), KeyRange::from(range));
         Ok(Pending::new(async move {
             let entries = txn.entries(&range).await?.into_iter();
-            Ok(entries.map(EntryFacts::from).collect::<Vec<_>>())
+            Ok(entries.map(EntryDict::from).collect::<Vec<_>>())
         }))
     }
 
     fn put(&self, py: Python<'_>, key: Vec<u8>, value: Vec<u8>) -> PyResult<()> {
         let put = self.0.get()?.put(key, value);
-        put.map_err(|error| Failure::from(error).raise(py))
+        put.map_err(|error| Failure::from(error).into_exception(py))
     }
 
     fn delete(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<()> {
         let deleted = self.0.get()?.delete(key);
-        deleted.map_err(|error| Failure::from(error).raise(py))
+        deleted.map_err(|error| Failure::from(error).into_exception(py))
     }
 
     fn commit(&self) -> PyResult<Pending> {
         let txn = self.0.get()?.clone();
-        Ok(Pending::without_answer(async move {
+        Ok(Pending::without_result(async move {
             txn.commit().await?;
             Ok(())
         }))

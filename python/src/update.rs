@@ -12,11 +12,11 @@ use tokio::task::block_in_place;
 
 use crate::errors::Failure;
 use crate::pending::Pending;
-use crate::results::{EntryFacts, WrittenFacts};
+use crate::results::{EntryDict, WrittenDict};
 
 /// The return value of the callback. `None` leaves the key unchanged. Otherwise it is the new value
 /// and its TTL in milliseconds, where a missing value deletes the key.
-type Said = Option<(Option<Vec<u8>>, Option<u64>)>;
+type CallbackResult = Option<(Option<Vec<u8>>, Option<u64>)>;
 
 /// Updates `key` with the callback `change`. The call resolves to `None` if the key was left
 /// unchanged.
@@ -24,7 +24,7 @@ pub(crate) fn update(keyspace: Keyspace, key: Vec<u8>, change: Py<PyAny>) -> Pen
     Pending::new(async move {
         let mut raised = None;
         let written = keyspace.update(key, |entry| {
-            ask(&change, entry).unwrap_or_else(|error| {
+            run_callback(&change, entry).unwrap_or_else(|error| {
                 raised = Some(error);
                 Change::Keep
             })
@@ -32,25 +32,28 @@ pub(crate) fn update(keyspace: Keyspace, key: Vec<u8>, change: Py<PyAny>) -> Pen
         let written = written.await?;
         match raised {
             Some(error) => Err(Failure::from(error)),
-            None => Ok(written.map(WrittenFacts::from)),
+            None => Ok(written.map(WrittenDict::from)),
         }
     })
 }
 
-fn ask(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
-    let entry = EntryFacts::from(entry.clone());
-    let said = block_in_place(|| {
+fn run_callback(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
+    let entry = EntryDict::from(entry.clone());
+    let result = block_in_place(|| {
         Python::try_attach(|py| {
-            let said = change.call1(py, (entry.into_py_any(py)?,))?;
-            said.extract::<Said>(py)
+            let result = change.call1(py, (entry.into_py_any(py)?,))?;
+            result.extract::<CallbackResult>(py)
         })
     });
     // If the interpreter is shutting down, the callback cannot run, so leave the key unchanged.
-    Ok(said.transpose()?.flatten().map_or(Change::Keep, change_of))
+    Ok(result
+        .transpose()?
+        .flatten()
+        .map_or(Change::Keep, to_change))
 }
 
-fn change_of(said: (Option<Vec<u8>>, Option<u64>)) -> Change {
-    match said {
+fn to_change(result: (Option<Vec<u8>>, Option<u64>)) -> Change {
+    match result {
         (None, _) => Change::Delete,
         (Some(value), None) => Change::Put(value.into()),
         (Some(value), Some(ttl_ms)) => Change::PutFor(value.into(), Duration::from_millis(ttl_ms)),

@@ -8,17 +8,17 @@ use tokio::runtime::Handle;
 
 use crate::feed::Feed;
 use crate::keyspace::Keyspace;
-use crate::options::Scanning;
+use crate::options::ScanParams;
 use crate::pending::{Pending, locked};
-use crate::results::EntryFacts;
-use crate::runtime::Own;
+use crate::results::EntryDict;
+use crate::runtime::ProcessLocal;
 
-type Open = Arc<meridian_client::View>;
+type SharedView = Arc<meridian_client::View>;
 
 /// The Python handle to an open view. Dropping it closes the view.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct View {
-    open: Mutex<Option<Own<Open>>>,
+    open: Mutex<Option<ProcessLocal<SharedView>>>,
     runtime: Handle,
 }
 
@@ -26,18 +26,18 @@ pub(crate) struct View {
 pub(crate) fn open_view(keyspace: &Keyspace) -> PyResult<Pending> {
     let client = keyspace.client()?;
     Ok(Pending::new(async move {
-        let open = Arc::new(client.view().await?);
+        let view = Arc::new(client.view().await?);
         Ok(View {
-            open: Mutex::new(Some(Own::new(open))),
+            open: Mutex::new(Some(ProcessLocal::new(view))),
             runtime: Handle::current(),
         })
     }))
 }
 
 impl View {
-    fn open(&self) -> PyResult<Open> {
+    fn shared_view(&self) -> PyResult<SharedView> {
         match locked(&self.open).as_ref() {
-            Some(open) => Ok(Arc::clone(open.get()?)),
+            Some(view) => Ok(Arc::clone(view.get()?)),
             None => Err(PyRuntimeError::new_err("the view is closed")),
         }
     }
@@ -46,23 +46,23 @@ impl View {
 #[pymethods]
 impl View {
     fn get(&self, key: Vec<u8>) -> PyResult<Pending> {
-        let view = self.open()?;
+        let view = self.shared_view()?;
         Ok(Pending::new(async move {
-            Ok(EntryFacts::from(view.entry(key).await?))
+            Ok(EntryDict::from(view.entry(key).await?))
         }))
     }
 
-    fn scan(&self, scanning: Scanning) -> PyResult<Feed> {
-        Ok(Feed::of_scan(self.open()?.scan(scanning.query()?)))
+    fn scan(&self, scanning: ScanParams) -> PyResult<Feed> {
+        Ok(Feed::from_scan(self.shared_view()?.scan(scanning.query()?)))
     }
 
     /// Closes the view in the background. Without this, the nodes would keep the view until it
     /// times out.
     fn close(&self) {
-        let open = locked(&self.open).take().map(Own::into_inner);
-        if let Some(Ok(open)) = open {
+        let view = locked(&self.open).take().map(ProcessLocal::into_inner);
+        if let Some(Ok(view)) = view {
             let _runtime = self.runtime.enter();
-            drop(open);
+            drop(view);
         }
     }
 }

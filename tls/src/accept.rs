@@ -13,54 +13,54 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::credentials::{Credentials, Own};
+use crate::credentials::{Credentials, OwnCert};
 use crate::files::TlsError;
 use crate::identity::{self, Identity};
 use crate::provider;
-use crate::trouble::Trouble;
+use crate::trouble::HandshakeError;
 
 /// The application protocol that a listener negotiates through ALPN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Application {
+pub enum AppProtocol {
     /// HTTP/2, for gRPC.
     Http2,
     /// HTTP/1.1, as used by the metrics endpoint.
     Http1,
     /// A protocol without an ALPN identifier, such as the Redis protocol.
-    Unnamed,
+    NoAlpn,
 }
 
-impl Application {
-    const fn protocol(self) -> Option<&'static [u8]> {
+impl AppProtocol {
+    const fn alpn_id(self) -> Option<&'static [u8]> {
         match self {
             Self::Http2 => Some(b"h2"),
             Self::Http1 => Some(b"http/1.1"),
-            Self::Unnamed => None,
+            Self::NoAlpn => None,
         }
     }
 }
 
 /// The certificate that a client presented in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum PeerCert {
     /// The client presented no certificate.
-    Nothing,
+    Absent,
     /// The certificate was issued by a trusted CA, but contains no Meridian identity.
-    Stranger,
+    Unrecognized,
     /// The certificate identifies this holder.
     Identity(Identity),
 }
 
 /// An incoming connection whose handshake has completed.
 #[derive(Debug)]
-pub struct Accepted<S> {
+pub struct AcceptedStream<S> {
     /// The encrypted stream.
     pub stream: TlsStream<S>,
     /// The certificate that the client presented.
-    pub shown: Shown,
+    pub peer_cert: PeerCert,
     /// The earlier of the expiry times of the two certificates. The connection must be closed at
     /// this time.
-    pub ends: SystemTime,
+    pub expiry: SystemTime,
 }
 
 /// Performs the server side of a TLS handshake on `stream`.
@@ -70,46 +70,46 @@ pub struct Accepted<S> {
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     credentials: &Credentials,
-    application: Application,
-) -> io::Result<Accepted<S>> {
+    protocol: AppProtocol,
+) -> io::Result<AcceptedStream<S>> {
     let own = credentials.own.as_ref();
     let own = own.ok_or_else(|| io::Error::other("no TLS server certificate is configured"))?;
-    let config = config(credentials, own, application);
+    let config = server_config(credentials, own, protocol);
     let config = config.map_err(io::Error::other)?;
     let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
-    let stream = accepted.map_err(Trouble::explain)?;
-    let shown = stream.get_ref().1.peer_certificates();
-    let (shown, ends) = match shown.and_then(<[_]>::first).map(identity::read) {
-        None => (Shown::Nothing, own.ends),
-        Some(Some((Some(identity), ends))) => (Shown::Identity(identity), ends),
-        Some(Some((None, ends))) => (Shown::Stranger, ends),
-        Some(None) => (Shown::Stranger, own.ends),
+    let stream = accepted.map_err(HandshakeError::explain)?;
+    let peer_cert = stream.get_ref().1.peer_certificates();
+    let (peer_cert, expiry) = match peer_cert.and_then(<[_]>::first).map(identity::parse_cert) {
+        None => (PeerCert::Absent, own.expiry),
+        Some(Some((Some(identity), expiry))) => (PeerCert::Identity(identity), expiry),
+        Some(Some((None, expiry))) => (PeerCert::Unrecognized, expiry),
+        Some(None) => (PeerCert::Unrecognized, own.expiry),
     };
-    Ok(Accepted {
+    Ok(AcceptedStream {
         stream,
-        shown,
-        ends: ends.min(own.ends),
+        peer_cert,
+        expiry: expiry.min(own.expiry),
     })
 }
 
-fn config(
+fn server_config(
     credentials: &Credentials,
-    own: &Own,
-    application: Application,
+    own: &OwnCert,
+    protocol: AppProtocol,
 ) -> Result<ServerConfig, TlsError> {
-    let refused = |error: &dyn std::error::Error| TlsError::Refused(error.to_string());
+    let invalid = |error: &dyn std::error::Error| TlsError::Invalid(error.to_string());
     let roots = Arc::clone(&credentials.roots);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
         .allow_unauthenticated()
         .build()
-        .map_err(|error| refused(&error))?;
+        .map_err(|error| invalid(&error))?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| refused(&error))?
+        .map_err(|error| invalid(&error))?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));
-    let protocol = application.protocol();
-    config.alpn_protocols = protocol.into_iter().map(<[u8]>::to_vec).collect();
+    let alpn = protocol.alpn_id();
+    config.alpn_protocols = alpn.into_iter().map(<[u8]>::to_vec).collect();
     // Disable resumption, because a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

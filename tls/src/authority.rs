@@ -13,82 +13,83 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
 };
 
-use crate::description::Description;
+use crate::description::CertInfo;
 use crate::files::{TlsError, read};
-use crate::flaw::{Flaw, Wanted};
-use crate::host::alternative;
-pub use crate::host::host;
+use crate::flaw::{CertFileError, PemKind};
+pub use crate::host::parse_host;
+use crate::host::subject_alt_name;
 use crate::identity::{self, Identity, Role};
-use crate::pem::{certificates, keys};
+use crate::pem::{parse_certificates, parse_keys};
 
 /// How far the start of a certificate's validity is backdated, because the clocks of machines that
 /// are set up together differ slightly.
-const BEGINS_EARLIER: Duration = Duration::from_hours(1);
+const BACKDATE: Duration = Duration::from_hours(1);
 
 /// The latest expiry time that a certificate can have, relative to the Unix epoch: the last second
 /// of the year 9999.
-pub const LAST_END: Duration = Duration::from_secs(253_402_300_799);
+pub const EXPIRY_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 /// The CA of a cluster, including its private key.
 #[derive(Debug)]
 pub struct Authority {
     cluster: String,
-    ends: SystemTime,
+    expiry: SystemTime,
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 /// A newly issued certificate and its private key.
 #[derive(Clone)]
-pub struct Made {
+pub struct IssuedCert {
     /// The certificate in PEM format.
     pub cert: String,
     /// The private key in PEM format.
     pub key: String,
 }
 
-fn failed(error: rcgen::Error) -> TlsError {
-    TlsError::Refused(error.to_string())
+fn rcgen_error(error: rcgen::Error) -> TlsError {
+    TlsError::Invalid(error.to_string())
 }
 
 impl Authority {
     /// Creates the CA of a cluster, and writes `ca.crt` and `ca.key` to `dir`. Fails if those files
     /// already exist.
-    pub fn create(folder: &Path, cluster: &str, ends: SystemTime) -> Result<Self, TlsError> {
-        let key = KeyPair::generate().map_err(failed)?;
-        let mut params = params(&format!("Meridian CA of {cluster}"), ends)?;
+    pub fn create(dir: &Path, cluster: &str, expiry: SystemTime) -> Result<Self, TlsError> {
+        let key = KeyPair::generate().map_err(rcgen_error)?;
+        let mut params = base_params(&format!("Meridian CA of {cluster}"), expiry)?;
         // Store the cluster's name, which is needed later to issue certificates.
         let organization = DnType::OrganizationName;
         params.distinguished_name.push(organization, cluster);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pem = params.self_signed(&key).map_err(failed)?.pem();
-        let made = Made {
+        let pem = params.self_signed(&key).map_err(rcgen_error)?.pem();
+        let issued = IssuedCert {
             cert: pem.clone(),
             key: key.serialize_pem(),
         };
-        write(folder, "ca", &made, false)?;
+        write(dir, "ca", &issued, false)?;
         Ok(Self {
             cluster: cluster.to_owned(),
-            ends,
+            expiry,
             pem,
             issuer: Issuer::new(params, key),
         })
     }
 
     /// Loads the CA from `ca.crt` and `ca.key` in `dir`.
-    pub fn open(folder: &Path) -> Result<Self, TlsError> {
-        let (cert_path, key_path) = (folder.join("ca.crt"), folder.join("ca.key"));
+    pub fn open(dir: &Path) -> Result<Self, TlsError> {
+        let (cert_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
         let (pem, key) = (read(&cert_path, |_| true)?, read(&key_path, |_| true)?);
-        let key = signing(&key_path, &key)?;
-        let cert = certificates(&cert_path, &pem)?.swap_remove(0);
-        let found = Description::of(&cert).filter(|found| found.identity.is_none());
-        let found =
-            found.ok_or_else(|| TlsError::damaged(&cert_path, "is not a CA certificate"))?;
-        if found.cluster.is_empty() {
-            let what = "has no cluster name in the organization (O) field of its subject: use a CA certificate that has one, or \
+        let key = parse_signing_key(&key_path, &key)?;
+        let cert = parse_certificates(&cert_path, &pem)?.swap_remove(0);
+        let description =
+            CertInfo::from_der(&cert).filter(|description| description.identity.is_none());
+        let description =
+            description.ok_or_else(|| TlsError::damaged(&cert_path, "is not a CA certificate"))?;
+        if description.cluster.is_empty() {
+            let problem = "has no cluster name in the organization (O) field of its subject: use a CA certificate that has one, or \
                 create a CA with `kv certs init CLUSTER`";
-            return Err(TlsError::damaged(&cert_path, what));
+            return Err(TlsError::damaged(&cert_path, problem));
         }
         if identity::public_key(&cert).as_deref() != Some(key.der_bytes()) {
             return Err(TlsError::damaged(
@@ -97,10 +98,10 @@ impl Authority {
             ));
         }
         Ok(Self {
-            cluster: found.cluster,
-            ends: found.ends,
+            cluster: description.cluster,
+            expiry: description.expiry,
             pem: String::from_utf8_lossy(&pem).into_owned(),
-            issuer: Issuer::from_ca_cert_der(&cert, key).map_err(failed)?,
+            issuer: Issuer::from_ca_cert_der(&cert, key).map_err(rcgen_error)?,
         })
     }
 
@@ -110,8 +111,8 @@ impl Authority {
     }
 
     /// Returns the expiry time of the CA's certificate.
-    pub const fn ends(&self) -> SystemTime {
-        self.ends
+    pub const fn expiry(&self) -> SystemTime {
+        self.expiry
     }
 
     /// Returns the CA's certificate in PEM format.
@@ -125,32 +126,32 @@ impl Authority {
         &self,
         identity: &Identity,
         hosts: &[String],
-        ends: SystemTime,
-    ) -> Result<Made, TlsError> {
-        let key = KeyPair::generate().map_err(failed)?;
-        let mut params = params(identity.name(), ends)?;
+        expiry: SystemTime,
+    ) -> Result<IssuedCert, TlsError> {
+        let key = KeyPair::generate().map_err(rcgen_error)?;
+        let mut params = base_params(identity.name(), expiry)?;
         for uri in [Some(identity.uri()), identity.life_uri()]
             .into_iter()
             .flatten()
         {
-            let uri = Ia5String::try_from(uri).map_err(failed)?;
+            let uri = Ia5String::try_from(uri).map_err(rcgen_error)?;
             params.subject_alt_names.push(SanType::URI(uri));
         }
         for host in hosts {
-            let known = alternative(host);
+            let san = subject_alt_name(host);
             let invalid =
-                || TlsError::Refused(format!("{host:?} is not a valid DNS name or IP address"));
-            let known = known.ok_or_else(invalid)?;
-            params.subject_alt_names.push(known);
+                || TlsError::Invalid(format!("{host:?} is not a valid DNS name or IP address"));
+            let san = san.ok_or_else(invalid)?;
+            params.subject_alt_names.push(san);
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if identity.role() == Role::Node {
-            let serves = ExtendedKeyUsagePurpose::ServerAuth;
-            params.extended_key_usages.push(serves);
+            let server_auth = ExtendedKeyUsagePurpose::ServerAuth;
+            params.extended_key_usages.push(server_auth);
         }
-        let signed = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        Ok(Made {
+        let signed = params.signed_by(&key, &self.issuer).map_err(rcgen_error)?;
+        Ok(IssuedCert {
             cert: signed.pem(),
             key: key.serialize_pem(),
         })
@@ -158,55 +159,60 @@ impl Authority {
 }
 
 /// Parses the CA's signing key.
-fn signing(path: &Path, text: &[u8]) -> Result<KeyPair, TlsError> {
-    let key = keys(path, text)?.swap_remove(0);
+fn parse_signing_key(path: &Path, text: &[u8]) -> Result<KeyPair, TlsError> {
+    let key = parse_keys(path, text)?.swap_remove(0);
     KeyPair::try_from(&key).map_err(|_other| {
-        let told = Flaw::Form.told(path, Wanted::Key);
-        TlsError::damaged(path, told)
+        let problem = CertFileError::NotPkcs8.message(path, PemKind::Key);
+        TlsError::damaged(path, problem)
     })
 }
 
-fn params(name: &str, ends: SystemTime) -> Result<CertificateParams, TlsError> {
-    if ends > SystemTime::UNIX_EPOCH + LAST_END {
-        let what =
+fn base_params(name: &str, expiry: SystemTime) -> Result<CertificateParams, TlsError> {
+    if expiry > SystemTime::UNIX_EPOCH + EXPIRY_MAX {
+        let problem =
             "the certificate would expire after the year 9999: choose a shorter validity period";
-        return Err(TlsError::Refused(what.to_owned()));
+        return Err(TlsError::Invalid(problem.to_owned()));
     }
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = (SystemTime::now() - BEGINS_EARLIER).into();
-    params.not_after = ends.into();
+    params.not_before = (SystemTime::now() - BACKDATE).into();
+    params.not_after = expiry.into();
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
 /// Writes `NAME.crt` and `NAME.key` to `dir`, and returns the path of the certificate. Only the
 /// owner can read the key. Each file is written atomically.
-pub fn write(folder: &Path, name: &str, made: &Made, replace: bool) -> Result<PathBuf, TlsError> {
-    let cert = folder.join(format!("{name}.crt"));
-    let key = folder.join(format!("{name}.key"));
-    put(&key, &made.key, 0o600, replace)?;
-    put(&cert, &made.cert, 0o644, replace)?;
+pub fn write(
+    dir: &Path,
+    name: &str,
+    issued: &IssuedCert,
+    replace: bool,
+) -> Result<PathBuf, TlsError> {
+    let cert = dir.join(format!("{name}.crt"));
+    let key = dir.join(format!("{name}.key"));
+    write_atomically(&key, &issued.key, 0o600, replace)?;
+    write_atomically(&cert, &issued.cert, 0o644, replace)?;
     Ok(cert)
 }
 
-fn put(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), TlsError> {
-    let written = || {
+fn write_atomically(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), TlsError> {
+    let write_file = || {
         if !replace && path.exists() {
             return Err(io::Error::from(io::ErrorKind::AlreadyExists));
         }
-        let new = path.with_extension(format!("new-{}", std::process::id()));
+        let temp_path = path.with_extension(format!("new-{}", std::process::id()));
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(mode)
-            .open(&new)?;
+            .open(&temp_path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&new, path)
+        fs::rename(&temp_path, path)
     };
-    written().map_err(|source| TlsError::Write {
+    write_file().map_err(|source| TlsError::Write {
         path: path.to_owned(),
         source,
     })

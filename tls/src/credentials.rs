@@ -8,21 +8,21 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::files::{Contents, Files, TlsError};
+use crate::files::{CertFiles, FileContents, TlsError};
 use crate::identity::{self, Identity};
-use crate::pem::{certificates, keys};
+use crate::pem::{parse_certificates, parse_keys};
 use crate::provider;
 
-const DAMAGED: &str =
+const DAMAGED_MESSAGE: &str =
     "is damaged and cannot be parsed as an X.509 certificate: replace it with an intact copy";
 
 /// The local certificate, together with its private key.
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct OwnCert {
     /// The identity that the certificate was issued to.
     pub identity: Identity,
     /// The expiry time of the certificate.
-    pub ends: SystemTime,
+    pub expiry: SystemTime,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
@@ -31,41 +31,41 @@ pub struct Own {
 pub struct Credentials {
     pub(crate) roots: Arc<RootCertStore>,
     /// The certificate to present, or `None` for an anonymous client.
-    pub own: Option<Own>,
+    pub own: Option<OwnCert>,
 }
 
 impl Credentials {
     /// Reads and parses the files. Expiry is not checked here, because the peer rejects an expired
     /// certificate.
-    pub fn load(files: &Files) -> Result<Self, TlsError> {
+    pub fn load(files: &CertFiles) -> Result<Self, TlsError> {
         Self::parse(files, &files.read()?)
     }
 
-    pub(crate) fn parse(files: &Files, contents: &Contents) -> Result<Self, TlsError> {
+    pub(crate) fn parse(files: &CertFiles, contents: &FileContents) -> Result<Self, TlsError> {
         let own = match (&files.cert, &contents.own) {
-            (Some(path), Some((cert, key))) => Some(own(path, cert, key)?),
+            (Some(path), Some((cert, key))) => Some(parse_own_cert(path, cert, key)?),
             (None, _) | (_, None) => None,
         };
         Ok(Self {
-            roots: Arc::new(roots(&files.ca, &contents.ca)?),
+            roots: Arc::new(parse_roots(&files.ca, &contents.ca)?),
             own,
         })
     }
 }
 
-fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
+fn parse_roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path, pem)? {
+    for certificate in parse_certificates(path, pem)? {
         let added = roots.add(certificate);
-        added.map_err(|_unlike_a_certificate| TlsError::damaged(path, DAMAGED))?;
+        added.map_err(|_invalid| TlsError::damaged(path, DAMAGED_MESSAGE))?;
     }
     Ok(roots)
 }
 
-fn own(path: &Path, cert: &[u8], key: &[u8]) -> Result<Own, TlsError> {
-    let chain = certificates(path, cert)?;
-    let read = chain.first().and_then(identity::read);
-    let (identity, ends) = read.ok_or_else(|| TlsError::damaged(path, DAMAGED))?;
+fn parse_own_cert(path: &Path, cert: &[u8], key: &[u8]) -> Result<OwnCert, TlsError> {
+    let chain = parse_certificates(path, cert)?;
+    let parsed = chain.first().and_then(identity::parse_cert);
+    let (identity, expiry) = parsed.ok_or_else(|| TlsError::damaged(path, DAMAGED_MESSAGE))?;
     let identity = identity.ok_or_else(|| {
         TlsError::damaged(
             path,
@@ -74,28 +74,32 @@ fn own(path: &Path, cert: &[u8], key: &[u8]) -> Result<Own, TlsError> {
         )
     })?;
     let key_path = path.with_extension("key");
-    Ok(Own {
+    Ok(OwnCert {
         identity,
-        ends,
-        key: Arc::new(fitting(&key_path, &chain, keys(&key_path, key)?)?),
+        expiry,
+        key: Arc::new(find_matching_key(
+            &key_path,
+            &chain,
+            parse_keys(&key_path, key)?,
+        )?),
     })
 }
 
 /// Pairs the certificate chain with the one key in `keys` that matches it.
-fn fitting(
+fn find_matching_key(
     path: &Path,
     chain: &[CertificateDer<'static>],
     keys: Vec<PrivateKeyDer<'static>>,
 ) -> Result<CertifiedKey, TlsError> {
     let count = keys.len();
-    let mut is_taken = false;
+    let mut is_supported = false;
     for key in keys {
         match CertifiedKey::from_der(chain.to_vec(), key, &provider()) {
-            Ok(fitting) => return Ok(fitting),
-            Err(error) => is_taken |= matches!(error, Error::InconsistentKeys(_)),
+            Ok(certified) => return Ok(certified),
+            Err(error) => is_supported |= matches!(error, Error::InconsistentKeys(_)),
         }
     }
-    let what = match (count, is_taken) {
+    let problem = match (count, is_supported) {
         (_, false) => {
             "contains an unsupported type of private key: use Ed25519, ECDSA, or RSA with at least 2048 bits"
         }
@@ -106,5 +110,5 @@ fn fitting(
             "contains several keys, but none matches the certificate: install the key that was created with the certificate"
         }
     };
-    Err(TlsError::damaged(path, what))
+    Err(TlsError::damaged(path, problem))
 }

@@ -10,11 +10,11 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::files::{self, TlsError};
 use crate::identity::{self, Identity};
-use crate::pem::certificates;
+use crate::pem::parse_certificates;
 
 /// The holder, cluster, hosts and expiry time of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
+pub struct CertInfo {
     /// The holder of the certificate, or `None` for a CA certificate.
     pub identity: Option<Identity>,
     /// The name of the cluster. It is empty for a third-party CA that does not name a cluster.
@@ -22,10 +22,10 @@ pub struct Description {
     /// The DNS names and IP addresses against which third-party clients verify the certificate.
     pub hosts: Vec<String>,
     /// The expiry time of the certificate.
-    pub ends: SystemTime,
+    pub expiry: SystemTime,
 }
 
-impl Description {
+impl CertInfo {
     /// Reads the first certificate in a file.
     pub fn read(path: &Path) -> Result<Self, TlsError> {
         Ok(Self::read_all(path)?.swap_remove(0))
@@ -34,22 +34,19 @@ impl Description {
     /// Reads all certificates in a file, except for intermediate ones. There is only one, unless
     /// the file lists several CAs during a CA rotation.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, TlsError> {
-        let certificates = certificates(path, &files::read(path, |_| true)?)?;
-        let described = certificates.iter().map(Self::of);
-        let mut described: Vec<Self> = described.collect::<Option<_>>().ok_or_else(|| {
+        let certificates = parse_certificates(path, &files::read(path, |_| true)?)?;
+        let infos = certificates.iter().map(Self::from_der);
+        let mut infos: Vec<Self> = infos.collect::<Option<_>>().ok_or_else(|| {
             TlsError::damaged(path, "is not a Meridian node, user or CA certificate")
         })?;
-        if described
-            .first()
-            .is_some_and(|first| first.identity.is_some())
-        {
-            described.truncate(1);
+        if infos.first().is_some_and(|first| first.identity.is_some()) {
+            infos.truncate(1);
         }
-        Ok(described)
+        Ok(infos)
     }
 
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let (identity, ends) = identity::read(certificate)?;
+    pub(crate) fn from_der(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let (identity, expiry) = identity::parse_cert(certificate)?;
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let cluster = match &identity {
             Some(identity) => identity.cluster().to_owned(),
@@ -60,7 +57,7 @@ impl Description {
             identity,
             cluster,
             hosts: hosts(&parsed),
-            ends,
+            expiry,
         })
     }
 }
@@ -81,8 +78,8 @@ fn hosts(certificate: &X509Certificate<'_>) -> Vec<String> {
         let GeneralName::IPAddress(bytes) = name else {
             return None;
         };
-        let four = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-        let address = four.or_else(|_longer| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+        let ipv4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+        let address = ipv4.or_else(|_longer| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
         address.ok().map(|address| address.to_string())
     });
     hosts.collect()

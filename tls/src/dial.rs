@@ -31,11 +31,11 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
 use crate::credentials::Credentials;
-use crate::explained::Explained;
+use crate::explained::DiagnosticStream;
 use crate::identity::{self, Role};
-use crate::keeper::Keeper;
+use crate::keeper::CertReloader;
 use crate::provider;
-use crate::trouble::Trouble;
+use crate::trouble::HandshakeError;
 
 /// The timeout for the TCP connection, which is the same as for plaintext connections. A running
 /// machine accepts within one round trip, and the timeout allows for one lost packet.
@@ -46,35 +46,43 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the server's first bytes. A node sends its HTTP/2 settings within one round
 /// trip.
-const FIRST_TIMEOUT: Duration = Duration::from_millis(800);
-const FIRST_BYTES_MAX: usize = 1024;
+const FIRST_READ_TIMEOUT: Duration = Duration::from_millis(800);
+const FIRST_READ_BYTES_MAX: usize = 1024;
 
 /// Opens TLS connections to a node.
 #[derive(Clone, Debug)]
-pub struct Dial {
+pub struct Dialer {
     /// The source of the trusted CAs and of the certificate to present.
-    pub keeper: Arc<Keeper>,
+    pub reloader: Arc<CertReloader>,
     /// The name of the node that the server must identify as. If `None`, any node of the cluster is
     /// accepted.
     pub node: Option<String>,
 }
 
-impl Dial {
+impl Dialer {
     /// Connects to `authority` (`HOST:PORT`) and performs the TLS handshake.
     ///
     /// # Errors
     /// Fails if the server is unreachable or is not the expected node. [`HandshakeError::from_io`]
     /// distinguishes these cases.
-    pub async fn connect(&self, authority: &str) -> io::Result<Explained<TlsStream<TcpStream>>> {
+    pub async fn connect(
+        &self,
+        authority: &str,
+    ) -> io::Result<DiagnosticStream<TlsStream<TcpStream>>> {
         let stream = connect_plain(authority).await?;
-        let config = config(&self.keeper.current(), self.node.clone());
+        let config = client_config(&self.reloader.current(), self.node.clone());
         let config = config.map_err(io::Error::other)?;
-        let connecting = TlsConnector::from(Arc::new(config)).connect(name(authority), stream);
+        let connecting = TlsConnector::from(Arc::new(config)).connect(sni_name(authority), stream);
         let stream = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
-            Ok(connected) => connected.map_err(Trouble::explain)?,
-            Err(_elapsed) => return Err(io::Error::new(io::ErrorKind::TimedOut, Trouble::Late)),
+            Ok(connected) => connected.map_err(HandshakeError::explain)?,
+            Err(_elapsed) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    HandshakeError::Timeout,
+                ));
+            }
         };
-        heard(stream).await
+        await_first_bytes(stream).await
     }
 }
 
@@ -107,15 +115,17 @@ pub async fn connect_plain(authority: &str) -> io::Result<TcpStream> {
 /// In TLS 1.3 the server verifies that certificate after the client considers the handshake
 /// complete. Without this wait, a rejection would fail the first call without a reason. A node
 /// always sends first. If the server sends nothing, the stream is returned anyway.
-async fn heard(mut stream: TlsStream<TcpStream>) -> io::Result<Explained<TlsStream<TcpStream>>> {
-    let mut first = vec![0; FIRST_BYTES_MAX];
-    let read = match timeout(FIRST_TIMEOUT, stream.read(&mut first)).await {
+async fn await_first_bytes(
+    mut stream: TlsStream<TcpStream>,
+) -> io::Result<DiagnosticStream<TlsStream<TcpStream>>> {
+    let mut first = vec![0; FIRST_READ_BYTES_MAX];
+    let read = match timeout(FIRST_READ_TIMEOUT, stream.read(&mut first)).await {
         Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-        Ok(read) => read.map_err(Trouble::explain)?,
+        Ok(read) => read.map_err(HandshakeError::explain)?,
         Err(_elapsed) => 0,
     };
     first.truncate(read);
-    Ok(Explained::after(first, stream))
+    Ok(DiagnosticStream::new(first, stream))
 }
 
 /// Wraps a `connect` function in the connector service that a gRPC transport uses to open
@@ -138,16 +148,19 @@ where
 
 /// Returns the server name to send as SNI, for proxies that route by name. This crate does not
 /// verify it.
-fn name(authority: &str) -> ServerName<'static> {
+fn sni_name(authority: &str) -> ServerName<'static> {
     let host = authority
         .rsplit_once(':')
         .map_or(authority, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let named = ServerName::try_from(host.to_owned());
-    named.unwrap_or_else(|_other| ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
+    let parsed = ServerName::try_from(host.to_owned());
+    parsed.unwrap_or_else(|_other| ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-fn config(credentials: &Credentials, node: Option<String>) -> Result<ClientConfig, rustls::Error> {
+fn client_config(
+    credentials: &Credentials,
+    node: Option<String>,
+) -> Result<ClientConfig, rustls::Error> {
     let own = credentials.own.as_ref();
     let verifier = NodeVerifier {
         roots: Arc::clone(&credentials.roots),
@@ -161,8 +174,8 @@ fn config(credentials: &Credentials, node: Option<String>) -> Result<ClientConfi
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match own {
         Some(own) => {
-            let shown = SingleCertAndKey::from(Arc::clone(&own.key));
-            builder.with_client_cert_resolver(Arc::new(shown))
+            let resolver = SingleCertAndKey::from(Arc::clone(&own.key));
+            builder.with_client_cert_resolver(Arc::new(resolver))
         }
         None => builder.with_no_client_auth(),
     };
@@ -182,11 +195,11 @@ struct NodeVerifier {
 }
 
 impl NodeVerifier {
-    fn is_meant(&self, certificate: &CertificateDer<'_>) -> bool {
-        let identity = identity::read(certificate).and_then(|(identity, _)| identity);
+    fn is_expected_node(&self, certificate: &CertificateDer<'_>) -> bool {
+        let identity = identity::parse_cert(certificate).and_then(|(identity, _)| identity);
         identity.is_some_and(|found| {
-            let same = |wanted: &Option<String>, found: &str| {
-                wanted.as_ref().is_none_or(|wanted| wanted == found)
+            let same = |expected: &Option<String>, found: &str| {
+                expected.as_ref().is_none_or(|expected| expected == found)
             };
             found.role() == Role::Node
                 && same(&self.cluster, found.cluster())
@@ -212,7 +225,7 @@ impl ServerCertVerifier for NodeVerifier {
             now,
             self.algorithms.all,
         )?;
-        if self.is_meant(end_entity) {
+        if self.is_expected_node(end_entity) {
             Ok(ServerCertVerified::assertion())
         } else {
             Err(CertificateError::NotValidForName.into())

@@ -7,44 +7,44 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::trouble::Trouble;
+use crate::trouble::HandshakeError;
 
 /// A stream that first returns the bytes that were read ahead, and that converts TLS read errors
 /// into a `HandshakeError`.
 #[derive(Debug)]
-pub struct Explained<S> {
+pub struct DiagnosticStream<S> {
     /// The bytes that were read ahead and not yet returned, in reverse order.
-    first: Vec<u8>,
+    buffered: Vec<u8>,
     stream: S,
 }
 
-impl<S> Explained<S> {
-    pub(crate) fn after(mut first: Vec<u8>, stream: S) -> Self {
-        first.reverse();
-        Self { first, stream }
+impl<S> DiagnosticStream<S> {
+    pub(crate) fn new(mut buffered: Vec<u8>, stream: S) -> Self {
+        buffered.reverse();
+        Self { buffered, stream }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Explained<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for DiagnosticStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.first.is_empty() {
+        if !self.buffered.is_empty() {
             while buffer.remaining() > 0
-                && let Some(byte) = self.first.pop()
+                && let Some(byte) = self.buffered.pop()
             {
                 buffer.put_slice(&[byte]);
             }
             return Poll::Ready(Ok(()));
         }
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        read.map_err(Trouble::explain)
+        read.map_err(HandshakeError::explain)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Explained<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for DiagnosticStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -33,12 +33,12 @@ pub enum TlsError {
         source: io::Error,
     },
     /// A file has invalid contents.
-    #[error("{} {what}", path.display())]
+    #[error("{} {problem}", path.display())]
     Damaged {
         /// The path of the file.
         path: PathBuf,
         /// A description of the problem, worded to follow the path.
-        what: String,
+        problem: String,
     },
     /// The private key is accessible to other users.
     #[error(
@@ -46,7 +46,7 @@ pub enum TlsError {
         path.display(),
         path.display()
     )]
-    Exposed {
+    KeyExposed {
         /// The path of the key.
         path: PathBuf,
     },
@@ -55,25 +55,25 @@ pub enum TlsError {
         "expected the path of a certificate file, but got the contents of a certificate or key: save the certificate and its key in \
          one directory as NAME.crt and NAME.key, then pass the path of the .crt file"
     )]
-    NoPath,
+    NotAPath,
     /// The files could be parsed, but the certificate is not acceptable.
     #[error("invalid TLS certificate: {0}")]
-    Refused(String),
+    Invalid(String),
 }
 
 impl TlsError {
-    pub(crate) fn damaged(path: &Path, what: impl Into<String>) -> Self {
+    pub(crate) fn damaged(path: &Path, problem: impl Into<String>) -> Self {
         Self::Damaged {
             path: path.to_owned(),
-            what: what.into(),
+            problem: problem.into(),
         }
     }
 
     /// Returns the error for a failed read. If the supposed path is actually a private key or
     /// certificate, the error omits it so that no key is disclosed.
     fn unreadable(path: &Path, source: io::Error) -> Self {
-        if flaw::is_content(&path.to_string_lossy()) {
-            return Self::NoPath;
+        if flaw::is_key_material(&path.to_string_lossy()) {
+            return Self::NotAPath;
         }
         Self::Read {
             path: path.to_owned(),
@@ -85,7 +85,7 @@ impl TlsError {
 /// The paths of the TLS files of one side of a connection: the CA certificate and, optionally, the
 /// local certificate with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Files {
+pub struct CertFiles {
     /// The path of the CA certificate.
     pub ca: PathBuf,
     /// The path of the certificate to present, if any.
@@ -94,15 +94,15 @@ pub struct Files {
 
 /// The unparsed contents of the TLS files.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct FileContents {
     pub(crate) ca: Vec<u8>,
     pub(crate) own: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Files {
+impl CertFiles {
     /// Uses the certificate `cert`, with its key and the CA certificate in the same directory: for
     /// example `alice.crt`, `alice.key` and `ca.crt`.
-    pub fn beside(cert: impl Into<PathBuf>) -> Self {
+    pub fn from_cert(cert: impl Into<PathBuf>) -> Self {
         let cert = cert.into();
         Self {
             ca: cert.with_file_name("ca.crt"),
@@ -118,36 +118,36 @@ impl Files {
         }
     }
 
-    pub(crate) fn read(&self) -> Result<Contents, TlsError> {
+    pub(crate) fn read(&self) -> Result<FileContents, TlsError> {
         let own = |cert: &PathBuf| {
             let key = cert.with_extension("key");
-            Ok((read(cert, |_| true)?, read(&key, is_ours_alone)?))
+            Ok((read(cert, |_| true)?, read(&key, is_private)?))
         };
         // Read the certificate first, if there is one, because the CA's path is derived from its
         // path.
         let own = self.cert.as_ref().map(own).transpose()?;
         let ca = read(&self.ca, |_| true)?;
-        Ok(Contents { ca, own })
+        Ok(FileContents { ca, own })
     }
 }
 
-pub(crate) fn read(path: &Path, may_be_read: fn(&Metadata) -> bool) -> Result<Vec<u8>, TlsError> {
-    let failed = |source| TlsError::unreadable(path, source);
-    let file = fs::File::open(path).map_err(failed)?;
-    if !may_be_read(&file.metadata().map_err(failed)?) {
-        return Err(TlsError::Exposed {
+pub(crate) fn read(path: &Path, has_safe_mode: fn(&Metadata) -> bool) -> Result<Vec<u8>, TlsError> {
+    let read_error = |source| TlsError::unreadable(path, source);
+    let file = fs::File::open(path).map_err(read_error)?;
+    if !has_safe_mode(&file.metadata().map_err(read_error)?) {
+        return Err(TlsError::KeyExposed {
             path: path.to_owned(),
         });
     }
     let mut bytes = Vec::new();
     let read = file.take(FILE_BYTES_MAX).read_to_end(&mut bytes);
-    read.map_err(failed)?;
+    read.map_err(read_error)?;
     Ok(bytes)
 }
 
 /// Returns whether no other user can access the key file. A file that root owns may be
 /// group-readable, so that root can provide it to a service.
-fn is_ours_alone(key: &Metadata) -> bool {
-    let others = if key.uid() == 0 { 0o037 } else { 0o077 };
-    key.mode() & others == 0
+fn is_private(key: &Metadata) -> bool {
+    let forbidden_bits = if key.uid() == 0 { 0o037 } else { 0o077 };
+    key.mode() & forbidden_bits == 0
 }

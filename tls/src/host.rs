@@ -8,7 +8,7 @@ use rustls_pki_types::DnsName;
 
 /// Converts `host` into a subject alternative name. Returns `None` if it is neither a DNS name nor
 /// an IP address.
-pub(crate) fn alternative(host: &str) -> Option<SanType> {
+pub(crate) fn subject_alt_name(host: &str) -> Option<SanType> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Some(SanType::IpAddress(address));
     }
@@ -23,22 +23,22 @@ pub(crate) fn alternative(host: &str) -> Option<SanType> {
 /// # Errors
 /// Fails for any other text, such as an address with a port. The message suggests the correct
 /// value.
-pub fn host(text: &str) -> Result<String, String> {
-    if alternative(text).is_some() {
+pub fn parse_host(text: &str) -> Result<String, String> {
+    if subject_alt_name(text).is_some() {
         return Ok(text.to_owned());
     }
     let rest = text.split_once("://").map_or(text, |(_scheme, rest)| rest);
     let rest = rest.split('/').next().unwrap_or(rest);
     let bracketed = rest.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-    let meant = match (bracketed, rest.rsplit_once(':')) {
+    let suggestion = match (bracketed, rest.rsplit_once(':')) {
         (Some((address, _port)), _) => address,
         (None, Some((name, _port))) => name,
         (None, None) => rest.trim_end_matches('.'),
     };
-    let what = "is not a valid DNS name or IP address";
-    Err(match alternative(meant) {
-        Some(_) => format!("{text:?} {what}: use {meant}"),
-        None => format!("{text:?} {what}: use a value such as n1.example.com or 10.0.0.1"),
+    let problem = "is not a valid DNS name or IP address";
+    Err(match subject_alt_name(suggestion) {
+        Some(_) => format!("{text:?} {problem}: use {suggestion}"),
+        None => format!("{text:?} {problem}: use a value such as n1.example.com or 10.0.0.1"),
     })
 }
 
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_are_taken_and_what_stands_around_them_is_told_apart() {
+    fn valid_hosts_are_accepted_and_invalid_ones_get_a_suggestion() {
         for good in [
             "n1",
             "n1.example.com",
@@ -56,9 +56,9 @@ mod tests {
             "::1",
             "a_b",
         ] {
-            assert_eq!(host(good).as_deref(), Ok(good));
+            assert_eq!(parse_host(good).as_deref(), Ok(good));
         }
-        for (bad, meant) in [
+        for (bad, suggestion) in [
             ("https://n1:7400", "use n1"),
             ("n1:7400", "use n1"),
             ("http://10.0.0.1/metrics", "use 10.0.0.1"),
@@ -69,8 +69,11 @@ mod tests {
             ("10.0.0", "as n1.example.com"),
             ("-n1", "as n1.example.com"),
         ] {
-            let told = host(bad).unwrap_err();
-            assert!(told.ends_with(meant) || told.contains(meant), "{told}");
+            let message = parse_host(bad).unwrap_err();
+            assert!(
+                message.ends_with(suggestion) || message.contains(suggestion),
+                "{message}"
+            );
         }
     }
 }

@@ -12,7 +12,7 @@ const SCHEME: &str = "meridian://";
 
 /// The prefix of a second URI that carries the holder's revocation number, if that number is not 0.
 /// Releases without revocation ignore this URI.
-const LIFE: &str = "urn:meridian:life:";
+const LIFE_URI_PREFIX: &str = "urn:meridian:life:";
 
 /// Maximum length of the name of a cluster or of a certificate's holder.
 const NAME_BYTES_MAX: usize = 63;
@@ -31,7 +31,7 @@ pub enum Role {
 impl Role {
     const ALL: [Self; 3] = [Self::Node, Self::User, Self::Operator];
 
-    const fn word(self) -> &'static str {
+    const fn as_str(self) -> &'static str {
         match self {
             Self::Node => "node",
             Self::User => "user",
@@ -58,8 +58,8 @@ impl Identity {
     /// Creates an identity with the revocation number 0. Returns `None` if `cluster` or `name` is
     /// not a valid name.
     pub fn new(cluster: &str, role: Role, name: &str) -> Option<Self> {
-        let all_plain = is_plain(cluster) && is_plain(name);
-        all_plain.then(|| Self {
+        let is_valid = is_valid_name(cluster) && is_valid_name(name);
+        is_valid.then(|| Self {
             cluster: cluster.to_owned(),
             role,
             name: name.to_owned(),
@@ -69,7 +69,7 @@ impl Identity {
 
     /// Returns this identity with the revocation number `life`.
     #[must_use]
-    pub fn of_life(self, life: u32) -> Self {
+    pub fn with_life(self, life: u32) -> Self {
         Self { life, ..self }
     }
 
@@ -80,14 +80,14 @@ impl Identity {
 
     /// Returns whether both identities have the same cluster, role and name, regardless of their
     /// revocation numbers.
-    pub fn is_of(&self, other: &Self) -> bool {
-        self.clone().of_life(other.life) == *other
+    pub fn is_same_holder(&self, other: &Self) -> bool {
+        self.clone().with_life(other.life) == *other
     }
 
     /// Returns the URI that carries the revocation number in a certificate, or `None` for the
     /// number 0, which is omitted.
     pub fn life_uri(&self) -> Option<String> {
-        (self.life > 0).then(|| format!("{LIFE}{}", self.life))
+        (self.life > 0).then(|| format!("{LIFE_URI_PREFIX}{}", self.life))
     }
 
     /// Returns the name of the cluster.
@@ -107,14 +107,16 @@ impl Identity {
 
     /// Returns the URI that represents this identity in a certificate.
     pub fn uri(&self) -> String {
-        let (cluster, role, name) = (&self.cluster, self.role.word(), &self.name);
+        let (cluster, role, name) = (&self.cluster, self.role.as_str(), &self.name);
         format!("{SCHEME}{cluster}/{role}/{name}")
     }
 
     fn parse(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix(SCHEME)?.split('/');
         let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
-        let role = Role::ALL.into_iter().find(|known| known.word() == role)?;
+        let role = Role::ALL
+            .into_iter()
+            .find(|candidate| candidate.as_str() == role)?;
         match parts.next() {
             None => Self::new(cluster, role, name),
             Some(_) => None,
@@ -124,22 +126,24 @@ impl Identity {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.role.word(), self.name)
+        write!(f, "{} {}", self.role.as_str(), self.name)
     }
 }
 
 /// Returns whether `name` is valid. The characters are restricted because names appear in paths,
 /// log lines and tables.
-fn is_plain(name: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain)
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// Returns the Meridian identity in a certificate, if it has one, and its expiry time. Returns
 /// `None` if the certificate cannot be parsed.
-pub(crate) fn read(certificate: &CertificateDer<'_>) -> Option<(Option<Identity>, SystemTime)> {
+pub(crate) fn parse_cert(
+    certificate: &CertificateDer<'_>,
+) -> Option<(Option<Identity>, SystemTime)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let ends = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
+    let expiry_secs = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
     let names = parsed.subject_alternative_name().ok()?;
     let names = names.iter().flat_map(|names| &names.value.general_names);
     let uris = names.filter_map(|name| {
@@ -149,19 +153,24 @@ pub(crate) fn read(certificate: &CertificateDer<'_>) -> Option<(Option<Identity>
         Some(*uri)
     });
     let uris: Vec<&str> = uris.collect();
-    let identity = named(&uris);
-    Some((identity, SystemTime::UNIX_EPOCH + Duration::from_secs(ends)))
+    let identity = identity_from_uris(&uris);
+    Some((
+        identity,
+        SystemTime::UNIX_EPOCH + Duration::from_secs(expiry_secs),
+    ))
 }
 
 /// Returns the identity that a certificate's URIs specify. There must be exactly one identity, and
 /// at most one revocation number.
-fn named(uris: &[&str]) -> Option<Identity> {
+fn identity_from_uris(uris: &[&str]) -> Option<Identity> {
     let mut found = uris.iter().filter_map(|uri| Identity::parse(uri));
     let identity = found.next().filter(|_| found.next().is_none())?;
-    let mut lives = uris.iter().filter_map(|uri| uri.strip_prefix(LIFE));
+    let mut lives = uris
+        .iter()
+        .filter_map(|uri| uri.strip_prefix(LIFE_URI_PREFIX));
     match (lives.next(), lives.next()) {
         (None, _) => Some(identity),
-        (Some(life), None) => Some(identity.of_life(life.parse().ok()?)),
+        (Some(life), None) => Some(identity.with_life(life.parse().ok()?)),
         (Some(_), Some(_)) => None,
     }
 }
@@ -178,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_is_read_as_it_was_written() {
+    fn identity_round_trips_through_its_uri() {
         for role in Role::ALL {
             let identity = Identity::new("demo", role, "n_1.b-c").unwrap();
             assert_eq!(Identity::parse(&identity.uri()), Some(identity));
@@ -186,27 +195,33 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_of_one_life() {
+    fn certificate_has_one_identity_and_at_most_one_revocation_number() {
         let alice = Identity::new("demo", Role::User, "alice").unwrap();
         let uri = alice.uri();
-        let later = alice.clone().of_life(3);
+        let later = alice.clone().with_life(3);
         let life = later.life_uri().unwrap();
         assert_eq!(alice.life_uri(), None);
-        assert_eq!(named(&[&uri]), Some(alice.clone()));
-        assert_eq!(named(&[&uri, "https://example.com"]), Some(alice.clone()));
-        assert_eq!(named(&[&uri, &life]), Some(later.clone()));
-        assert!(later.is_of(&alice) && later != alice);
-        for unclear in [
+        assert_eq!(identity_from_uris(&[&uri]), Some(alice.clone()));
+        assert_eq!(
+            identity_from_uris(&[&uri, "https://example.com"]),
+            Some(alice.clone())
+        );
+        assert_eq!(identity_from_uris(&[&uri, &life]), Some(later.clone()));
+        assert!(later.is_same_holder(&alice) && later != alice);
+        for ambiguous in [
             &[&uri, &life, "urn:meridian:life:4"][..],
             &[&uri, "urn:meridian:life:x"],
         ] {
-            assert_eq!(named(unclear), None);
+            assert_eq!(identity_from_uris(ambiguous), None);
         }
-        assert_eq!(named(&[&uri, "meridian://demo/user/bob"]), None);
+        assert_eq!(
+            identity_from_uris(&[&uri, "meridian://demo/user/bob"]),
+            None
+        );
     }
 
     #[test]
-    fn what_is_no_identity_of_ours_is_nobody() {
+    fn malformed_uris_and_names_are_not_identities() {
         for uri in [
             "spiffe://demo/node/n1",
             "meridian://demo/node",

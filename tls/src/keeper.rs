@@ -3,50 +3,50 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use crate::credentials::Credentials;
-use crate::files::{Contents, Files, TlsError};
+use crate::files::{CertFiles, FileContents, TlsError};
 
 /// The result of polling the certificate files.
 #[derive(Debug)]
-pub enum Look {
+pub enum ReloadOutcome {
     /// The current credentials stay in use. The files are unchanged, or may still be partially
     /// written.
-    Same,
+    Unchanged,
     /// New credentials were loaded and are used from now on.
     Renewed(Arc<Credentials>),
 }
 
 /// Holds the current credentials, and reloads them when their files change.
 #[derive(Debug)]
-pub struct Keeper {
-    files: Files,
+pub struct CertReloader {
+    files: CertFiles,
     current: RwLock<Arc<Credentials>>,
-    seen: Mutex<Seen>,
+    last_poll: Mutex<LastPoll>,
 }
 
 /// The contents of the files at the last poll, and whether those contents have been validated.
-struct Seen {
-    contents: Option<Contents>,
-    judged: bool,
+struct LastPoll {
+    contents: Option<FileContents>,
+    is_validated: bool,
 }
 
-impl std::fmt::Debug for Seen {
+impl std::fmt::Debug for LastPoll {
     /// Omits the contents, because they include a private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Seen")
+        f.write_str("LastPoll")
     }
 }
 
-impl Keeper {
+impl CertReloader {
     /// Loads the initial credentials from `files`.
-    pub fn open(files: Files) -> Result<Self, TlsError> {
+    pub fn open(files: CertFiles) -> Result<Self, TlsError> {
         let contents = files.read()?;
         let credentials = Credentials::parse(&files, &contents)?;
         Ok(Self {
             files,
             current: RwLock::new(Arc::new(credentials)),
-            seen: Mutex::new(Seen {
+            last_poll: Mutex::new(LastPoll {
                 contents: Some(contents),
-                judged: true,
+                is_validated: true,
             }),
         })
     }
@@ -59,15 +59,18 @@ impl Keeper {
     /// Reloads the files immediately if they have changed and are valid. This suits clients that
     /// connect rarely and do not poll.
     pub fn refresh(&self) {
-        let Ok(found) = self.files.read() else {
+        let Ok(on_disk) = self.files.read() else {
             return;
         };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.contents.as_ref() != Some(&found)
-            && let Ok(credentials) = Credentials::parse(&self.files, &found)
+        let mut last_poll = self
+            .last_poll
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if last_poll.contents.as_ref() != Some(&on_disk)
+            && let Ok(credentials) = Credentials::parse(&self.files, &on_disk)
         {
             *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
-            seen.contents = Some(found);
+            last_poll.contents = Some(on_disk);
         }
     }
 
@@ -79,26 +82,29 @@ impl Keeper {
     /// # Errors
     /// Fails if the new files are invalid. The error is returned only once, and the previous
     /// credentials stay in use.
-    pub fn look(
+    pub fn poll(
         &self,
-        fits: impl Fn(&Credentials) -> Result<(), TlsError>,
-    ) -> Result<Look, TlsError> {
-        let found = self.files.read();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let contents = found.as_ref().ok();
-        if seen.contents.as_ref() != contents {
-            seen.contents = contents.cloned();
-            seen.judged = false;
-            return Ok(Look::Same);
+        validate: impl Fn(&Credentials) -> Result<(), TlsError>,
+    ) -> Result<ReloadOutcome, TlsError> {
+        let on_disk = self.files.read();
+        let mut last_poll = self
+            .last_poll
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let contents = on_disk.as_ref().ok();
+        if last_poll.contents.as_ref() != contents {
+            last_poll.contents = contents.cloned();
+            last_poll.is_validated = false;
+            return Ok(ReloadOutcome::Unchanged);
         }
-        if std::mem::replace(&mut seen.judged, true) {
-            return Ok(Look::Same);
+        if std::mem::replace(&mut last_poll.is_validated, true) {
+            return Ok(ReloadOutcome::Unchanged);
         }
-        let credentials = Credentials::parse(&self.files, &found?)?;
-        fits(&credentials)?;
+        let credentials = Credentials::parse(&self.files, &on_disk?)?;
+        validate(&credentials)?;
         let credentials = Arc::new(credentials);
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         *current = Arc::clone(&credentials);
-        Ok(Look::Renewed(credentials))
+        Ok(ReloadOutcome::Renewed(credentials))
     }
 }

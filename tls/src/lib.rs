@@ -38,16 +38,16 @@ mod taken;
 mod trouble;
 mod unsaid;
 
-pub use accept::{Accepted, Application, Shown, accept};
-pub use credentials::{Credentials, Own};
-pub use description::Description;
-pub use dial::{Dial, connect_plain, connector};
-pub use explained::Explained;
-pub use files::{Files, TlsError};
+pub use accept::{AcceptedStream, AppProtocol, PeerCert, accept};
+pub use credentials::{Credentials, OwnCert};
+pub use description::CertInfo;
+pub use dial::{Dialer, connect_plain, connector};
+pub use explained::DiagnosticStream;
+pub use files::{CertFiles, TlsError};
 pub use identity::{Identity, Role};
-pub use keeper::{Keeper, Look};
-pub use trouble::Trouble;
-pub use unsaid::{at_line, without_content};
+pub use keeper::{CertReloader, ReloadOutcome};
+pub use trouble::HandshakeError;
+pub use unsaid::{format_parse_error, redact_parse_error};
 
 use std::sync::{Arc, LazyLock};
 

@@ -6,30 +6,36 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::files::TlsError;
-use crate::flaw::{Flaw, Wanted};
+use crate::flaw::{CertFileError, PemKind};
 
 /// Parses all certificates in a file. Fails if there is none.
-pub(crate) fn certificates(
+pub(crate) fn parse_certificates(
     path: &Path,
     bytes: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) | Err(_) => Err(flawed(path, bytes, Wanted::Certificates)),
+        Ok(_) | Err(_) => Err(invalid_file_error(path, bytes, PemKind::Certificates)),
     }
 }
 
 /// Parses all private keys in a file. Fails if there is none.
-pub(crate) fn keys(path: &Path, bytes: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
+pub(crate) fn parse_keys(
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
     let found = PrivateKeyDer::pem_slice_iter(bytes).filter_map(Result::ok);
     let found: Vec<_> = found.collect();
     if found.is_empty() {
-        return Err(flawed(path, bytes, Wanted::Key));
+        return Err(invalid_file_error(path, bytes, PemKind::Key));
     }
     Ok(found)
 }
 
-fn flawed(path: &Path, bytes: &[u8], wanted: Wanted) -> TlsError {
-    TlsError::damaged(path, Flaw::of(bytes, wanted).told(path, wanted))
+fn invalid_file_error(path: &Path, bytes: &[u8], expected: PemKind) -> TlsError {
+    TlsError::damaged(
+        path,
+        CertFileError::diagnose(bytes, expected).message(path, expected),
+    )
 }

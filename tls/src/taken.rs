@@ -8,10 +8,10 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls_pki_types::UnixTime;
 
-use crate::credentials::{Credentials, Own};
+use crate::credentials::{Credentials, OwnCert};
 use crate::files::TlsError;
 use crate::provider;
-use crate::trouble::unfit;
+use crate::trouble::rejection_reason;
 
 impl Credentials {
     /// Checks that a node that trusts the CAs of `other` would accept this certificate, both as a
@@ -19,16 +19,17 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns the reason why the certificate would be rejected.
-    pub fn are_taken_by(&self, other: &Self) -> Result<(), TlsError> {
+    pub fn check_accepted_by(&self, other: &Self) -> Result<(), TlsError> {
         let Some(own) = &self.own else {
-            return Err(TlsError::Refused("no certificate is configured".to_owned()));
+            return Err(TlsError::Invalid("no certificate is configured".to_owned()));
         };
-        judged(own, other).map_err(|error| TlsError::Refused(unfit(&error).to_owned()))
+        verify_as_server_and_client(own, other)
+            .map_err(|error| TlsError::Invalid(rejection_reason(&error).to_owned()))
     }
 }
 
-fn judged(own: &Own, other: &Credentials) -> Result<(), Error> {
-    let (certificate, rest) = own
+fn verify_as_server_and_client(own: &OwnCert, other: &Credentials) -> Result<(), Error> {
+    let (certificate, intermediates) = own
         .key
         .cert
         .split_first()
@@ -37,12 +38,14 @@ fn judged(own: &Own, other: &Credentials) -> Result<(), Error> {
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(certificate)?,
         &other.roots,
-        rest,
+        intermediates,
         now,
         provider().signature_verification_algorithms.all,
     )?;
     let roots = Arc::clone(&other.roots);
-    let callers = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
-    let callers = callers.map_err(|error| Error::General(error.to_string()))?;
-    callers.verify_client_cert(certificate, rest, now).map(drop)
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
+    let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
+    verifier
+        .verify_client_cert(certificate, intermediates, now)
+        .map(drop)
 }

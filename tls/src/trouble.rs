@@ -7,115 +7,117 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 /// The cause of a failed TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Trouble {
+pub enum HandshakeError {
     /// The peer's certificate was issued by an untrusted CA.
-    OtherCa,
+    UntrustedCa,
     /// The peer's certificate has expired or is not valid yet.
     Expired,
     /// The peer's certificate does not belong to the expected node.
-    OtherName,
+    WrongIdentity,
     /// The peer uses plaintext, but this side expects TLS.
-    PlainText,
+    UnexpectedPlaintext,
     /// The peer uses TLS, but this side expects plaintext.
-    Tls,
+    UnexpectedTls,
     /// The peer rejected the local certificate because it does not trust the issuing CA.
-    OtherCaHere,
+    OwnCaUntrusted,
     /// The peer rejected the local certificate as expired.
-    ExpiredHere,
+    OwnCertExpired,
     /// The peer rejected the local certificate for another reason.
-    RefusedHere,
+    OwnCertRejected,
     /// The peer did not respond in time.
-    Late,
+    Timeout,
     /// The handshake failed for any other reason.
     Other,
 }
 
-impl Trouble {
+impl HandshakeError {
     /// Returns the label value that identifies this cause in metrics.
-    pub const fn word(self) -> &'static str {
+    pub const fn metric_label(self) -> &'static str {
         match self {
-            Self::OtherCa => "other_ca",
+            Self::UntrustedCa => "other_ca",
             Self::Expired => "expired",
-            Self::OtherName => "other_name",
-            Self::PlainText => "plain_text",
-            Self::Tls => "tls",
-            Self::OtherCaHere => "other_ca_here",
-            Self::ExpiredHere => "expired_here",
-            Self::RefusedHere => "refused_here",
-            Self::Late => "late",
+            Self::WrongIdentity => "other_name",
+            Self::UnexpectedPlaintext => "plain_text",
+            Self::UnexpectedTls => "tls",
+            Self::OwnCaUntrusted => "other_ca_here",
+            Self::OwnCertExpired => "expired_here",
+            Self::OwnCertRejected => "refused_here",
+            Self::Timeout => "late",
             Self::Other => "other",
         }
     }
 
     /// Returns whether a retry may succeed without any change to the certificates.
-    pub const fn may_pass(self) -> bool {
-        matches!(self, Self::Late | Self::Other)
+    pub const fn is_transient(self) -> bool {
+        matches!(self, Self::Timeout | Self::Other)
     }
 
-    const fn words(self) -> &'static str {
+    const fn message(self) -> &'static str {
         match self {
-            Self::OtherCa => {
+            Self::UntrustedCa => {
                 "the peer's certificate was issued by an untrusted CA: check that both sides use the same ca.crt"
             }
             Self::Expired => {
                 "the peer's certificate has expired or is not valid yet: renew it, or check the system clocks"
             }
-            Self::OtherName => {
+            Self::WrongIdentity => {
                 "the peer's certificate does not belong to the expected node and cluster"
             }
-            Self::PlainText => "the peer is not using TLS, but this side expects TLS",
-            Self::Tls => "the peer is using TLS, but this side expects a plaintext connection",
-            Self::OtherCaHere => "the peer does not trust the CA that issued our certificate",
-            Self::ExpiredHere => {
+            Self::UnexpectedPlaintext => "the peer is not using TLS, but this side expects TLS",
+            Self::UnexpectedTls => {
+                "the peer is using TLS, but this side expects a plaintext connection"
+            }
+            Self::OwnCaUntrusted => "the peer does not trust the CA that issued our certificate",
+            Self::OwnCertExpired => {
                 "the peer rejected our certificate as expired: renew it, or check the system clocks"
             }
-            Self::RefusedHere => "the peer rejected our certificate",
-            Self::Late => "the TLS handshake timed out",
+            Self::OwnCertRejected => "the peer rejected our certificate",
+            Self::Timeout => "the TLS handshake timed out",
             Self::Other => "the TLS handshake failed",
         }
     }
 
     /// Extracts the cause from a connection error. Returns `None` if the error did not come from
     /// TLS.
-    pub fn of(error: &io::Error) -> Option<Self> {
+    pub fn from_io(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
-        if let Some(known) = inner.downcast_ref::<Self>() {
-            return Some(*known);
+        if let Some(cause) = inner.downcast_ref::<Self>() {
+            return Some(*cause);
         }
-        Some(Self::of_tls(inner.downcast_ref::<Error>()?))
+        Some(Self::from_rustls(inner.downcast_ref::<Error>()?))
     }
 
-    fn of_tls(error: &Error) -> Self {
+    fn from_rustls(error: &Error) -> Self {
         match error {
-            Error::InvalidCertificate(error) => Self::of_certificate(error),
-            Error::InvalidMessage(_) => Self::PlainText,
-            Error::AlertReceived(alert) => Self::of_alert(*alert),
+            Error::InvalidCertificate(error) => Self::from_certificate_error(error),
+            Error::InvalidMessage(_) => Self::UnexpectedPlaintext,
+            Error::AlertReceived(alert) => Self::from_alert(*alert),
             _ => Self::Other,
         }
     }
 
-    fn of_certificate(error: &CertificateError) -> Self {
+    fn from_certificate_error(error: &CertificateError) -> Self {
         match error {
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::OtherCa,
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::UntrustedCa,
             CertificateError::Expired
             | CertificateError::ExpiredContext { .. }
             | CertificateError::NotValidYet
             | CertificateError::NotValidYetContext { .. } => Self::Expired,
             CertificateError::NotValidForName
             | CertificateError::InvalidPurpose
-            | CertificateError::InvalidPurposeContext { .. } => Self::OtherName,
+            | CertificateError::InvalidPurposeContext { .. } => Self::WrongIdentity,
             _ => Self::Other,
         }
     }
 
-    fn of_alert(alert: AlertDescription) -> Self {
+    fn from_alert(alert: AlertDescription) -> Self {
         match alert {
-            AlertDescription::UnknownCA | AlertDescription::DecryptError => Self::OtherCaHere,
-            AlertDescription::CertificateExpired => Self::ExpiredHere,
+            AlertDescription::UnknownCA | AlertDescription::DecryptError => Self::OwnCaUntrusted,
+            AlertDescription::CertificateExpired => Self::OwnCertExpired,
             AlertDescription::BadCertificate
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnsupportedCertificate
-            | AlertDescription::AccessDenied => Self::RefusedHere,
+            | AlertDescription::AccessDenied => Self::OwnCertRejected,
             _ => Self::Other,
         }
     }
@@ -123,8 +125,8 @@ impl Trouble {
     /// Replaces the message of a TLS error with that of its `HandshakeError`. Other errors are
     /// returned unchanged.
     pub(crate) fn explain(error: io::Error) -> io::Error {
-        match Self::of(&error) {
-            Some(trouble) => io::Error::new(error.kind(), trouble),
+        match Self::from_io(&error) {
+            Some(cause) => io::Error::new(error.kind(), cause),
             None => error,
         }
     }
@@ -132,7 +134,7 @@ impl Trouble {
 
 /// Returns the reason why other nodes would reject the local certificate, given the error from
 /// verifying it.
-pub(crate) fn unfit(error: &Error) -> &'static str {
+pub(crate) fn rejection_reason(error: &Error) -> &'static str {
     let Error::InvalidCertificate(error) = error else {
         return "the certificate failed verification, so other nodes would reject it";
     };
@@ -153,10 +155,10 @@ pub(crate) fn unfit(error: &Error) -> &'static str {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words())
+        f.write_str(self.message())
     }
 }
 
-impl std::error::Error for Trouble {}
+impl std::error::Error for HandshakeError {}

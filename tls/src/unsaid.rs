@@ -5,7 +5,7 @@
 const NAME_BYTES_MAX: usize = 32;
 
 /// The prefixes of the parser messages that quote their input.
-const REPEATING: [&str; 4] = [
+const QUOTING_PREFIXES: [&str; 4] = [
     "invalid type: ",
     "invalid value: ",
     "invalid length ",
@@ -14,21 +14,24 @@ const REPEATING: [&str; 4] = [
 
 /// Formats a parse error as a line number followed by the redacted `message`. `offset` is the byte
 /// offset of the error in `text`.
-pub fn at_line(text: &str, at: Option<usize>, message: &str) -> String {
-    let before = text.get(..at.unwrap_or(0)).unwrap_or(text);
+pub fn format_parse_error(text: &str, offset: Option<usize>, message: &str) -> String {
+    let before = text.get(..offset.unwrap_or(0)).unwrap_or(text);
     let line = before.matches('\n').count() + 1;
-    format!("line {line}: {}", without_content(message))
+    format!("line {line}: {}", redact_parse_error(message))
 }
 
 /// Returns a parser's error message without the input that it quotes.
-pub fn without_content(message: &str) -> String {
+pub fn redact_parse_error(message: &str) -> String {
     let message = message.trim_end();
-    if !REPEATING.iter().any(|begin| message.starts_with(begin)) {
+    if !QUOTING_PREFIXES
+        .iter()
+        .any(|prefix| message.starts_with(prefix))
+    {
         return message.to_owned();
     }
     let field = message.strip_prefix("unknown field `");
     let field = field.and_then(|rest| Some(rest.split_once('`')?.0));
-    if field.is_some_and(is_name) {
+    if field.is_some_and(is_field_name) {
         return message.to_owned();
     }
     match message.rsplit_once(", expected ") {
@@ -37,7 +40,7 @@ pub fn without_content(message: &str) -> String {
     }
 }
 
-fn is_name(field: &str) -> bool {
+fn is_field_name(field: &str) -> bool {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
     field.len() <= NAME_BYTES_MAX && field.bytes().all(is_plain)
@@ -48,8 +51,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parser_names_line_and_field_and_repeats_no_value() {
-        let told = |message| at_line("a = 1\nb = 2\n", Some(7), message);
+    fn parse_error_names_the_line_and_field_but_no_value() {
+        let formatted = |message| format_parse_error("a = 1\nb = 2\n", Some(7), message);
         for (message, expected) in [
             (
                 "unknown field `timeuot`, expected `timeout`",
@@ -70,7 +73,7 @@ mod tests {
             ("missing field `name`", "line 2: missing field `name`"),
             ("invalid basic string", "line 2: invalid basic string"),
         ] {
-            assert_eq!(told(message), expected);
+            assert_eq!(formatted(message), expected);
         }
     }
 }

@@ -14,9 +14,9 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
 use super::store::{Store, StoreClient};
-use crate::cpu::Cpu;
+use crate::cpu::CpuSample;
 use crate::latency::{self, Latencies};
-use crate::values::Values;
+use crate::values::ValueGenerator;
 
 /// Number of concurrent puts that preload the keys before gets are measured.
 const FILL_IN_FLIGHT: usize = 64;
@@ -64,7 +64,7 @@ pub(super) struct CostPerOperation {
 struct Recorder {
     /// The measurement window. Only operations that complete within it are counted.
     window: Range<Instant>,
-    values: Values,
+    values: ValueGenerator,
     latencies: RefCell<Histogram<u64>>,
     result: RefCell<Measurement>,
 }
@@ -72,7 +72,7 @@ struct Recorder {
 impl Case {
     /// Writes every key once.
     pub(super) async fn fill(&self, store: &Store) -> Result<(), String> {
-        let values = &Values::new(self.value_bytes);
+        let values = &ValueGenerator::new(self.value_bytes);
         let clients = store.connect(FILL_IN_FLIGHT).await?;
         let writers = (0..).zip(clients).map(async |(first, mut client)| {
             for number in (first..self.keys).step_by(FILL_IN_FLIGHT) {
@@ -90,7 +90,7 @@ impl Case {
     /// Runs the load for the warm-up and the measurement window, and returns the measurement.
     pub(super) async fn measure(&self, store: &Store) -> Result<Measurement, String> {
         let clients = store.connect(self.in_flight).await?;
-        let values = Values::new(self.value_bytes);
+        let values = ValueGenerator::new(self.value_bytes);
         let start = Instant::now() + self.warm_up;
         let recorder = Recorder {
             window: start..start + self.length,
@@ -101,7 +101,7 @@ impl Case {
         let loops = (0..).zip(clients);
         let loops = loops.map(|(seed, client)| self.run_client(store, client, seed, &recorder));
         let (cost, _) = try_join(measure_cost(store, &recorder), try_join_all(loops)).await?;
-        let latencies = Latencies::of(&recorder.latencies.into_inner());
+        let latencies = Latencies::from_histogram(&recorder.latencies.into_inner());
         Ok(Measurement {
             per_second: latencies.count as f64 / self.length.as_secs_f64(),
             latencies,
@@ -170,10 +170,13 @@ async fn measure_cost(
     }
     let Range { start, end } = recorder.window;
     sleep_until(start).await;
-    let (cpu, written) = (Cpu::now(&store.pids), disk_bytes_written(&store.pids)?);
+    let (cpu, written) = (
+        CpuSample::now(&store.pids),
+        disk_bytes_written(&store.pids)?,
+    );
     sleep_until(end).await;
     let operations = recorder.latencies.borrow().len().max(1);
-    let used = Cpu::now(&store.pids).since(&cpu, operations, (end - start).as_secs_f64());
+    let used = CpuSample::now(&store.pids).since(&cpu, operations, (end - start).as_secs_f64());
     Ok(Some(CostPerOperation {
         cpu_us: used.nodes_us_per_op,
         disk_bytes: (disk_bytes_written(&store.pids)? - written) as f64 / operations as f64,
@@ -182,7 +185,7 @@ async fn measure_cost(
 
 /// Returns the bytes that the processes have sent to the storage layer since they started.
 fn disk_bytes_written(pids: &[u32]) -> Result<u64, String> {
-    let of_process = |pid: &u32| {
+    let written_by_process = |pid: &u32| {
         let path = format!("/proc/{pid}/io");
         let text =
             fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
@@ -191,5 +194,5 @@ fn disk_bytes_written(pids: &[u32]) -> Result<u64, String> {
             .find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
         bytes.ok_or_else(|| format!("{path} has no line `write_bytes`"))
     };
-    pids.iter().map(of_process).sum()
+    pids.iter().map(written_by_process).sum()
 }

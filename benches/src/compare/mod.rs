@@ -95,11 +95,11 @@ impl CompareArgs {
         let mut results = vec![Vec::new(); self.stores.len()];
         for round in 0..self.rounds.get() {
             for (store, rounds) in self.stores.iter().zip(&mut results) {
-                let named = |error| format!("{}: {error}", store.name);
+                let add_store_name = |error| format!("{}: {error}", store.name);
                 if round == 0 && case.workload == Workload::Get {
-                    case.fill(store).await.map_err(named)?;
+                    case.fill(store).await.map_err(add_store_name)?;
                 }
-                rounds.push(case.measure(store).await.map_err(named)?);
+                rounds.push(case.measure(store).await.map_err(add_store_name)?);
             }
         }
         Ok(results)

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_is_not_fully_acknowledged_fails() {
+    async fn write_fails_unless_fully_acknowledged() {
         for (replies, expected) in [
             ("+OK\r\n:1\r\n", "only 1 of 2 replicas"),
             ("-READONLY replica\r\n", "unexpected reply: -READONLY"),

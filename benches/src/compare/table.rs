@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ratio_is_the_median_of_the_ratios_within_rounds() {
+    fn ratio_is_the_median_of_the_per_round_ratios() {
         let row = row(
             &CASE,
             "b",
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_completed_nothing_shows_its_failures_and_no_latency() {
+    fn store_that_completed_nothing_reports_failures_and_no_latency() {
         let failing = rounds(&[0.0, 0.0], 3);
         let row = row(&CASE, "a", &failing, &failing);
         assert_eq!(

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use meridian_core::ids::GroupId;
 
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies an entry in a group's Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub(super) struct EntryId {
     /// The group whose log contains the entry.
     pub(super) group: GroupId,
     /// The entry's log index.
@@ -20,15 +20,21 @@ pub(super) struct Entry {
 
 /// Records the writes of each applied entry and the leader of each term, and detects disagreements.
 #[derive(Debug, Default)]
-pub(super) struct Apply {
+pub(super) struct ApplyChecker {
     /// For each entry, the hash of its writes and the node that applied it first.
-    writes: BTreeMap<Entry, (u64, usize)>,
+    writes: BTreeMap<EntryId, (u64, usize)>,
     leaders: BTreeMap<(GroupId, u64), usize>,
 }
 
-impl Apply {
-    pub(super) fn applied(&mut self, now: u64, node: usize, entry: Entry, hash: u64) -> Checked {
-        let (first_hash, first) = *self.writes.entry(entry).or_insert((hash, node));
+impl ApplyChecker {
+    pub(super) fn check_applied(
+        &mut self,
+        now: u64,
+        node: usize,
+        entry: EntryId,
+        hash: u64,
+    ) -> CheckerResult {
+        let (first_hash, first_node) = *self.writes.entry(entry).or_insert((hash, node));
         if first_hash == hash {
             return Ok(());
         }
@@ -40,14 +46,20 @@ impl Apply {
                 entry.index,
                 entry.group,
                 node + 1,
-                first + 1
+                first_node + 1
             ),
         ))
     }
 
-    pub(super) fn leads(&mut self, now: u64, node: usize, group: GroupId, term: u64) -> Checked {
-        let first = *self.leaders.entry((group, term)).or_insert(node);
-        if first == node {
+    pub(super) fn check_leader(
+        &mut self,
+        now: u64,
+        node: usize,
+        group: GroupId,
+        term: u64,
+    ) -> CheckerResult {
+        let first_node = *self.leaders.entry((group, term)).or_insert(node);
+        if first_node == node {
             return Ok(());
         }
         Err(Violation::new(
@@ -55,7 +67,7 @@ impl Apply {
             now,
             format!(
                 "group {group} has two leaders in term {term}: n{} and n{}",
-                first + 1,
+                first_node + 1,
                 node + 1
             ),
         ))
@@ -66,32 +78,38 @@ impl Apply {
 mod tests {
     use super::*;
 
-    const ENTRY: Entry = Entry {
+    const ENTRY: EntryId = EntryId {
         group: GroupId::CONTROL,
         index: 7,
     };
 
     #[test]
-    fn replicas_that_write_the_same_pass() {
-        let mut apply = Apply::default();
-        assert!(apply.applied(0, 0, ENTRY, 1).is_ok());
-        assert!(apply.applied(0, 1, ENTRY, 1).is_ok());
+    fn replicas_with_identical_writes_pass() {
+        let mut apply = ApplyChecker::default();
+        assert!(apply.check_applied(0, 0, ENTRY, 1).is_ok());
+        assert!(apply.check_applied(0, 1, ENTRY, 1).is_ok());
     }
 
     #[test]
-    fn a_replica_that_writes_something_else_is_found() {
-        let mut apply = Apply::default();
-        assert!(apply.applied(0, 0, ENTRY, 1).is_ok());
-        assert_eq!(apply.applied(0, 1, ENTRY, 2).unwrap_err().check, "apply");
-    }
-
-    #[test]
-    fn two_leaders_of_one_term_are_found() {
-        let mut apply = Apply::default();
-        assert!(apply.leads(0, 0, GroupId::CONTROL, 3).is_ok());
-        assert!(apply.leads(0, 1, GroupId::CONTROL, 4).is_ok());
+    fn replica_with_different_writes_is_detected() {
+        let mut apply = ApplyChecker::default();
+        assert!(apply.check_applied(0, 0, ENTRY, 1).is_ok());
         assert_eq!(
-            apply.leads(0, 1, GroupId::CONTROL, 3).unwrap_err().check,
+            apply.check_applied(0, 1, ENTRY, 2).unwrap_err().check,
+            "apply"
+        );
+    }
+
+    #[test]
+    fn two_leaders_in_one_term_are_detected() {
+        let mut apply = ApplyChecker::default();
+        assert!(apply.check_leader(0, 0, GroupId::CONTROL, 3).is_ok());
+        assert!(apply.check_leader(0, 1, GroupId::CONTROL, 4).is_ok());
+        assert_eq!(
+            apply
+                .check_leader(0, 1, GroupId::CONTROL, 3)
+                .unwrap_err()
+                .check,
             "leaders"
         );
     }

@@ -16,22 +16,22 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, ZoneId};
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::ids::ShardId;
 
-use super::cuts::Cuts;
-use crate::sim::backup::restore::{Shown, shown};
-use crate::sim::backup::{Part, Whole};
-use crate::sim::keys::{COUNTED_FOR_A_TIME, EXPIRING};
-use crate::sim::violation::{Checked, Violation};
+use super::cuts::CutHistory;
+use crate::sim::backup::restore::{VisibleVersion, visible_versions};
+use crate::sim::backup::{CompletedBackup, ShardBackup};
+use crate::sim::keys::{TTL_COUNTER_PREFIX, TTL_PREFIX};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that a backup contains the state of every group at the time of the backup's view.
-pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
-    for (shard, part) in &whole.parts {
-        if let Some(wrong) = wrong_part(cuts, whole, *shard, part) {
+pub(super) fn check_cut(cuts: &CutHistory, now: u64, backup: &CompletedBackup) -> CheckerResult {
+    for (shard, part) in &backup.shards {
+        if let Some(mismatch) = shard_mismatch(cuts, backup, *shard, part) {
             let message = format!(
-                "a backup does not match its source (snapshot {} of keyspace {}, shard {}): {wrong}",
-                whole.view, whole.keyspace.0, shard.0
+                "a backup does not match its source (snapshot {} of keyspace {}, shard {}): {mismatch}",
+                backup.view, backup.keyspace.0, shard.0
             );
             return Err(Violation::new("backups", now, message));
         }
@@ -39,15 +39,20 @@ pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     Ok(())
 }
 
-fn wrong_part(cuts: &Cuts, whole: &Whole, shard: ShardId, part: &Part) -> Option<String> {
-    let told = part.place.index;
-    cuts.at_no_pin(whole.keyspace, shard, whole.view, |past| {
-        if past.index == told {
-            past.holds_page(&Bytes::new(), &part.keys, false)
+fn shard_mismatch(
+    cuts: &CutHistory,
+    backup: &CompletedBackup,
+    shard: ShardId,
+    part: &ShardBackup,
+) -> Option<String> {
+    let recorded = part.position.index;
+    cuts.mismatch_at_view(backup.keyspace, shard, backup.view, |source| {
+        if source.index == recorded {
+            source.page_mismatch(&Bytes::new(), &part.keys, false)
         } else {
-            let taken = past.index;
+            let pinned = source.index;
             Some(format!(
-                "the backup records log index {told}, but the source snapshot was taken at log index {taken}"
+                "the backup records log index {recorded}, but the source snapshot was taken at log index {pinned}"
             ))
         }
     })
@@ -57,38 +62,38 @@ fn wrong_part(cuts: &Cuts, whole: &Whole, shard: ShardId, part: &Part) -> Option
 /// are each filtered by the conflict policy of their own keyspace.
 pub fn check_restored(
     now: u64,
-    whole: &Whole,
-    showed: Conflicts,
+    backup: &CompletedBackup,
+    source_policy: ConflictPolicy,
     zone: ZoneId,
-    held: &[(Bytes, SiblingSet)],
-    shows: Conflicts,
-) -> Checked {
-    let saved = whole.parts.values().flat_map(|part| &part.keys);
-    let saved = contents(saved, showed);
-    let held = contents(held, shows);
-    let mut keys = saved.keys().chain(held.keys());
-    let Some(odd) = keys.find(|key| saved.get(*key) != held.get(*key)) else {
+    restored: &[(Bytes, SiblingSet)],
+    restored_policy: ConflictPolicy,
+) -> CheckerResult {
+    let saved = backup.shards.values().flat_map(|part| &part.keys);
+    let saved = visible_contents(saved, source_policy);
+    let restored = visible_contents(restored, restored_policy);
+    let mut keys = saved.keys().chain(restored.keys());
+    let Some(differing) = keys.find(|key| saved.get(*key) != restored.get(*key)) else {
         return Ok(());
     };
     let message = format!(
-        "after the restore, zone {zone} returns key {odd:?} as {:?}, but the backup contains {:?}",
-        held.get(odd),
-        saved.get(odd)
+        "after the restore, zone {zone} returns key {differing:?} as {:?}, but the backup contains {:?}",
+        restored.get(differing),
+        saved.get(differing)
     );
     Err(Violation::new("backups", now, message))
 }
 
-fn contents<'k>(
+fn visible_contents<'k>(
     keys: impl IntoIterator<Item = &'k (Bytes, SiblingSet)>,
-    shows: Conflicts,
-) -> BTreeMap<&'k Bytes, Vec<Shown>> {
+    policy: ConflictPolicy,
+) -> BTreeMap<&'k Bytes, Vec<VisibleVersion>> {
     let keys = keys
         .into_iter()
-        .filter(|(key, _)| !key.starts_with(EXPIRING) && !key.starts_with(COUNTED_FOR_A_TIME));
+        .filter(|(key, _)| !key.starts_with(TTL_PREFIX) && !key.starts_with(TTL_COUNTER_PREFIX));
     let shown = keys.map(|(key, set)| {
-        let mut versions = shown(&shows.shown(set));
+        let mut versions = visible_versions(&policy.without_losers(set));
         // Under last-writer-wins, tombstones of earlier deletes make no difference to a reader.
-        versions.retain(|(content, ..)| !shows.shows_newest() || content.is_live());
+        versions.retain(|(content, ..)| !policy.is_lww() || content.is_live());
         (key, versions)
     });
     shown.filter(|(_, versions)| !versions.is_empty()).collect()
@@ -100,7 +105,7 @@ mod tests {
 
     use super::*;
     use meridian_causal::{CausalContext, Content, Dot, Hlc, Incarnation, Sibling, VersionVector};
-    use meridian_core::api::backup::LogPlace;
+    use meridian_core::api::backup::LogPosition;
     use meridian_core::api::output::Observation;
     use meridian_core::ids::GroupId;
 
@@ -127,20 +132,20 @@ mod tests {
 
     /// Returns a history in which `k` is written at index 3, `gone` is deleted at 4, the view is
     /// pinned at 5, and `k` is written again at 6.
-    fn seen() -> Cuts {
-        let mut cuts = Cuts::default();
+    fn recorded_cuts() -> CutHistory {
+        let mut cuts = CutHistory::default();
         let stored = [
             ("gone", 2, Some(set(&[1]))),
             ("k", 3, Some(set(&[1]))),
             ("gone", 4, None),
             ("k", 6, Some(set(&[2]))),
         ];
-        for (name, index, held) in stored {
+        for (name, index, siblings) in stored {
             cuts.observe(&Observation::Stored {
                 group: GroupId::default(),
                 index,
                 key: key(name),
-                live: held.and_then(|held| held.digest(name.as_bytes())),
+                live: siblings.and_then(|siblings| siblings.digest(name.as_bytes())),
             });
         }
         cuts.observe(&Observation::Pinned {
@@ -151,54 +156,68 @@ mod tests {
         cuts
     }
 
-    fn backup(index: u64, keys: Vec<(Bytes, SiblingSet)>) -> Whole {
+    fn backup(index: u64, keys: Vec<(Bytes, SiblingSet)>) -> CompletedBackup {
         let log = Incarnation::from_raw(7);
-        let place = LogPlace { log, index };
-        Whole {
+        let place = LogPosition { log, index };
+        CompletedBackup {
             keyspace: GroupId::default().keyspace,
             view: 9,
             zone: 0,
             opened_ns: (0, 0),
-            parts: BTreeMap::from([(ShardId(0), Arc::new(Part { place, keys }))]),
+            shards: BTreeMap::from([(
+                ShardId(0),
+                Arc::new(ShardBackup {
+                    position: place,
+                    keys,
+                }),
+            )]),
         }
     }
 
-    fn judge(index: u64, keys: Vec<(Bytes, SiblingSet)>) -> bool {
-        check_cut(&seen(), 0, &backup(index, keys)).is_ok()
+    fn is_valid_backup(index: u64, keys: Vec<(Bytes, SiblingSet)>) -> bool {
+        check_cut(&recorded_cuts(), 0, &backup(index, keys)).is_ok()
     }
 
     #[test]
-    fn what_was_there_at_the_cut_is_right_and_what_was_deleted_or_written_later_is_not() {
+    fn backup_must_match_the_state_at_its_cut() {
         let k = (key("k"), set(&[1]));
-        assert!(judge(5, vec![k.clone()]));
-        assert!(!judge(5, vec![(key("gone"), set(&[1])), k.clone()]));
-        assert!(!judge(5, vec![(key("k"), set(&[2]))]));
-        assert!(!judge(5, Vec::new()));
-        assert!(!judge(4, vec![k]), "it did not stand there");
+        assert!(is_valid_backup(5, vec![k.clone()]));
+        assert!(!is_valid_backup(
+            5,
+            vec![(key("gone"), set(&[1])), k.clone()]
+        ));
+        assert!(!is_valid_backup(5, vec![(key("k"), set(&[2]))]));
+        assert!(!is_valid_backup(5, Vec::new()));
+        assert!(!is_valid_backup(4, vec![k]), "it did not stand there");
     }
 
     #[test]
-    fn a_restored_sibling_that_is_missing_or_of_another_zone_is_found() {
-        let whole = backup(5, vec![(key("k"), set(&[1, 2]))]);
-        let siblings = Conflicts::Siblings;
-        let shows =
-            |held: &[_]| check_restored(0, &whole, siblings, ZoneId(1), held, siblings).is_ok();
-        assert!(shows(&[(key("k"), set(&[1, 2]))]));
-        assert!(!shows(&[(key("k"), set(&[1]))]));
-        assert!(!shows(&[(key("k"), set(&[1, 3]))]));
-        assert!(!shows(&[]));
-        assert!(!shows(&[(key("k"), set(&[1, 2])), (key("l"), set(&[1]))]));
+    fn restored_sibling_that_is_missing_or_from_another_zone_is_detected() {
+        let saved = backup(5, vec![(key("k"), set(&[1, 2]))]);
+        let siblings = ConflictPolicy::Siblings;
+        let passes = |restored: &[_]| {
+            check_restored(0, &saved, siblings, ZoneId(1), restored, siblings).is_ok()
+        };
+        assert!(passes(&[(key("k"), set(&[1, 2]))]));
+        assert!(!passes(&[(key("k"), set(&[1]))]));
+        assert!(!passes(&[(key("k"), set(&[1, 3]))]));
+        assert!(!passes(&[]));
+        assert!(!passes(&[(key("k"), set(&[1, 2])), (key("l"), set(&[1]))]));
     }
 
     #[test]
-    fn a_restored_keyspace_that_shows_what_had_lost_is_found() {
-        let whole = backup(5, vec![(key("k"), set(&[1, 2]))]);
-        let newest = Conflicts::Newest { keep_ms: 0 };
-        let shows =
-            |held: &[_], shows| check_restored(0, &whole, newest, ZoneId(1), held, shows).is_ok();
+    fn restored_keyspace_that_returns_an_lww_loser_is_detected() {
+        let saved = backup(5, vec![(key("k"), set(&[1, 2]))]);
+        let newest = ConflictPolicy::Newest { keep_ms: 0 };
+        let shows = |restored: &[_], shows| {
+            check_restored(0, &saved, newest, ZoneId(1), restored, shows).is_ok()
+        };
         assert!(shows(&[(key("k"), set(&[1, 2]))], newest));
         assert!(shows(&[(key("k"), set(&[2]))], newest));
-        assert!(!shows(&[(key("k"), set(&[1, 2]))], Conflicts::Siblings));
+        assert!(!shows(
+            &[(key("k"), set(&[1, 2]))],
+            ConflictPolicy::Siblings
+        ));
         assert!(!shows(&[(key("k"), set(&[1]))], newest));
     }
 }

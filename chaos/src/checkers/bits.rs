@@ -2,9 +2,9 @@
 
 /// A set of integers below a bound that is fixed at creation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Bits(Vec<u64>);
+pub(super) struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     /// Creates an empty set that can contain the integers below `len`.
     pub(super) fn new(len: usize) -> Self {
         Self(vec![0; len.div_ceil(64)])
@@ -25,14 +25,14 @@ impl Bits {
     }
 
     /// Returns whether the set contains `number`.
-    pub(super) fn has(&self, number: usize) -> bool {
+    pub(super) fn contains(&self, number: usize) -> bool {
         self.0
             .get(number / 64)
             .is_some_and(|word| word & (1 << (number % 64)) != 0)
     }
 
     /// Adds every element of `other` to the set.
-    pub(super) fn add(&mut self, other: &Self) {
+    pub(super) fn union_with(&mut self, other: &Self) {
         for (word, theirs) in self.0.iter_mut().zip(&other.0) {
             *word |= theirs;
         }
@@ -50,7 +50,7 @@ impl Bits {
     }
 
     /// Returns the intersection of this set and `other`.
-    pub(super) fn and(&self, other: &Self) -> Self {
+    pub(super) fn intersect(&self, other: &Self) -> Self {
         Self(
             self.0
                 .iter()
@@ -90,17 +90,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_behave_like_sets() {
-        let mut a = Bits::new(130);
+    fn set_operations_work_across_word_boundaries() {
+        let mut a = BitSet::new(130);
         for number in [0, 63, 64, 129] {
             a.insert(number);
         }
         let mut b = a.clone();
         b.remove(64);
         assert_eq!(a.minus(&b).iter().collect::<Vec<_>>(), vec![64]);
-        assert_eq!((a.len(), b.len(), a.and(&b).len()), (4, 3, 3));
-        assert!(a.has(129) && !b.has(64) && a.first() == Some(0));
-        b.add(&a);
+        assert_eq!((a.len(), b.len(), a.intersect(&b).len()), (4, 3, 3));
+        assert!(a.contains(129) && !b.contains(64) && a.first() == Some(0));
+        b.union_with(&a);
         assert_eq!(a, b);
     }
 }

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
 use super::state::{FinalState, ReplicaState};
-use crate::sim::history::show_set;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::history::format_set;
+use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(state: &FinalState) -> Checked {
+pub(super) fn check(state: &FinalState) -> CheckerResult {
     let Some(first) = state.replicas.first() else {
         return Ok(());
     };
@@ -23,7 +23,7 @@ pub(super) fn check(state: &FinalState) -> Checked {
 }
 
 /// Checks that a scan returns exactly the keys that a get finds.
-fn check_scan(replica: &ReplicaState, at_ns: u64) -> Checked {
+fn check_scan(replica: &ReplicaState, at_ns: u64) -> CheckerResult {
     let found = replica
         .sets
         .iter()
@@ -32,7 +32,7 @@ fn check_scan(replica: &ReplicaState, at_ns: u64) -> Checked {
     if found.eq(replica.scanned.iter()) {
         return Ok(());
     }
-    let odd: Vec<&Bytes> = replica
+    let differing: Vec<&Bytes> = replica
         .sets
         .iter()
         .filter(|(key, set)| set.has_live() != replica.scanned.binary_search(key).is_ok())
@@ -42,26 +42,26 @@ fn check_scan(replica: &ReplicaState, at_ns: u64) -> Checked {
         "convergence",
         at_ns,
         format!(
-            "n{}: scan and get disagree on keys {odd:?}",
+            "n{}: scan and get disagree on keys {differing:?}",
             replica.node + 1
         ),
     ))
 }
 
-fn check_pair(a: &ReplicaState, b: &ReplicaState, at_ns: u64) -> Checked {
+fn check_pair(a: &ReplicaState, b: &ReplicaState, at_ns: u64) -> CheckerResult {
     for key in a.sets.keys().chain(b.sets.keys()) {
         let (ours, theirs) = (a.sets.get(key), b.sets.get(key));
-        if !same(ours, theirs) {
-            let show =
-                |set: Option<&SiblingSet>| set.map_or_else(|| "nothing".to_string(), show_set);
+        if !is_equivalent(ours, theirs) {
+            let describe =
+                |set: Option<&SiblingSet>| set.map_or_else(|| "nothing".to_string(), format_set);
             return Err(Violation::new(
                 "convergence",
                 at_ns,
                 format!(
                     "replicas did not converge: key {key:?} is {} on n{} but {} on n{}",
-                    show(ours),
+                    describe(ours),
                     a.node + 1,
-                    show(theirs),
+                    describe(theirs),
                     b.node + 1
                 ),
             ));
@@ -83,7 +83,7 @@ fn check_pair(a: &ReplicaState, b: &ReplicaState, at_ns: u64) -> Checked {
     ))
 }
 
-fn same(a: Option<&SiblingSet>, b: Option<&SiblingSet>) -> bool {
+fn is_equivalent(a: Option<&SiblingSet>, b: Option<&SiblingSet>) -> bool {
     let visible = |set: Option<&SiblingSet>| {
         set.filter(|set| set.has_live())
             .map(|set| set.siblings().to_vec())
@@ -129,7 +129,7 @@ mod tests {
         }
     }
 
-    fn judge(a: SiblingSet, b: SiblingSet) -> Checked {
+    fn check_sets(a: SiblingSet, b: SiblingSet) -> CheckerResult {
         check(&FinalState {
             replicas: vec![replica(0, a), replica(1, b)],
             ..FinalState::default()
@@ -137,22 +137,22 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_tombstone_equals_a_kept_one() {
-        assert!(judge(set(Content::Tombstone), SiblingSet::new()).is_ok());
+    fn collected_tombstone_equals_a_stored_one() {
+        assert!(check_sets(set(Content::Tombstone), SiblingSet::new()).is_ok());
     }
 
     #[test]
-    fn a_value_missing_in_one_zone_is_found() {
+    fn value_missing_in_one_zone_is_detected() {
         let value = Content::Value(Bytes::from_static(b"v"));
-        assert!(judge(set(value.clone()), set(value.clone())).is_ok());
+        assert!(check_sets(set(value.clone()), set(value.clone())).is_ok());
         assert_eq!(
-            judge(set(value), SiblingSet::new()).unwrap_err().check,
+            check_sets(set(value), SiblingSet::new()).unwrap_err().check,
             "convergence"
         );
     }
 
     #[test]
-    fn a_scan_that_hides_a_key_is_found() {
+    fn scan_that_omits_a_key_is_detected() {
         let mut one = replica(0, set(Content::Value(Bytes::from_static(b"v"))));
         one.scanned.clear();
         assert!(

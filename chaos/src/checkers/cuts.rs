@@ -13,23 +13,23 @@ use meridian_causal::SiblingSet;
 use meridian_core::api::output::Observation;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
-use super::state::Cut;
-use crate::sim::keys::{COUNTED_FOR_A_TIME, EXPIRING};
+use super::state::CutIndexes;
+use crate::sim::keys::{TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::sim::transact::program::is_transactional;
 
 /// The digest of a key's live versions, by the index of the log entry that produced them.
-type Past = BTreeMap<u64, Option<[u8; 16]>>;
+type DigestHistory = BTreeMap<u64, Option<[u8; 16]>>;
 
 /// The past states of all groups, and the log indexes at which views were pinned.
 #[derive(Debug, Default)]
-pub(super) struct Cuts {
-    stored: BTreeMap<GroupId, BTreeMap<Bytes, Past>>,
+pub(super) struct CutHistory {
+    stored: BTreeMap<GroupId, BTreeMap<Bytes, DigestHistory>>,
     /// For each view and shard, the log indexes at which the view was pinned. There are several if
     /// the shard pinned the view again.
     pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
 }
 
-impl Cuts {
+impl CutHistory {
     pub(super) fn observe(&mut self, observation: &Observation) {
         match observation {
             Observation::Stored {
@@ -57,14 +57,14 @@ impl Cuts {
     }
 
     /// Returns the first and last log index at which each shard of `keyspace` pinned `view`.
-    pub(super) fn cut(&self, keyspace: KeyspaceId, view: u64) -> Cut {
-        let mut cut = Cut::new();
+    pub(super) fn cut(&self, keyspace: KeyspaceId, view: u64) -> CutIndexes {
+        let mut cut = CutIndexes::new();
         let pins = self
             .pins
             .range((view, ShardId(0))..=(view, ShardId(u16::MAX)));
         for ((_, shard), pins) in pins {
-            let of_keyspace = pins.iter().filter(|(group, _)| group.keyspace == keyspace);
-            for (_, index) in of_keyspace {
+            let keyspace_pins = pins.iter().filter(|(group, _)| group.keyspace == keyspace);
+            for (_, index) in keyspace_pins {
                 let (first, last) = cut.entry(*shard).or_insert((*index, *index));
                 *first = (*first).min(*index);
                 *last = (*last).max(*index);
@@ -74,15 +74,15 @@ impl Cuts {
     }
 
     /// Returns the digest of every key that is currently live in the groups of a shard.
-    pub(super) fn newest(
+    pub(super) fn live_digests(
         &self,
         keyspace: KeyspaceId,
         shard: ShardId,
     ) -> BTreeMap<&Bytes, [u8; 16]> {
         let groups = self.stored.iter();
-        let own = groups.filter(|(id, _)| id.keyspace == keyspace && id.shard == shard);
-        let keys = own.flat_map(|(_, keys)| keys);
-        keys.filter_map(|(key, past)| Some((key, (*past.last_key_value()?.1)?)))
+        let shard_groups = groups.filter(|(id, _)| id.keyspace == keyspace && id.shard == shard);
+        let keys = shard_groups.flat_map(|(_, keys)| keys);
+        keys.filter_map(|(key, history)| Some((key, (*history.last_key_value()?.1)?)))
             .collect()
     }
 
@@ -90,25 +90,25 @@ impl Cuts {
     ///
     /// Returns `None` if `check` finds no mismatch at one of them. Otherwise describes the first
     /// mismatch, or reports that the shard never pinned the view.
-    pub(super) fn at_no_pin(
+    pub(super) fn mismatch_at_view(
         &self,
         keyspace: KeyspaceId,
         shard: ShardId,
         view: u64,
-        check: impl Fn(At<'_>) -> Option<String>,
+        check: impl Fn(GroupState<'_>) -> Option<String>,
     ) -> Option<String> {
-        let nothing = BTreeMap::new();
+        let no_keys = BTreeMap::new();
         let mut first = None;
         let pins = self.pins.get(&(view, shard)).into_iter().flatten();
-        let of_keyspace = pins.filter(|(group, _)| group.keyspace == keyspace);
-        for (group, index) in of_keyspace {
-            let keys = self.stored.get(group).unwrap_or(&nothing);
+        let keyspace_pins = pins.filter(|(group, _)| group.keyspace == keyspace);
+        for (group, index) in keyspace_pins {
+            let keys = self.stored.get(group).unwrap_or(&no_keys);
             // A match at any one of the indexes is enough.
-            let wrong = check(At {
+            let mismatch = check(GroupState {
                 keys,
                 index: *index,
             })?;
-            first.get_or_insert(wrong);
+            first.get_or_insert(mismatch);
         }
         Some(first.unwrap_or_else(|| {
             format!(
@@ -120,62 +120,72 @@ impl Cuts {
 }
 
 /// The state of a group at one log index.
-pub(super) struct At<'p> {
-    keys: &'p BTreeMap<Bytes, Past>,
+pub(super) struct GroupState<'p> {
+    keys: &'p BTreeMap<Bytes, DigestHistory>,
     pub(super) index: u64,
 }
 
-impl At<'_> {
-    fn live(&self, key: &Bytes) -> Option<[u8; 16]> {
+impl GroupState<'_> {
+    fn live_digest(&self, key: &Bytes) -> Option<[u8; 16]> {
         let (_, live) = self.keys.get(key)?.range(..=self.index).next_back()?;
         *live
     }
 
     /// Describes a key that differs between this state and `other`, including a key that exists in
     /// only one of them.
-    pub(super) fn differs(&self, other: &BTreeMap<&Bytes, [u8; 16]>) -> Option<String> {
-        let judged = |key: &&Bytes| {
+    pub(super) fn state_mismatch(&self, other: &BTreeMap<&Bytes, [u8; 16]>) -> Option<String> {
+        let is_checked = |key: &&Bytes| {
             !is_transactional(key)
-                && !key.starts_with(EXPIRING)
-                && !key.starts_with(COUNTED_FOR_A_TIME)
+                && !key.starts_with(TTL_PREFIX)
+                && !key.starts_with(TTL_COUNTER_PREFIX)
         };
-        let mut keys = self.keys.keys().chain(other.keys().copied()).filter(judged);
-        let odd = keys.find(|key| self.live(key) != other.get(key).copied())?;
-        let (here, there) = (self.live(odd).is_some(), other.contains_key(odd));
+        let mut keys = self
+            .keys
+            .keys()
+            .chain(other.keys().copied())
+            .filter(is_checked);
+        let differing = keys.find(|key| self.live_digest(key) != other.get(key).copied())?;
+        let (in_source, in_copy) = (
+            self.live_digest(differing).is_some(),
+            other.contains_key(differing),
+        );
         Some(format!(
-            "key {odd:?} differs between the source shard at log index {} and the data copied from it (exists in the source: {here}, \
-             in the copy: {there})",
+            "key {differing:?} differs between the source shard at log index {} and the data copied from it (exists in the source: {in_source}, \
+             in the copy: {in_copy})",
             self.index
         ))
     }
 
-    pub(super) fn holds(&self, key: &Bytes, set: &SiblingSet) -> Option<String> {
-        let same = is_transactional(key) || self.live(key) == set.digest(key);
+    pub(super) fn key_mismatch(&self, key: &Bytes, set: &SiblingSet) -> Option<String> {
+        let same = is_transactional(key) || self.live_digest(key) == set.digest(key);
         (!same).then(|| {
-            let shown = crate::sim::history::show_set(set);
+            let actual = crate::sim::history::format_set(set);
             format!(
-                "key {key:?} is {shown} in the snapshot, but had a different value when the snapshot was taken (log index {})",
+                "key {key:?} is {actual} in the snapshot, but had a different value when the snapshot was taken (log index {})",
                 self.index
             )
         })
     }
 
-    pub(super) fn holds_page(
+    pub(super) fn page_mismatch(
         &self,
         from: &Bytes,
         keys: &[(Bytes, SiblingSet)],
         more: bool,
     ) -> Option<String> {
-        if let Some(wrong) = keys.iter().find_map(|(key, set)| self.holds(key, set)) {
-            return Some(wrong);
+        if let Some(mismatch) = keys
+            .iter()
+            .find_map(|(key, set)| self.key_mismatch(key, set))
+        {
+            return Some(mismatch);
         }
-        let shown: BTreeSet<&Bytes> = keys.iter().map(|(key, _)| key).collect();
+        let returned: BTreeSet<&Bytes> = keys.iter().map(|(key, _)| key).collect();
         let last = keys.last().map(|(key, _)| key).filter(|_| more);
-        let mut within = self.keys.keys().filter(|key| {
+        let mut in_range = self.keys.keys().filter(|key| {
             *key >= from && last.is_none_or(|last| *key <= last) && !is_transactional(key)
         });
-        within
-            .find(|key| self.live(key).is_some() && !shown.contains(key))
+        in_range
+            .find(|key| self.live_digest(key).is_some() && !returned.contains(key))
             .map(|key| {
                 format!(
                     "key {key:?} is missing from the snapshot, although it existed at the snapshot's log index {}",

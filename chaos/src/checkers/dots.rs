@@ -12,11 +12,11 @@ use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_core::ids::{GroupId, ShardId};
 
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// An effect that a replica has reported as applied.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct ObservedEffect {
     /// The group that applied the effect.
     pub(super) group: GroupId,
     /// The index of the log entry that contains the effect.
@@ -40,17 +40,17 @@ struct GroupLog {
     /// The last sequence number seen for each incarnation.
     last: BTreeMap<Incarnation, u64>,
     /// Whether the group has ever started anti-entropy.
-    compared: bool,
+    ran_anti_entropy: bool,
     /// Whether anti-entropy is in progress according to the latest report. A leader may crash
     /// before it reports the end.
-    compares: bool,
+    in_anti_entropy: bool,
     /// Incarnations whose sequence number has jumped since the latest anti-entropy report.
     jumped: BTreeSet<Incarnation>,
 }
 
 /// Records every dot that was applied, and the progress of each group and replica.
 #[derive(Debug, Default)]
-pub(super) struct Dots {
+pub(super) struct DotChecker {
     uses: BTreeMap<ShardDot, (Bytes, Option<OpId>)>,
     groups: BTreeMap<GroupId, GroupLog>,
     /// The position of each replica: its current log entry, and the number of that entry's effects
@@ -58,69 +58,69 @@ pub(super) struct Dots {
     replicas: BTreeMap<(usize, GroupId), (u64, usize)>,
 }
 
-impl Dots {
+impl DotChecker {
     /// Records that a node has restarted. The node reports entries again, starting from the state
     /// on its disk.
-    pub(super) fn started(&mut self, node: usize) {
-        self.replicas.retain(|(of, _), _| *of != node);
+    pub(super) fn record_restart(&mut self, node: usize) {
+        self.replicas.retain(|(owner, _), _| *owner != node);
     }
 
     /// Records that anti-entropy has started or finished, so the group's version vector may jump
     /// from now on. After it has finished, each incarnation may jump only once.
-    pub(super) fn compares(&mut self, group: GroupId, is_over: bool) {
+    pub(super) fn record_anti_entropy(&mut self, group: GroupId, is_finished: bool) {
         let log = self.groups.entry(group).or_default();
-        (log.compared, log.compares) = (true, !is_over);
+        (log.ran_anti_entropy, log.in_anti_entropy) = (true, !is_finished);
         log.jumped.clear();
     }
 
     /// Records and checks an effect. Returns `true` if no replica of the group has reported it
     /// before.
-    pub(super) fn effect(
+    pub(super) fn check_effect(
         &mut self,
         now: u64,
         node: usize,
-        seen: &Seen,
+        effect: &ObservedEffect,
     ) -> Result<bool, Box<Violation>> {
-        self.check_use(now, seen)?;
-        let place = self
+        self.check_unique(now, effect)?;
+        let cursor = self
             .replicas
-            .entry((node, seen.group))
-            .or_insert((seen.index, 0));
-        if place.0 != seen.index {
-            *place = (seen.index, 0);
+            .entry((node, effect.group))
+            .or_insert((effect.index, 0));
+        if cursor.0 != effect.index {
+            *cursor = (effect.index, 0);
         }
-        let position = place.1;
-        place.1 += 1;
-        let log = self.groups.entry(seen.group).or_default();
-        let effects = log.entries.entry(seen.index).or_default();
+        let position = cursor.1;
+        cursor.1 += 1;
+        let log = self.groups.entry(effect.group).or_default();
+        let effects = log.entries.entry(effect.index).or_default();
         match effects.get(position) {
-            Some(dot) if *dot == seen.dot => Ok(false),
+            Some(dot) if *dot == effect.dot => Ok(false),
             Some(dot) => Err(Violation::new(
                 "dots",
                 now,
                 format!(
                     "replicas diverged: the write in log entry {} of Raft group {} got id {} on n{}, but id {dot} on the replica that \
                      applied it first",
-                    seen.index,
-                    seen.group,
-                    seen.dot,
+                    effect.index,
+                    effect.group,
+                    effect.dot,
                     node + 1
                 ),
             )),
             None => {
-                effects.push(seen.dot);
-                log.check_gap(now, seen).map(|()| true)
+                effects.push(effect.dot);
+                log.check_gap(now, effect).map(|()| true)
             }
         }
     }
 
-    fn check_use(&mut self, now: u64, seen: &Seen) -> Checked {
-        let place = (seen.group.shard, seen.dot);
+    fn check_unique(&mut self, now: u64, effect: &ObservedEffect) -> CheckerResult {
+        let shard_dot = (effect.group.shard, effect.dot);
         let (key, op_id) = self
             .uses
-            .entry(place)
-            .or_insert_with(|| (seen.key.clone(), seen.op_id));
-        if *key == seen.key && *op_id == seen.op_id {
+            .entry(shard_dot)
+            .or_insert_with(|| (effect.key.clone(), effect.op_id));
+        if *key == effect.key && *op_id == effect.op_id {
             return Ok(());
         }
         Err(Violation::new(
@@ -129,19 +129,22 @@ impl Dots {
             format!(
                 "two writes in shard {1} got the same write id {0}: one to key {key:?} (op id {op_id:?}) and one to key \
                  {2:?} (op id {3:?})",
-                seen.dot, seen.group.shard.0, seen.key, seen.op_id
+                effect.dot, effect.group.shard.0, effect.key, effect.op_id
             ),
         ))
     }
 }
 
 impl GroupLog {
-    fn check_gap(&mut self, now: u64, seen: &Seen) -> Checked {
-        let incarnation = seen.dot.incarnation;
-        let last = self.last.insert(incarnation, seen.dot.counter).unwrap_or(0);
-        let follows = seen.dot.counter == last + 1;
-        let may_jump = self.compared && seen.dot.counter > last;
-        if follows || (may_jump && (self.jumped.insert(incarnation) || self.compares)) {
+    fn check_gap(&mut self, now: u64, effect: &ObservedEffect) -> CheckerResult {
+        let incarnation = effect.dot.incarnation;
+        let last = self
+            .last
+            .insert(incarnation, effect.dot.counter)
+            .unwrap_or(0);
+        let is_next = effect.dot.counter == last + 1;
+        let may_jump = self.ran_anti_entropy && effect.dot.counter > last;
+        if is_next || (may_jump && (self.jumped.insert(incarnation) || self.in_anti_entropy)) {
             return Ok(());
         }
         Err(Violation::new(
@@ -149,7 +152,7 @@ impl GroupLog {
             now,
             format!(
                 "Raft group {} applied write {} out of order: the previous write had sequence number {last} (detected at log entry {})",
-                seen.group, seen.dot, seen.index
+                effect.group, effect.dot, effect.index
             ),
         ))
     }
@@ -161,9 +164,9 @@ mod tests {
     use meridian_causal::ZoneId;
     use meridian_core::ids::KeyspaceId;
 
-    fn seen(index: u64, counter: u64, key: &'static str) -> Seen {
+    fn observed(index: u64, counter: u64, key: &'static str) -> ObservedEffect {
         let incarnation = Incarnation::new(ZoneId(1), 5);
-        Seen {
+        ObservedEffect {
             group: GroupId {
                 keyspace: KeyspaceId::DEFAULT,
                 shard: ShardId(0),
@@ -178,33 +181,33 @@ mod tests {
     }
 
     #[test]
-    fn a_gapless_run_seen_by_two_replicas_passes() {
-        let mut dots = Dots::default();
-        assert_eq!(dots.effect(0, 0, &seen(5, 1, "a")), Ok(true));
-        assert_eq!(dots.effect(0, 0, &seen(6, 2, "b")), Ok(true));
-        assert_eq!(dots.effect(0, 1, &seen(5, 1, "a")), Ok(false));
+    fn gapless_dots_on_two_replicas_pass() {
+        let mut dots = DotChecker::default();
+        assert_eq!(dots.check_effect(0, 0, &observed(5, 1, "a")), Ok(true));
+        assert_eq!(dots.check_effect(0, 0, &observed(6, 2, "b")), Ok(true));
+        assert_eq!(dots.check_effect(0, 1, &observed(5, 1, "a")), Ok(false));
     }
 
     #[test]
-    fn a_gap_is_found() {
-        let mut dots = Dots::default();
-        assert_eq!(dots.effect(0, 0, &seen(5, 1, "a")), Ok(true));
-        assert!(dots.effect(0, 0, &seen(6, 3, "b")).is_err());
+    fn gap_is_detected() {
+        let mut dots = DotChecker::default();
+        assert_eq!(dots.check_effect(0, 0, &observed(5, 1, "a")), Ok(true));
+        assert!(dots.check_effect(0, 0, &observed(6, 3, "b")).is_err());
     }
 
     #[test]
-    fn a_jump_passes_once_after_anti_entropy() {
-        let mut dots = Dots::default();
-        assert_eq!(dots.effect(0, 0, &seen(5, 1, "a")), Ok(true));
-        dots.compares(seen(0, 1, "a").group, true);
-        assert_eq!(dots.effect(0, 0, &seen(6, 9, "b")), Ok(true));
-        assert!(dots.effect(0, 0, &seen(7, 12, "c")).is_err());
+    fn one_jump_is_allowed_after_anti_entropy() {
+        let mut dots = DotChecker::default();
+        assert_eq!(dots.check_effect(0, 0, &observed(5, 1, "a")), Ok(true));
+        dots.record_anti_entropy(observed(0, 1, "a").group, true);
+        assert_eq!(dots.check_effect(0, 0, &observed(6, 9, "b")), Ok(true));
+        assert!(dots.check_effect(0, 0, &observed(7, 12, "c")).is_err());
     }
 
     #[test]
-    fn a_dot_used_for_two_keys_is_found() {
-        let mut dots = Dots::default();
-        assert_eq!(dots.effect(0, 0, &seen(5, 1, "a")), Ok(true));
-        assert!(dots.effect(0, 1, &seen(5, 1, "b")).is_err());
+    fn dot_used_for_two_keys_is_detected() {
+        let mut dots = DotChecker::default();
+        assert_eq!(dots.check_effect(0, 0, &observed(5, 1, "a")), Ok(true));
+        assert!(dots.check_effect(0, 1, &observed(5, 1, "b")).is_err());
     }
 }

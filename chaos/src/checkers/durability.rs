@@ -7,51 +7,51 @@
 
 use super::key::KeyHistory;
 use super::state::FinalState;
-use crate::sim::history::show_set;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::history::format_set;
+use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
-    let everything = key.surviving(state);
-    let excused = key.possibly_replaced_by(&key.which(|_| true));
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+    let expected = key.surviving(state);
+    let maybe_replaced = key.possibly_replaced_by(&key.writes_where(|_| true));
     let tombstones = key.tombstones();
-    let acked = key.which(|write| write.acked_ns.is_some());
+    let acked = key.writes_where(|write| write.acked_ns.is_some());
     for replica in &state.replicas {
         let Some(set) = replica.sets.get(&key.name) else {
             continue;
         };
-        let (held, covered) = key.rows_of(set);
-        let mut lost = everything.minus(&held).minus(&excused);
+        let (stored, covered) = key.siblings_and_covered(set);
+        let mut lost = expected.minus(&stored).minus(&maybe_replaced);
         if !set.has_live() {
             lost = lost.minus(&tombstones);
         }
-        if let Some(place) = lost.first() {
+        if let Some(position) = lost.first() {
             return Err(Violation::new(
                 "durability",
                 state.at_ns,
                 format!(
                     "write {} to key {:?} (acknowledged={}) is missing on n{}, although no write replaced it; the node stores {}",
-                    key.show(place),
+                    key.describe_write(position),
                     key.name,
-                    acked.has(place),
+                    acked.contains(position),
                     replica.node + 1,
-                    show_set(set)
+                    format_set(set)
                 ),
             ));
         }
-        let unseen = everything
+        let uncovered = expected
             .minus(&covered)
-            .minus(&key.forgettable(state.at_ns));
-        if let Some(place) = unseen.first() {
+            .minus(&key.collectable(state.at_ns));
+        if let Some(position) = uncovered.first() {
             return Err(Violation::new(
                 "durability",
                 state.at_ns,
                 format!(
                     "write {} to key {:?} (acknowledged={}) was never replicated to n{}; the node stores {}",
-                    key.show(place),
+                    key.describe_write(position),
                     key.name,
-                    acked.has(place),
+                    acked.contains(position),
                     replica.node + 1,
-                    show_set(set)
+                    format_set(set)
                 ),
             ));
         }

@@ -14,11 +14,11 @@ use meridian_core::api::request::ReadLevel;
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::bits::Bits;
-use super::dots::Seen;
-use super::key::{KeyHistory, ReadFact, WriteFact, may_be_tombstone, row};
+use super::bits::BitSet;
+use super::dots::ObservedEffect;
+use super::key::{KeyHistory, KeyRead, KeyWrite, covered_by, may_be_tombstone};
 use crate::sim::history::{
-    Action, History, Operation, Outcome, show_content, show_context, show_set,
+    Action, History, Operation, Outcome, format_content, format_context, format_set,
 };
 use crate::sim::rng::MS;
 use crate::sim::violation::Violation;
@@ -32,62 +32,62 @@ struct Effect {
     /// it.
     origin: KeyspaceId,
     /// The shard and the index of the write in that group's log.
-    place: (ShardId, u64),
+    log_position: (ShardId, u64),
 }
 
 /// The effects applied to every key, from which the per-key histories are built.
 #[derive(Debug, Default)]
-pub(super) struct Evidence {
+pub(super) struct CausalHistory {
     keys: BTreeMap<Bytes, BTreeMap<Dot, Effect>>,
 }
 
-impl Evidence {
+impl CausalHistory {
     /// Records an effect, unless a group has already reported it.
-    pub(super) fn effect(&mut self, now: u64, seen: Seen) {
-        let effects = self.keys.entry(seen.key).or_default();
-        effects.entry(seen.dot).or_insert(Effect {
-            op_id: seen.op_id,
+    pub(super) fn record_effect(&mut self, now: u64, effect: ObservedEffect) {
+        let effects = self.keys.entry(effect.key).or_default();
+        effects.entry(effect.dot).or_insert(Effect {
+            op_id: effect.op_id,
             seen_ns: now,
-            origin: seen.group.keyspace,
-            place: (seen.group.shard, seen.index),
+            origin: effect.group.keyspace,
+            log_position: (effect.group.shard, effect.index),
         });
     }
 
     /// Returns whether the write `dot` to `key` has been recorded.
-    pub(super) fn knows(&self, key: &Bytes, dot: Dot) -> bool {
+    pub(super) fn has_write(&self, key: &Bytes, dot: Dot) -> bool {
         let effects = self.keys.get(key);
         effects.is_some_and(|effects| effects.contains_key(&dot))
     }
 
     /// Builds the history of every key that was written or read.
-    pub(super) fn keys<'a>(
+    pub(super) fn key_histories<'a>(
         &self,
         history: &'a History,
         at_ns: u64,
     ) -> Result<Vec<KeyHistory<'a>>, Box<Violation>> {
         let mut by_key: BTreeMap<Bytes, KeyHistory<'a>> = BTreeMap::new();
-        let ops = op_index(history);
+        let ops = index_by_op_id(history);
         for (name, effects) in &self.keys {
-            let writes = self.writes(history, name, effects, &ops, at_ns)?;
+            let writes = self.key_writes(history, name, effects, &ops, at_ns)?;
             by_key.insert(name.clone(), KeyHistory::new(name.clone(), writes));
         }
         for (number, operation) in history.operations.iter().enumerate() {
             if let (Some(key), Some(receipt)) = (operation.key(), operation.receipt()) {
-                let known = self
+                let was_applied = self
                     .keys
                     .get(key)
                     .is_some_and(|effects| effects.contains_key(&receipt.dot));
-                if !known {
+                if !was_applied {
                     return Err(Violation::new(
                         "durability",
                         at_ns,
                         format!("operation {number} on key {key:?} was acknowledged as write {}, but no Raft group \
                          applied that write", receipt.dot),
                     )
-                    .with(describe_key(history, self, key)));
+                    .with_details(describe_key(history, self, key)));
                 }
             }
-            for (key, set) in operation.found() {
+            for (key, set) in operation.keys_read() {
                 let entry = by_key.entry(key.clone());
                 let key = entry.or_insert_with(|| KeyHistory::new(key.clone(), Vec::new()));
                 add_read(key, number, operation, set);
@@ -96,14 +96,14 @@ impl Evidence {
         Ok(by_key.into_values().collect())
     }
 
-    fn writes<'a>(
+    fn key_writes<'a>(
         &self,
         history: &'a History,
         name: &Bytes,
         effects: &BTreeMap<Dot, Effect>,
         ops: &BTreeMap<OpId, usize>,
         at_ns: u64,
-    ) -> Result<Vec<WriteFact<'a>>, Box<Violation>> {
+    ) -> Result<Vec<KeyWrite<'a>>, Box<Violation>> {
         let dots: Vec<Dot> = effects.keys().copied().collect();
         let mut writes = Vec::with_capacity(effects.len());
         for (dot, effect) in effects {
@@ -120,7 +120,7 @@ impl Evidence {
                         effect.op_id
                     ),
                 )
-                .with(describe_key(history, self, name)));
+                .with_details(describe_key(history, self, name)));
             };
             let Action::Write {
                 content,
@@ -138,10 +138,10 @@ impl Evidence {
                     at_ns,
                     format!("operation {number} on key {name:?} was applied as write {dot}, although it was rejected with: {error}"),
                 )
-                .with(describe_key(history, self, name)));
+                .with_details(describe_key(history, self, name)));
             }
             let receipt = operation.receipt().filter(|receipt| receipt.dot == *dot);
-            writes.push(WriteFact {
+            writes.push(KeyWrite {
                 dot: *dot,
                 number,
                 op_id: *op_id,
@@ -151,18 +151,18 @@ impl Evidence {
                 call_ns: operation.call_ns,
                 seen_ns: effect.seen_ns,
                 origin: effect.origin,
-                place: effect.place,
+                log_position: effect.log_position,
                 acked_ns: receipt.and(operation.return_ns),
                 replaced: None,
-                possible: Bits::new(dots.len()),
+                maybe_replaced: BitSet::new(dots.len()),
             });
         }
-        fill_rows(history, &dots, &mut writes);
+        fill_replaced(history, &dots, &mut writes);
         Ok(writes)
     }
 }
 
-fn op_index(history: &History) -> BTreeMap<OpId, usize> {
+fn index_by_op_id(history: &History) -> BTreeMap<OpId, usize> {
     let writes = history
         .operations
         .iter()
@@ -176,10 +176,10 @@ fn op_index(history: &History) -> BTreeMap<OpId, usize> {
 
 /// Computes the sets of writes that each write certainly and possibly replaced. The sets contain
 /// positions in the key's sorted list of dots.
-fn fill_rows(history: &History, dots: &[Dot], writes: &mut [WriteFact<'_>]) {
-    let tombstones = places(writes, may_be_tombstone);
-    let seen: Vec<u64> = writes.iter().map(|write| write.seen_ns).collect();
-    for (place, write) in writes.iter_mut().enumerate() {
+fn fill_replaced(history: &History, dots: &[Dot], writes: &mut [KeyWrite<'_>]) {
+    let tombstones = positions_where(writes, may_be_tombstone);
+    let seen_times: Vec<u64> = writes.iter().map(|write| write.seen_ns).collect();
+    for (position, write) in writes.iter_mut().enumerate() {
         let receipt = history
             .operations
             .get(write.number)
@@ -187,41 +187,45 @@ fn fill_rows(history: &History, dots: &[Dot], writes: &mut [WriteFact<'_>]) {
         // The response to a retry may come from a zone that received the write only by replication,
         // and so does not know which versions it replaced.
         let receipt = receipt.filter(|receipt| receipt.dot == write.dot && !receipt.repeated);
-        let told = receipt.map(|receipt| row(dots, &receipt.context));
-        let mut known = match write.intent {
+        let from_receipt = receipt.map(|receipt| covered_by(dots, &receipt.context));
+        let mut replaced = match write.intent {
             WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
-                Some(row(dots, context))
+                Some(covered_by(dots, context))
             }
             WriteIntent::Blind
             | WriteIntent::Overwrite
             | WriteIntent::IfAbsent
-            | WriteIntent::IfValue(_) => told.clone(),
+            | WriteIntent::IfValue(_) => from_receipt.clone(),
         };
-        if let Some(known) = &mut known {
-            known.remove(place);
+        if let Some(replaced) = &mut replaced {
+            replaced.remove(position);
         }
-        let mut possible = known.clone().unwrap_or_else(|| Bits::new(dots.len()));
+        let mut possible = replaced.clone().unwrap_or_else(|| BitSet::new(dots.len()));
         // A write to a key that has only tombstones also replaces them, regardless of its context.
         // For a write without a context, only the store knows which versions it replaced.
-        let earlier = |other: &usize| seen.get(*other).is_some_and(|at| *at <= write.seen_ns);
-        let unknown = known.is_none();
-        let may = (0..dots.len())
-            .filter(earlier)
-            .filter(|other| unknown || tombstones.has(*other));
-        may.for_each(|other| possible.insert(other));
-        possible.remove(place);
-        write.replaced = known;
-        write.possible = possible;
+        let is_earlier = |other: &usize| {
+            seen_times
+                .get(*other)
+                .is_some_and(|at| *at <= write.seen_ns)
+        };
+        let is_unknown = replaced.is_none();
+        let candidates = (0..dots.len())
+            .filter(is_earlier)
+            .filter(|other| is_unknown || tombstones.contains(*other));
+        candidates.for_each(|other| possible.insert(other));
+        possible.remove(position);
+        write.replaced = replaced;
+        write.maybe_replaced = possible;
     }
 }
 
-fn places(writes: &[WriteFact<'_>], which: impl Fn(&WriteFact<'_>) -> bool) -> Bits {
-    let mut bits = Bits::new(writes.len());
+fn positions_where(writes: &[KeyWrite<'_>], predicate: impl Fn(&KeyWrite<'_>) -> bool) -> BitSet {
+    let mut bits = BitSet::new(writes.len());
     writes
         .iter()
         .enumerate()
-        .filter(|(_, write)| which(write))
-        .for_each(|(place, _)| bits.insert(place));
+        .filter(|(_, write)| predicate(write))
+        .for_each(|(position, _)| bits.insert(position));
     bits
 }
 
@@ -234,48 +238,48 @@ fn add_read(
     let Some(return_ns) = operation.return_ns else {
         return;
     };
-    let (mut held, mut live) = (key.none(), key.none());
+    let (mut returned, mut live) = (key.empty_set(), key.empty_set());
     let mut unknown = None;
     for sibling in set.siblings() {
         match key.dots.binary_search(&sibling.dot) {
-            Ok(place) => {
-                held.insert(place);
+            Ok(position) => {
+                returned.insert(position);
                 if sibling.content.value().is_some() {
-                    live.insert(place);
+                    live.insert(position);
                 }
             }
             Err(_) => unknown = Some(sibling.dot),
         }
     }
-    key.reads.push(ReadFact {
+    key.reads.push(KeyRead {
         number,
         zone: operation.zone,
         keyspace: operation.keyspace,
-        eventual: operation.level() == Some(ReadLevel::Eventual),
-        linearizable: operation.level() == Some(ReadLevel::Linearizable),
+        is_eventual: operation.level() == Some(ReadLevel::Eventual),
+        is_linearizable: operation.level() == Some(ReadLevel::Linearizable),
         call_ns: operation.attempt_ns,
         return_ns,
-        covered: row(&key.dots, set.context()),
-        held,
+        covered: covered_by(&key.dots, set.context()),
+        returned,
         live,
-        unknown,
-        wrong: set
+        unknown_dot: unknown,
+        wrong_content: set
             .siblings()
             .iter()
-            .find(|s| !key.says(s.dot, &s.content))
+            .find(|s| !key.is_valid_content(s.dot, &s.content))
             .map(|s| s.dot),
     });
 }
 
 /// Returns all operations and effects on a key as lines of text, in time order.
-pub(super) fn describe_key(history: &History, evidence: &Evidence, key: &Bytes) -> Vec<String> {
+pub(super) fn describe_key(history: &History, causal: &CausalHistory, key: &Bytes) -> Vec<String> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {
         let found = operation
-            .found()
+            .keys_read()
             .into_iter()
             .find(|(name, _)| *name == key)
-            .map(|(_, set)| show_set(set));
+            .map(|(_, set)| format_set(set));
         if operation.key() != Some(key) && found.is_none() {
             continue;
         }
@@ -295,8 +299,8 @@ pub(super) fn describe_key(history: &History, evidence: &Evidence, key: &Bytes) 
             ),
         ));
     }
-    let ops = op_index(history);
-    for (dot, effect) in evidence.keys.get(key).into_iter().flatten() {
+    let ops = index_by_op_id(history);
+    for (dot, effect) in causal.keys.get(key).into_iter().flatten() {
         let number = effect.op_id.and_then(|op_id| ops.get(&op_id));
         lines.push((
             effect.seen_ns,
@@ -324,13 +328,15 @@ pub(super) fn describe_action(action: &Action) -> String {
             let expires = if ttl_ms.is_some() { " expiring" } else { "" };
             let intent = match intent {
                 WriteIntent::Blind => "blind".to_string(),
-                WriteIntent::Context(context) => format!("context {}", show_context(context)),
+                WriteIntent::Context(context) => format!("context {}", format_context(context)),
                 WriteIntent::Overwrite => "overwrite".to_string(),
                 WriteIntent::IfAbsent => "if-absent".to_string(),
                 WriteIntent::IfValue(_) => "if-value".to_string(),
-                WriteIntent::IfContext(context) => format!("if-context {}", show_context(context)),
+                WriteIntent::IfContext(context) => {
+                    format!("if-context {}", format_context(context))
+                }
             };
-            format!("write{expires} {} {intent}", show_content(content))
+            format!("write{expires} {} {intent}", format_content(content))
         }
         Action::Get { level, .. } => format!("get {level:?}"),
         Action::Scan { level, .. } => format!("scan {level:?}"),
@@ -350,7 +356,7 @@ pub(super) fn describe_outcome(operation: &Operation) -> String {
                 "{}{} {}",
                 receipt.dot,
                 if receipt.repeated { " repeated" } else { "" },
-                show_context(&receipt.context)
+                format_context(&receipt.context)
             )
         }
         None => operation.status().to_string(),

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use meridian_causal::{NEVER_MS, OpId};
 
 use super::state::FinalState;
-use crate::sim::history::{Action, show_set};
-use crate::sim::keys::LIMITED;
+use crate::sim::history::{Action, format_set};
+use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::rng::MS;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// How early a version may expire. This allows for the skew between correct clocks and for the
 /// latency of a message.
@@ -27,30 +27,30 @@ const EARLY_MS_MAX: u64 = 1_500;
 /// Records when each version is due to expire, in the simulator's true time, and detects early
 /// expiry.
 #[derive(Debug, Default)]
-pub(super) struct Ends {
-    at_ms: BTreeMap<OpId, u64>,
+pub(super) struct ExpiryChecker {
+    expiry_ms: BTreeMap<OpId, u64>,
     /// Time that was skipped, in addition to the simulated time.
-    pub(super) passed_ms: u64,
+    pub(super) skipped_ms: u64,
 }
 
-impl Ends {
-    pub(super) fn begins(&mut self, now: u64, action: &Action) {
+impl ExpiryChecker {
+    pub(super) fn record_start(&mut self, now: u64, action: &Action) {
         if let Action::Write {
             op_id,
             ttl_ms: Some(ttl_ms),
             ..
         } = action
         {
-            let end_ms = now / MS + self.passed_ms + ttl_ms;
-            self.at_ms.insert(*op_id, end_ms);
+            let expiry_ms = now / MS + self.skipped_ms + ttl_ms;
+            self.expiry_ms.insert(*op_id, expiry_ms);
         }
     }
 
     /// Checks that a node did not expire the version written by `op_id` too early.
-    pub(super) fn ended(&self, now: u64, node: usize, op_id: OpId) -> Checked {
-        let now_ms = now / MS + self.passed_ms;
-        let end_ms = self.at_ms.get(&op_id).copied().unwrap_or(0);
-        let early_ms = end_ms.saturating_sub(now_ms);
+    pub(super) fn check_expired(&self, now: u64, node: usize, op_id: OpId) -> CheckerResult {
+        let now_ms = now / MS + self.skipped_ms;
+        let expiry_ms = self.expiry_ms.get(&op_id).copied().unwrap_or(0);
+        let early_ms = expiry_ms.saturating_sub(now_ms);
         if early_ms <= EARLY_MS_MAX {
             return Ok(());
         }
@@ -66,17 +66,17 @@ impl Ends {
 ///
 /// `agreed_ms` is the cluster time of the write, on which a majority of nodes agreed. `expiry_ms`
 /// is the earliest expiry time among the key's versions.
-pub(super) fn check_judged(
+pub(super) fn check_write(
     now: u64,
     node: usize,
     key: &Bytes,
     agreed_ms: u64,
-    ends_ms: Option<u64>,
-) -> Checked {
-    let Some(ends_ms) = ends_ms.filter(|ends_ms| *ends_ms <= agreed_ms) else {
+    expiry_ms: Option<u64>,
+) -> CheckerResult {
+    let Some(expiry_ms) = expiry_ms.filter(|expiry_ms| *expiry_ms <= agreed_ms) else {
         return Ok(());
     };
-    let late_ms = agreed_ms - ends_ms;
+    let late_ms = agreed_ms - expiry_ms;
     let message = format!(
         "key {key:?} had been expired for {late_ms} ms, but n{} evaluated a write as if the expired value still existed",
         node + 1
@@ -84,23 +84,24 @@ pub(super) fn check_judged(
     Err(Violation::new("expiry", now, message))
 }
 
-pub(super) fn check(state: &FinalState) -> Checked {
-    check_limited(state)?;
+pub(super) fn check(state: &FinalState) -> CheckerResult {
+    check_rate_limiter(state)?;
     for replica in &state.replicas {
-        let late = replica.sets.iter().find(|(_, set)| {
-            let ends = |at: Option<u64>| at.is_some_and(|at| at != NEVER_MS);
+        let overdue = replica.sets.iter().find(|(_, set)| {
+            let expires = |at: Option<u64>| at.is_some_and(|at| at != NEVER_MS);
             let mut siblings = set.siblings().iter();
-            let late = siblings.any(|sibling| sibling.is_live() && ends(sibling.expires_at_ms));
-            late || !set.outlived().is_empty()
+            let overdue =
+                siblings.any(|sibling| sibling.is_live() && expires(sibling.expires_at_ms));
+            overdue || !set.overdue_counters().is_empty()
         });
-        if let Some((key, set)) = late {
+        if let Some((key, set)) = overdue {
             return Err(Violation::new(
                 "expiry",
                 state.at_ns,
                 format!(
                     "key {key:?} is past its expiry time but still exists on n{}: {}",
                     replica.node + 1,
-                    show_set(set)
+                    format_set(set)
                 ),
             ));
         }
@@ -113,20 +114,23 @@ pub(super) fn check(state: &FinalState) -> Checked {
 /// Every client whose increment returned 1 has set a TTL on the counter, and all of those TTLs have
 /// elapsed. The check is skipped after a promotion. The counter in the promoted mirror may not have
 /// had a TTL yet, and the old home zone's increments arrive later as recovered writes.
-fn check_limited(state: &FinalState) -> Checked {
+fn check_rate_limiter(state: &FinalState) -> CheckerResult {
     if !state.cuts.is_empty() {
         return Ok(());
     }
-    let left = state.replicas.iter().find_map(|replica| {
-        let set = replica.sets.get(LIMITED).filter(|set| set.has_live())?;
+    let remaining = state.replicas.iter().find_map(|replica| {
+        let set = replica
+            .sets
+            .get(RATE_LIMIT_KEY)
+            .filter(|set| set.has_live())?;
         Some((replica.node + 1, set))
     });
-    let Some((node, set)) = left else {
+    let Some((node, set)) = remaining else {
         return Ok(());
     };
     let message = format!(
         "a counter with a TTL (the workload's rate limiter) never expired on n{node}: {}",
-        show_set(set)
+        format_set(set)
     );
     Err(Violation::new("expiry", state.at_ns, message))
 }
@@ -138,17 +142,17 @@ mod tests {
     use meridian_core::api::write::WriteIntent;
 
     #[test]
-    fn a_write_that_finds_what_is_over_is_found() {
+    fn write_evaluated_against_an_expired_version_is_detected() {
         let key = Bytes::from_static(b"k");
-        let check = |ends_ms| check_judged(0, 0, &key, 5_000, ends_ms);
+        let check = |expiry_ms| check_write(0, 0, &key, 5_000, expiry_ms);
         assert!(check(None).is_ok() && check(Some(5_001)).is_ok());
         assert_eq!(check(Some(5_000)).unwrap_err().check, "expiry");
     }
 
     #[test]
-    fn a_version_that_ends_before_its_time_is_found() {
+    fn early_expiry_is_detected() {
         let op_id = OpId { stamp_ms: 7, id: 1 };
-        let mut ends = Ends::default();
+        let mut checker = ExpiryChecker::default();
         let action = Action::Write {
             key: Bytes::new(),
             content: Content::Value(Bytes::new()),
@@ -156,13 +160,16 @@ mod tests {
             op_id,
             ttl_ms: Some(9_000),
         };
-        ends.begins(1_000 * MS, &action);
+        checker.record_start(1_000 * MS, &action);
         assert_eq!(
-            ends.ended(7_000 * MS, 0, op_id).unwrap_err().check,
+            checker
+                .check_expired(7_000 * MS, 0, op_id)
+                .unwrap_err()
+                .check,
             "expiry"
         );
-        assert!(ends.ended(9_000 * MS, 0, op_id).is_ok());
-        ends.passed_ms = 60_000;
-        assert!(ends.ended(1_000 * MS, 0, op_id).is_ok());
+        assert!(checker.check_expired(9_000 * MS, 0, op_id).is_ok());
+        checker.skipped_ms = 60_000;
+        assert!(checker.check_expired(1_000 * MS, 0, op_id).is_ok());
     }
 }

@@ -13,20 +13,20 @@ use std::collections::BTreeSet;
 
 use meridian_core::api::write::WriteIntent;
 
-use super::key::{KeyHistory, WriteFact, may_be_tombstone};
+use super::key::{KeyHistory, KeyWrite, may_be_tombstone};
 use super::state::FinalState;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
     // Under last-writer-wins, a write replaces the version that reads return, together with any
     // sibling tombstones.
-    let mut blind = key.writes.iter().filter(|_| !state.showed_newest);
+    let mut blind = key.writes.iter().filter(|_| !state.used_lww);
     blind.try_for_each(|write| check_blind(key, write))?;
     check_reads(key)
 }
 
-fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
-    let most_versions = match write.intent {
+fn check_blind(key: &KeyHistory<'_>, write: &KeyWrite<'_>) -> CheckerResult {
+    let max_versions = match write.intent {
         WriteIntent::Blind | WriteIntent::IfValue(_) => 1,
         WriteIntent::IfAbsent => 0,
         WriteIntent::Context(_) | WriteIntent::Overwrite | WriteIntent::IfContext(_) => {
@@ -37,14 +37,14 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
         return Ok(());
     };
     let mut newest = replaced.minus(&key.possibly_replaced_by(replaced));
-    if newest.iter().nth(most_versions).is_some() {
+    if newest.iter().nth(max_versions).is_some() {
         // A delete may have replaced some of these writes and then been garbage-collected in every
         // zone. Their dots are then folded into the context of later writes to the key.
-        newest = newest.minus(&key.forgettable(write.seen_ns));
+        newest = newest.minus(&key.collectable(write.seen_ns));
     }
-    let newest: Vec<&WriteFact<'_>> = newest
+    let newest: Vec<&KeyWrite<'_>> = newest
         .iter()
-        .filter_map(|place| key.writes.get(place))
+        .filter_map(|position| key.writes.get(position))
         .collect();
     // Writes with equal content and no TTL count as one version. Writes with a TTL count
     // separately, because their expiry times may differ.
@@ -53,7 +53,7 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
         .map(|write| (write.expires.then_some(write.op_id), write.content))
         .collect();
     let any_live = newest.iter().any(|write| !may_be_tombstone(write));
-    if versions.len() <= most_versions || !any_live {
+    if versions.len() <= max_versions || !any_live {
         return Ok(());
     }
     let replaced: Vec<String> = newest
@@ -73,14 +73,14 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
     ))
 }
 
-fn check_reads(key: &KeyHistory<'_>) -> Checked {
+fn check_reads(key: &KeyHistory<'_>) -> CheckerResult {
     for read in &key.reads {
-        let gone = read.covered.minus(&read.held);
-        let mut lost = gone.minus(&key.possibly_replaced_by(&read.covered));
+        let omitted = read.covered.minus(&read.returned);
+        let mut lost = omitted.minus(&key.possibly_replaced_by(&read.covered));
         if lost.first().is_some() {
-            lost = lost.minus(&key.forgettable(read.return_ns));
+            lost = lost.minus(&key.collectable(read.return_ns));
         }
-        if let Some(place) = lost.first() {
+        if let Some(position) = lost.first() {
             return Err(Violation::new(
                 "justified",
                 read.return_ns,
@@ -89,7 +89,7 @@ fn check_reads(key: &KeyHistory<'_>) -> Checked {
                      with that token would overwrite a value that the client never saw",
                     read.number,
                     key.name,
-                    key.show(place)
+                    key.describe_write(position)
                 ),
             ));
         }

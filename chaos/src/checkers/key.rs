@@ -9,12 +9,12 @@ use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::bits::Bits;
+use super::bits::BitSet;
 use super::state::FinalState;
 
 /// A write that took effect.
 #[derive(Clone, Debug)]
-pub(super) struct WriteFact<'a> {
+pub(super) struct KeyWrite<'a> {
     /// The dot that the write was assigned.
     pub(super) dot: Dot,
     /// The index of the write's operation in the history.
@@ -34,18 +34,18 @@ pub(super) struct WriteFact<'a> {
     /// The keyspace that accepted the write.
     pub(super) origin: KeyspaceId,
     /// The shard and the index of the write in the log of `origin`.
-    pub(super) place: (ShardId, u64),
+    pub(super) log_position: (ShardId, u64),
     /// When the client received an acknowledgment with this dot.
     pub(super) acked_ns: Option<u64>,
     /// The writes that this write certainly replaced, or `None` if only the store knows them.
-    pub(super) replaced: Option<Bits>,
+    pub(super) replaced: Option<BitSet>,
     /// The writes that this write may have replaced, including those in `replaced`.
-    pub(super) possible: Bits,
+    pub(super) maybe_replaced: BitSet,
 }
 
 /// The result of one read of the key.
 #[derive(Clone, Debug)]
-pub(super) struct ReadFact {
+pub(super) struct KeyRead {
     /// The index of the read's operation in the history.
     pub(super) number: usize,
     /// The zero-based index of the read's zone.
@@ -53,24 +53,24 @@ pub(super) struct ReadFact {
     /// The keyspace that the read was sent to.
     pub(super) keyspace: KeyspaceId,
     /// Whether the read level was `eventual`.
-    pub(super) eventual: bool,
+    pub(super) is_eventual: bool,
     /// Whether the read level was `linearizable`.
-    pub(super) linearizable: bool,
+    pub(super) is_linearizable: bool,
     /// When the attempt that got the response was sent.
     pub(super) call_ns: u64,
     /// When the response arrived.
     pub(super) return_ns: u64,
     /// The writes that the response's context covers.
-    pub(super) covered: Bits,
+    pub(super) covered: BitSet,
     /// The writes that the response contains as siblings.
-    pub(super) held: Bits,
+    pub(super) returned: BitSet,
     /// The returned siblings that have a value. A tombstone may carry the dot of a write that a
     /// delete replaced (see `is_valid_content`).
-    pub(super) live: Bits,
+    pub(super) live: BitSet,
     /// A returned sibling whose dot no replica applied.
-    pub(super) unknown: Option<Dot>,
+    pub(super) unknown_dot: Option<Dot>,
     /// A returned sibling whose content differs from that of its write.
-    pub(super) wrong: Option<Dot>,
+    pub(super) wrong_content: Option<Dot>,
 }
 
 /// All writes and reads of one key.
@@ -81,19 +81,19 @@ pub(super) struct KeyHistory<'a> {
     /// The dots of `writes`, in the same order.
     pub(super) dots: Vec<Dot>,
     /// The writes, sorted by dot.
-    pub(super) writes: Vec<WriteFact<'a>>,
+    pub(super) writes: Vec<KeyWrite<'a>>,
     /// The reads, in the order in which clients started them.
-    pub(super) reads: Vec<ReadFact>,
+    pub(super) reads: Vec<KeyRead>,
 }
 
 /// Returns whether a write is a delete, or has a TTL and so may have become a tombstone.
-pub(super) fn may_be_tombstone(write: &WriteFact<'_>) -> bool {
+pub(super) fn may_be_tombstone(write: &KeyWrite<'_>) -> bool {
     write.expires || *write.content == Content::Tombstone
 }
 
 impl<'a> KeyHistory<'a> {
     /// Creates the history of a key with the given writes and no reads.
-    pub(super) fn new(name: Bytes, writes: Vec<WriteFact<'a>>) -> Self {
+    pub(super) fn new(name: Bytes, writes: Vec<KeyWrite<'a>>) -> Self {
         let dots = writes.iter().map(|write| write.dot).collect();
         Self {
             name,
@@ -104,55 +104,61 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Returns an empty set that can contain this key's writes.
-    pub(super) fn none(&self) -> Bits {
-        Bits::new(self.writes.len())
+    pub(super) fn empty_set(&self) -> BitSet {
+        BitSet::new(self.writes.len())
     }
 
     /// Returns the writes that satisfy `predicate`.
-    pub(super) fn which(&self, property: impl Fn(&WriteFact<'_>) -> bool) -> Bits {
-        let mut bits = self.none();
+    pub(super) fn writes_where(&self, predicate: impl Fn(&KeyWrite<'_>) -> bool) -> BitSet {
+        let mut bits = self.empty_set();
         let found = self
             .writes
             .iter()
             .enumerate()
-            .filter(|(_, write)| property(write));
-        found.for_each(|(place, _)| bits.insert(place));
+            .filter(|(_, write)| predicate(write));
+        found.for_each(|(position, _)| bits.insert(position));
         bits
     }
 
     /// Returns the writes that are deletes or may have expired.
-    pub(super) fn tombstones(&self) -> Bits {
-        self.which(may_be_tombstone)
+    pub(super) fn tombstones(&self) -> BitSet {
+        self.writes_where(may_be_tombstone)
     }
 
     /// Returns the writes that any write in `replacers` may have replaced.
-    pub(super) fn possibly_replaced_by(&self, killers: &Bits) -> Bits {
-        let mut replaced = self.none();
-        for write in killers.iter().filter_map(|place| self.writes.get(place)) {
-            replaced.add(&write.possible);
+    pub(super) fn possibly_replaced_by(&self, replacers: &BitSet) -> BitSet {
+        let mut replaced = self.empty_set();
+        for write in replacers
+            .iter()
+            .filter_map(|position| self.writes.get(position))
+        {
+            replaced.union_with(&write.maybe_replaced);
         }
         replaced
     }
 
     /// Returns the writes that a write in `replacers` certainly replaced.
-    pub(super) fn surely_replaced_by(&self, killers: &Bits) -> Bits {
-        let mut replaced = self.none();
-        for write in killers.iter().filter_map(|place| self.writes.get(place)) {
+    pub(super) fn certainly_replaced_by(&self, replacers: &BitSet) -> BitSet {
+        let mut replaced = self.empty_set();
+        for write in replacers
+            .iter()
+            .filter_map(|position| self.writes.get(position))
+        {
             if let Some(known) = &write.replaced {
-                replaced.add(known);
+                replaced.union_with(known);
             }
         }
         replaced
     }
 
     /// Returns all writes except those that existed only in a permanently lost zone.
-    pub(super) fn surviving(&self, state: &FinalState) -> Bits {
-        let mut gone = self.which(|write| Some(write.dot.zone()) == state.retired);
+    pub(super) fn surviving(&self, state: &FinalState) -> BitSet {
+        let mut lost = self.writes_where(|write| Some(write.dot.zone()) == state.retired);
         let replicas = state.replicas.iter();
-        for set in replicas.filter_map(|one| one.sets.get(&self.name)) {
-            gone = gone.minus(&self.rows_of(set).1);
+        for set in replicas.filter_map(|replica| replica.sets.get(&self.name)) {
+            lost = lost.minus(&self.siblings_and_covered(set).1);
         }
-        self.which(|_| true).minus(&gone)
+        self.writes_where(|_| true).minus(&lost)
     }
 
     /// Returns the writes whose history may have ended in a delete by `at_ns`: the deletes, the
@@ -161,15 +167,16 @@ impl<'a> KeyHistory<'a> {
     /// A key's record is garbage-collected once it contains only tombstones and every zone has
     /// them. Later writes to the key may then start without their context. These writes, and no
     /// others, may therefore be missing from a context.
-    pub(super) fn forgettable(&self, at_ns: u64) -> Bits {
-        let mut ended = self.which(|write| may_be_tombstone(write) && write.seen_ns <= at_ns);
+    pub(super) fn collectable(&self, at_ns: u64) -> BitSet {
+        let mut deleted =
+            self.writes_where(|write| may_be_tombstone(write) && write.seen_ns <= at_ns);
         loop {
-            let mut grown = ended.clone();
-            grown.add(&self.possibly_replaced_by(&ended));
-            if grown == ended {
-                return ended;
+            let mut grown = deleted.clone();
+            grown.union_with(&self.possibly_replaced_by(&deleted));
+            if grown == deleted {
+                return deleted;
             }
-            ended = grown;
+            deleted = grown;
         }
     }
 
@@ -178,51 +185,53 @@ impl<'a> KeyHistory<'a> {
     /// The content must equal that of the write, with one exception: the version may be a tombstone
     /// if it can have expired or a delete may have replaced it. A zone that learns of this by
     /// anti-entropy replaces the version with a tombstone that has the same dot.
-    pub(super) fn says(&self, dot: Dot, content: &Content) -> bool {
-        let place = self.dots.binary_search(&dot).ok();
-        let write = place.and_then(|place| Some((place, self.writes.get(place)?)));
-        write.is_none_or(|(place, write)| {
-            let may_be_deleted = || write.expires || self.may_be_deleted(place);
+    pub(super) fn is_valid_content(&self, dot: Dot, content: &Content) -> bool {
+        let position = self.dots.binary_search(&dot).ok();
+        let write = position.and_then(|position| Some((position, self.writes.get(position)?)));
+        write.is_none_or(|(position, write)| {
+            let may_be_deleted = || write.expires || self.may_be_deleted(position);
             write.content == content || (*content == Content::Tombstone && may_be_deleted())
         })
     }
 
-    fn may_be_deleted(&self, place: usize) -> bool {
+    fn may_be_deleted(&self, position: usize) -> bool {
         let mut deletes = self.writes.iter();
-        deletes.any(|write| *write.content == Content::Tombstone && write.possible.has(place))
+        deletes.any(|write| {
+            *write.content == Content::Tombstone && write.maybe_replaced.contains(position)
+        })
     }
 
     /// Returns the writes that are siblings in a final sibling set, and the writes that its context
     /// covers.
-    pub(super) fn rows_of(&self, set: &SiblingSet) -> (Bits, Bits) {
-        let mut held = self.none();
+    pub(super) fn siblings_and_covered(&self, set: &SiblingSet) -> (BitSet, BitSet) {
+        let mut siblings = self.empty_set();
         for sibling in set.siblings() {
-            if let Ok(place) = self.dots.binary_search(&sibling.dot) {
-                held.insert(place);
+            if let Ok(position) = self.dots.binary_search(&sibling.dot) {
+                siblings.insert(position);
             }
         }
-        (held, row(&self.dots, set.context()))
+        (siblings, covered_by(&self.dots, set.context()))
     }
 
     /// Formats the dot and the operation number of the write at `position`, for violation messages.
-    pub(super) fn show(&self, place: usize) -> String {
-        self.writes.get(place).map_or_else(String::new, |write| {
+    pub(super) fn describe_write(&self, position: usize) -> String {
+        self.writes.get(position).map_or_else(String::new, |write| {
             format!("{} (op {})", write.dot, write.number)
         })
     }
 }
 
 /// Returns the positions in the sorted list `dots` that `context` covers.
-pub(super) fn row(dots: &[Dot], context: &CausalContext) -> Bits {
-    let mut bits = Bits::new(dots.len());
+pub(super) fn covered_by(dots: &[Dot], context: &CausalContext) -> BitSet {
+    let mut bits = BitSet::new(dots.len());
     for (incarnation, counter) in context.vector().iter() {
         let start = dots.partition_point(|dot| dot.incarnation < incarnation);
         let end = dots.partition_point(|dot| *dot <= Dot::new(incarnation, counter));
-        (start..end).for_each(|place| bits.insert(place));
+        (start..end).for_each(|position| bits.insert(position));
     }
     for dot in context.dots() {
-        if let Ok(place) = dots.binary_search(dot) {
-            bits.insert(place);
+        if let Ok(position) = dots.binary_search(dot) {
+            bits.insert(position);
         }
     }
     bits
@@ -237,7 +246,7 @@ mod tests {
     /// Returns the history of a key that was written twice. The second write may have replaced the
     /// first.
     fn written_twice<'a>(first: &'a Content, second: &'a Content) -> KeyHistory<'a> {
-        let write = |counter, content, possible| WriteFact {
+        let write = |counter, content, maybe_replaced| KeyWrite {
             dot: Dot::new(Incarnation::new(ZoneId(1), 7), counter),
             number: 0,
             op_id: OpId { stamp_ms: 1, id: 1 },
@@ -247,27 +256,29 @@ mod tests {
             call_ns: counter,
             seen_ns: counter,
             origin: KeyspaceId::DEFAULT,
-            place: (ShardId(0), counter),
+            log_position: (ShardId(0), counter),
             acked_ns: None,
             replaced: None,
-            possible,
+            maybe_replaced,
         };
-        let mut replaces_first = Bits::new(2);
+        let mut replaces_first = BitSet::new(2);
         replaces_first.insert(0);
         let writes = vec![
-            write(1, first, Bits::new(2)),
+            write(1, first, BitSet::new(2)),
             write(2, second, replaces_first),
         ];
         KeyHistory::new(Bytes::from_static(b"k"), writes)
     }
 
     #[test]
-    fn a_version_reads_as_deleted_only_where_somebody_deleted_it() {
+    fn version_may_be_a_tombstone_only_after_a_delete() {
         let (value, other) = (Bytes::from_static(b"1"), Bytes::from_static(b"2"));
         let (value, other) = (Content::Value(value), Content::Value(other));
         let first = Dot::new(Incarnation::new(ZoneId(1), 7), 1);
-        assert!(written_twice(&value, &Content::Tombstone).says(first, &Content::Tombstone));
-        assert!(!written_twice(&value, &other).says(first, &Content::Tombstone));
-        assert!(!written_twice(&value, &Content::Tombstone).says(first, &other));
+        assert!(
+            written_twice(&value, &Content::Tombstone).is_valid_content(first, &Content::Tombstone)
+        );
+        assert!(!written_twice(&value, &other).is_valid_content(first, &Content::Tombstone));
+        assert!(!written_twice(&value, &Content::Tombstone).is_valid_content(first, &other));
     }
 }

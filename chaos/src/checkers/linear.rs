@@ -16,41 +16,41 @@
 
 use std::collections::BTreeMap;
 
-use super::bits::Bits;
-use super::key::{KeyHistory, ReadFact};
+use super::bits::BitSet;
+use super::key::{KeyHistory, KeyRead};
 use super::state::FinalState;
-use crate::sim::lineage::{Domain, Lineage};
+use crate::sim::lineage::{ConsistencyDomain, Lineage};
 use crate::sim::node::zone_id;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that every version that was read was written, has the content of its write, and was not
 /// read before it was sent. This applies at every read level.
-pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
+pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> CheckerResult {
     for read in &key.reads {
-        if let Some(dot) = read.unknown {
+        if let Some(dot) = read.unknown_dot {
             let message = format!(
                 "op {} read write {dot} of key {:?}, but no Raft group applied that write",
                 read.number, key.name
             );
             return Err(Violation::new("values", read.return_ns, message));
         }
-        if let Some(dot) = read.wrong {
+        if let Some(dot) = read.wrong_content {
             let message = format!(
                 "op {} read write {dot} of key {:?} with a different value than was written",
                 read.number, key.name
             );
             return Err(Violation::new("values", read.return_ns, message));
         }
-        let early = read.held.iter().find(|place| {
+        let early = read.returned.iter().find(|position| {
             key.writes
-                .get(*place)
+                .get(*position)
                 .is_some_and(|w| w.call_ns > read.return_ns)
         });
-        if let Some(place) = early {
+        if let Some(position) = early {
             let message = format!(
                 "op {} read write {} of key {:?} before that write was sent",
                 read.number,
-                key.show(place),
+                key.describe_write(position),
                 key.name
             );
             return Err(Violation::new("values", read.return_ns, message));
@@ -61,9 +61,9 @@ pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
 
 /// Checks the order of the linearizable operations in each keyspace. If the zones have separate
 /// groups, each zone is checked separately.
-pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
-    let mut domains: BTreeMap<Domain, Vec<&ReadFact>> = BTreeMap::new();
-    for read in key.reads.iter().filter(|read| read.linearizable) {
+pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+    let mut domains: BTreeMap<ConsistencyDomain, Vec<&KeyRead>> = BTreeMap::new();
+    for read in key.reads.iter().filter(|read| read.is_linearizable) {
         let domain = state.lineage.domain(read.keyspace, zone_id(read.zone));
         domains.entry(domain).or_default().push(read);
     }
@@ -74,8 +74,8 @@ pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     check_dots(key)
 }
 
-fn check_chain(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
-    let mut sorted: Vec<&ReadFact> = reads.to_vec();
+fn check_chain(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
+    let mut sorted: Vec<&KeyRead> = reads.to_vec();
     sorted.sort_by_key(|read| read.covered.len());
     let is_chain = sorted
         .iter()
@@ -90,15 +90,16 @@ fn check_chain(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
 
 /// Checks the chain property for each pair of reads, ignoring writes that may have been
 /// garbage-collected before either read returned.
-fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
-    let forgotten: Vec<Bits> = reads
+fn check_pairs(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
+    let collectable: Vec<BitSet> = reads
         .iter()
-        .map(|read| key.forgettable(read.return_ns))
+        .map(|read| key.collectable(read.return_ns))
         .collect();
-    for (place, (one, ones)) in reads.iter().zip(&forgotten).enumerate() {
-        for (other, others) in reads.iter().zip(&forgotten).skip(place + 1) {
-            let missed =
-                |a: &ReadFact, b: &ReadFact| a.covered.minus(&b.covered).minus(ones).minus(others);
+    for (position, (one, one_gc)) in reads.iter().zip(&collectable).enumerate() {
+        for (other, other_gc) in reads.iter().zip(&collectable).skip(position + 1) {
+            let missed = |a: &KeyRead, b: &KeyRead| {
+                a.covered.minus(&b.covered).minus(one_gc).minus(other_gc)
+            };
             if let (Some(a), Some(_)) = (missed(one, other).first(), missed(other, one).first()) {
                 return Err(Violation::new(
                     "linear",
@@ -108,7 +109,7 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
                         one.number,
                         other.number,
                         key.name,
-                        key.show(a)
+                        key.describe_write(a)
                     ),
                 ));
             }
@@ -118,46 +119,46 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
 }
 
 /// An event on the real-time timeline of a zone.
-enum Moment<'a> {
-    Call(&'a ReadFact),
-    ReadReturn(&'a ReadFact),
-    Acked(usize),
+enum Event<'a> {
+    ReadCall(&'a KeyRead),
+    ReadReturn(&'a KeyRead),
+    WriteAck(usize),
 }
 
 fn check_real_time(
     key: &KeyHistory<'_>,
-    domain: Domain,
+    domain: ConsistencyDomain,
     lineage: &Lineage,
-    reads: &[&ReadFact],
-) -> Checked {
-    let mut moments: Vec<(u64, u8, Moment<'_>)> = Vec::new();
+    reads: &[&KeyRead],
+) -> CheckerResult {
+    let mut events: Vec<(u64, u8, Event<'_>)> = Vec::new();
     for read in reads {
-        moments.push((read.call_ns, 0, Moment::Call(read)));
-        moments.push((read.return_ns, 1, Moment::ReadReturn(read)));
+        events.push((read.call_ns, 0, Event::ReadCall(read)));
+        events.push((read.return_ns, 1, Event::ReadReturn(read)));
     }
-    for (place, write) in key.writes.iter().enumerate() {
-        let own = lineage.domain(write.origin, write.dot.zone()) == domain;
-        if let Some(at) = write.acked_ns.filter(|_| own) {
-            moments.push((at, 1, Moment::Acked(place)));
+    for (position, write) in key.writes.iter().enumerate() {
+        let is_local = lineage.domain(write.origin, write.dot.zone()) == domain;
+        if let Some(at) = write.acked_ns.filter(|_| is_local) {
+            events.push((at, 1, Event::WriteAck(position)));
         }
     }
-    moments.sort_by_key(|(at, rank, _)| (*at, *rank));
-    let (mut known, mut gone) = (key.none(), key.none());
-    for (_, _, moment) in moments {
-        match moment {
-            Moment::Call(read) => check_read(key, read, &known, &gone)?,
-            Moment::ReadReturn(read) => {
-                known.add(&read.covered);
-                gone.add(&read.covered.minus(&read.held));
+    events.sort_by_key(|(at, rank, _)| (*at, *rank));
+    let (mut known, mut removed) = (key.empty_set(), key.empty_set());
+    for (_, _, event) in events {
+        match event {
+            Event::ReadCall(read) => check_read(key, read, &known, &removed)?,
+            Event::ReadReturn(read) => {
+                known.union_with(&read.covered);
+                removed.union_with(&read.covered.minus(&read.returned));
             }
-            Moment::Acked(place) => {
-                known.insert(place);
+            Event::WriteAck(position) => {
+                known.insert(position);
                 if let Some(replaced) = key
                     .writes
-                    .get(place)
+                    .get(position)
                     .and_then(|write| write.replaced.as_ref())
                 {
-                    gone.add(replaced);
+                    removed.union_with(replaced);
                 }
             }
         }
@@ -165,12 +166,17 @@ fn check_real_time(
     Ok(())
 }
 
-fn check_read(key: &KeyHistory<'_>, read: &ReadFact, known: &Bits, gone: &Bits) -> Checked {
+fn check_read(
+    key: &KeyHistory<'_>,
+    read: &KeyRead,
+    known: &BitSet,
+    removed: &BitSet,
+) -> CheckerResult {
     let mut missed = known.minus(&read.covered);
     if missed.first().is_some() {
-        missed = missed.minus(&key.forgettable(read.return_ns));
+        missed = missed.minus(&key.collectable(read.return_ns));
     }
-    if let Some(place) = missed.first() {
+    if let Some(position) = missed.first() {
         return Err(Violation::new(
             "linear",
             read.return_ns,
@@ -178,18 +184,18 @@ fn check_read(key: &KeyHistory<'_>, read: &ReadFact, known: &Bits, gone: &Bits) 
                 "stale read: op {} read key {:?} and missed write {}, which was visible in its zone before the read started",
                 read.number,
                 key.name,
-                key.show(place)
+                key.describe_write(position)
             ),
         ));
     }
-    if let Some(place) = read.held.and(gone).first() {
+    if let Some(position) = read.returned.intersect(removed).first() {
         return Err(Violation::new(
             "tombstones",
             read.return_ns,
             format!(
                 "stale read: op {} returned write {} of key {:?}, which was replaced in its zone before the read started",
                 read.number,
-                key.show(place),
+                key.describe_write(position),
                 key.name
             ),
         ));
@@ -199,7 +205,7 @@ fn check_read(key: &KeyHistory<'_>, read: &ReadFact, known: &Bits, gone: &Bits) 
 
 /// Checks that no write with a smaller dot was sent after a write with a greater dot of the same
 /// incarnation was acknowledged. Iterates from the greatest dot down.
-fn check_dots(key: &KeyHistory<'_>) -> Checked {
+fn check_dots(key: &KeyHistory<'_>) -> CheckerResult {
     let mut acked: Option<(u64, meridian_causal::Dot)> = None;
     for write in key.writes.iter().rev() {
         acked = acked.filter(|(_, greater)| greater.incarnation == write.dot.incarnation);

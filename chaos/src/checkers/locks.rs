@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_core::ids::KeyspaceId;
 
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies a lease from its holder's point of view: a name in a lineage of keyspaces, and the
 /// zones in which it excludes other holders.
@@ -48,45 +48,52 @@ pub struct Holder {
 
 /// Tracks the current holders and the greatest fencing token of each lease.
 #[derive(Debug, Default)]
-pub(super) struct Locks {
+pub(super) struct LockChecker {
     holders: Vec<(Lock, Holder)>,
-    greatest: BTreeMap<Lock, u64>,
+    max_tokens: BTreeMap<Lock, u64>,
 }
 
-impl Locks {
+impl LockChecker {
     /// Records that a client acquired or renewed a lease, and checks mutual exclusion and the
     /// fencing token.
-    pub(super) fn holds(&mut self, now: u64, lock: &Lock, holder: Holder) -> Checked {
-        self.leaves(lock, holder.client);
+    pub(super) fn check_grant(&mut self, now: u64, lock: &Lock, holder: Holder) -> CheckerResult {
+        self.record_release(lock, holder.client);
         self.holders.retain(|(_, other)| other.good_until > now);
-        if let Some(other) = self.holders.iter().find(|(held, _)| held.overlaps(lock)) {
+        if let Some(other) = self
+            .holders
+            .iter()
+            .find(|(other_lock, _)| other_lock.overlaps(lock))
+        {
             let message =
                 format!("lock {lock:?} has two holders at the same time: {other:?} and {holder:?}");
             return Err(Violation::new("locks", now, message));
         }
         self.holders.push((lock.clone(), holder));
-        let earlier = self.greatest.iter().filter(|(held, _)| held.overlaps(lock));
-        let greatest = earlier.map(|(_, token)| *token).max().unwrap_or(0);
-        if holder.token < greatest {
+        let earlier = self
+            .max_tokens
+            .iter()
+            .filter(|(other_lock, _)| other_lock.overlaps(lock));
+        let max_token = earlier.map(|(_, token)| *token).max().unwrap_or(0);
+        if holder.token < max_token {
             let message = format!(
-                "the fencing token of lock {lock:?} decreased: {holder:?} acquired it after token {greatest} was issued"
+                "the fencing token of lock {lock:?} decreased: {holder:?} acquired it after token {max_token} was issued"
             );
             return Err(Violation::new("locks", now, message));
         }
-        self.greatest.insert(lock.clone(), holder.token);
+        self.max_tokens.insert(lock.clone(), holder.token);
         Ok(())
     }
 
     /// Forgets all holders. Called when the simulation skips an hour, which is longer than any
     /// lease lasts.
-    pub(super) fn an_hour_passes(&mut self) {
+    pub(super) fn expire_all(&mut self) {
         self.holders.clear();
     }
 
     /// Records that a client no longer holds `lock`.
-    pub(super) fn leaves(&mut self, lock: &Lock, client: usize) {
+    pub(super) fn record_release(&mut self, lock: &Lock, client: usize) {
         self.holders
-            .retain(|(held, holder)| holder.client != client || !held.overlaps(lock));
+            .retain(|(other_lock, holder)| holder.client != client || !other_lock.overlaps(lock));
     }
 }
 
@@ -111,36 +118,54 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_passes_and_two_at_once_are_found() {
-        let mut locks = Locks::default();
-        assert!(locks.holds(0, &lock(), holder(1, 1, 10)).is_ok());
-        assert!(locks.holds(5, &lock(), holder(1, 1, 15)).is_ok());
-        assert!(locks.holds(15, &lock(), holder(2, 2, 25)).is_ok());
-        locks.leaves(&lock(), 2);
-        assert!(locks.holds(16, &lock(), holder(3, 3, 26)).is_ok());
-        let found = locks.holds(25, &lock(), holder(1, 4, 35)).unwrap_err();
-        assert_eq!(found.check, "locks");
+    fn successive_holders_pass_and_concurrent_holders_are_detected() {
+        let mut locks = LockChecker::default();
+        assert!(locks.check_grant(0, &lock(), holder(1, 1, 10)).is_ok());
+        assert!(locks.check_grant(5, &lock(), holder(1, 1, 15)).is_ok());
+        assert!(locks.check_grant(15, &lock(), holder(2, 2, 25)).is_ok());
+        locks.record_release(&lock(), 2);
+        assert!(locks.check_grant(16, &lock(), holder(3, 3, 26)).is_ok());
+        let violation = locks
+            .check_grant(25, &lock(), holder(1, 4, 35))
+            .unwrap_err();
+        assert_eq!(violation.check, "locks");
     }
 
     #[test]
-    fn a_lock_of_all_zones_excludes_each_zone_and_zones_do_not_exclude_each_other() {
+    fn global_lock_excludes_zone_locks_but_zones_do_not_exclude_each_other() {
         let in_zone = |zone| Lock { zone, ..lock() };
-        let mut locks = Locks::default();
-        assert!(locks.holds(0, &in_zone(Some(0)), holder(1, 1, 10)).is_ok());
-        assert!(locks.holds(0, &in_zone(Some(1)), holder(2, 1, 10)).is_ok());
-        assert!(locks.holds(9, &in_zone(None), holder(3, 2, 20)).is_err());
-        assert!(locks.holds(10, &in_zone(None), holder(3, 2, 20)).is_ok());
+        let mut locks = LockChecker::default();
         assert!(
             locks
-                .holds(19, &in_zone(Some(1)), holder(2, 3, 30))
+                .check_grant(0, &in_zone(Some(0)), holder(1, 1, 10))
+                .is_ok()
+        );
+        assert!(
+            locks
+                .check_grant(0, &in_zone(Some(1)), holder(2, 1, 10))
+                .is_ok()
+        );
+        assert!(
+            locks
+                .check_grant(9, &in_zone(None), holder(3, 2, 20))
+                .is_err()
+        );
+        assert!(
+            locks
+                .check_grant(10, &in_zone(None), holder(3, 2, 20))
+                .is_ok()
+        );
+        assert!(
+            locks
+                .check_grant(19, &in_zone(Some(1)), holder(2, 3, 30))
                 .is_err()
         );
     }
 
     #[test]
-    fn a_token_that_is_not_greater_is_found() {
-        let mut locks = Locks::default();
-        assert!(locks.holds(0, &lock(), holder(1, 5, 10)).is_ok());
-        assert!(locks.holds(20, &lock(), holder(2, 4, 30)).is_err());
+    fn decreasing_fencing_token_is_detected() {
+        let mut locks = LockChecker::default();
+        assert!(locks.check_grant(0, &lock(), holder(1, 5, 10)).is_ok());
+        assert!(locks.check_grant(20, &lock(), holder(2, 4, 30)).is_err());
     }
 }

@@ -9,19 +9,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::{Content, FieldChange, Map, OpId, SiblingSet, number_of};
+use meridian_causal::{Content, FieldChange, Map, OpId, SiblingSet, parse_integer};
 use meridian_core::api::request::Write;
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::GroupId;
 
-use super::sight::Sight;
+use super::sight::Visibility;
 use super::state::FinalState;
-use crate::sim::keys::MAPS;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::keys::MAP_PREFIX;
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// A write that a client sent to a map.
 #[derive(Debug)]
-struct Act {
+struct MapUpdate {
     key: Bytes,
     fields: Vec<(Bytes, FieldChange)>,
     /// Whether the write removes everything that it has seen of the key.
@@ -30,18 +30,18 @@ struct Act {
     repeated: bool,
 }
 
-impl Act {
+impl MapUpdate {
     fn replaces(&self, key: &Bytes, name: &Bytes) -> bool {
-        let writes = |(field, change): &(Bytes, FieldChange)| {
+        let overwrites = |(field, change): &(Bytes, FieldChange)| {
             field == name && !matches!(change, FieldChange::Add(_))
         };
-        self.key == key && (self.clears || self.fields.iter().any(writes))
+        self.key == key && (self.clears || self.fields.iter().any(overwrites))
     }
 }
 
 /// The values that one field must and may contain at the end of the run.
 #[derive(Debug, Default)]
-struct Allowed<'a> {
+struct AllowedValues<'a> {
     must: BTreeSet<&'a Bytes>,
     may: BTreeSet<&'a Bytes>,
     /// The minimum and maximum sum, if the field is incremented.
@@ -50,15 +50,15 @@ struct Allowed<'a> {
 
 /// Records all map updates and checks the final contents against them.
 #[derive(Debug, Default)]
-pub(super) struct Maps {
-    acts: BTreeMap<u128, Act>,
-    sight: Sight,
+pub(super) struct MapChecker {
+    updates: BTreeMap<u128, MapUpdate>,
+    visibility: Visibility,
 }
 
-impl Maps {
-    pub(super) fn begins(&mut self, write: &Write) {
+impl MapChecker {
+    pub(super) fn record_start(&mut self, write: &Write) {
         let fields = write.content.fields().map(|change| change.fields.clone());
-        let act = Act {
+        let update = MapUpdate {
             key: write.key.clone(),
             clears: write.intent != WriteIntent::Blind
                 || matches!(write.content, Content::Value(_) | Content::Tombstone),
@@ -66,81 +66,95 @@ impl Maps {
             acked: false,
             repeated: false,
         };
-        if write.key.starts_with(MAPS) {
-            self.acts.insert(write.op_id.id, act);
+        if write.key.starts_with(MAP_PREFIX) {
+            self.updates.insert(write.op_id.id, update);
         }
     }
 
-    pub(super) fn acknowledged(&mut self, op_id: OpId) {
-        self.acts.entry(op_id.id).and_modify(|act| act.acked = true);
+    pub(super) fn record_ack(&mut self, op_id: OpId) {
+        self.updates
+            .entry(op_id.id)
+            .and_modify(|update| update.acked = true);
     }
 
-    pub(super) fn repeated(&mut self, op_id: OpId) {
-        self.acts
+    pub(super) fn record_retry(&mut self, op_id: OpId) {
+        self.updates
             .entry(op_id.id)
-            .and_modify(|act| act.repeated = true);
+            .and_modify(|update| update.repeated = true);
     }
 
     /// Records that a replica of a group has applied the last effect of an operation.
-    pub(super) fn effect(&mut self, group: GroupId, op_id: Option<OpId>) {
-        if let Some(op_id) = op_id.filter(|op_id| self.acts.contains_key(&op_id.id)) {
-            self.sight.effect(group, op_id.id, true);
+    pub(super) fn record_effect(&mut self, group: GroupId, op_id: Option<OpId>) {
+        if let Some(op_id) = op_id.filter(|op_id| self.updates.contains_key(&op_id.id)) {
+            self.visibility.record_effect(group, op_id.id, true);
         }
     }
 
     /// Returns whether an update's change to the field `name` must be present at the end, and
     /// whether it may be. After a promotion, a retried update may have been applied twice.
-    fn fate(&self, id: u128, act: &Act, name: &Bytes, promoted: bool) -> (bool, bool) {
-        let others = self.acts.iter();
-        let mut later = others.filter(|(by, other)| **by != id && other.replaces(&act.key, name));
-        let is_twice = |act: &Act| promoted && act.repeated;
-        let is_gone = later
-            .clone()
-            .any(|(by, other)| other.acked && self.sight.has_surely_seen(*by, id));
-        let may_be_gone =
-            later.any(|(by, other)| is_twice(other) || self.sight.may_have_seen(*by, id));
+    fn expected_presence(
+        &self,
+        id: u128,
+        update: &MapUpdate,
+        name: &Bytes,
+        promoted: bool,
+    ) -> (bool, bool) {
+        let others = self.updates.iter();
+        let mut later = others
+            .filter(|(other_id, other)| **other_id != id && other.replaces(&update.key, name));
+        let may_run_twice = |update: &MapUpdate| promoted && update.repeated;
+        let is_replaced = later.clone().any(|(other_id, other)| {
+            other.acked && self.visibility.has_certainly_seen(*other_id, id)
+        });
+        let may_be_replaced = later.any(|(other_id, other)| {
+            may_run_twice(other) || self.visibility.may_have_seen(*other_id, id)
+        });
         (
-            act.acked && !may_be_gone,
-            self.sight.took_effect(id) && (!is_gone || is_twice(act)),
+            update.acked && !may_be_replaced,
+            self.visibility.took_effect(id) && (!is_replaced || may_run_twice(update)),
         )
     }
 
-    fn allowed(&self, promoted: bool) -> BTreeMap<(&Bytes, &Bytes), Allowed<'_>> {
-        let mut all: BTreeMap<_, Allowed<'_>> = BTreeMap::new();
-        for (id, act) in &self.acts {
-            for (name, change) in &act.fields {
-                let (must, may) = self.fate(*id, act, name, promoted);
-                let allowed = all.entry((&act.key, name)).or_default();
+    fn allowed_values(&self, promoted: bool) -> BTreeMap<(&Bytes, &Bytes), AllowedValues<'_>> {
+        let mut all: BTreeMap<_, AllowedValues<'_>> = BTreeMap::new();
+        for (id, update) in &self.updates {
+            for (name, change) in &update.fields {
+                let (must, may) = self.expected_presence(*id, update, name, promoted);
+                let allowed = all.entry((&update.key, name)).or_default();
                 allowed.must.extend(change.value().filter(|_| must));
                 allowed.may.extend(change.value().filter(|_| may));
                 if let FieldChange::Add(by) = change {
-                    let (least, most) = allowed.sum.get_or_insert_default();
-                    *least += by * i64::from(must);
-                    *most += by * i64::from(may) * (1 + i64::from(promoted && act.repeated));
+                    let (min, max) = allowed.sum.get_or_insert_default();
+                    *min += by * i64::from(must);
+                    *max += by * i64::from(may) * (1 + i64::from(promoted && update.repeated));
                 }
             }
         }
         all
     }
 
-    pub(super) fn check(&self, state: &FinalState) -> Checked {
-        let mut acts = self.acts.iter();
-        if let Some((id, act)) = acts.find(|(id, act)| act.acked && !self.sight.took_effect(**id)) {
+    pub(super) fn check(&self, state: &FinalState) -> CheckerResult {
+        let mut updates = self.updates.iter();
+        if let Some((id, update)) =
+            updates.find(|(id, update)| update.acked && !self.visibility.took_effect(**id))
+        {
             let message =
-                format!("map update {act:?} (op id {id:x}) was acknowledged but never applied");
+                format!("map update {update:?} (op id {id:x}) was acknowledged but never applied");
             return Err(Violation::new("maps", state.at_ns, message));
         }
-        for ((key, name), allowed) in self.allowed(state.lineage.promoted().is_some()) {
+        for ((key, name), allowed) in self.allowed_values(state.lineage.first_promoted().is_some())
+        {
             for replica in &state.replicas {
-                let found = values(replica.sets.get(key), name);
-                if !allowed.holds(&found) {
+                let found = field_values(replica.sets.get(key), name);
+                if !allowed.accepts(&found) {
                     let node = replica.node + 1;
                     let message = format!(
                         "field {name:?} of map {key:?} is {found:?} on n{node}, expected {allowed:?}"
                     );
-                    let acts = self.acts.iter().filter(|(_, act)| act.key == key);
-                    let told = acts.map(|(id, act)| format!("{id:x} {act:?}"));
-                    return Err(Violation::new("maps", state.at_ns, message).with(told.collect()));
+                    let updates = self.updates.iter().filter(|(_, update)| update.key == key);
+                    let details = updates.map(|(id, update)| format!("{id:x} {update:?}"));
+                    return Err(Violation::new("maps", state.at_ns, message)
+                        .with_details(details.collect()));
                 }
             }
         }
@@ -148,18 +162,18 @@ impl Maps {
     }
 }
 
-impl Allowed<'_> {
-    fn holds(&self, found: &BTreeSet<&Bytes>) -> bool {
-        let Some((least, most)) = self.sum else {
+impl AllowedValues<'_> {
+    fn accepts(&self, found: &BTreeSet<&Bytes>) -> bool {
+        let Some((min, max)) = self.sum else {
             return self.must.is_subset(found) && found.is_subset(&self.may);
         };
-        let sum = found.first().map_or(Some(0), |text| number_of(text));
-        found.len() <= 1 && sum.is_some_and(|sum| (least..=most).contains(&sum))
+        let sum = found.first().map_or(Some(0), |text| parse_integer(text));
+        found.len() <= 1 && sum.is_some_and(|sum| (min..=max).contains(&sum))
     }
 }
 
 /// Returns all values of the field `name`, including LWW losers.
-fn values<'a>(set: Option<&'a SiblingSet>, name: &Bytes) -> BTreeSet<&'a Bytes> {
+fn field_values<'a>(set: Option<&'a SiblingSet>, name: &Bytes) -> BTreeSet<&'a Bytes> {
     let versions = set
         .and_then(SiblingSet::map)
         .into_iter()

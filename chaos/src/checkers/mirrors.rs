@@ -14,41 +14,46 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_core::api::mirror::MirrorStamp;
-use meridian_core::api::request::Answer;
+use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::cuts::Cuts;
+use super::cuts::CutHistory;
 use crate::sim::history::Action;
-use crate::sim::lineage::Promoted;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::lineage::PromotedKeyspace;
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies a mirror generation by keyspace, zone and generation number.
 type Generation = (KeyspaceId, usize, u64);
 
 /// Checks mirror responses and records the view of each generation.
 #[derive(Debug, Default)]
-pub(super) struct Mirrors {
+pub(super) struct MirrorChecker {
     views: BTreeMap<Generation, u64>,
     /// The number of mirror responses checked.
-    pub(super) judged: u64,
+    pub(super) checked: u64,
     /// The generations that the checked responses came from.
     pub(super) generations: BTreeSet<Generation>,
 }
 
 /// Checks that a keyspace created by promoting a mirror contains exactly the cut of the mirror's
 /// view.
-pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Promoted) -> Checked {
-    let view = promoted.shown.view;
+pub(super) fn check_promoted(
+    cuts: &CutHistory,
+    now: u64,
+    shards: u16,
+    promoted: &PromotedKeyspace,
+) -> CheckerResult {
+    let view = promoted.point.view;
     for shard in (0..shards).map(ShardId) {
-        let wrong = cuts.at_no_pin(promoted.before, shard, view, |past| {
-            past.differs(&cuts.newest(promoted.keyspace, shard))
+        let mismatch = cuts.mismatch_at_view(promoted.predecessor, shard, view, |source| {
+            source.state_mismatch(&cuts.live_digests(promoted.keyspace, shard))
         });
-        if let Some(wrong) = wrong {
+        if let Some(mismatch) = mismatch {
             let message = format!(
                 "a failover to a read-only mirror changed the data: the new keyspace {} should equal snapshot {view} of the old \
-                 keyspace {}: {wrong}",
-                promoted.keyspace.0, promoted.before.0
+                 keyspace {}: {mismatch}",
+                promoted.keyspace.0, promoted.predecessor.0
             );
             return Err(Violation::new("promotion", now, message));
         }
@@ -68,45 +73,51 @@ pub struct MirrorRead<'a> {
     /// The client's request.
     pub action: &'a Action,
     /// The mirror's response.
-    pub answer: &'a Answer,
+    pub answer: &'a ReadResult,
     /// The generation and the cut from which the response was read.
     pub stamp: MirrorStamp,
 }
 
-impl Mirrors {
+impl MirrorChecker {
     /// Checks a response that a client received in a mirror zone.
-    pub(super) fn judge(&mut self, cuts: &Cuts, shards: u16, read: MirrorRead<'_>) -> Checked {
+    pub(super) fn check_read(
+        &mut self,
+        cuts: &CutHistory,
+        shards: u16,
+        read: MirrorRead<'_>,
+    ) -> CheckerResult {
         let MirrorRead {
             now,
             zone,
             keyspace,
             action,
-            answer,
+            answer: response,
             stamp,
         } = read;
-        self.judged += 1;
+        self.checked += 1;
         let generation = (keyspace, zone, stamp.generation);
         self.generations.insert(generation);
-        let named = *self.views.entry(generation).or_insert(stamp.view);
-        if named != stamp.view {
+        let first_view = *self.views.entry(generation).or_insert(stamp.view);
+        if first_view != stamp.view {
             let message = format!(
-                "the mirror in zone {} gave two different snapshots ({named} and {}) the same version number, {}",
+                "the mirror in zone {} gave two different snapshots ({first_view} and {}) the same version number, {}",
                 zone + 1,
                 stamp.view,
                 stamp.generation
             );
             return Err(Violation::new("mirrors", now, message));
         }
-        let wrong = match (action, answer) {
-            (Action::Get { key, .. } | Action::Visit { key, .. }, Answer::Key(set)) => {
+        let mismatch = match (action, response) {
+            (Action::Get { key, .. } | Action::Visit { key, .. }, ReadResult::Key(set)) => {
                 let shard = shard_of(key, shards);
-                cuts.at_no_pin(keyspace, shard, stamp.view, |past| past.holds(key, set))
-            }
-            (Action::Scan { shard, from, .. }, Answer::Page { keys, more }) => {
-                cuts.at_no_pin(keyspace, ShardId(*shard), stamp.view, |past| {
-                    past.holds_page(from, keys, *more)
+                cuts.mismatch_at_view(keyspace, shard, stamp.view, |source| {
+                    source.key_mismatch(key, set)
                 })
             }
+            (Action::Scan { shard, from, .. }, ReadResult::Page { keys, more }) => cuts
+                .mismatch_at_view(keyspace, ShardId(*shard), stamp.view, |source| {
+                    source.page_mismatch(from, keys, *more)
+                }),
             (
                 Action::Get { .. }
                 | Action::Scan { .. }
@@ -115,12 +126,12 @@ impl Mirrors {
                 _,
             ) => Some("the mirror's response is of the wrong type for the request".to_owned()),
         };
-        match wrong {
+        match mismatch {
             None => Ok(()),
-            Some(wrong) => {
+            Some(mismatch) => {
                 let message = format!(
                     "the read-only mirror in zone {} returned wrong data: its version {} should equal snapshot {} of the source \
-                     keyspace: {wrong}; request: {action:?}",
+                     keyspace: {mismatch}; request: {action:?}",
                     zone + 1,
                     stamp.generation,
                     stamp.view
@@ -156,8 +167,8 @@ mod tests {
         set
     }
 
-    fn seen() -> Cuts {
-        let mut cuts = Cuts::default();
+    fn recorded_cuts() -> CutHistory {
+        let mut cuts = CutHistory::default();
         let key = Bytes::from_static(b"k");
         for index in [3, 5] {
             cuts.observe(&Observation::Stored {
@@ -175,9 +186,13 @@ mod tests {
         cuts
     }
 
-    fn judge(mirrors: &mut Mirrors, answer: &Answer, view: u64) -> Checked {
+    fn check_response(
+        mirrors: &mut MirrorChecker,
+        response: &ReadResult,
+        view: u64,
+    ) -> CheckerResult {
         let level = ReadLevel::Eventual;
-        let action = if matches!(answer, Answer::Page { .. }) {
+        let action = if matches!(response, ReadResult::Page { .. }) {
             Action::Scan {
                 shard: 0,
                 from: Bytes::new(),
@@ -196,39 +211,50 @@ mod tests {
             age_ms: 0,
         };
         let keyspace = GroupId::default().keyspace;
-        mirrors.judge(
-            &seen(),
+        mirrors.check_read(
+            &recorded_cuts(),
             1,
             MirrorRead {
                 now: 0,
                 zone: 1,
                 keyspace,
                 action: &action,
-                answer,
+                answer: response,
                 stamp,
             },
         )
     }
 
     #[test]
-    fn what_a_key_held_at_the_cut_is_right_and_what_it_held_before_or_after_is_not() {
-        assert!(judge(&mut Mirrors::default(), &Answer::Key(set(3)), 9).is_ok());
-        assert!(judge(&mut Mirrors::default(), &Answer::Key(set(5)), 9).is_err());
-        assert!(judge(&mut Mirrors::default(), &Answer::Key(SiblingSet::new()), 9).is_err());
+    fn mirror_must_return_the_state_of_a_key_at_the_cut() {
+        assert!(check_response(&mut MirrorChecker::default(), &ReadResult::Key(set(3)), 9).is_ok());
+        assert!(
+            check_response(&mut MirrorChecker::default(), &ReadResult::Key(set(5)), 9).is_err()
+        );
+        assert!(
+            check_response(
+                &mut MirrorChecker::default(),
+                &ReadResult::Key(SiblingSet::new()),
+                9
+            )
+            .is_err()
+        );
     }
 
     #[test]
-    fn a_page_without_a_live_key_is_found() {
-        let page = |keys| Answer::Page { keys, more: false };
+    fn page_that_omits_a_live_key_is_detected() {
+        let page = |keys| ReadResult::Page { keys, more: false };
         let key = Bytes::from_static(b"k");
-        assert!(judge(&mut Mirrors::default(), &page(vec![(key, set(3))]), 9).is_ok());
-        assert!(judge(&mut Mirrors::default(), &page(Vec::new()), 9).is_err());
+        assert!(
+            check_response(&mut MirrorChecker::default(), &page(vec![(key, set(3))]), 9).is_ok()
+        );
+        assert!(check_response(&mut MirrorChecker::default(), &page(Vec::new()), 9).is_err());
     }
 
     #[test]
-    fn two_cuts_under_one_number_are_found() {
-        let mut mirrors = Mirrors::default();
-        assert!(judge(&mut mirrors, &Answer::Key(set(3)), 9).is_ok());
-        assert!(judge(&mut mirrors, &Answer::Key(set(3)), 8).is_err());
+    fn two_cuts_with_the_same_generation_are_detected() {
+        let mut mirrors = MirrorChecker::default();
+        assert!(check_response(&mut mirrors, &ReadResult::Key(set(3)), 9).is_ok());
+        assert!(check_response(&mut mirrors, &ReadResult::Key(set(3)), 8).is_err());
     }
 }

@@ -52,52 +52,52 @@ mod zones;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use evidence::{Evidence, describe_key};
+use evidence::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
 use meridian_core::api::output::Observation;
 use meridian_core::api::request::Write;
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 
-use crate::sim::backup::Whole;
+use crate::sim::backup::CompletedBackup;
 use crate::sim::history::{Action, History};
-use crate::sim::keys::COUNTED;
-use crate::sim::lineage::{Lineage, Promoted};
+use crate::sim::keys::COUNTER_PREFIX;
+use crate::sim::lineage::{Lineage, PromotedKeyspace};
 use crate::sim::rng::MS;
 use crate::sim::transact::program::is_transactional;
-use crate::sim::violation::Checked;
+use crate::sim::violation::CheckerResult;
 
 pub use backups::check_restored;
-pub use caches::Cached;
-pub use counts::Act;
+pub use caches::CacheChecker;
+pub use counts::CounterUpdate;
 pub use locks::{Holder, Lock};
 pub use mirrors::MirrorRead;
-pub use placement::misplaced;
-pub use state::{Cut, FinalState, Listed, ReplicaState};
-pub use zones::Acked;
+pub use placement::find_misplacement;
+pub use state::{CutIndexes, FinalState, RecoveredWrites, ReplicaState};
+pub use zones::WriteAck;
 
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
 pub struct Observer {
-    apply: apply::Apply,
-    dots: dots::Dots,
-    op_ids: op_ids::OpIds,
-    zones: zones::Zones,
-    evidence: Evidence,
-    cuts: cuts::Cuts,
-    mirrors: mirrors::Mirrors,
+    apply: apply::ApplyChecker,
+    dots: dots::DotChecker,
+    op_ids: op_ids::OpIdChecker,
+    sync: zones::SyncDurabilityChecker,
+    causal_history: CausalHistory,
+    cuts: cuts::CutHistory,
+    mirrors: mirrors::MirrorChecker,
     lineage: Lineage,
-    ends: expiry::Ends,
-    counts: counts::Counts,
-    maps: maps::Maps,
-    losers: losers::Losers,
-    locks: locks::Locks,
+    expiry: expiry::ExpiryChecker,
+    counters: counts::CounterChecker,
+    maps: maps::MapChecker,
+    losers: losers::LoserChecker,
+    locks: locks::LockChecker,
     /// Keys from which an LWW loser was removed. No client requested such a removal.
-    lost: BTreeSet<Bytes>,
+    keys_with_removed_losers: BTreeSet<Bytes>,
     /// Zones that have lost their only disk. Until such a zone has recovered all data from the
     /// other zones, a plain write there becomes a sibling.
-    emptied: BTreeSet<usize>,
+    wiped_zones: BTreeSet<usize>,
 }
 
 impl Observer {
@@ -111,18 +111,21 @@ impl Observer {
 
     /// Records a catalog that a node has received, and checks any promotion that the catalog
     /// reveals. `shards` is the keyspace's number of shards.
-    pub fn catalog(&mut self, now: u64, shards: u16, catalog: &Catalog) -> Checked {
-        match self.lineage.hear(now, catalog) {
+    pub fn observe_catalog(&mut self, now: u64, shards: u16, catalog: &Catalog) -> CheckerResult {
+        match self.lineage.observe(now, catalog) {
             Some(promoted) => mirrors::check_promoted(&self.cuts, now, shards, &promoted),
             None => Ok(()),
         }
     }
 
     /// Returns, for each keyspace created by promoting a mirror, the cut that it was created from.
-    pub fn cuts(&self) -> BTreeMap<KeyspaceId, Cut> {
-        let cut = |promoted: &Promoted| self.cuts.cut(promoted.before, promoted.shown.view);
+    pub fn cuts(&self) -> BTreeMap<KeyspaceId, CutIndexes> {
+        let cut =
+            |promoted: &PromotedKeyspace| self.cuts.cut(promoted.predecessor, promoted.point.view);
         let promotions = self.lineage.promotions();
-        promotions.map(|one| (one.keyspace, cut(one))).collect()
+        promotions
+            .map(|promotion| (promotion.keyspace, cut(promotion)))
+            .collect()
     }
 
     /// Returns the sequence of keyspaces that have served the clients.
@@ -131,106 +134,112 @@ impl Observer {
     }
 
     /// Records that a client has started a counter update.
-    pub fn counts_begin(&mut self, op_id: OpId, act: Act) {
-        self.counts.begins(op_id, act);
+    pub fn record_counter_update(&mut self, op_id: OpId, update: CounterUpdate) {
+        self.counters.record_start(op_id, update);
     }
 
     /// Records that a client has started a write to a map.
-    pub fn maps_begin(&mut self, write: &Write) {
-        self.maps.begins(write);
+    pub fn record_map_update(&mut self, write: &Write) {
+        self.maps.record_start(write);
     }
 
     /// Records that a client has resent a counter or map update.
-    pub fn counts_repeated(&mut self, op_id: OpId) {
-        self.counts.repeated(op_id);
-        self.maps.repeated(op_id);
+    pub fn record_update_retry(&mut self, op_id: OpId) {
+        self.counters.record_retry(op_id);
+        self.maps.record_retry(op_id);
     }
 
     /// Records that a counter or map update was acknowledged.
-    pub fn counts_acknowledged(&mut self, op_id: OpId) {
-        self.counts.acknowledged(op_id);
-        self.maps.acknowledged(op_id);
+    pub fn record_update_ack(&mut self, op_id: OpId) {
+        self.counters.record_ack(op_id);
+        self.maps.record_ack(op_id);
     }
 
     /// Records that a client was granted a lease, and checks mutual exclusion and the fencing
     /// token.
-    pub fn locked(&mut self, now: u64, lock: &Lock, holder: Holder) -> Checked {
-        self.locks.holds(now, lock, holder)
+    pub fn check_lock_grant(&mut self, now: u64, lock: &Lock, holder: Holder) -> CheckerResult {
+        self.locks.check_grant(now, lock, holder)
     }
 
     /// Records that a client no longer holds a lease.
-    pub fn unlocked(&mut self, lock: &Lock, client: usize) {
-        self.locks.leaves(lock, client);
+    pub fn record_unlock(&mut self, lock: &Lock, client: usize) {
+        self.locks.record_release(lock, client);
     }
 
     /// Records that a client has started an operation, so that early expiry can be detected. Call
     /// this only in runs where at most one wall clock at a time is far off.
-    pub fn begins(&mut self, now: u64, action: &Action) {
-        self.ends.begins(now, action);
+    pub fn record_op_start(&mut self, now: u64, action: &Action) {
+        self.expiry.record_start(now, action);
     }
 
     /// Records that an operator has requested a change of the conflict policy. The nodes' wall
     /// clocks differ by up to `clock_spread_ms`.
-    pub fn shows(&mut self, now: u64, conflicts: Conflicts, clock_spread_ms: u64) {
-        let now_ms = now / MS + self.ends.passed_ms;
-        self.losers.shows(now_ms, conflicts, clock_spread_ms);
+    pub fn record_conflict_policy(
+        &mut self,
+        now: u64,
+        conflicts: ConflictPolicy,
+        clock_spread_ms: u64,
+    ) {
+        let now_ms = now / MS + self.expiry.skipped_ms;
+        self.losers
+            .record_policy(now_ms, conflicts, clock_spread_ms);
     }
 
     /// Records that the simulation skips `ms` milliseconds in which nothing happens.
-    pub fn time_passes(&mut self, ms: u64) {
-        self.ends.passed_ms += ms;
-        self.locks.an_hour_passes();
+    pub fn skip_time(&mut self, ms: u64) {
+        self.expiry.skipped_ms += ms;
+        self.locks.expire_all();
     }
 
     /// Records that a node has restarted.
-    pub fn started(&mut self, node: usize) {
-        self.dots.started(node);
+    pub fn record_restart(&mut self, node: usize) {
+        self.dots.record_restart(node);
     }
 
     /// Records that a group has started or finished catching up by anti-entropy.
-    pub fn compares(&mut self, group: GroupId, is_over: bool) {
-        self.dots.compares(group, is_over);
+    pub fn record_anti_entropy(&mut self, group: GroupId, is_finished: bool) {
+        self.dots.record_anti_entropy(group, is_finished);
     }
 
     /// Records that a node has installed a Raft snapshot.
-    pub fn took_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
-        self.zones.took_snapshot(node, group, index);
+    pub fn record_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
+        self.sync.record_snapshot(node, group, index);
     }
 
     /// Records that a node has lost its disk.
-    pub fn wiped(&mut self, node: usize) {
-        self.zones.wiped(node);
+    pub fn record_disk_loss(&mut self, node: usize) {
+        self.sync.record_disk_loss(node);
     }
 
     /// Records that a zone that accepts writes independently of other zones has lost its only disk.
-    pub fn zone_emptied(&mut self, zone: usize) {
-        self.emptied.insert(zone);
+    pub fn record_zone_wipe(&mut self, zone: usize) {
+        self.wiped_zones.insert(zone);
     }
 
     /// Returns the zones that accept writes independently and have lost their only disk.
-    pub const fn emptied(&self) -> &BTreeSet<usize> {
-        &self.emptied
+    pub const fn wiped_zones(&self) -> &BTreeSet<usize> {
+        &self.wiped_zones
     }
 
     /// Records that a node that has had two disks now uses the old one (`is_old`), or the newest
     /// one again.
-    pub fn put_back(&mut self, node: usize, is_old: bool) {
-        self.zones.put_back(node, is_old);
+    pub fn record_disk_swap(&mut self, node: usize, is_old: bool) {
+        self.sync.record_disk_swap(node, is_old);
     }
 
     /// Checks that a write that a node acknowledges is durable in enough zones.
-    pub fn acknowledged(
+    pub fn check_ack(
         &mut self,
         now: u64,
         node: usize,
-        acked: &Acked,
+        ack: &WriteAck,
         zone_of: impl Fn(usize) -> ZoneId,
-    ) -> Checked {
-        self.zones.acknowledged(now, node, acked, zone_of)
+    ) -> CheckerResult {
+        self.sync.check_ack(now, node, ack, zone_of)
     }
 
     /// Passes one observation from a node to the checkers that use it.
-    pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> Checked {
+    pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> CheckerResult {
         self.cuts.observe(&observation);
         match observation {
             Observation::Applied {
@@ -239,7 +248,7 @@ impl Observer {
                 writes_hash,
             } => self
                 .apply
-                .applied(now, node, apply::Entry { group, index }, writes_hash),
+                .check_applied(now, node, apply::EntryId { group, index }, writes_hash),
             Observation::Effect {
                 group,
                 index,
@@ -247,110 +256,114 @@ impl Observer {
                 key,
                 op_id,
             } => {
-                let seen = dots::Seen {
+                let effect = dots::ObservedEffect {
                     group,
                     index,
                     dot,
                     key,
                     op_id,
                 };
-                self.zones.effect(group, index, dot);
-                if seen.key.starts_with(COUNTED) {
-                    self.counts.effect(&seen, self.lineage.era(group.keyspace));
-                    self.maps.effect(group, op_id);
+                self.sync.record_effect(group, index, dot);
+                if effect.key.starts_with(COUNTER_PREFIX) {
+                    self.counters
+                        .record_effect(&effect, self.lineage.era(group.keyspace));
+                    self.maps.record_effect(group, op_id);
                 }
-                if !self.dots.effect(now, node, &seen)? {
+                if !self.dots.check_effect(now, node, &effect)? {
                     return Ok(());
                 }
-                if seen.key.starts_with(COUNTED) {
+                if effect.key.starts_with(COUNTER_PREFIX) {
                     return Ok(());
                 }
-                if is_transactional(&seen.key) || self.lineage.policy(group.keyspace).is_none() {
+                if is_transactional(&effect.key) || self.lineage.policy(group.keyspace).is_none() {
                     // Transactional keys are checked through the reads of transactions, and a
                     // restored keyspace is checked against its backup.
                     return Ok(());
                 }
-                if seen.op_id.is_none() {
-                    let now_ms = now / MS + self.ends.passed_ms;
-                    self.losers.dropped(now, now_ms, &seen.key)?;
-                    self.lost.insert(seen.key);
+                if effect.op_id.is_none() {
+                    let now_ms = now / MS + self.expiry.skipped_ms;
+                    self.losers.check_removal(now, now_ms, &effect.key)?;
+                    self.keys_with_removed_losers.insert(effect.key);
                     return Ok(());
                 }
-                moves::check_opened(now, &seen, &self.evidence, &self.lineage)?;
-                self.op_ids.effect(now, &seen, &self.lineage)?;
-                self.evidence.effect(now, seen);
+                moves::check_opened(now, &effect, &self.causal_history, &self.lineage)?;
+                self.op_ids.check_effect(now, &effect, &self.lineage)?;
+                self.causal_history.record_effect(now, effect);
                 Ok(())
             }
             Observation::Committed { group, op_id } => {
                 self.op_ids
-                    .committed(now, op_id, group.keyspace, &self.lineage)
+                    .check_commit(now, op_id, group.keyspace, &self.lineage)
             }
-            Observation::Ended { op_id } => self.ends.ended(now, node, op_id),
+            Observation::Ended { op_id } => self.expiry.check_expired(now, node, op_id),
             Observation::Judged {
                 key,
                 agreed_ms,
-                ends_ms,
-            } => expiry::check_judged(now, node, &key, agreed_ms, ends_ms),
-            Observation::Leads { group, term } => self.apply.leads(now, node, group, term),
+                ends_ms: expiry_ms,
+            } => expiry::check_write(now, node, &key, agreed_ms, expiry_ms),
+            Observation::Leads { group, term } => self.apply.check_leader(now, node, group, term),
             Observation::Stage { .. } | Observation::Stored { .. } | Observation::Pinned { .. } => {
                 Ok(())
             }
             Observation::Durable { group, index, term } => {
-                self.zones.durable(node, group, index, term);
+                self.sync.record_durable(node, group, index, term);
                 Ok(())
             }
         }
     }
 
     /// Checks a response that a client received in a mirror zone.
-    pub fn mirrored(&mut self, shards: u16, read: MirrorRead<'_>) -> Checked {
-        self.mirrors.judge(&self.cuts, shards, read)
+    pub fn check_mirror_read(&mut self, shards: u16, read: MirrorRead<'_>) -> CheckerResult {
+        self.mirrors.check_read(&self.cuts, shards, read)
     }
 
     /// Checks a completed backup against the state of the groups at its cut.
-    pub fn backed_up(&self, now: u64, whole: &Whole) -> Checked {
-        backups::check_cut(&self.cuts, now, whole)
+    pub fn check_backup(&self, now: u64, backup: &CompletedBackup) -> CheckerResult {
+        backups::check_cut(&self.cuts, now, backup)
     }
 
     /// Returns the number of mirror responses checked, and the number of generations that they came
     /// from.
-    pub fn mirrors_judged(&self) -> (u64, u64) {
+    pub fn mirror_check_counts(&self) -> (u64, u64) {
         let generations = u64::try_from(self.mirrors.generations.len()).unwrap_or(u64::MAX);
-        (self.mirrors.judged, generations)
+        (self.mirrors.checked, generations)
     }
 
     /// Runs the end-of-run checks on the client history and the final state.
-    pub fn judge(&self, history: &History, state: &FinalState) -> Checked {
+    pub fn check_run(&self, history: &History, state: &FinalState) -> CheckerResult {
         convergence::check(state)?;
         expiry::check(state)?;
-        self.counts.check(state)?;
+        self.counters.check(state)?;
         self.maps.check(state)?;
-        let keys = self.evidence.keys(history, state.at_ns)?;
-        for key in keys.iter().filter(|key| !self.lost.contains(&key.name)) {
-            let judged = [
+        let keys = self.causal_history.key_histories(history, state.at_ns)?;
+        for key in keys
+            .iter()
+            .filter(|key| !self.keys_with_removed_losers.contains(&key.name))
+        {
+            let checks = [
                 linear::check_values,
                 justified::check,
                 durability::check,
                 tombstones::check,
                 linear::check_order,
                 moves::check_key,
-                promotions::check_listed,
+                promotions::check_recovered,
             ];
-            for check in judged {
+            for check in checks {
                 check(key, state).map_err(|violation| {
-                    violation.with(describe_key(history, &self.evidence, &key.name))
+                    violation.with_details(describe_key(history, &self.causal_history, &key.name))
                 })?;
             }
         }
         op_ids::check_receipts(history)?;
-        moves::check_times(history, &state.lineage, state.at_ns)?;
+        moves::check_cutover(history, &state.lineage, state.at_ns)?;
         promotions::check_fence(history, &state.lineage, state.at_ns)?;
         sessions::check(history, &state.lineage)?;
-        registers::check(history, &state.lineage, &self.emptied)
+        registers::check(history, &state.lineage, &self.wiped_zones)
     }
 
     /// Returns everything known about a key as lines of text, for debugging a violation.
-    pub fn describe(&self, history: &History, key: &Bytes) -> Vec<String> {
-        describe_key(history, &self.evidence, key)
+    pub fn describe_key(&self, history: &History, key: &Bytes) -> Vec<String> {
+        describe_key(history, &self.causal_history, key)
     }
 }

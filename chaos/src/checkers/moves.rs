@@ -24,59 +24,63 @@ use std::collections::BTreeMap;
 
 use meridian_core::ids::KeyspaceId;
 
-use super::dots::Seen;
-use super::evidence::Evidence;
-use super::key::{KeyHistory, ReadFact};
+use super::dots::ObservedEffect;
+use super::evidence::CausalHistory;
+use super::key::{KeyHistory, KeyRead};
 use super::promotions::{self, is_linearizable};
 use super::state::FinalState;
 use crate::sim::history::History;
 use crate::sim::lineage::Lineage;
 use crate::sim::node::zone_id;
 use crate::sim::rng::MS;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that a new write was accepted by a keyspace that has, or once had, the keyspace name.
 pub(super) fn check_opened(
     now: u64,
-    seen: &Seen,
-    evidence: &Evidence,
+    effect: &ObservedEffect,
+    causal: &CausalHistory,
     lineage: &Lineage,
-) -> Checked {
-    let keyspace = seen.group.keyspace;
-    if lineage.is_opened(keyspace) || evidence.knows(&seen.key, seen.dot) {
+) -> CheckerResult {
+    let keyspace = effect.group.keyspace;
+    if lineage.is_opened(keyspace) || causal.has_write(&effect.key, effect.dot) {
         return Ok(());
     }
     let message = format!(
         "write {} to key {:?} was applied too early: the new keyspace {} must not accept client writes until the replication mode \
          change switches clients to it",
-        seen.dot, seen.key, keyspace.0
+        effect.dot, effect.key, keyspace.0
     );
     Err(Violation::new("moves", now, message))
 }
 
 /// Checks that reads of a key observe the writes that were made in earlier keyspaces of the
 /// lineage.
-pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
-    let mirrored =
-        |read: &ReadFact| read.eventual && state.lineage.mirrors(read.keyspace, zone_id(read.zone));
-    let mut reads: BTreeMap<KeyspaceId, Vec<&ReadFact>> = BTreeMap::new();
+pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+    let is_mirror_read = |read: &KeyRead| {
+        read.is_eventual
+            && state
+                .lineage
+                .is_mirrored_in(read.keyspace, zone_id(read.zone))
+    };
+    let mut reads: BTreeMap<KeyspaceId, Vec<&KeyRead>> = BTreeMap::new();
     for read in &key.reads {
-        if read.linearizable || mirrored(read) {
+        if read.is_linearizable || is_mirror_read(read) {
             reads.entry(read.keyspace).or_default().push(read);
         }
     }
     for (keyspace, reads) in reads {
-        let earlier = key.which(|write| promotions::is_inherited(state, write, keyspace));
-        let gone = key.surely_replaced_by(&earlier);
+        let earlier = key.writes_where(|write| promotions::is_inherited(state, write, keyspace));
+        let replaced = key.certainly_replaced_by(&earlier);
         for read in reads {
             let mut missed = earlier.minus(&read.covered);
             if missed.first().is_some() {
-                missed = missed.minus(&key.forgettable(read.return_ns));
+                missed = missed.minus(&key.collectable(read.return_ns));
             }
-            let back = read.live.and(&gone);
-            let wrong = match (missed.first(), back.first()) {
-                (Some(place), _) => ("missed write", place),
-                (None, Some(place)) => ("returned the replaced write", place),
+            let resurrected = read.live.intersect(&replaced);
+            let problem = match (missed.first(), resurrected.first()) {
+                (Some(position), _) => ("missed write", position),
+                (None, Some(position)) => ("returned the replaced write", position),
                 (None, None) => continue,
             };
             let message = format!(
@@ -85,8 +89,8 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 read.number,
                 key.name,
                 keyspace.0,
-                wrong.0,
-                key.show(wrong.1)
+                problem.0,
+                key.describe_write(problem.1)
             );
             return Err(Violation::new("moves", read.return_ns, message));
         }
@@ -96,20 +100,20 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
 
 /// Checks that no keyspace serves a linearizable operation that was sent after a later keyspace
 /// completed one.
-pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> Checked {
-    let mut first_answer: BTreeMap<KeyspaceId, (u64, usize)> = BTreeMap::new();
-    let answered = || {
+pub(super) fn check_cutover(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
+    let mut first_response: BTreeMap<KeyspaceId, (u64, usize)> = BTreeMap::new();
+    let completed = || {
         let operations = history.operations.iter().enumerate();
         operations.filter(|(_, operation)| is_linearizable(operation))
     };
-    for (number, operation) in answered() {
+    for (number, operation) in completed() {
         let at = (operation.return_ns.unwrap_or(at_ns), number);
-        let first = first_answer.entry(operation.keyspace).or_insert(at);
+        let first = first_response.entry(operation.keyspace).or_insert(at);
         *first = (*first).min(at);
     }
-    for (number, operation) in answered() {
+    for (number, operation) in completed() {
         let era = lineage.era(operation.keyspace);
-        let later = first_answer.range(operation.keyspace..).skip(1);
+        let later = first_response.range(operation.keyspace..).skip(1);
         let mut later = later.take_while(|(keyspace, _)| lineage.era(**keyspace) == era);
         let overtaken = later.find(|(_, (at, _))| *at < operation.attempt_ns);
         if let Some((keyspace, (at, first))) = overtaken {

@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use meridian_causal::{Dot, OpId, ZoneId};
 use meridian_core::ids::KeyspaceId;
 
-use super::dots::Seen;
+use super::dots::ObservedEffect;
 use crate::sim::history::History;
 use crate::sim::lineage::Lineage;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// One execution of an operation: its dot, and the keyspace and zone of the group that assigned the
 /// dot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Made {
+struct Execution {
     keyspace: KeyspaceId,
     zone: ZoneId,
     dot: Dot,
@@ -26,22 +26,22 @@ struct Made {
 
 /// Records the dots assigned to each operation, and detects operations that took effect twice.
 #[derive(Debug, Default)]
-pub(super) struct OpIds {
-    made: BTreeMap<OpId, Vec<Made>>,
+pub(super) struct OpIdChecker {
+    executions: BTreeMap<OpId, Vec<Execution>>,
     /// The keyspace in which each transaction committed last.
     commits: BTreeMap<OpId, KeyspaceId>,
 }
 
-impl OpIds {
+impl OpIdChecker {
     /// Checks that a transaction does not commit both before and after an alter. Every replica
     /// reports each commit.
-    pub(super) fn committed(
+    pub(super) fn check_commit(
         &mut self,
         now: u64,
         op_id: OpId,
         keyspace: KeyspaceId,
         lineage: &Lineage,
-    ) -> Checked {
+    ) -> CheckerResult {
         let other = self.commits.insert(op_id, keyspace);
         match other
             .filter(|other| *other != keyspace && lineage.era(*other) == lineage.era(keyspace))
@@ -59,44 +59,49 @@ impl OpIds {
     /// Records an effect and checks that it does not duplicate an earlier execution. An effect that
     /// was replicated from another group is skipped, because it was checked when that group
     /// produced it.
-    pub(super) fn effect(&mut self, now: u64, seen: &Seen, lineage: &Lineage) -> Checked {
-        let Some(op_id) = seen.op_id else {
+    pub(super) fn check_effect(
+        &mut self,
+        now: u64,
+        effect: &ObservedEffect,
+        lineage: &Lineage,
+    ) -> CheckerResult {
+        let Some(op_id) = effect.op_id else {
             return Ok(());
         };
-        let all = self.made.entry(op_id).or_default();
-        if all.iter().any(|one| one.dot == seen.dot) {
+        let executions = self.executions.entry(op_id).or_default();
+        if executions.iter().any(|earlier| earlier.dot == effect.dot) {
             return Ok(());
         }
-        let made = Made {
-            keyspace: seen.group.keyspace,
-            zone: seen.dot.zone(),
-            dot: seen.dot,
+        let current = Execution {
+            keyspace: effect.group.keyspace,
+            zone: effect.dot.zone(),
+            dot: effect.dot,
         };
         // Two zones of a keyspace need not know each other's operations. A successor, however,
         // knows from the start every operation that its predecessor knew when it was sealed.
-        let era = lineage.era(made.keyspace);
-        let twice = all
+        let era = lineage.era(current.keyspace);
+        let duplicate = executions
             .iter()
-            .filter(|one| lineage.era(one.keyspace) == era)
-            .find(|one| one.zone == made.zone || one.keyspace != made.keyspace);
-        if let Some(first) = twice {
+            .filter(|earlier| lineage.era(earlier.keyspace) == era)
+            .find(|earlier| earlier.zone == current.zone || earlier.keyspace != current.keyspace);
+        if let Some(first) = duplicate {
             return Err(Violation::new(
                 "op-ids",
                 now,
                 format!(
                     "operation {op_id} on key {:?} was applied twice: as {} in keyspace {} and as {} in keyspace {}",
-                    seen.key, first.dot, first.keyspace.0, made.dot, made.keyspace.0
+                    effect.key, first.dot, first.keyspace.0, current.dot, current.keyspace.0
                 ),
             ));
         }
-        all.push(made);
+        executions.push(current);
         Ok(())
     }
 }
 
 /// Checks that no two operations on a key were acknowledged with the same dot. Each operation gets
 /// one response, and its receipt contains one dot.
-pub(super) fn check_receipts(history: &History) -> Checked {
+pub(super) fn check_receipts(history: &History) -> CheckerResult {
     let mut owners: BTreeMap<(&[u8], Dot), usize> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {
         let (Some(receipt), Some(key)) = (operation.receipt(), operation.key()) else {
@@ -123,8 +128,8 @@ mod tests {
     use meridian_causal::Incarnation;
     use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
-    fn seen(group_zone: u16, dot_zone: u16, counter: u64) -> Seen {
-        Seen {
+    fn observed(group_zone: u16, dot_zone: u16, counter: u64) -> ObservedEffect {
+        ObservedEffect {
             group: GroupId {
                 keyspace: KeyspaceId::DEFAULT,
                 shard: ShardId(0),
@@ -139,29 +144,29 @@ mod tests {
     }
 
     #[test]
-    fn one_operation_in_two_zones_passes() {
-        let (mut op_ids, lineage) = (OpIds::default(), Lineage::default());
-        assert!(op_ids.effect(0, &seen(1, 1, 1), &lineage).is_ok());
-        assert!(op_ids.effect(0, &seen(2, 2, 1), &lineage).is_ok());
-        assert!(op_ids.effect(0, &seen(1, 2, 1), &lineage).is_ok());
+    fn operation_applied_in_two_zones_passes() {
+        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
+        assert!(op_ids.check_effect(0, &observed(1, 1, 1), &lineage).is_ok());
+        assert!(op_ids.check_effect(0, &observed(2, 2, 1), &lineage).is_ok());
+        assert!(op_ids.check_effect(0, &observed(1, 2, 1), &lineage).is_ok());
     }
 
     #[test]
-    fn a_transaction_that_commits_in_two_keyspaces_is_found() {
-        let (mut op_ids, lineage) = (OpIds::default(), Lineage::default());
+    fn transaction_that_commits_in_two_keyspaces_is_detected() {
+        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
         let op_id = OpId { stamp_ms: 1, id: 2 };
-        let mut commit = |keyspace| op_ids.committed(0, op_id, KeyspaceId(keyspace), &lineage);
+        let mut commit = |keyspace| op_ids.check_commit(0, op_id, KeyspaceId(keyspace), &lineage);
         assert!(commit(1).is_ok() && commit(1).is_ok());
         assert_eq!(commit(2).unwrap_err().check, "op-ids");
     }
 
     #[test]
-    fn one_operation_twice_in_a_zone_is_found() {
-        let (mut op_ids, lineage) = (OpIds::default(), Lineage::default());
-        assert!(op_ids.effect(0, &seen(1, 1, 1), &lineage).is_ok());
+    fn operation_applied_twice_in_a_zone_is_detected() {
+        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
+        assert!(op_ids.check_effect(0, &observed(1, 1, 1), &lineage).is_ok());
         assert_eq!(
             op_ids
-                .effect(0, &seen(1, 1, 2), &lineage)
+                .check_effect(0, &observed(1, 1, 2), &lineage)
                 .unwrap_err()
                 .check,
             "op-ids"

@@ -17,12 +17,12 @@ use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::NodeId;
 
 /// Describes a violation of the placement guarantees, or returns `None` if there is none.
-pub fn misplaced(catalog: &Catalog) -> Option<String> {
-    if let Some(found) = indispensable_zone(catalog) {
-        return Some(found);
+pub fn find_misplacement(catalog: &Catalog) -> Option<String> {
+    if let Some(problem) = find_quorum_critical_zone(catalog) {
+        return Some(problem);
     }
-    let at_rest = |keyspace: &&Keyspace| {
-        keyspace.is_open() && keyspace.alter.is_none() && keyspace.before.is_none()
+    let is_stable = |keyspace: &&Keyspace| {
+        keyspace.is_open() && keyspace.alter.is_none() && keyspace.predecessor.is_none()
     };
     let mut loads = Loads::new();
     for group in catalog.keyspaces.values().flat_map(|one| &one.groups) {
@@ -35,7 +35,7 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
         *mirrored.entry(*node).or_default() += 1;
     }
     let keyspaces = catalog.keyspaces.values();
-    if keyspaces.clone().any(|one| !at_rest(&one)) {
+    if keyspaces.clone().any(|one| !is_stable(&one)) {
         return None;
     }
     for keyspace in keyspaces {
@@ -45,8 +45,8 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
                 let zone = catalog.nodes.get(&voter.node()).map(|node| node.zone);
                 *zones.entry(zone.unwrap_or_default()).or_default() += 1;
             }
-            let most = if group.id.spans_zones() { 1 } else { 3 };
-            if let Some((zone, count)) = zones.iter().find(|(_, count)| **count > most) {
+            let max = if group.id.spans_zones() { 1 } else { 3 };
+            if let Some((zone, count)) = zones.iter().find(|(_, count)| **count > max) {
                 let id = group.id;
                 return Some(format!(
                     "group {id} has too many replicas in zone {zone}: {count}"
@@ -55,21 +55,21 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
         }
     }
     let zones = || catalog.zones.keys().copied();
-    let uneven_in = |loads| zones().find_map(|zone| uneven(catalog, zone, loads));
-    uneven_in(&loads).or_else(|| {
-        let found = uneven_in(&mirrored)?;
+    let imbalance_in = |loads| zones().find_map(|zone| find_imbalance(catalog, zone, loads));
+    imbalance_in(&loads).or_else(|| {
+        let problem = imbalance_in(&mirrored)?;
         Some(format!(
-            "read-only mirrors are not spread evenly over the nodes: {found}"
+            "read-only mirrors are not spread evenly over the nodes: {problem}"
         ))
     })
 }
 
 /// Describes a zone whose loss would leave the control group without a quorum, although three or
 /// more zones can vote.
-fn indispensable_zone(catalog: &Catalog) -> Option<String> {
+fn find_quorum_critical_zone(catalog: &Catalog) -> Option<String> {
     let zones = catalog.zones.keys();
-    let mut zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
-    if !catalog.has_members() || zones.clone().count() < 3 {
+    let mut zones = zones.filter(|zone| catalog.eligible_nodes(**zone).next().is_some());
+    if !catalog.supports_membership_changes() || zones.clone().count() < 3 {
         return None;
     }
     let voters = &catalog.control_voters;
@@ -88,14 +88,14 @@ fn indispensable_zone(catalog: &Catalog) -> Option<String> {
 /// The number of replicas or mirrored shards on each node.
 type Loads = BTreeMap<NodeId, usize>;
 
-fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
+fn find_imbalance(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
     let load = |node: &NodeId| loads.get(node).copied().unwrap_or(0);
-    let takers: Vec<NodeId> = catalog.takers(zone).map(|(node, _)| node).collect();
-    let least = takers.iter().map(load).min()?;
-    let most = takers.iter().map(load).max()?;
-    if most > least + 1 {
+    let eligible: Vec<NodeId> = catalog.eligible_nodes(zone).map(|(node, _)| node).collect();
+    let min = eligible.iter().map(load).min()?;
+    let max = eligible.iter().map(load).max()?;
+    if max > min + 1 {
         return Some(format!(
-            "replicas are unbalanced in zone {zone}: its nodes hold between {least} and {most} replicas each"
+            "replicas are unbalanced in zone {zone}: its nodes hold between {min} and {max} replicas each"
         ));
     }
     let draining = catalog.members.draining.iter();
@@ -103,18 +103,18 @@ fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
         let record = catalog.nodes.get(node);
         record.is_some_and(|record| record.zone == zone)
     });
-    let left = draining.find(|node| load(node) > 0)?;
+    let undrained = draining.find(|node| load(node) > 0)?;
     Some(format!(
-        "node {left} is draining but still holds {} replicas",
-        load(left)
+        "node {undrained} is draining but still holds {} replicas",
+        load(undrained)
     ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::catalog::level::Level;
-    use meridian_core::catalog::mirrors::Mirror;
+    use meridian_core::catalog::level::FeatureLevel;
+    use meridian_core::catalog::mirrors::MirrorPlacement;
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
 
@@ -141,7 +141,7 @@ mod tests {
                     epoch: 0,
                 },
                 incarnation: meridian_causal::Incarnation::new(zone, u64::from(shard)),
-                founders: Vec::new(),
+                initial_voters: Vec::new(),
                 voters: nodes
                     .iter()
                     .map(|node| ReplicaId::new(NodeId(*node), 0))
@@ -158,49 +158,58 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_are_spread_pass_and_a_crowded_node_is_found() {
-        assert_eq!(misplaced(&catalog(2, &[&[1], &[2], &[1]])), None);
-        assert!(misplaced(&catalog(2, &[&[1], &[1]])).is_some());
+    fn balanced_replicas_pass_and_an_overloaded_node_is_detected() {
+        assert_eq!(find_misplacement(&catalog(2, &[&[1], &[2], &[1]])), None);
+        assert!(find_misplacement(&catalog(2, &[&[1], &[1]])).is_some());
     }
 
     #[test]
-    fn a_mirror_on_a_node_that_has_more_than_others_is_found() {
+    fn unbalanced_mirror_shards_are_detected() {
         let mut catalog = catalog(2, &[&[1], &[2]]);
-        let mirror = |nodes: &[u64]| Mirror {
+        let mirror = |nodes: &[u64]| MirrorPlacement {
             nodes: nodes.iter().copied().map(NodeId).collect(),
             next: None,
         };
-        let place = (KeyspaceId(1), ZoneId(1));
-        catalog.members.mirrors.insert(place, mirror(&[1, 2, 1]));
-        assert_eq!(misplaced(&catalog), None);
-        catalog.members.mirrors.insert(place, mirror(&[1, 1, 1]));
+        let mirror_id = (KeyspaceId(1), ZoneId(1));
+        catalog
+            .members
+            .mirrors
+            .insert(mirror_id, mirror(&[1, 2, 1]));
+        assert_eq!(find_misplacement(&catalog), None);
+        catalog
+            .members
+            .mirrors
+            .insert(mirror_id, mirror(&[1, 1, 1]));
         assert!(
-            misplaced(&catalog)
+            find_misplacement(&catalog)
                 .unwrap()
                 .contains("mirrors are not spread")
         );
     }
 
     #[test]
-    fn a_node_that_drains_and_holds_something_is_found() {
+    fn draining_node_with_replicas_is_detected() {
         let mut catalog = catalog(2, &[&[1], &[2]]);
         catalog.members.draining.insert(NodeId(1));
-        assert!(misplaced(&catalog).unwrap().contains("is draining"));
+        assert!(find_misplacement(&catalog).unwrap().contains("is draining"));
     }
 
     #[test]
-    fn a_control_majority_in_one_of_three_zones_is_found() {
+    fn control_group_majority_in_one_of_three_zones_is_detected() {
         let mut catalog = catalog(5, &[]);
-        catalog.level = Level::NEWEST;
+        catalog.level = FeatureLevel::NEWEST;
         for (node, zone) in [(NodeId(4), ZoneId(2)), (NodeId(5), ZoneId(3))] {
             catalog.zones.insert(zone, zone.to_string());
             catalog.nodes.get_mut(&node).unwrap().zone = zone;
         }
         let voter = |node| ReplicaId::new(NodeId(node), 0);
         catalog.control_voters = (3..=5).map(voter).collect();
-        assert_eq!(misplaced(&catalog), None);
+        assert_eq!(find_misplacement(&catalog), None);
         catalog.control_voters = (1..=5).map(voter).collect();
-        let found = misplaced(&catalog).unwrap();
-        assert!(found.contains("3 of 5 voters of the metadata"), "{found}");
+        let problem = find_misplacement(&catalog).unwrap();
+        assert!(
+            problem.contains("3 of 5 voters of the metadata"),
+            "{problem}"
+        );
     }
 }

@@ -16,62 +16,58 @@
 //! pinned the view more than once, the writes between those indexes are not checked.
 
 use meridian_core::api::request::ReadLevel;
-use meridian_core::api::returned::Became;
+use meridian_core::api::returned::RecoveryOutcome;
 use meridian_core::ids::KeyspaceId;
-use meridian_core::limits::RETURNED_WRITES_MAX;
+use meridian_core::limits::RECOVERED_WRITES_MAX;
 
-use super::key::{KeyHistory, WriteFact, may_be_tombstone};
+use super::key::{KeyHistory, KeyWrite, may_be_tombstone};
 use super::state::FinalState;
 use crate::sim::history::{History, Operation, Outcome};
 use crate::sim::lineage::Lineage;
 use crate::sim::rng::MS;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Whether a keyspace inherited a write when it was created. If a promotion lies in between, this
 /// depends on whether the promoted cut contains the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Came {
+enum Inheritance {
     /// The write is in the promoted cut, or no promotion was involved.
-    Surely,
+    Certain,
     /// The view was pinned twice and only one of the two states contains the write, or the write
     /// passed through another promotion, whose cut it may have missed.
-    Perhaps,
+    Possible,
     /// The write was made after the cut. It was recovered later, or has not been recovered yet.
-    Late,
+    AfterCut,
 }
 
 /// Determines whether `keyspace` inherited a write that an earlier keyspace accepted.
-fn came(state: &FinalState, write: &WriteFact<'_>, keyspace: KeyspaceId) -> Came {
+fn inheritance(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> Inheritance {
     let Some(promoted) = state.lineage.promotion_between(write.origin, keyspace) else {
-        return Came::Surely;
+        return Inheritance::Certain;
     };
-    if write.origin < promoted.before {
+    if write.origin < promoted.predecessor {
         // The mirror's source keyspace contained the write from its creation.
-        return Came::Surely;
+        return Inheritance::Certain;
     }
-    let (shard, index) = write.place;
-    let taken = state.cuts.get(&promoted.keyspace);
-    match taken.and_then(|cut| cut.get(&shard)) {
-        Some((first, _)) if index <= *first => Came::Surely,
-        Some((_, last)) if index > *last => Came::Late,
-        Some(_) | None => Came::Perhaps,
+    let (shard, index) = write.log_position;
+    let promoted_cut = state.cuts.get(&promoted.keyspace);
+    match promoted_cut.and_then(|cut| cut.get(&shard)) {
+        Some((first, _)) if index <= *first => Inheritance::Certain,
+        Some((_, last)) if index > *last => Inheritance::AfterCut,
+        Some(_) | None => Inheritance::Possible,
     }
 }
 
 /// Returns whether `keyspace` has certainly contained a write of an earlier keyspace since its
 /// creation.
-pub(super) fn is_inherited(
-    state: &FinalState,
-    write: &WriteFact<'_>,
-    keyspace: KeyspaceId,
-) -> bool {
-    write.origin < keyspace && came(state, write, keyspace) == Came::Surely
+pub(super) fn is_inherited(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> bool {
+    write.origin < keyspace && inheritance(state, write, keyspace) == Inheritance::Certain
 }
 
 /// Checks that a deposed keyspace serves no linearizable operation after its last write.
-pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> Checked {
+pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
     for (number, operation) in history.operations.iter().enumerate() {
-        let ended = lineage.ended_ns(operation.keyspace);
+        let ended = lineage.finalized_ns(operation.keyspace);
         let late = ended.filter(|ended| *ended < operation.attempt_ns);
         if let Some(ended) = late.filter(|_| is_linearizable(operation)) {
             let message = format!(
@@ -89,54 +85,56 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
 
 /// Checks that the list of recovered writes for a key contains the writes that were recovered, and
 /// no others.
-pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
+pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
     let serving = state.lineage.serving();
-    let Some(listed) = &state.listed else {
+    let Some(recovered) = &state.recovered else {
         return Ok(());
     };
     let Some(promoted) = state
         .lineage
         .promotions()
-        .find(|one| one.keyspace == serving)
+        .find(|promotion| promotion.keyspace == serving)
     else {
         return Ok(());
     };
-    let none = Vec::new();
-    let rows = listed.get(&key.name).unwrap_or(&none);
+    let no_rows = Vec::new();
+    let rows = recovered.get(&key.name).unwrap_or(&no_rows);
     for row in rows {
-        let place = key.dots.binary_search(&row.dot).ok();
-        let write = place.and_then(|place| key.writes.get(place));
+        let position = key.dots.binary_search(&row.dot).ok();
+        let write = position.and_then(|position| key.writes.get(position));
         if write.is_none_or(|write| {
-            write.origin >= serving || came(state, write, serving) == Came::Surely
+            write.origin >= serving || inheritance(state, write, serving) == Inheritance::Certain
         }) {
             let message = format!(
                 "write {} to key {:?} is wrongly listed as recovered after the failover (status: {}); only writes that the old \
                  keyspace had and the new keyspace {} lacked should be listed",
                 row.dot,
                 key.name,
-                name(row.became),
+                outcome_name(row.outcome),
                 serving.0
             );
             return Err(Violation::new("divergence", state.at_ns, message));
         }
     }
-    let whole_ns = state.lineage.whole_ns(serving).unwrap_or(state.at_ns);
-    let before = key.which(|write| write.origin <= promoted.before || write.seen_ns <= whole_ns);
+    let recovered_ns = state.lineage.caught_up_ns(serving).unwrap_or(state.at_ns);
+    let before = key.writes_where(|write| {
+        write.origin <= promoted.predecessor || write.seen_ns <= recovered_ns
+    });
     let replaced = key.possibly_replaced_by(&before);
-    for (place, write) in key.writes.iter().enumerate() {
-        let is_lacked =
-            write.origin == promoted.before && came(state, write, serving) == Came::Late;
-        let may_be_missing = replaced.has(place)
+    for (position, write) in key.writes.iter().enumerate() {
+        let missed_cut = write.origin == promoted.predecessor
+            && inheritance(state, write, serving) == Inheritance::AfterCut;
+        let may_be_missing = replaced.contains(position)
             || may_be_tombstone(write)
-            || rows.len() >= RETURNED_WRITES_MAX
+            || rows.len() >= RECOVERED_WRITES_MAX
             || rows.iter().any(|row| row.dot == write.dot);
-        if is_lacked && !may_be_missing {
+        if missed_cut && !may_be_missing {
             let message = format!(
                 "write {} to key {:?} existed only in the old keyspace {} at the failover, so it should be listed as recovered, but \
                  it is not",
-                key.show(place),
+                key.describe_write(position),
                 key.name,
-                promoted.before.0
+                promoted.predecessor.0
             );
             return Err(Violation::new("divergence", state.at_ns, message));
         }
@@ -144,11 +142,11 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
     Ok(())
 }
 
-const fn name(became: Became) -> &'static str {
-    match became {
-        Became::Newest => "newest",
-        Became::Sibling => "sibling",
-        Became::Unseen => "unseen",
+const fn outcome_name(outcome: RecoveryOutcome) -> &'static str {
+    match outcome {
+        RecoveryOutcome::Newest => "newest",
+        RecoveryOutcome::Sibling => "sibling",
+        RecoveryOutcome::Unseen => "unseen",
     }
 }
 

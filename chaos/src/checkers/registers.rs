@@ -28,7 +28,7 @@ use meridian_core::api::write::WriteIntent;
 
 use crate::sim::history::{Action, History, Operation};
 use crate::sim::lineage::Lineage;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// The write of one value together with the reads that returned it.
 #[derive(Clone, Debug, Default)]
@@ -52,18 +52,22 @@ impl Cluster {
 type Registers<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, Cluster>>;
 
 /// Checks that every register is linearizable, except the registers of `wiped_zones`.
-pub(super) fn check(history: &History, lineage: &Lineage, emptied: &BTreeSet<usize>) -> Checked {
-    let prefixes = emptied.iter().map(|zone| format!("r/{zone}/"));
-    let left_out: Vec<String> = prefixes.collect();
-    let is_judged = |key: &&Bytes| {
-        let is_left_out = left_out.iter().any(|zone| key.starts_with(zone.as_bytes()));
-        key.starts_with(b"r/") && !is_left_out
+pub(super) fn check(
+    history: &History,
+    lineage: &Lineage,
+    wiped_zones: &BTreeSet<usize>,
+) -> CheckerResult {
+    let prefixes = wiped_zones.iter().map(|zone| format!("r/{zone}/"));
+    let skipped: Vec<String> = prefixes.collect();
+    let is_checked = |key: &&Bytes| {
+        let is_skipped = skipped.iter().any(|zone| key.starts_with(zone.as_bytes()));
+        key.starts_with(b"r/") && !is_skipped
     };
     let mut registers = Registers::new();
     for (number, operation) in history.operations.iter().enumerate() {
-        if let Some(key) = operation.key().filter(is_judged) {
+        if let Some(key) = operation.key().filter(is_checked) {
             let first_era = lineage.era(operation.keyspace) == 0;
-            take(
+            add_operation(
                 registers.entry(key).or_default(),
                 number,
                 operation,
@@ -77,12 +81,12 @@ pub(super) fn check(history: &History, lineage: &Lineage, emptied: &BTreeSet<usi
     Ok(())
 }
 
-fn take(
+fn add_operation(
     clusters: &mut BTreeMap<Bytes, Cluster>,
     number: usize,
     operation: &Operation,
     first_era: bool,
-) -> Checked {
+) -> CheckerResult {
     match &operation.action {
         Action::Write {
             content: Content::Value(value),
@@ -100,22 +104,22 @@ fn take(
         Action::Get {
             level: ReadLevel::Linearizable,
             ..
-        } if first_era => take_read(clusters, number, operation),
+        } if first_era => add_read(clusters, number, operation),
         Action::Write { .. } | Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => {
             Ok(())
         }
     }
 }
 
-fn take_read(
+fn add_read(
     clusters: &mut BTreeMap<Bytes, Cluster>,
     number: usize,
     operation: &Operation,
-) -> Checked {
+) -> CheckerResult {
     let Some(return_ns) = operation.return_ns else {
         return Ok(());
     };
-    for (key, set) in operation.found() {
+    for (key, set) in operation.keys_read() {
         let values: Vec<&Bytes> = set
             .siblings()
             .iter()
@@ -148,11 +152,11 @@ fn take_read(
 struct Span<'a> {
     from: u64,
     to: u64,
-    forward: bool,
+    is_forward: bool,
     cluster: &'a Cluster,
 }
 
-fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
+fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> CheckerResult {
     let mut spans: Vec<Span<'_>> = Vec::new();
     for (value, cluster) in clusters {
         let absent = value.is_empty();
@@ -171,8 +175,8 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
         };
         // The register starts out absent, as if that state had been written at time 0.
         let first_return = if absent { 0 } else { first_return };
-        let forward = first_return < cluster.last_call;
-        let (from, to) = if forward {
+        let is_forward = first_return < cluster.last_call;
+        let (from, to) = if is_forward {
             (first_return, cluster.last_call)
         } else {
             (cluster.last_call, first_return)
@@ -180,7 +184,7 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
         spans.push(Span {
             from,
             to,
-            forward,
+            is_forward,
             cluster,
         });
     }
@@ -188,12 +192,15 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
     check_spans(key, &spans)
 }
 
-fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> Checked {
-    for (place, span) in spans.iter().enumerate() {
-        for other in spans.iter().skip(place + 1) {
-            let overlap = span.forward && other.forward && other.from < span.to;
+fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> CheckerResult {
+    for (position, span) in spans.iter().enumerate() {
+        for other in spans.iter().skip(position + 1) {
+            let overlap = span.is_forward && other.is_forward && other.from < span.to;
             let within = |inner: &Span<'_>, outer: &Span<'_>| {
-                outer.forward && !inner.forward && outer.from < inner.from && inner.to < outer.to
+                outer.is_forward
+                    && !inner.is_forward
+                    && outer.from < inner.from
+                    && inner.to < outer.to
             };
             if overlap || within(other, span) || within(span, other) {
                 return Err(Violation::new(
@@ -224,7 +231,7 @@ mod tests {
         }
     }
 
-    fn judge(clusters: &[(&'static str, Cluster)]) -> Checked {
+    fn check_clusters(clusters: &[(&'static str, Cluster)]) -> CheckerResult {
         let clusters = clusters
             .iter()
             .map(|(value, cluster)| (Bytes::from_static(value.as_bytes()), cluster.clone()));
@@ -232,23 +239,23 @@ mod tests {
     }
 
     #[test]
-    fn values_that_follow_one_another_pass() {
-        assert!(judge(&[("a", cluster(10, 20)), ("b", cluster(30, 40))]).is_ok());
+    fn successive_values_pass() {
+        assert!(check_clusters(&[("a", cluster(10, 20)), ("b", cluster(30, 40))]).is_ok());
     }
 
     #[test]
-    fn two_values_that_were_both_there_at_one_time_are_found() {
-        assert!(judge(&[("a", cluster(10, 30)), ("b", cluster(20, 40))]).is_err());
+    fn overlapping_forward_spans_are_detected() {
+        assert!(check_clusters(&[("a", cluster(10, 30)), ("b", cluster(20, 40))]).is_err());
     }
 
     #[test]
-    fn a_short_value_inside_the_time_of_another_is_found() {
-        assert!(judge(&[("a", cluster(10, 50)), ("b", cluster(30, 20))]).is_err());
-        assert!(judge(&[("a", cluster(10, 50)), ("b", cluster(60, 20))]).is_ok());
+    fn backward_span_inside_a_forward_span_is_detected() {
+        assert!(check_clusters(&[("a", cluster(10, 50)), ("b", cluster(30, 20))]).is_err());
+        assert!(check_clusters(&[("a", cluster(10, 50)), ("b", cluster(60, 20))]).is_ok());
     }
 
     #[test]
-    fn an_absent_register_read_after_a_write_is_found() {
-        assert!(judge(&[("a", cluster(10, 20)), ("", cluster(60, 50))]).is_err());
+    fn read_of_an_absent_register_after_a_write_is_detected() {
+        assert!(check_clusters(&[("a", cluster(10, 20)), ("", cluster(60, 50))]).is_err());
     }
 }

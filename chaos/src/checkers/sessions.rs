@@ -24,63 +24,63 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
-use meridian_core::api::levels::Shown;
-use meridian_core::api::request::{Answer, ReadLevel};
+use meridian_core::api::levels::AnnotatedRead;
+use meridian_core::api::request::{ReadLevel, ReadResult};
 use meridian_core::ids::KeyspaceId;
 
 use super::evidence::{describe_action, describe_outcome};
 use crate::sim::history::{Action, History, Operation, Outcome};
-use crate::sim::keys::EXPIRING;
+use crate::sim::keys::TTL_PREFIX;
 use crate::sim::lineage::Lineage;
 use crate::sim::rng::MS;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// The slack allowed for a reported age: `SLACK_NS` for rounding, plus one hundredth of the age for
 /// clock drift.
 const SLACK_NS: u64 = 2 * MS;
-const DRIFT_SHARE: u64 = 100;
+const DRIFT_DIVISOR: u64 = 100;
 
 /// A completed read with a read level and a session token, and its index in the history.
-struct Visit<'a> {
+struct SessionRead<'a> {
     number: usize,
     operation: &'a Operation,
     key: &'a Bytes,
-    shown: &'a Shown,
+    response: &'a AnnotatedRead,
     set: &'a SiblingSet,
 }
 
-pub(super) fn check(history: &History, lineage: &Lineage) -> Checked {
+pub(super) fn check(history: &History, lineage: &Lineage) -> CheckerResult {
     let mut by_key: BTreeMap<&Bytes, Vec<usize>> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {
         if let Some(key) = operation.key() {
             by_key.entry(key).or_default().push(number);
         }
     }
-    for visit in visits(history) {
-        let of_key = by_key.get(visit.key).map(Vec::as_slice).unwrap_or_default();
-        let must = must_show(history, &visit, of_key, lineage)?;
-        for (number, dot) in must {
-            if !is_shown(history, &visit, of_key, dot) {
-                missing(history, &visit, number, dot)?;
+    for read in session_reads(history) {
+        let key_ops = by_key.get(read.key).map(Vec::as_slice).unwrap_or_default();
+        let required = required_writes(history, &read, key_ops, lineage)?;
+        for (number, dot) in required {
+            if !is_observed(history, &read, key_ops, dot) {
+                report_missed_write(history, &read, number, dot)?;
             }
         }
     }
     Ok(())
 }
 
-fn visits(history: &History) -> impl Iterator<Item = Visit<'_>> {
+fn session_reads(history: &History) -> impl Iterator<Item = SessionRead<'_>> {
     let operations = history.operations.iter().enumerate();
     operations.filter_map(
         |(number, operation)| match (&operation.action, &operation.outcome) {
-            (Action::Visit { key, .. }, Outcome::Read(Answer::Shown(shown))) => {
-                let Answer::Key(set) = &shown.answer else {
+            (Action::Visit { key, .. }, Outcome::Read(ReadResult::Annotated(response))) => {
+                let ReadResult::Key(set) = &response.result else {
                     return None;
                 };
-                Some(Visit {
+                Some(SessionRead {
                     number,
                     operation,
                     key,
-                    shown,
+                    response,
                     set,
                 })
             }
@@ -96,43 +96,45 @@ fn visits(history: &History) -> impl Iterator<Item = Visit<'_>> {
 }
 
 /// Returns the writes that a read must observe, as pairs of operation number and dot.
-fn must_show(
+fn required_writes(
     history: &History,
-    visit: &Visit<'_>,
-    of_key: &[usize],
+    read: &SessionRead<'_>,
+    key_ops: &[usize],
     lineage: &Lineage,
 ) -> Result<Vec<(usize, Dot)>, Box<Violation>> {
-    let Action::Visit { level, since, .. } = &visit.operation.action else {
+    let Action::Visit { level, since, .. } = &read.operation.action else {
         return Ok(Vec::new());
     };
-    let earlier = of_key.iter().filter_map(|number| {
+    let earlier = key_ops.iter().filter_map(|number| {
         let operation = history.operations.get(*number)?;
         Some((*number, operation))
     });
     let own = earlier.clone().filter(|(number, operation)| {
-        let before = *since..visit.number;
-        operation.client == visit.operation.client && before.contains(number)
+        let before = *since..read.number;
+        operation.client == read.operation.client && before.contains(number)
     });
     let own = own.flat_map(|(number, operation)| {
-        dots_of(operation).into_iter().map(move |dot| (number, dot))
+        revealed_dots(operation)
+            .into_iter()
+            .map(move |dot| (number, dot))
     });
-    let mut must: Vec<(usize, Dot)> = own.collect();
-    must.extend(match level {
+    let mut required: Vec<(usize, Dot)> = own.collect();
+    required.extend(match level {
         ReadLevel::Bounded { max_age_ms } => {
-            let age_ms = stated_age(visit, *max_age_ms)?;
+            let age_ms = reported_age(read, *max_age_ms)?;
             let age_ns = age_ms.saturating_mul(MS);
-            let slack = SLACK_NS + age_ns / DRIFT_SHARE;
-            let before = visit.operation.attempt_ns.saturating_sub(age_ns + slack);
-            let era = lineage.era(visit.operation.keyspace);
-            acknowledged(earlier, before, |of, _| lineage.era(of) == era)
+            let slack = SLACK_NS + age_ns / DRIFT_DIVISOR;
+            let before = read.operation.attempt_ns.saturating_sub(age_ns + slack);
+            let era = lineage.era(read.operation.keyspace);
+            acked_writes(earlier, before, |origin, _| lineage.era(origin) == era)
         }
         ReadLevel::Zones { count } => {
-            let keyspace = visit.operation.keyspace;
-            let enough = (lineage.zones_max(keyspace) + 1).saturating_sub(usize::from(*count));
+            let keyspace = read.operation.keyspace;
+            let min_zones = (lineage.zones_max(keyspace) + 1).saturating_sub(usize::from(*count));
             // Writes from before an alter are present in every zone.
-            acknowledged(earlier, visit.operation.attempt_ns, |of, holders| {
-                let moved = of < keyspace && lineage.era(of) == lineage.era(keyspace);
-                moved || (of == keyspace && holders >= enough)
+            acked_writes(earlier, read.operation.attempt_ns, |origin, holders| {
+                let moved = origin < keyspace && lineage.era(origin) == lineage.era(keyspace);
+                moved || (origin == keyspace && holders >= min_zones)
             })
         }
         ReadLevel::Session
@@ -141,65 +143,66 @@ fn must_show(
         | ReadLevel::View { .. }
         | ReadLevel::Mirror { .. } => Vec::new(),
     });
-    Ok(must)
+    Ok(required)
 }
 
 /// Returns the age that a bounded read reported, or a violation if the age is missing or exceeds
 /// the bound.
-fn stated_age(visit: &Visit<'_>, max_age_ms: u64) -> Result<u64, Box<Violation>> {
-    let stated = visit.shown.age_ms;
-    stated
+fn reported_age(read: &SessionRead<'_>, max_age_ms: u64) -> Result<u64, Box<Violation>> {
+    let reported = read.response.age_ms;
+    reported
         .filter(|age_ms| *age_ms <= max_age_ms)
         .ok_or_else(|| {
             let message = format!(
-                "a read with a staleness bound of {max_age_ms} ms returned data with age {stated:?}"
+                "a read with a staleness bound of {max_age_ms} ms returned data with age {reported:?}"
             );
-            let at_ns = visit.operation.return_ns.unwrap_or_default();
+            let at_ns = read.operation.return_ns.unwrap_or_default();
             Violation::new("staleness", at_ns, message)
         })
 }
 
 /// Returns the writes that were acknowledged before `before_ns` and satisfy `predicate`, which
 /// receives a write's keyspace and the number of zones in its receipt.
-fn acknowledged<'a>(
+fn acked_writes<'a>(
     operations: impl Iterator<Item = (usize, &'a Operation)>,
     before_ns: u64,
-    such: impl Fn(KeyspaceId, usize) -> bool,
+    predicate: impl Fn(KeyspaceId, usize) -> bool,
 ) -> Vec<(usize, Dot)> {
     operations
         .filter(|(_, operation)| operation.return_ns.is_some_and(|at| at < before_ns))
         .filter_map(|(number, operation)| {
             let receipt = operation.receipt()?;
-            such(operation.keyspace, receipt.zones.len()).then_some((number, receipt.dot))
+            predicate(operation.keyspace, receipt.zones.len()).then_some((number, receipt.dot))
         })
         .collect()
 }
 
 /// Returns the dots of the key that an operation's response revealed to its client.
-fn dots_of(operation: &Operation) -> Vec<Dot> {
-    let of_set = |set: &SiblingSet| set.siblings().iter().map(|one| one.dot).collect();
+fn revealed_dots(operation: &Operation) -> Vec<Dot> {
+    let sibling_dots =
+        |set: &SiblingSet| set.siblings().iter().map(|sibling| sibling.dot).collect();
     match &operation.outcome {
         Outcome::Written(receipt) => vec![receipt.dot],
-        Outcome::Read(Answer::Key(set)) => of_set(set),
-        Outcome::Read(Answer::Shown(shown)) => {
-            if let Answer::Key(set) = &shown.answer {
-                of_set(set)
+        Outcome::Read(ReadResult::Key(set)) => sibling_dots(set),
+        Outcome::Read(ReadResult::Annotated(response)) => {
+            if let ReadResult::Key(set) = &response.result {
+                sibling_dots(set)
             } else {
                 Vec::new()
             }
         }
         Outcome::Read(
-            Answer::Page { .. }
-            | Answer::Digest(_)
-            | Answer::Count(_)
-            | Answer::Touched(_)
-            | Answer::Examined { .. }
-            | Answer::Range { .. }
-            | Answer::Holds(_)
-            | Answer::Mirrored(..)
-            | Answer::Leases(_)
-            | Answer::Changed(_)
-            | Answer::Returned { .. },
+            ReadResult::Page { .. }
+            | ReadResult::Digest(_)
+            | ReadResult::Count(_)
+            | ReadResult::Invalidation(_)
+            | ReadResult::StampedKey { .. }
+            | ReadResult::Range { .. }
+            | ReadResult::Validated(_)
+            | ReadResult::Mirrored(..)
+            | ReadResult::Leases(_)
+            | ReadResult::BackupDelta(_)
+            | ReadResult::RecoveredWrites { .. },
         )
         | Outcome::Info
         | Outcome::Fail(_) => Vec::new(),
@@ -207,11 +210,11 @@ fn dots_of(operation: &Operation) -> Vec<Dot> {
 }
 
 /// Returns whether a read observed the write `dot`, or a delete or expiry explains why it did not.
-fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) -> bool {
-    if visit.set.context().covers(dot) {
+fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot: Dot) -> bool {
+    if read.set.context().covers(dot) {
         return true;
     }
-    let until_ns = visit.operation.return_ns.unwrap_or(u64::MAX);
+    let until_ns = read.operation.return_ns.unwrap_or(u64::MAX);
     let deletes = |number: &usize| {
         history.operations.get(*number).is_some_and(|operation| {
             let deletes = matches!(
@@ -224,12 +227,12 @@ fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) ->
             deletes && operation.call_ns <= until_ns
         })
     };
-    if visit.set.is_empty() {
-        return visit.key.starts_with(EXPIRING) || of_key.iter().any(deletes);
+    if read.set.is_empty() {
+        return read.key.starts_with(TTL_PREFIX) || key_ops.iter().any(deletes);
     }
-    of_key
+    key_ops
         .iter()
-        .any(|number| deletes(number) && is_dropped_before(history, visit, of_key, *number, dot))
+        .any(|number| deletes(number) && is_collected_before(history, read, key_ops, *number, dot))
 }
 
 /// Returns whether a delete that had seen the write `dot` may have been garbage-collected in every
@@ -237,69 +240,79 @@ fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) ->
 ///
 /// In that case the returned siblings were written after the delete, and the delete had seen none
 /// of them.
-fn is_dropped_before(
+fn is_collected_before(
     history: &History,
-    visit: &Visit<'_>,
-    of_key: &[usize],
+    read: &SessionRead<'_>,
+    key_ops: &[usize],
     delete: usize,
     dot: Dot,
 ) -> bool {
-    let may_have_seen = may_have_seen(history, of_key, delete, dot);
+    let may_have_seen = may_have_seen(history, key_ops, delete, dot);
     let Some(delete) = history.operations.get(delete) else {
         return false;
     };
     // If the client never learned the outcome of the delete, the versions that the delete had seen
     // are unknown.
     let receipt = delete.receipt();
-    let seen = |of: Dot| receipt.map(|receipt| receipt.context.covers(of));
-    let later = |shown: Dot| {
-        let writes = of_key
+    let seen = |other: Dot| receipt.map(|receipt| receipt.context.covers(other));
+    let later = |returned: Dot| {
+        let writes = key_ops
             .iter()
             .filter_map(|number| history.operations.get(*number));
-        let mut known = writes.filter(|write| write.receipt().is_some_and(|by| by.dot == shown));
+        let mut known = writes.filter(|write| write.receipt().is_some_and(|by| by.dot == returned));
         let began = known
             .next()
             .is_none_or(|write| write.call_ns > delete.call_ns);
-        began && seen(shown) != Some(true)
+        began && seen(returned) != Some(true)
     };
-    may_have_seen && visit.set.siblings().iter().all(|shown| later(shown.dot))
+    may_have_seen
+        && read
+            .set
+            .siblings()
+            .iter()
+            .all(|returned| later(returned.dot))
 }
 
 /// Returns whether a write had seen or may have seen `dot`, directly or through the writes that it
 /// had seen.
-fn may_have_seen(history: &History, of_key: &[usize], write: usize, dot: Dot) -> bool {
+fn may_have_seen(history: &History, key_ops: &[usize], write: usize, dot: Dot) -> bool {
     let receipt = |number: &usize| history.operations.get(*number)?.receipt();
-    let (mut open, mut done) = (vec![write], BTreeSet::new());
-    while let Some(number) = open.pop() {
+    let (mut pending, mut visited) = (vec![write], BTreeSet::new());
+    while let Some(number) = pending.pop() {
         let Some(by) = receipt(&number) else {
             return true;
         };
         if by.context.covers(dot) {
             return true;
         }
-        if done.insert(number) {
-            let seen = of_key
+        if visited.insert(number) {
+            let seen = key_ops
                 .iter()
                 .filter(|other| receipt(other).is_some_and(|other| by.context.covers(other.dot)));
-            open.extend(seen);
+            pending.extend(seen);
         }
     }
     false
 }
 
-fn missing(history: &History, visit: &Visit<'_>, number: usize, dot: Dot) -> Checked {
-    let key = String::from_utf8_lossy(visit.key);
-    let (check, level) = match visit.operation.level() {
+fn report_missed_write(
+    history: &History,
+    read: &SessionRead<'_>,
+    number: usize,
+    dot: Dot,
+) -> CheckerResult {
+    let key = String::from_utf8_lossy(read.key);
+    let (check, level) = match read.operation.level() {
         Some(ReadLevel::Bounded { .. }) => ("staleness", "bounded staleness"),
         Some(ReadLevel::Zones { .. }) => ("zones", "multi-zone"),
         Some(_) | None => ("session", "session"),
     };
-    let at_ns = visit.operation.return_ns.unwrap_or_default();
-    let place = visit.number;
+    let at_ns = read.operation.return_ns.unwrap_or_default();
+    let read_number = read.number;
     let message =
-        format!("a {level} read of key {key} (op {place}) missed write {dot} (op {number})");
-    let concerned = [number, place].into_iter();
-    let details = concerned.filter_map(|number| {
+        format!("a {level} read of key {key} (op {read_number}) missed write {dot} (op {number})");
+    let involved = [number, read_number].into_iter();
+    let details = involved.filter_map(|number| {
         let operation = history.operations.get(number)?;
         Some(format!(
             "op {number}: at {} ms, client {} sent {}; result: {}",
@@ -309,7 +322,7 @@ fn missing(history: &History, visit: &Visit<'_>, number: usize, dot: Dot) -> Che
             describe_outcome(operation)
         ))
     });
-    Err(Violation::new(check, at_ns, message).with(details.collect()))
+    Err(Violation::new(check, at_ns, message).with_details(details.collect()))
 }
 
 #[cfg(test)]
@@ -357,7 +370,7 @@ mod tests {
         }
     }
 
-    fn visit(client: usize, at_ms: u64, level: ReadLevel, seen: &[u64]) -> Operation {
+    fn session_read(client: usize, at_ms: u64, level: ReadLevel, seen: &[u64]) -> Operation {
         let mut set = SiblingSet::new();
         for counter in seen {
             let sibling = Sibling {
@@ -378,43 +391,43 @@ mod tests {
                 after: VersionVector::new(),
                 since: 0,
             },
-            outcome: Outcome::Read(Answer::Shown(Box::new(Shown {
-                answer: Answer::Key(set),
-                by: NodeId(1),
+            outcome: Outcome::Read(ReadResult::Annotated(Box::new(AnnotatedRead {
+                result: ReadResult::Key(set),
+                served_by: NodeId(1),
                 seen: VersionVector::new(),
                 age_ms: Some(100),
                 zones: Vec::new(),
-                held: Vec::new(),
+                sibling_zones: Vec::new(),
                 mirrors: Vec::new(),
             }))),
             ..write(client, at_ms, 99, 1)
         }
     }
 
-    fn verdict(operations: Vec<Operation>) -> Option<&'static str> {
+    fn failed_check(operations: Vec<Operation>) -> Option<&'static str> {
         let policy = Policy {
             zones: (1..=3).map(ZoneId).collect(),
             ..Policy::default()
         };
         check(&History { operations }, &Lineage::new(policy))
             .err()
-            .map(|found| found.check)
+            .map(|violation| violation.check)
     }
 
     #[test]
-    fn a_session_that_does_not_see_its_own_write_is_found_and_another_client_need_not() {
+    fn session_must_see_its_own_write_but_other_clients_need_not() {
         let read = |client, seen: &[u64]| {
-            verdict(vec![
+            failed_check(vec![
                 write(1, 0, 1, 1),
-                visit(client, 5, ReadLevel::Session, seen),
+                session_read(client, 5, ReadLevel::Session, seen),
             ])
         };
         assert_eq!(read(1, &[1]), None);
         assert_eq!(read(1, &[]), Some("session"));
         assert_eq!(read(2, &[]), None);
-        let eventual = visit(1, 5, ReadLevel::Eventual, &[]);
-        let found = verdict(vec![write(1, 0, 1, 1), eventual]);
-        assert_eq!(found, Some("session"), "its level is no excuse");
+        let eventual = session_read(1, 5, ReadLevel::Eventual, &[]);
+        let violation = failed_check(vec![write(1, 0, 1, 1), eventual]);
+        assert_eq!(violation, Some("session"), "its level is no excuse");
     }
 
     /// Returns a write that replaces exactly the dots with the sequence numbers in `seen`.
@@ -427,22 +440,25 @@ mod tests {
         if let Outcome::Written(receipt) = &mut operation.outcome {
             receipt.context = context;
         }
-        if let Action::Write { content: says, .. } = &mut operation.action {
-            *says = content;
+        if let Action::Write {
+            content: written, ..
+        } = &mut operation.action
+        {
+            *written = content;
         }
         operation
     }
 
     #[test]
-    fn what_was_replaced_by_what_was_deleted_and_dropped_is_not_missed() {
+    fn write_may_be_missing_if_its_replacement_was_deleted_and_collected() {
         let value = || Content::Value(Bytes::from_static(b"v"));
         let read = |deletes: &[u64]| {
-            verdict(vec![
+            failed_check(vec![
                 write(1, 0, 1, 1),
                 replacing(2, 3, &[1], value()),
                 replacing(4, 5, deletes, Content::Tombstone),
                 replacing(6, 9, &[], value()),
-                visit(1, 9, ReadLevel::Session, &[9]),
+                session_read(1, 9, ReadLevel::Session, &[9]),
             ])
         };
         assert_eq!(read(&[3]), None);
@@ -454,10 +470,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bounded_read_that_lacks_an_old_write_is_found_and_one_that_lacks_a_new_one_is_not() {
+    fn bounded_read_may_miss_a_recent_write_but_not_an_old_one() {
         let read = |at_ms, max_age_ms| {
             let level = ReadLevel::Bounded { max_age_ms };
-            verdict(vec![write(1, 0, 1, 1), visit(2, at_ms, level, &[])])
+            failed_check(vec![write(1, 0, 1, 1), session_read(2, at_ms, level, &[])])
         };
         assert_eq!(read(500, 200), Some("staleness"));
         assert_eq!(read(50, 200), None);
@@ -465,10 +481,10 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_two_zones_of_three_shows_what_two_zones_have_acknowledged() {
+    fn read_of_two_of_three_zones_observes_a_write_acknowledged_by_two() {
         let read = |zones, seen: &[u64]| {
             let level = ReadLevel::Zones { count: 2 };
-            verdict(vec![write(1, 0, 1, zones), visit(2, 9, level, seen)])
+            failed_check(vec![write(1, 0, 1, zones), session_read(2, 9, level, seen)])
         };
         assert_eq!(read(2, &[]), Some("zones"));
         assert_eq!(read(2, &[1]), None);

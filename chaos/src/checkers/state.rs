@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, ZoneId};
 use meridian_core::api::request::ShardDigest;
-use meridian_core::api::returned::ReturnedWrite;
+use meridian_core::api::returned::RecoveredWrite;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::sim::lineage::Lineage;
 
 /// The first and last log index at which each shard pinned a view.
-pub type Cut = BTreeMap<ShardId, (u64, u64)>;
+pub type CutIndexes = BTreeMap<ShardId, (u64, u64)>;
 
 /// The writes recovered from a deposed keyspace, by key, as the serving keyspace lists them.
-pub type Listed = BTreeMap<Bytes, Vec<ReturnedWrite>>;
+pub type RecoveredWrites = BTreeMap<Bytes, Vec<RecoveredWrite>>;
 
 /// The contents of all storage engines at the end of a run, and the facts needed to interpret them.
 #[derive(Debug, Default)]
@@ -27,12 +27,12 @@ pub struct FinalState {
     /// The sequence of keyspaces that have served the clients.
     pub lineage: Lineage,
     /// For each keyspace created by promoting a mirror, the cut that it was created from.
-    pub cuts: BTreeMap<KeyspaceId, Cut>,
+    pub cuts: BTreeMap<KeyspaceId, CutIndexes>,
     /// Whether last-writer-wins was in effect at some time during the run.
-    pub showed_newest: bool,
+    pub used_lww: bool,
     /// The writes recovered from the deposed home zone, if the serving keyspace was created by
     /// promoting a mirror.
-    pub listed: Option<Listed>,
+    pub recovered: Option<RecoveredWrites>,
     /// A zone that was permanently lost, along with the writes that no other zone had received.
     pub retired: Option<ZoneId>,
 }

@@ -8,41 +8,41 @@
 
 use super::key::KeyHistory;
 use super::state::FinalState;
-use crate::sim::history::show_set;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::history::format_set;
+use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
-    let gone = key.surely_replaced_by(&key.surviving(state));
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+    let replaced = key.certainly_replaced_by(&key.surviving(state));
     for replica in &state.replicas {
         let Some(set) = replica.sets.get(&key.name) else {
             continue;
         };
-        let (held, _) = key.rows_of(set);
-        let back = held.and(&gone);
-        if let Some(place) = back.first().filter(|_| set.has_live()) {
+        let (stored, _) = key.siblings_and_covered(set);
+        let resurrected = stored.intersect(&replaced);
+        if let Some(position) = resurrected.first().filter(|_| set.has_live()) {
             return Err(Violation::new(
                 "tombstones",
                 state.at_ns,
                 format!(
                     "write {} to key {:?} was replaced or deleted, but still exists on n{}: {}",
-                    key.show(place),
+                    key.describe_write(position),
                     key.name,
                     replica.node + 1,
-                    show_set(set)
+                    format_set(set)
                 ),
             ));
         }
     }
     for read in &key.reads {
-        let gone = key.surely_replaced_by(&read.held);
-        if let Some(place) = read.held.and(&gone).first() {
+        let replaced = key.certainly_replaced_by(&read.returned);
+        if let Some(position) = read.returned.intersect(&replaced).first() {
             return Err(Violation::new(
                 "tombstones",
                 read.return_ns,
                 format!(
                     "an overwritten value is still visible: op {} read both write {} of key {:?} and the later write that replaced it",
                     read.number,
-                    key.show(place),
+                    key.describe_write(position),
                     key.name
                 ),
             ));

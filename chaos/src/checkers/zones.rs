@@ -18,24 +18,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{Dot, ZoneId};
 use meridian_core::ids::GroupId;
 
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// The durable part of one replica's Raft log.
 #[derive(Debug, Default)]
-struct Log {
+struct DurableLog {
     /// The last index that a Raft snapshot covers.
     snapshot: u64,
     /// The term of each entry, by index.
     entries: BTreeMap<u64, u64>,
 }
 
-impl Log {
+impl DurableLog {
     /// Returns whether this log contains the entry that `leader` has at `index`.
     ///
     /// Two logs that agree on an entry also agree on all earlier entries (Raft's log matching
     /// property). So if a node crashed after writing an entry but before reporting it, its next
     /// append proves that it had the entry.
-    fn holds(&self, index: u64, leader: &Self) -> bool {
+    fn has_entry(&self, index: u64, leader: &Self) -> bool {
         let same = |(at, term): (&u64, &u64)| leader.entries.get(at) == Some(term);
         index <= self.snapshot || self.entries.range(index..).any(same)
     }
@@ -43,54 +43,54 @@ impl Log {
 
 /// Tracks the durable log of every replica and the log position of every write.
 #[derive(Debug, Default)]
-pub(super) struct Zones {
-    logs: BTreeMap<(GroupId, usize, u32), Log>,
+pub(super) struct SyncDurabilityChecker {
+    logs: BTreeMap<(GroupId, usize, u32), DurableLog>,
     /// The disk that each node currently uses, identified by the number of disks that the node lost
     /// before it.
     disks: BTreeMap<usize, u32>,
     effects: BTreeMap<Dot, (GroupId, u64)>,
-    judged: BTreeSet<Dot>,
+    checked: BTreeSet<Dot>,
 }
 
 /// A node's acknowledgment of a write.
 #[derive(Clone, Debug)]
-pub struct Acked {
+pub struct WriteAck {
     /// The dot of the write.
     pub dot: Dot,
     /// The zones that the receipt lists as storing the write.
     pub zones: Vec<ZoneId>,
 }
 
-impl Zones {
+impl SyncDurabilityChecker {
     /// Records that an entry is durable in a replica's log. The entry replaces any entries at the
     /// same or a later index.
-    pub(super) fn durable(&mut self, node: usize, group: GroupId, index: u64, term: u64) {
+    pub(super) fn record_durable(&mut self, node: usize, group: GroupId, index: u64, term: u64) {
         let log = self.log(group, node);
         log.entries.split_off(&index);
         log.entries.insert(index, term);
     }
 
     /// Records that a replica has installed a Raft snapshot.
-    pub(super) fn took_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
+    pub(super) fn record_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
         let log = self.log(group, node);
         log.snapshot = log.snapshot.max(index);
     }
 
     /// Records the log position of a write that took effect in a multi-zone group.
-    pub(super) fn effect(&mut self, group: GroupId, index: u64, dot: Dot) {
+    pub(super) fn record_effect(&mut self, group: GroupId, index: u64, dot: Dot) {
         if group.spans_zones() {
             self.effects.entry(dot).or_insert((group, index));
         }
     }
 
     /// Records that a node has lost its disk.
-    pub(super) fn wiped(&mut self, node: usize) {
+    pub(super) fn record_disk_loss(&mut self, node: usize) {
         *self.disks.entry(node).or_default() += 1;
     }
 
     /// Records that a node now uses its disk from before the last loss (`is_old`), or its newest
     /// disk again.
-    pub(super) fn put_back(&mut self, node: usize, is_old: bool) {
+    pub(super) fn record_disk_swap(&mut self, node: usize, is_old: bool) {
         let disk = self.disks.entry(node).or_default();
         *disk = if is_old {
             disk.saturating_sub(1)
@@ -99,7 +99,7 @@ impl Zones {
         };
     }
 
-    fn log(&mut self, group: GroupId, node: usize) -> &mut Log {
+    fn log(&mut self, group: GroupId, node: usize) -> &mut DurableLog {
         let disk = self.disk(node);
         self.logs.entry((group, node, disk)).or_default()
     }
@@ -110,34 +110,37 @@ impl Zones {
 
     /// Checks that a write that `node` acknowledges is durable in two zones and in every zone that
     /// the receipt lists.
-    pub(super) fn acknowledged(
+    pub(super) fn check_ack(
         &mut self,
         now: u64,
         node: usize,
-        acked: &Acked,
+        ack: &WriteAck,
         zone_of: impl Fn(usize) -> ZoneId,
-    ) -> Checked {
-        let Some((group, index)) = self.effects.get(&acked.dot).copied() else {
+    ) -> CheckerResult {
+        let Some((group, index)) = self.effects.get(&ack.dot).copied() else {
             return Ok(());
         };
-        if !self.judged.insert(acked.dot) {
+        if !self.checked.insert(ack.dot) {
             return Ok(());
         }
-        let own = self.logs.get(&(group, node, self.disk(node)));
-        let Some(own) = own.filter(|log| log.entries.contains_key(&index)) else {
+        let leader_log = self.logs.get(&(group, node, self.disk(node)));
+        let Some(leader_log) = leader_log.filter(|log| log.entries.contains_key(&index)) else {
             let message = format!(
                 "n{} acknowledged write {} before appending it to its Raft log",
                 node + 1,
-                acked.dot
+                ack.dot
             );
             return Err(Violation::new("zones", now, message));
         };
-        let logs = self.logs.iter().filter(|((of, ..), _)| *of == group);
+        let logs = self
+            .logs
+            .iter()
+            .filter(|((log_group, ..), _)| *log_group == group);
         let holders: BTreeSet<ZoneId> = logs
-            .filter(|(_, log)| log.holds(index, own))
+            .filter(|(_, log)| log.has_entry(index, leader_log))
             .map(|((_, node, _), _)| zone_of(*node))
             .collect();
-        if holders.len() >= 2 && acked.zones.iter().all(|zone| holders.contains(zone)) {
+        if holders.len() >= 2 && ack.zones.iter().all(|zone| holders.contains(zone)) {
             return Ok(());
         }
         Err(Violation::new(
@@ -146,8 +149,8 @@ impl Zones {
             format!(
                 "n{} acknowledged write {} as durable in zones {:?}, but it is durable only in {holders:?}",
                 node + 1,
-                acked.dot,
-                acked.zones
+                ack.dot,
+                ack.zones
             ),
         ))
     }
@@ -171,53 +174,53 @@ mod tests {
     /// Checks an acknowledgment by node 0, which has applied entry 5 of term 2. `others` lists
     /// other nodes with the term that each has at that index, and `listed` contains the zones in
     /// the receipt.
-    fn judge(others: &[(usize, u64)], named: &[u16]) -> Checked {
+    fn check_with_logs(others: &[(usize, u64)], listed: &[u16]) -> CheckerResult {
         let dot = Dot::new(Incarnation::new(ZoneId::GLOBAL, 7), 1);
-        let mut zones = Zones::default();
-        zones.effect(GROUP, 5, dot);
-        zones.durable(0, GROUP, 5, 2);
+        let mut zones = SyncDurabilityChecker::default();
+        zones.record_effect(GROUP, 5, dot);
+        zones.record_durable(0, GROUP, 5, 2);
         for (node, term) in others {
-            zones.durable(*node, GROUP, 5, *term);
+            zones.record_durable(*node, GROUP, 5, *term);
         }
-        let acked = Acked {
+        let ack = WriteAck {
             dot,
-            zones: named.iter().map(|zone| ZoneId(*zone)).collect(),
+            zones: listed.iter().map(|zone| ZoneId(*zone)).collect(),
         };
-        zones.acknowledged(9, 0, &acked, zone)
+        zones.check_ack(9, 0, &ack, zone)
     }
 
     #[test]
-    fn a_write_in_two_zones_passes() {
-        assert!(judge(&[(1, 2)], &[1, 2]).is_ok());
+    fn write_durable_in_two_zones_passes() {
+        assert!(check_with_logs(&[(1, 2)], &[1, 2]).is_ok());
     }
 
     #[test]
-    fn a_write_in_the_leaders_zone_alone_is_found() {
-        assert!(judge(&[], &[1]).is_err());
-        assert!(judge(&[(1, 1)], &[1]).is_err());
+    fn write_durable_only_in_the_leaders_zone_is_detected() {
+        assert!(check_with_logs(&[], &[1]).is_err());
+        assert!(check_with_logs(&[(1, 1)], &[1]).is_err());
     }
 
     #[test]
-    fn a_zone_that_is_named_and_lacks_the_write_is_found() {
-        assert!(judge(&[(1, 2)], &[1, 2, 3]).is_err());
+    fn listed_zone_without_the_write_is_detected() {
+        assert!(check_with_logs(&[(1, 2)], &[1, 2, 3]).is_err());
     }
 
     #[test]
-    fn what_was_overwritten_does_not_count_and_what_a_lost_disk_held_does() {
+    fn truncated_entry_does_not_count_but_an_entry_on_a_lost_disk_does() {
         let dot = Dot::new(Incarnation::new(ZoneId::GLOBAL, 7), 1);
-        let acked = Acked { dot, zones: vec![] };
-        let mut zones = Zones::default();
-        let judge = |zones: &mut Zones| {
-            zones.judged.clear();
-            zones.acknowledged(9, 0, &acked, zone)
+        let ack = WriteAck { dot, zones: vec![] };
+        let mut zones = SyncDurabilityChecker::default();
+        let check = |zones: &mut SyncDurabilityChecker| {
+            zones.checked.clear();
+            zones.check_ack(9, 0, &ack, zone)
         };
-        zones.effect(GROUP, 5, dot);
-        zones.durable(0, GROUP, 5, 2);
-        zones.durable(1, GROUP, 5, 2);
-        zones.durable(1, GROUP, 4, 3);
-        assert!(judge(&mut zones).is_err());
-        zones.took_snapshot(2, GROUP, 6);
-        zones.wiped(2);
-        assert!(judge(&mut zones).is_ok());
+        zones.record_effect(GROUP, 5, dot);
+        zones.record_durable(0, GROUP, 5, 2);
+        zones.record_durable(1, GROUP, 5, 2);
+        zones.record_durable(1, GROUP, 4, 3);
+        assert!(check(&mut zones).is_err());
+        zones.record_snapshot(2, GROUP, 6);
+        zones.record_disk_loss(2);
+        assert!(check(&mut zones).is_ok());
     }
 }

@@ -14,9 +14,9 @@ use meridian_client::{Error, KeyRange, ScanQuery, Txn as Attempt, TxnOptions, Ve
 use rand::rngs::SmallRng;
 
 use super::crew::{self, Worker};
-use super::session::{Session, status_of};
-use super::set::number_after;
-use super::steps::patiently;
+use super::session::{Session, write_status};
+use super::set::parse_key_number;
+use super::steps::with_retries;
 use crate::histories::edn::Edn;
 use crate::histories::journal::{Entry, Process};
 use crate::histories::money::{self, READ, RECEIPTS, TRANSFER};
@@ -25,12 +25,12 @@ use crate::serial::bank::Transfer;
 use crate::sim::rng::Draw;
 
 /// The initial balance of each account.
-const OPENING: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 /// The maximum amount of one transfer.
 const AMOUNT_MAX: u64 = 5;
 /// The number of accounts that are created in one transaction.
-const OPENED_AT_ONCE: usize = 50;
-const DURATION_MAX: Duration = Duration::from_secs(5);
+const ACCOUNTS_PER_TXN: usize = 50;
+const TXN_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// The result of a run of the bank workload.
 #[derive(Debug)]
@@ -38,12 +38,12 @@ pub struct BankRun {
     /// All operations, as history entries.
     pub entries: Vec<Entry>,
     /// The error of the final read of all accounts and receipts, if that read failed.
-    pub unread: Option<String>,
+    pub final_read_error: Option<String>,
 }
 
 /// The number of operations of one kind, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct OutcomeCounts {
     /// Operations that were acknowledged.
     pub ok: usize,
     /// Operations that definitely had no effect.
@@ -54,29 +54,29 @@ pub struct Told {
 
 impl BankRun {
     /// Returns the number of transfers, by outcome.
-    pub fn transfers(&self) -> Told {
-        self.told(TRANSFER)
+    pub fn transfers(&self) -> OutcomeCounts {
+        self.count_outcomes(TRANSFER)
     }
 
     /// Returns the number of reads of all accounts, by outcome.
-    pub fn reads(&self) -> Told {
-        self.told(READ)
+    pub fn reads(&self) -> OutcomeCounts {
+        self.count_outcomes(READ)
     }
 
-    fn told(&self, function: &str) -> Told {
-        let mut told = Told::default();
+    fn count_outcomes(&self, function: &str) -> OutcomeCounts {
+        let mut counts = OutcomeCounts::default();
         for entry in self
             .entries
             .iter()
             .filter(|entry| entry.function == function)
         {
             match entry.status {
-                Status::Ok => told.ok += 1,
-                Status::Fail => told.fail += 1,
-                Status::Info => told.info += 1,
+                Status::Ok => counts.ok += 1,
+                Status::Fail => counts.fail += 1,
+                Status::Info => counts.info += 1,
             }
         }
-        told
+        counts
     }
 }
 
@@ -84,51 +84,55 @@ struct Client {
     session: Session,
     process: Process,
     rng: SmallRng,
-    next: Arc<AtomicU64>,
+    next_transfer: Arc<AtomicU64>,
 }
 
 /// Creates the accounts, runs transfers and reads until the session is stopped, and finally reads
 /// all accounts and receipts.
 pub async fn drive(session: &Session) -> Result<BankRun, String> {
-    open(session).await?;
+    create_accounts(session).await?;
     let clients = session.settings.clients;
     let auditor = Process::first(clients, clients + 1);
     let mut entries = vec![audit(session, auditor).await?.0];
-    let next = Arc::new(AtomicU64::new(1));
+    let next_transfer = Arc::new(AtomicU64::new(1));
     let workers = (0..clients).map(|number| Client {
-        session: session.at(number),
+        session: session.for_client(number),
         process: Process::first(number, clients + 1),
         rng: session.streams().stream("bank", number),
-        next: Arc::clone(&next),
+        next_transfer: Arc::clone(&next_transfer),
     });
     entries.extend(crew::run(session, workers.collect()).await?);
-    let last = audit(session, auditor).await;
-    let unread = last.as_ref().err().cloned();
+    let final_audit = audit(session, auditor).await;
+    let final_read_error = final_audit.as_ref().err().cloned();
     entries.extend(
-        last.into_iter()
+        final_audit
+            .into_iter()
             .flat_map(|(accounts, receipts)| [accounts, receipts]),
     );
-    Ok(BankRun { entries, unread })
+    Ok(BankRun {
+        entries,
+        final_read_error,
+    })
 }
 
-fn account(session: &Session, number: u64) -> String {
+fn account_key(session: &Session, number: u64) -> String {
     session.key("account", format_args!("{number:06}"))
 }
 
 /// Creates all accounts with their initial balance. A retry may overwrite the writes of an attempt
 /// whose response was lost. This is harmless, because no transfers are running yet.
-async fn open(session: &Session) -> Result<(), String> {
+async fn create_accounts(session: &Session) -> Result<(), String> {
     let accounts: Vec<u64> = (0..session.settings.accounts).collect();
-    for some in accounts.chunks(OPENED_AT_ONCE) {
-        patiently(|| open_some(session, some)).await?;
+    for batch in accounts.chunks(ACCOUNTS_PER_TXN) {
+        with_retries(|| create_account_batch(session, batch)).await?;
     }
     Ok(())
 }
 
-async fn open_some(session: &Session, accounts: &[u64]) -> Result<(), Error> {
+async fn create_account_batch(session: &Session, accounts: &[u64]) -> Result<(), Error> {
     let txn = session.client.begin(&TxnOptions::default());
     for number in accounts {
-        txn.put(account(session, *number), OPENING.to_string())?;
+        txn.put(account_key(session, *number), INITIAL_BALANCE.to_string())?;
     }
     txn.commit().await.map(drop)
 }
@@ -137,21 +141,25 @@ async fn open_some(session: &Session, accounts: &[u64]) -> Result<(), Error> {
 /// of the two.
 async fn audit(session: &Session, process: Process) -> Result<(Entry, Entry), String> {
     let invoke_ns = session.now_ns();
-    let (balances, receipts) = patiently(|| read_all(session)).await?;
-    let entry = |function: &str, answered: Edn, (begin, end): (u64, u64)| Entry {
+    let (balances, receipts) = with_retries(|| read_all(session)).await?;
+    let entry = |function: &str, response: Edn, (begin, end): (u64, u64)| Entry {
         process: process.number(),
         invoke_ns: begin,
         complete_ns: Some(end),
         status: Status::Ok,
         line: 0,
         function: function.to_owned(),
-        asked: Edn::Nil,
-        answered,
+        request: Edn::Nil,
+        response,
     };
     let end = session.now_ns().max(invoke_ns + 2);
     let receipts = Edn::Sequence(receipts.into_iter().map(Edn::int).collect());
     Ok((
-        entry(READ, money::balances(&balances), (invoke_ns, end - 1)),
+        entry(
+            READ,
+            money::encode_balances(&balances),
+            (invoke_ns, end - 1),
+        ),
         entry(RECEIPTS, receipts, (end, end + 1)),
     ))
 }
@@ -164,8 +172,8 @@ async fn read_all(session: &Session) -> Result<(BTreeMap<u64, i64>, Vec<u64>), E
     drop(view.close().await);
     let numbers = receipts
         .iter()
-        .filter_map(|entry| number_after(&prefix, &entry.key));
-    Ok((balances(session, &accounts), numbers.collect()))
+        .filter_map(|entry| parse_key_number(&prefix, &entry.key));
+    Ok((parse_balances(session, &accounts), numbers.collect()))
 }
 
 async fn scan(view: &View, prefix: String) -> Result<Vec<Versions>, Error> {
@@ -181,20 +189,20 @@ async fn scan(view: &View, prefix: String) -> Result<Vec<Versions>, Error> {
     Ok(entries)
 }
 
-fn balances(session: &Session, entries: &[Versions]) -> BTreeMap<u64, i64> {
+fn parse_balances(session: &Session, entries: &[Versions]) -> BTreeMap<u64, i64> {
     let prefix = session.key("account", "");
     let balances = entries.iter().filter_map(|entry| {
-        let number = number_after(&prefix, &entry.key)?;
-        Some((number, balance(session, entry)?))
+        let number = parse_key_number(&prefix, &entry.key)?;
+        Some((number, parse_balance(session, entry)?))
     });
     balances.collect()
 }
 
-fn balance(session: &Session, versions: &Versions) -> Option<i64> {
-    let text = session.value(versions)?;
+fn parse_balance(session: &Session, versions: &Versions) -> Option<i64> {
+    let text = session.single_value(versions)?;
     let parsed = text.parse().ok();
     if parsed.is_none() {
-        session.note_strange(format!("read a balance that no client wrote: {text:?}"));
+        session.record_anomaly(format!("read a balance that no client wrote: {text:?}"));
     }
     parsed
 }
@@ -216,7 +224,7 @@ impl Worker for Client {
 }
 
 impl Client {
-    fn begun(&self, function: &str, asked: Edn) -> Entry {
+    fn new_entry(&self, function: &str, request: Edn) -> Entry {
         Entry {
             process: self.process.number(),
             invoke_ns: self.session.now_ns(),
@@ -224,14 +232,14 @@ impl Client {
             status: Status::Fail,
             line: 0,
             function: function.to_owned(),
-            answered: asked.clone(),
-            asked,
+            response: request.clone(),
+            request,
         }
     }
 
-    fn options() -> TxnOptions {
+    fn txn_options() -> TxnOptions {
         TxnOptions {
-            duration_max: DURATION_MAX,
+            duration_max: TXN_DURATION_MAX,
             ..TxnOptions::default()
         }
     }
@@ -239,17 +247,17 @@ impl Client {
     /// Reads all accounts, from a view or in a transaction. A read has no effect, so a read without
     /// a response is recorded as failed.
     async fn read(&self, in_transaction: bool) -> Entry {
-        let mut entry = self.begun(READ, Edn::Nil);
+        let mut entry = self.new_entry(READ, Edn::Nil);
         let read = if in_transaction {
             self.read_in_transaction().await
         } else {
             self.read_view().await
         };
-        let ended = read.as_ref().map(|_accounts| false);
-        self.session.tried(false, entry.invoke_ns, ended);
+        let outcome = read.as_ref().map(|_accounts| false);
+        self.session.record_sample(false, entry.invoke_ns, outcome);
         if let Ok(accounts) = read {
             entry.status = Status::Ok;
-            entry.answered = money::balances(&balances(&self.session, &accounts));
+            entry.response = money::encode_balances(&parse_balances(&self.session, &accounts));
         }
         entry
     }
@@ -262,7 +270,7 @@ impl Client {
     }
 
     async fn read_in_transaction(&self) -> Result<Vec<Versions>, Error> {
-        let txn = self.session.client.begin(&Self::options());
+        let txn = self.session.client.begin(&Self::txn_options());
         let accounts = txn
             .scan(&KeyRange::prefix(self.session.key("account", "")))
             .await?;
@@ -275,28 +283,28 @@ impl Client {
         let from = self.rng.between(0, accounts);
         let to = (from + self.rng.between(1, accounts)) % accounts;
         let transfer = Transfer {
-            number: self.next.fetch_add(1, Ordering::Relaxed),
+            number: self.next_transfer.fetch_add(1, Ordering::Relaxed),
             from,
             to,
             amount: i64::try_from(self.rng.between(1, AMOUNT_MAX + 1)).unwrap_or(1),
             status: Status::Info,
         };
-        let mut entry = self.begun(TRANSFER, money::transfer(&transfer));
-        let (status, ended) = self.attempt(&transfer).await;
-        let ended = ended.as_ref().map(|()| false);
-        self.session.tried(true, entry.invoke_ns, ended);
+        let mut entry = self.new_entry(TRANSFER, money::encode_transfer(&transfer));
+        let (status, outcome) = self.try_transfer(&transfer).await;
+        let outcome = outcome.as_ref().map(|()| false);
+        self.session.record_sample(true, entry.invoke_ns, outcome);
         entry.status = status;
         entry
     }
 
     /// Makes one attempt at a transfer. An error before the commit is a definite failure, because
     /// nothing can have taken effect yet.
-    async fn attempt(&self, transfer: &Transfer) -> (Status, Result<(), Error>) {
-        let txn = self.session.client.begin(&Self::options());
+    async fn try_transfer(&self, transfer: &Transfer) -> (Status, Result<(), Error>) {
+        let txn = self.session.client.begin(&Self::txn_options());
         match self.move_money(&txn, transfer).await {
             Ok(true) => match txn.commit().await {
                 Ok(_committed) => (Status::Ok, Ok(())),
-                Err(error) => (status_of(&error), Err(error)),
+                Err(error) => (write_status(&error), Err(error)),
             },
             Ok(false) => (Status::Fail, Ok(())),
             Err(error) => (Status::Fail, Err(error)),
@@ -306,22 +314,22 @@ impl Client {
     /// Reads both balances, and buffers the writes of the transfer and its receipt in `txn`.
     /// Returns `false` if the source balance is too low or an account is missing.
     async fn move_money(&self, txn: &Attempt, transfer: &Transfer) -> Result<bool, Error> {
-        let names = [transfer.from, transfer.to].map(|number| account(&self.session, number));
-        let mut held = Vec::new();
+        let names = [transfer.from, transfer.to].map(|number| account_key(&self.session, number));
+        let mut balances = Vec::new();
         for name in &names {
-            held.push(balance(&self.session, &txn.get(name.clone()).await?));
+            balances.push(parse_balance(&self.session, &txn.get(name.clone()).await?));
         }
         let [from, to] = names;
-        let [Some(given), Some(taken)] = held.as_slice() else {
+        let [Some(from_balance), Some(to_balance)] = balances.as_slice() else {
             self.session
-                .note_strange(format!("account {from} or {to} is missing"));
+                .record_anomaly(format!("account {from} or {to} is missing"));
             return Ok(false);
         };
-        if *given < transfer.amount {
+        if *from_balance < transfer.amount {
             return Ok(false);
         }
-        txn.put(from, (given - transfer.amount).to_string())?;
-        txn.put(to, (taken + transfer.amount).to_string())?;
+        txn.put(from, (from_balance - transfer.amount).to_string())?;
+        txn.put(to, (to_balance + transfer.amount).to_string())?;
         let receipt = self
             .session
             .key("receipt", format_args!("{:012}", transfer.number));

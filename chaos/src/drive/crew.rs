@@ -10,7 +10,7 @@ use crate::serial::Status;
 
 /// The pause after a failed operation, so that clients do not send requests in a tight loop while
 /// the cluster has no leader.
-const PAUSE: Duration = Duration::from_millis(5);
+const FAILURE_PAUSE: Duration = Duration::from_millis(5);
 
 /// One client of a workload.
 pub(super) trait Worker: Send + 'static {
@@ -26,28 +26,28 @@ pub(super) async fn run<W: Worker>(
     session: &Session,
     workers: Vec<W>,
 ) -> Result<Vec<W::Record>, String> {
-    let mut running = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for worker in workers {
-        running.spawn(work(session.clone(), worker));
+        tasks.spawn(run_worker(session.clone(), worker));
     }
     let mut records = Vec::new();
-    while let Some(written) = running.join_next().await {
-        records.extend(written.map_err(|error| error.to_string())?);
+    while let Some(joined) = tasks.join_next().await {
+        records.extend(joined.map_err(|error| error.to_string())?);
     }
     Ok(records)
 }
 
-async fn work<W: Worker>(session: Session, mut worker: W) -> Vec<W::Record> {
+async fn run_worker<W: Worker>(session: Session, mut worker: W) -> Vec<W::Record> {
     let mut records = Vec::new();
     while !session.is_stopped() {
-        let begun_ns = session.now_ns();
+        let start_ns = session.now_ns();
         let (record, status) = worker.step().await;
         records.push(record);
-        session.ended(status);
+        session.count_outcome(status);
         if status != Status::Ok {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(FAILURE_PAUSE).await;
         }
-        session.pace(begun_ns).await;
+        session.pace(start_ns).await;
     }
     records
 }

@@ -12,34 +12,34 @@ use meridian_client::{Error, Txn as Attempt, TxnOptions};
 use rand::rngs::SmallRng;
 
 use super::crew::{self, Worker};
-use super::pool::Pool;
-use super::session::{Session, status_of};
+use super::pool::KeyPool;
+use super::session::{Session, write_status};
 use crate::histories::journal::Process;
-use crate::histories::transactions::Keys;
+use crate::histories::transactions::KeyType;
 use crate::serial::{MicroOp, Status, Txn};
 use crate::sim::rng::Draw;
 
 /// The default number of keys in use at any time.
-const KEYS: u64 = 12;
+const DEFAULT_KEYS: u64 = 12;
 /// The maximum number of operations in a transaction.
-const STEPS_MAX: u64 = 4;
-const DURATION_MAX: Duration = Duration::from_secs(5);
+const TXN_OPS_MAX: u64 = 4;
+const TXN_DURATION_MAX: Duration = Duration::from_secs(5);
 
 struct Client {
     session: Session,
-    keys: Keys,
+    keys: KeyType,
     process: Process,
     rng: SmallRng,
-    pool: Arc<Pool>,
+    pool: Arc<KeyPool>,
 }
 
 /// Runs the workload until the session is stopped, and returns all transactions. `keys` selects
 /// lists or registers.
-pub async fn drive(session: &Session, keys: Keys) -> Result<Vec<Txn>, String> {
-    let pool = Arc::new(Pool::new(session.settings.keys.unwrap_or(KEYS)));
+pub async fn drive(session: &Session, keys: KeyType) -> Result<Vec<Txn>, String> {
+    let pool = Arc::new(KeyPool::new(session.settings.keys.unwrap_or(DEFAULT_KEYS)));
     let clients = session.settings.clients;
     let workers = (0..clients).map(|number| Client {
-        session: session.at(number),
+        session: session.for_client(number),
         keys,
         process: Process::first(number, clients),
         rng: session.streams().stream("transactions", number),
@@ -52,17 +52,17 @@ impl Worker for Client {
     type Record = Txn;
 
     async fn step(&mut self) -> (Txn, Status) {
-        let steps = self.rng.between(1, STEPS_MAX + 1);
-        let mut ops: Vec<MicroOp> = (0..steps).map(|_| self.ask()).collect();
+        let op_count = self.rng.between(1, TXN_OPS_MAX + 1);
+        let mut ops: Vec<MicroOp> = (0..op_count).map(|_| self.random_op()).collect();
         let process = self.process.number();
         let invoke_ns = self.session.now_ns();
         let is_write = ops.iter().any(|op| op.written().is_some());
-        let (status, ended) = self.attempt(&mut ops).await;
-        let ended = ended.as_ref().map(|()| false);
-        self.session.tried(is_write, invoke_ns, ended);
+        let (status, outcome) = self.try_transaction(&mut ops).await;
+        let outcome = outcome.as_ref().map(|()| false);
+        self.session.record_sample(is_write, invoke_ns, outcome);
         if status != Status::Ok {
             for op in &mut ops {
-                *op = op.asked();
+                *op = op.without_result();
             }
         }
         let txn = Txn {
@@ -78,28 +78,28 @@ impl Worker for Client {
 }
 
 impl Client {
-    fn ask(&mut self) -> MicroOp {
+    fn random_op(&mut self) -> MicroOp {
         let is_write = self.rng.chance(0.5);
-        let key = self.pool.key(&mut self.rng, is_write);
+        let key = self.pool.pick_key(&mut self.rng, is_write);
         match (self.keys, is_write) {
-            (Keys::Lists, true) => MicroOp::Append {
+            (KeyType::Lists, true) => MicroOp::Append {
                 key,
-                value: self.pool.value(),
+                value: self.pool.unique_value(),
             },
-            (Keys::Lists, false) => MicroOp::ReadList { key, list: None },
-            (Keys::Registers, true) => MicroOp::Write {
+            (KeyType::Lists, false) => MicroOp::ReadList { key, list: None },
+            (KeyType::Registers, true) => MicroOp::Write {
                 key,
-                value: self.pool.value(),
+                value: self.pool.unique_value(),
             },
-            (Keys::Registers, false) => MicroOp::ReadRegister { key, value: None },
+            (KeyType::Registers, false) => MicroOp::ReadRegister { key, value: None },
         }
     }
 
     /// Executes `ops` in one transaction and commits it. An error before the commit is a definite
     /// failure, because nothing can have taken effect yet.
-    async fn attempt(&self, ops: &mut [MicroOp]) -> (Status, Result<(), Error>) {
+    async fn try_transaction(&self, ops: &mut [MicroOp]) -> (Status, Result<(), Error>) {
         let options = TxnOptions {
-            duration_max: DURATION_MAX,
+            duration_max: TXN_DURATION_MAX,
             ..TxnOptions::default()
         };
         let txn = self.session.client.begin(&options);
@@ -111,7 +111,7 @@ impl Client {
         }
         match txn.commit().await {
             Ok(_committed) => (Status::Ok, Ok(())),
-            Err(error) => (status_of(&error), Err(error)),
+            Err(error) => (write_status(&error), Err(error)),
         }
     }
 
@@ -120,37 +120,37 @@ impl Client {
         match op {
             MicroOp::Write { value, .. } => txn.put(name, value.to_string()),
             MicroOp::Append { value, .. } => {
-                let list = self.text(txn, &name).await?;
-                let longer =
+                let list = self.read_value(txn, &name).await?;
+                let appended =
                     list.map_or_else(|| value.to_string(), |list| format!("{list},{value}"));
-                txn.put(name, longer)
+                txn.put(name, appended)
             }
             MicroOp::ReadList { list, .. } => {
-                let found = self.text(txn, &name).await?;
-                *list = Some(self.numbers(found.as_deref()));
+                let found = self.read_value(txn, &name).await?;
+                *list = Some(self.parse_numbers(found.as_deref()));
                 Ok(())
             }
             MicroOp::ReadRegister { value, .. } => {
-                let found = self.text(txn, &name).await?;
-                *value = Some(self.numbers(found.as_deref()).first().copied());
+                let found = self.read_value(txn, &name).await?;
+                *value = Some(self.parse_numbers(found.as_deref()).first().copied());
                 Ok(())
             }
         }
     }
 
-    async fn text(&self, txn: &Attempt, name: &str) -> Result<Option<String>, Error> {
+    async fn read_value(&self, txn: &Attempt, name: &str) -> Result<Option<String>, Error> {
         let versions = txn.get(name.to_owned()).await?;
-        Ok(self.session.value(&versions))
+        Ok(self.session.single_value(&versions))
     }
 
-    fn numbers(&self, text: Option<&str>) -> Vec<u64> {
+    fn parse_numbers(&self, text: Option<&str>) -> Vec<u64> {
         let Some(text) = text else {
             return Vec::new();
         };
         let parsed: Option<Vec<u64>> = text.split(',').map(|number| number.parse().ok()).collect();
         if parsed.is_none() {
             self.session
-                .note_strange(format!("read a value that no client wrote: {text:?}"));
+                .record_anomaly(format!("read a value that no client wrote: {text:?}"));
         }
         parsed.unwrap_or_default()
     }

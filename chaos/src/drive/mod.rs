@@ -25,7 +25,7 @@ mod set;
 mod steps;
 
 pub use args::DriveArgs;
-pub use bank::{BankRun, Told, drive as drive_bank};
+pub use bank::{BankRun, OutcomeCounts, drive as drive_bank};
 pub use lists::drive as drive_lists;
 pub use run::main;
-pub use session::{Counts, Session, Settings};
+pub use session::{OutcomeCounters, Session, WorkloadSettings};

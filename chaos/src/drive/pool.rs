@@ -13,67 +13,69 @@ const WRITES_MAX: u32 = 64;
 
 /// The keys in use, and a source of unique values to write.
 #[derive(Debug)]
-pub(super) struct Pool {
-    places: Mutex<Places>,
-    value: AtomicU64,
+pub(super) struct KeyPool {
+    active: Mutex<ActiveKeys>,
+    next_value: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Places {
+struct ActiveKeys {
     /// Each key in use, with the number of writes to it.
     keys: Vec<(u64, u32)>,
-    next: u64,
+    next_key: u64,
 }
 
-impl Pool {
+impl KeyPool {
     /// Creates a pool of `keys` keys. A pool has at least one key.
     pub(super) fn new(keys: u64) -> Self {
         let keys = keys.max(1);
         Self {
-            places: Mutex::new(Places {
+            active: Mutex::new(ActiveKeys {
                 keys: (0..keys).map(|key| (key, 0)).collect(),
-                next: keys,
+                next_key: keys,
             }),
-            value: AtomicU64::new(1),
+            next_value: AtomicU64::new(1),
         }
     }
 
     /// Returns a value that no other operation writes.
-    pub(super) fn value(&self) -> u64 {
-        self.value.fetch_add(1, Ordering::Relaxed)
+    pub(super) fn unique_value(&self) -> u64 {
+        self.next_value.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Picks a random key. If `is_write` is set, this counts as one of the writes after which the
     /// key is replaced.
-    pub(super) fn key(&self, rng: &mut SmallRng, is_write: bool) -> u64 {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = rng.index(places.keys.len());
-        let next = places.next;
-        let Some((key, writes)) = places.keys.get_mut(place) else {
+    pub(super) fn pick_key(&self, rng: &mut SmallRng, is_write: bool) -> u64 {
+        let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = rng.index(active.keys.len());
+        let next = active.next_key;
+        let Some((key, writes)) = active.keys.get_mut(index) else {
             return 0;
         };
-        let drawn = *key;
+        let picked = *key;
         *writes += u32::from(is_write);
         if *writes >= WRITES_MAX {
             (*key, *writes) = (next, 0);
-            places.next += 1;
+            active.next_key += 1;
         }
-        drawn
+        picked
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Streams;
+    use crate::sim::rng::RngStreams;
 
     #[test]
-    fn a_key_is_retired_after_its_writes_and_values_are_unique() {
-        let pool = Pool::new(1);
-        let mut rng = Streams::new(1).stream("pool", 0);
-        let keys: Vec<u64> = (0..WRITES_MAX).map(|_| pool.key(&mut rng, true)).collect();
+    fn key_is_replaced_after_the_write_limit_and_values_are_unique() {
+        let pool = KeyPool::new(1);
+        let mut rng = RngStreams::new(1).stream("pool", 0);
+        let keys: Vec<u64> = (0..WRITES_MAX)
+            .map(|_| pool.pick_key(&mut rng, true))
+            .collect();
         assert!(keys.iter().all(|key| *key == 0));
-        assert_eq!(pool.key(&mut rng, false), 1);
-        assert_ne!(pool.value(), pool.value());
+        assert_eq!(pool.pick_key(&mut rng, false), 1);
+        assert_ne!(pool.unique_value(), pool.unique_value());
     }
 }

@@ -10,40 +10,40 @@ use meridian_client::{Error, Intent, ReadLevel, ReadOptions, WriteOptions, Writt
 use rand::rngs::SmallRng;
 
 use super::crew::{self, Worker};
-use super::session::{Session, status_of};
-use crate::histories::registers::{Ended, Record, Verb};
+use super::session::{Session, write_status};
+use crate::histories::registers::{Record, RecordStatus, RegisterOp};
 use crate::serial::Status;
 use crate::sim::rng::Draw;
 
 /// The minimum number of keys if `--keys` is not given. By default there are also enough keys for
 /// `CLIENTS_PER_KEY` clients each, because with more concurrent writers per key the linearizability
 /// search cannot reach a result.
-const KEYS: u64 = 5;
+const DEFAULT_KEYS_MIN: u64 = 5;
 const CLIENTS_PER_KEY: u64 = 2;
 /// The number of reads per ten operations in the default operation mix.
-const READS: u64 = 4;
+const READS_IN_TEN: u64 = 4;
 
 struct Client {
     session: Session,
     number: u64,
     rng: SmallRng,
-    written: u64,
+    sequence: u64,
     /// The read level of this client's gets.
     level: ReadLevel,
     /// The value that this client read last, by key.
-    last: BTreeMap<u64, String>,
+    last_read: BTreeMap<u64, String>,
 }
 
 /// Runs the workload until the session is stopped, and returns all operations. Gets use the read
 /// level `level`.
 pub async fn drive(session: &Session, level: ReadLevel) -> Result<Vec<Record>, String> {
     let workers = (0..session.settings.clients).map(|number| Client {
-        session: session.at(number),
+        session: session.for_client(number),
         number,
         rng: session.streams().stream("register", number),
-        written: 0,
+        sequence: 0,
         level,
-        last: BTreeMap::new(),
+        last_read: BTreeMap::new(),
     });
     crew::run(session, workers.collect()).await
 }
@@ -53,20 +53,20 @@ impl Worker for Client {
 
     async fn step(&mut self) -> (Record, Status) {
         let settings = &self.session.settings;
-        let keys = KEYS.max(settings.clients / CLIENTS_PER_KEY);
+        let keys = DEFAULT_KEYS_MIN.max(settings.clients / CLIENTS_PER_KEY);
         let key = self.rng.between(0, settings.keys.unwrap_or(keys).max(1));
-        let mut record = self.asked(key);
+        let mut record = self.next_operation(key);
         let name = self.session.key("r", &record.key);
         record.call = self.session.now_ns();
         let status = match record.op {
-            Verb::Get => self.get(key, name, &mut record).await,
-            Verb::Put | Verb::Cas | Verb::Del => self.write(name, &record).await,
+            RegisterOp::Get => self.get(key, name, &mut record).await,
+            RegisterOp::Put | RegisterOp::Cas | RegisterOp::Del => self.write(name, &record).await,
         };
         record.returned = Some(self.session.now_ns());
         record.status = match status {
-            Status::Ok => Ended::Ok,
-            Status::Fail => Ended::Fail,
-            Status::Info => Ended::Info,
+            Status::Ok => RecordStatus::Ok,
+            Status::Fail => RecordStatus::Fail,
+            Status::Info => RecordStatus::Info,
         };
         (record, status)
     }
@@ -75,33 +75,33 @@ impl Worker for Client {
 impl Client {
     /// Draws a number below ten that selects the next operation. A number below [`READS_IN_TEN`]
     /// selects a read.
-    fn draw(&mut self) -> u64 {
+    fn draw_op_number(&mut self) -> u64 {
         match self.session.settings.writes_percent {
             None => self.rng.between(0, 10),
-            Some(writes) if self.rng.between(0, 100) < writes => self.rng.between(READS, 10),
+            Some(writes) if self.rng.between(0, 100) < writes => self.rng.between(READS_IN_TEN, 10),
             Some(_) => 0,
         }
     }
 
-    fn asked(&mut self, key: u64) -> Record {
-        let expected = self.last.get(&key).cloned();
-        let op = match (self.draw(), &expected) {
-            (0..READS, _) => Verb::Get,
-            (4..=5, Some(_)) => Verb::Cas,
-            (9, _) => Verb::Del,
-            (_, _) => Verb::Put,
+    fn next_operation(&mut self, key: u64) -> Record {
+        let expected = self.last_read.get(&key).cloned();
+        let op = match (self.draw_op_number(), &expected) {
+            (0..READS_IN_TEN, _) => RegisterOp::Get,
+            (4..=5, Some(_)) => RegisterOp::Cas,
+            (9, _) => RegisterOp::Del,
+            (_, _) => RegisterOp::Put,
         };
-        self.written += 1;
-        let is_write = matches!(op, Verb::Put | Verb::Cas);
+        self.sequence += 1;
+        let is_write = matches!(op, RegisterOp::Put | RegisterOp::Cas);
         Record {
             client: self.number,
             op,
             key: format!("r{key}"),
-            value: is_write.then(|| format!("{}.{}", self.number, self.written)),
-            expected: expected.filter(|_| op == Verb::Cas),
+            value: is_write.then(|| format!("{}.{}", self.number, self.sequence)),
+            expected: expected.filter(|_| op == RegisterOp::Cas),
             call: 0,
             returned: None,
-            status: Ended::Info,
+            status: RecordStatus::Info,
             output: None,
             found: None,
         }
@@ -112,28 +112,28 @@ impl Client {
     async fn get(&mut self, key: u64, name: String, record: &mut Record) -> Status {
         let options = ReadOptions::level(self.level);
         let read = self.session.client.get(name, &options).await;
-        let ended = read.as_ref().map(meridian_client::Versions::in_conflict);
-        self.session.tried(false, record.call, ended);
+        let outcome = read.as_ref().map(meridian_client::Versions::in_conflict);
+        self.session.record_sample(false, record.call, outcome);
         let Ok(versions) = read else {
             return Status::Fail;
         };
-        let value = self.session.value(&versions);
+        let value = self.session.single_value(&versions);
         record.found = Some(value.is_some());
         match &value {
-            Some(value) => self.last.insert(key, value.clone()),
-            None => self.last.remove(&key),
+            Some(value) => self.last_read.insert(key, value.clone()),
+            None => self.last_read.remove(&key),
         };
         record.output = value;
         Status::Ok
     }
 
     async fn write(&self, name: String, record: &Record) -> Status {
-        let written = self.send(name, record).await;
-        let ended = written.as_ref().map(|_receipt| false);
-        self.session.tried(true, record.call, ended);
-        match written {
+        let result = self.send(name, record).await;
+        let outcome = result.as_ref().map(|_receipt| false);
+        self.session.record_sample(true, record.call, outcome);
+        match result {
             Ok(_receipt) => Status::Ok,
-            Err(error) => status_of(&error),
+            Err(error) => write_status(&error),
         }
     }
 
@@ -148,8 +148,8 @@ impl Client {
             ..WriteOptions::default()
         };
         match record.op {
-            Verb::Del => self.session.client.delete(name, &options).await,
-            Verb::Put | Verb::Cas | Verb::Get => {
+            RegisterOp::Del => self.session.client.delete(name, &options).await,
+            RegisterOp::Put | RegisterOp::Cas | RegisterOp::Get => {
                 self.session.client.put(name, value, &options).await
             }
         }

@@ -14,19 +14,19 @@ use std::time::Duration;
 use meridian_client::{Client, ReadLevel};
 
 use super::args::DriveArgs;
-use super::session::{Session, Settings};
+use super::session::{Session, WorkloadSettings};
 use super::{bank, lists, register, set};
-use crate::histories::judge::{Judgement, Workload, judge_elements, judge_records};
-use crate::histories::report::tell;
-use crate::histories::transactions::Keys;
+use crate::histories::judge::{CheckResult, Workload, check_registers, check_set};
+use crate::histories::report::print_result;
+use crate::histories::transactions::KeyType;
 use crate::histories::{journal, money, registers, transactions};
-use crate::processes::ends::Ends;
+use crate::processes::ends::ShutdownSignals;
 use crate::serial::finding::Finding;
 use crate::serial::{self, Anomaly, Txn};
 
 /// The timeout of one client call.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
-const PROGRESS: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the
 /// workload could not be run.
@@ -38,9 +38,9 @@ pub fn main(args: &DriveArgs) -> ExitCode {
         .map_err(|error| error.to_string())
         .and_then(|runtime| runtime.block_on(drive(args)));
     match outcome {
-        Ok(judgement) => tell(&judgement),
-        Err(why) => {
-            println!("error: {why}");
+        Ok(result) => print_result(&result),
+        Err(error_message) => {
+            println!("error: {error_message}");
             ExitCode::from(2)
         }
     }
@@ -58,8 +58,8 @@ async fn connect(args: &DriveArgs) -> Result<Client, String> {
     builder.connect().await.map_err(|error| error.to_string())
 }
 
-async fn drive(args: &DriveArgs) -> Result<Judgement, String> {
-    let settings = Settings {
+async fn drive(args: &DriveArgs) -> Result<CheckResult, String> {
+    let settings = WorkloadSettings {
         clients: args.clients.max(1),
         seed: args.seed,
         keys: args.keys,
@@ -69,93 +69,95 @@ async fn drive(args: &DriveArgs) -> Result<Judgement, String> {
     };
     // Create the file before the workload starts, so that an unwritable path is reported
     // immediately.
-    let file = File::create(&args.history).map_err(|error| cannot_write(&args.history, &error))?;
+    let file =
+        File::create(&args.history).map_err(|error| write_error_message(&args.history, &error))?;
     let session = Session::new(connect(args).await?, settings);
-    let ends = tokio::spawn(end_in_time(
+    let timer = tokio::spawn(stop_after(
         session.clone(),
         Duration::from_secs(args.seconds),
     ));
-    let judgement = load(args.workload, &session, &mut BufWriter::new(file)).await;
-    ends.abort();
-    let mut judgement = judgement?;
+    let result = run_workload(args.workload, &session, &mut BufWriter::new(file)).await;
+    timer.abort();
+    let mut result = result?;
     println!(
         "{}: {}; history written to {}",
         args.workload,
-        session.counts.line(),
+        session.counts.summary(),
         args.history.display()
     );
-    let strange = session.strange().into_iter();
-    let strange = strange.map(|what| Finding::new(Anomaly::GarbageRead, session.now_ns(), what));
-    judgement.findings.splice(0..0, strange);
-    Ok(judgement)
+    let anomalies = session.anomalies().into_iter();
+    let anomalies =
+        anomalies.map(|message| Finding::new(Anomaly::GarbageRead, session.now_ns(), message));
+    result.findings.splice(0..0, anomalies);
+    Ok(result)
 }
 
-fn cannot_write(path: &Path, error: &std::io::Error) -> String {
+fn write_error_message(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
 /// Stops the workload after `time`, or earlier on SIGINT or SIGTERM.
-async fn end_in_time(session: Session, time: Duration) -> Result<(), std::io::Error> {
-    let mut ends = Ends::new()?;
+async fn stop_after(session: Session, time: Duration) -> Result<(), std::io::Error> {
+    let mut signals = ShutdownSignals::new()?;
     tokio::select! {
-        () = ends.any() => eprintln!("interrupted: waiting for the operations in flight to finish"),
-        () = progress(&session, time) => {}
+        () = signals.recv() => eprintln!("interrupted: waiting for the operations in flight to finish"),
+        () = print_progress(&session, time) => {}
     }
     session.stop();
     Ok(())
 }
 
-async fn progress(session: &Session, time: Duration) {
-    let until = tokio::time::Instant::now() + time;
-    let mut ticks = tokio::time::interval(PROGRESS);
-    while tokio::time::Instant::now() < until && !session.is_stopped() {
+async fn print_progress(session: &Session, time: Duration) {
+    let deadline = tokio::time::Instant::now() + time;
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+    while tokio::time::Instant::now() < deadline && !session.is_stopped() {
         tokio::select! {
-            _ = ticks.tick() => eprintln!("{} s: {}", session.now_ns() / 1_000_000_000, session.counts.line()),
-            () = tokio::time::sleep_until(until) => {}
+            _ = ticks.tick() => eprintln!("{} s: {}", session.now_ns() / 1_000_000_000, session.counts.summary()),
+            () = tokio::time::sleep_until(deadline) => {}
         }
     }
 }
 
 /// Runs the clients, writes the history to `out`, and checks the history.
-async fn load(
+async fn run_workload(
     workload: Workload,
     session: &Session,
     out: &mut dyn Write,
-) -> Result<Judgement, String> {
-    let written = |result: std::io::Result<()>| {
+) -> Result<CheckResult, String> {
+    let with_context = |result: std::io::Result<()>| {
         result.map_err(|error| format!("cannot write the history: {error}"))
     };
     match workload {
         Workload::Register => {
             let records = register::drive(session, ReadLevel::Linearizable).await?;
-            written(registers::write(&records, out))?;
-            Ok(judge_records(&records))
+            with_context(registers::write(&records, out))?;
+            Ok(check_registers(&records))
         }
-        Workload::Append => txns(lists::drive(session, Keys::Lists).await?, out),
-        Workload::Rw => txns(lists::drive(session, Keys::Registers).await?, out),
+        Workload::Append => write_and_check_txns(lists::drive(session, KeyType::Lists).await?, out),
+        Workload::Rw => write_and_check_txns(lists::drive(session, KeyType::Registers).await?, out),
         Workload::Bank => {
             let run = bank::drive(session).await?;
-            written(journal::write(&run.entries, out))?;
-            Ok(Judgement {
+            with_context(journal::write(&run.entries, out))?;
+            Ok(CheckResult {
                 operations: run.entries.len(),
                 findings: money::check(&run.entries),
-                undecided: run.unread.into_iter().collect(),
+                undecided: run.final_read_error.into_iter().collect(),
             })
         }
         Workload::Set => {
             let entries = set::drive(session).await?;
-            written(journal::write(&entries, out))?;
-            Ok(judge_elements(&entries))
+            with_context(journal::write(&entries, out))?;
+            Ok(check_set(&entries))
         }
     }
 }
 
-fn txns(txns: Vec<Txn>, out: &mut dyn Write) -> Result<Judgement, String> {
+fn write_and_check_txns(txns: Vec<Txn>, out: &mut dyn Write) -> Result<CheckResult, String> {
     transactions::write(&txns, out)
         .map_err(|error| format!("cannot write the history: {error}"))?;
-    Ok(Judgement {
+    Ok(CheckResult {
         operations: txns.len(),
-        findings: serial::findings(&txns),
+        findings: serial::find_anomalies(&txns),
         undecided: Vec::new(),
     })
 }

@@ -9,11 +9,11 @@ use meridian_client::{Client, Effect, Error, Versions};
 
 use crate::histories::samples::Sample;
 use crate::serial::Status;
-use crate::sim::rng::Streams;
+use crate::sim::rng::RngStreams;
 
 /// The parameters of a workload.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct WorkloadSettings {
     /// The number of concurrent clients.
     pub clients: u64,
     /// The random seed that determines the clients' operations.
@@ -31,13 +31,13 @@ pub struct Settings {
 
 /// Running totals of completed operations, by outcome.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct OutcomeCounters {
     ok: AtomicU64,
     fail: AtomicU64,
     info: AtomicU64,
 }
 
-impl Counts {
+impl OutcomeCounters {
     fn add(&self, status: Status) {
         let count = match status {
             Status::Ok => &self.ok,
@@ -48,7 +48,7 @@ impl Counts {
     }
 
     /// Formats the totals as one line of text.
-    pub fn line(&self) -> String {
+    pub fn summary(&self) -> String {
         let [ok, fail, info] =
             [&self.ok, &self.fail, &self.info].map(|count| count.load(Ordering::Relaxed));
         format!("{ok} succeeded, {fail} failed, {info} with unknown outcome")
@@ -66,27 +66,31 @@ pub struct Session {
     /// cluster.
     zones: Arc<[(usize, Client)]>,
     /// The parameters of the workload.
-    pub settings: Settings,
+    pub settings: WorkloadSettings,
     /// The number of completed operations, by outcome.
-    pub counts: Arc<Counts>,
+    pub counts: Arc<OutcomeCounters>,
     prefix: Arc<str>,
-    begun: Instant,
+    started_at: Instant,
     stop: Arc<AtomicBool>,
-    strange: Arc<Mutex<Vec<String>>>,
+    anomalies: Arc<Mutex<Vec<String>>>,
     samples: Arc<Mutex<Vec<Sample>>>,
 }
 
 impl Session {
     /// Creates a session in one zone. Its key prefix is unique, so no other session uses its keys.
-    pub fn new(client: Client, settings: Settings) -> Self {
-        Self::over((0, client), Vec::new(), settings)
+    pub fn new(client: Client, settings: WorkloadSettings) -> Self {
+        Self::with_zones((0, client), Vec::new(), settings)
     }
 
     /// Creates a session with a unique key prefix that spans several zones. Its clients are
     /// assigned to the zones round-robin, and all use the same keys.
-    pub fn over(first: (usize, Client), others: Vec<(usize, Client)>, settings: Settings) -> Self {
+    pub fn with_zones(
+        first: (usize, Client),
+        others: Vec<(usize, Client)>,
+        settings: WorkloadSettings,
+    ) -> Self {
         let (zone, client) = first.clone();
-        let since = SystemTime::now()
+        let since_epoch = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         Self {
@@ -95,37 +99,42 @@ impl Session {
             zones: std::iter::once(first).chain(others).collect(),
             settings,
             counts: Arc::default(),
-            prefix: format!("drive/{:x}-{:x}", since.as_nanos(), std::process::id()).into(),
-            begun: Instant::now(),
+            prefix: format!(
+                "drive/{:x}-{:x}",
+                since_epoch.as_nanos(),
+                std::process::id()
+            )
+            .into(),
+            started_at: Instant::now(),
             stop: Arc::default(),
-            strange: Arc::default(),
+            anomalies: Arc::default(),
             samples: Arc::default(),
         }
     }
 
     /// Creates a session that has its own keys, but shares the start time, the stop flag and the
     /// samples of this session.
-    pub fn beside(
+    pub fn fork(
         &self,
         name: &str,
         first: (usize, Client),
         others: Vec<(usize, Client)>,
-        settings: Settings,
+        settings: WorkloadSettings,
     ) -> Self {
         Self {
             prefix: format!("{}/{name}", self.prefix).into(),
-            begun: self.begun,
+            started_at: self.started_at,
             stop: Arc::clone(&self.stop),
             samples: Arc::clone(&self.samples),
-            ..Self::over(first, others, settings)
+            ..Self::with_zones(first, others, settings)
         }
     }
 
     /// Returns the copy of this session for client `number`, connected to that client's zone.
-    pub(super) fn at(&self, number: u64) -> Self {
+    pub(super) fn for_client(&self, number: u64) -> Self {
         let zones = u64::try_from(self.zones.len()).unwrap_or(1);
-        let place = usize::try_from(number.checked_rem(zones).unwrap_or(0)).unwrap_or(0);
-        match self.zones.get(place).cloned() {
+        let index = usize::try_from(number.checked_rem(zones).unwrap_or(0)).unwrap_or(0);
+        match self.zones.get(index).cloned() {
             Some((zone, client)) => Self {
                 client,
                 zone,
@@ -137,23 +146,23 @@ impl Session {
 
     /// Records the latency and the result of an operation, as its client observed them. `Ok(true)`
     /// means that a read returned siblings.
-    pub fn tried(&self, is_write: bool, call_ns: u64, ended: Result<bool, &Error>) {
+    pub fn record_sample(&self, is_write: bool, call_ns: u64, outcome: Result<bool, &Error>) {
         let sample = Sample {
             zone: self.zone,
             is_write,
             call_ns,
             return_ns: self.now_ns(),
-            conflict: matches!(ended, Ok(true)),
-            error: ended.err().map(|error| error.reason().to_owned()),
+            conflict: matches!(outcome, Ok(true)),
+            error: outcome.err().map(|error| error.reason().to_owned()),
         };
         let samples = self.samples.lock();
         samples.unwrap_or_else(PoisonError::into_inner).push(sample);
     }
 
     /// Returns the number of operations that have completed so far, and how many of them failed.
-    pub fn ended_so_far(&self) -> (usize, usize) {
+    pub fn completed_and_failed(&self) -> (usize, usize) {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        let failed = samples.iter().filter(|one| one.error.is_some());
+        let failed = samples.iter().filter(|sample| sample.error.is_some());
         (samples.len(), failed.count())
     }
 
@@ -166,9 +175,9 @@ impl Session {
 
     /// Enforces the rate limit: waits until a client whose last operation started at `start_ns` may
     /// start the next one.
-    pub async fn pace(&self, begun_ns: u64) {
+    pub async fn pace(&self, start_ns: u64) {
         if let Some(rate) = self.settings.rate {
-            let next_ns = begun_ns + 1_000_000_000 / rate.max(1);
+            let next_ns = start_ns + 1_000_000_000 / rate.max(1);
             let wait_ns = next_ns.saturating_sub(self.now_ns());
             tokio::time::sleep(Duration::from_nanos(wait_ns)).await;
         }
@@ -176,7 +185,7 @@ impl Session {
 
     /// Returns the time since the session started, in nanoseconds.
     pub fn now_ns(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Returns the full key for `kind` and `name`, under this session's prefix.
@@ -185,8 +194,8 @@ impl Session {
     }
 
     /// Returns the random number streams for the workload's seed.
-    pub const fn streams(&self) -> Streams {
-        Streams::new(self.settings.seed)
+    pub const fn streams(&self) -> RngStreams {
+        RngStreams::new(self.settings.seed)
     }
 
     /// Stops the workload. Clients start no new operations.
@@ -200,23 +209,23 @@ impl Session {
     }
 
     /// Counts a completed operation.
-    pub fn ended(&self, status: Status) {
+    pub fn count_outcome(&self, status: Status) {
         self.counts.add(status);
     }
 
     /// Records a response that cannot be represented in a history, and stops the workload. Such a
     /// response is a violation in itself.
-    pub fn note_strange(&self, what: String) {
-        self.strange
+    pub fn record_anomaly(&self, message: String) {
+        self.anomalies
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(what);
+            .push(message);
         self.stop();
     }
 
     /// Returns the messages that `record_anomaly` has recorded.
-    pub fn strange(&self) -> Vec<String> {
-        self.strange
+    pub fn anomalies(&self) -> Vec<String> {
+        self.anomalies
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -224,13 +233,13 @@ impl Session {
 
     /// Returns the value of a key, or `None` if it has none. Siblings are recorded as an anomaly,
     /// because they cannot occur while only one zone writes the key.
-    pub fn value(&self, versions: &Versions) -> Option<String> {
+    pub fn single_value(&self, versions: &Versions) -> Option<String> {
         let live = versions.siblings.iter().filter(|sibling| !sibling.deleted);
         let mut values = live.map(|sibling| String::from_utf8_lossy(&sibling.value).into_owned());
         let value = values.next();
         if versions.in_conflict() {
             let key = String::from_utf8_lossy(&versions.key);
-            self.note_strange(format!(
+            self.record_anomaly(format!(
                 "key {key} has {} conflicting values (siblings), expected one",
                 versions.siblings.len()
             ));
@@ -241,7 +250,7 @@ impl Session {
 
 /// Returns the history status of a write that failed with `error`: `Fail` if the write definitely
 /// had no effect, otherwise `Info`.
-pub(super) fn status_of(error: &Error) -> Status {
+pub(super) fn write_status(error: &Error) -> Status {
     match error.effect() {
         Effect::None => Status::Fail,
         Effect::Applied | Effect::Unknown => Status::Info,

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use meridian_client::{Error, ScanQuery, WriteOptions};
 
 use super::crew::{self, Worker};
-use super::session::{Session, status_of};
-use super::steps::patiently;
+use super::session::{Session, write_status};
+use super::steps::with_retries;
 use crate::histories::edn::Edn;
 use crate::histories::elements::{ADD, READ};
 use crate::histories::journal::{Entry, Process};
@@ -18,21 +18,21 @@ use crate::serial::Status;
 struct Client {
     session: Session,
     process: Process,
-    next: Arc<AtomicU64>,
+    next_element: Arc<AtomicU64>,
 }
 
 /// Runs the workload until the session is stopped, and returns all adds and the final read.
 pub(super) async fn drive(session: &Session) -> Result<Vec<Entry>, String> {
-    let next = Arc::new(AtomicU64::new(1));
+    let next_element = Arc::new(AtomicU64::new(1));
     let clients = session.settings.clients;
     let workers = (0..clients).map(|number| Client {
-        session: session.at(number),
+        session: session.for_client(number),
         process: Process::first(number, clients + 1),
-        next: Arc::clone(&next),
+        next_element: Arc::clone(&next_element),
     });
     let mut entries = crew::run(session, workers.collect()).await?;
     // If the final read fails, the history is still written, but the checker cannot reach a result.
-    entries.extend(read(session, Process::first(clients, clients + 1)).await);
+    entries.extend(final_read(session, Process::first(clients, clients + 1)).await);
     Ok(entries)
 }
 
@@ -40,7 +40,7 @@ impl Worker for Client {
     type Record = Entry;
 
     async fn step(&mut self) -> (Entry, Status) {
-        let element = self.next.fetch_add(1, Ordering::Relaxed);
+        let element = self.next_element.fetch_add(1, Ordering::Relaxed);
         let name = self.session.key("s", format_args!("{element:012}"));
         let process = self.process.number();
         let invoke_ns = self.session.now_ns();
@@ -50,7 +50,7 @@ impl Worker for Client {
             .put(name, "1", &WriteOptions::default())
             .await;
         let complete_ns = Some(self.session.now_ns());
-        let status = added.map_or_else(|error| status_of(&error), |_receipt| Status::Ok);
+        let status = added.map_or_else(|error| write_status(&error), |_receipt| Status::Ok);
         self.process = self.process.after(status);
         let entry = Entry {
             process,
@@ -59,16 +59,16 @@ impl Worker for Client {
             status,
             line: 0,
             function: ADD.to_owned(),
-            asked: Edn::int(element),
-            answered: Edn::int(element),
+            request: Edn::int(element),
+            response: Edn::int(element),
         };
         (entry, status)
     }
 }
 
-async fn read(session: &Session, process: Process) -> Result<Entry, String> {
+async fn final_read(session: &Session, process: Process) -> Result<Entry, String> {
     let invoke_ns = session.now_ns();
-    let elements = patiently(|| scan(session)).await?;
+    let elements = with_retries(|| scan(session)).await?;
     Ok(Entry {
         process: process.number(),
         invoke_ns,
@@ -76,8 +76,8 @@ async fn read(session: &Session, process: Process) -> Result<Entry, String> {
         status: Status::Ok,
         line: 0,
         function: READ.to_owned(),
-        asked: Edn::Nil,
-        answered: Edn::Sequence(elements.into_iter().map(Edn::int).collect()),
+        request: Edn::Nil,
+        response: Edn::Sequence(elements.into_iter().map(Edn::int).collect()),
     })
 }
 
@@ -92,13 +92,13 @@ async fn scan(session: &Session) -> Result<BTreeSet<u64>, Error> {
     let mut elements = BTreeSet::new();
     while let Some(page) = scan.next_page().await? {
         let found = page.entries.iter().filter(|entry| entry.found);
-        elements.extend(found.filter_map(|entry| number_after(&prefix, &entry.key)));
+        elements.extend(found.filter_map(|entry| parse_key_number(&prefix, &entry.key)));
     }
     Ok(elements)
 }
 
 /// Parses the number that follows `prefix` in `key`.
-pub(super) fn number_after(prefix: &str, key: &[u8]) -> Option<u64> {
+pub(super) fn parse_key_number(prefix: &str, key: &[u8]) -> Option<u64> {
     let name = key.strip_prefix(prefix.as_bytes())?;
     std::str::from_utf8(name).ok()?.parse().ok()
 }
@@ -108,9 +108,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_below_the_prefix_ends_in_its_number() {
-        assert_eq!(number_after("a/", b"a/0012"), Some(12));
-        assert_eq!(number_after("a/", b"b/0012"), None);
-        assert_eq!(number_after("a/", b"a/x"), None);
+    fn number_is_parsed_only_from_a_key_with_the_prefix() {
+        assert_eq!(parse_key_number("a/", b"a/0012"), Some(12));
+        assert_eq!(parse_key_number("a/", b"b/0012"), None);
+        assert_eq!(parse_key_number("a/", b"a/x"), None);
     }
 }

@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 use meridian_client::Error;
 
 /// How long a call before or after the workload is retried.
-const TIMEOUT: Duration = Duration::from_mins(1);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Retries `call` until it succeeds or `RETRY_TIMEOUT` has passed. The call must be safe to repeat.
-pub(super) async fn patiently<T, F>(mut ask: impl FnMut() -> F) -> Result<T, String>
+pub(super) async fn with_retries<T, F>(mut call: impl FnMut() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let until = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        match ask().await {
-            Ok(answer) => return Ok(answer),
-            Err(error) if Instant::now() >= until => return Err(error.to_string()),
-            Err(_disturbed) => tokio::time::sleep(PAUSE).await,
+        match call().await {
+            Ok(response) => return Ok(response),
+            Err(error) if Instant::now() >= deadline => return Err(error.to_string()),
+            Err(_transient) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }

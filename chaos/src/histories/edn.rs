@@ -39,7 +39,7 @@ impl Edn {
     }
 
     /// Creates an integer from `Some`, or `nil` from `None`.
-    pub fn maybe(number: Option<u64>) -> Self {
+    pub fn int_or_nil(number: Option<u64>) -> Self {
         number.map_or(Self::Nil, Self::int)
     }
 
@@ -55,7 +55,7 @@ impl Edn {
     }
 
     /// Returns the number, if this value is a non-negative integer.
-    pub fn number(&self) -> Option<u64> {
+    pub fn as_u64(&self) -> Option<u64> {
         match self {
             Self::Int(number) => u64::try_from(*number).ok(),
             Self::Nil
@@ -68,7 +68,7 @@ impl Edn {
     }
 
     /// Returns the keyword's name, if this value is a keyword.
-    pub fn name(&self) -> Option<&str> {
+    pub fn as_keyword(&self) -> Option<&str> {
         match self {
             Self::Keyword(name) => Some(name),
             Self::Nil
@@ -81,7 +81,7 @@ impl Edn {
     }
 
     /// Returns the items, if this value is a sequence.
-    pub fn items(&self) -> Option<&[Self]> {
+    pub fn as_sequence(&self) -> Option<&[Self]> {
         match self {
             Self::Sequence(items) => Some(items),
             Self::Nil
@@ -95,14 +95,14 @@ impl Edn {
 
     /// Parses `text` as exactly one value. Trailing input is an error.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut reader = Reader {
+        let mut parser = Parser {
             chars: text.chars().peekable(),
         };
-        let value = reader.value(0)?;
-        reader.skip();
-        match reader.chars.next() {
+        let value = parser.parse_value(0)?;
+        parser.skip_whitespace();
+        match parser.chars.next() {
             None => Ok(value),
-            Some(found) => Err(format!("unexpected {found:?} after the EDN value")),
+            Some(ch) => Err(format!("unexpected {ch:?} after the EDN value")),
         }
     }
 }
@@ -127,78 +127,78 @@ impl fmt::Display for Edn {
     }
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     chars: Peekable<Chars<'a>>,
 }
 
-impl Reader<'_> {
+impl Parser<'_> {
     /// Skips whitespace, which in EDN includes commas.
-    fn skip(&mut self) {
+    fn skip_whitespace(&mut self) {
         while self
             .chars
-            .next_if(|found| found.is_whitespace() || *found == ',')
+            .next_if(|ch| ch.is_whitespace() || *ch == ',')
             .is_some()
         {}
     }
 
-    fn value(&mut self, depth: usize) -> Result<Edn, String> {
+    fn parse_value(&mut self, depth: usize) -> Result<Edn, String> {
         if depth > DEPTH_MAX {
             return Err(format!(
                 "EDN collections are nested more than {DEPTH_MAX} levels deep"
             ));
         }
-        self.skip();
+        self.skip_whitespace();
         match self.chars.next() {
-            Some('[') => Ok(Edn::Sequence(self.until(']', depth)?)),
-            Some('(') => Ok(Edn::Sequence(self.until(')', depth)?)),
-            Some('{') => pairs(self.until('}', depth)?),
+            Some('[') => Ok(Edn::Sequence(self.parse_items_until(']', depth)?)),
+            Some('(') => Ok(Edn::Sequence(self.parse_items_until(')', depth)?)),
+            Some('{') => map_from_items(self.parse_items_until('}', depth)?),
             Some('#') => match self.chars.next() {
-                Some('{') => Ok(Edn::Sequence(self.until('}', depth)?)),
+                Some('{') => Ok(Edn::Sequence(self.parse_items_until('}', depth)?)),
                 _ => Err("EDN tagged values are not supported".to_owned()),
             },
-            Some(':') => Ok(Edn::Keyword(self.word())),
-            Some('"') => self.text(),
-            Some(first) => atom(&format!("{first}{}", self.word())),
+            Some(':') => Ok(Edn::Keyword(self.read_token())),
+            Some('"') => self.parse_string(),
+            Some(first) => parse_atom(&format!("{first}{}", self.read_token())),
             None => Err("unexpected end of line".to_owned()),
         }
     }
 
-    fn until(&mut self, end: char, depth: usize) -> Result<Vec<Edn>, String> {
+    fn parse_items_until(&mut self, end: char, depth: usize) -> Result<Vec<Edn>, String> {
         let mut items = Vec::new();
         loop {
-            self.skip();
+            self.skip_whitespace();
             if self.chars.next_if_eq(&end).is_some() {
                 return Ok(items);
             }
-            items.push(self.value(depth + 1)?);
+            items.push(self.parse_value(depth + 1)?);
         }
     }
 
-    fn word(&mut self) -> String {
-        let mut word = String::new();
+    fn read_token(&mut self) -> String {
+        let mut token = String::new();
         while let Some(next) = self
             .chars
-            .next_if(|found| !found.is_whitespace() && !",[](){}\"".contains(*found))
+            .next_if(|ch| !ch.is_whitespace() && !",[](){}\"".contains(*ch))
         {
-            word.push(next);
+            token.push(next);
         }
-        word
+        token
     }
 
-    fn text(&mut self) -> Result<Edn, String> {
+    fn parse_string(&mut self) -> Result<Edn, String> {
         let mut text = String::new();
         loop {
             match self.chars.next() {
                 Some('"') => return Ok(Edn::Text(text)),
                 Some('\\') => text.extend(self.chars.next()),
-                Some(found) => text.push(found),
+                Some(ch) => text.push(ch),
                 None => return Err("unterminated string".to_owned()),
             }
         }
     }
 }
 
-fn pairs(items: Vec<Edn>) -> Result<Edn, String> {
+fn map_from_items(items: Vec<Edn>) -> Result<Edn, String> {
     let mut items = items.into_iter();
     let mut entries = Vec::new();
     while let Some(key) = items.next() {
@@ -208,14 +208,14 @@ fn pairs(items: Vec<Edn>) -> Result<Edn, String> {
     Ok(Edn::Map(entries))
 }
 
-fn atom(word: &str) -> Result<Edn, String> {
-    match word {
+fn parse_atom(token: &str) -> Result<Edn, String> {
+    match token {
         "nil" => Ok(Edn::Nil),
         "true" => Ok(Edn::Bool(true)),
         "false" => Ok(Edn::Bool(false)),
-        _ => match word.parse() {
+        _ => match token.parse() {
             Ok(number) => Ok(Edn::Int(number)),
-            Err(_not_a_number) => Err(format!("{word:?} is not a valid EDN value")),
+            Err(_not_a_number) => Err(format!("{token:?} is not a valid EDN value")),
         },
     }
 }
@@ -225,21 +225,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_jepsen_is_read_and_written_again() {
+    fn jepsen_line_round_trips() {
         let line = "{:type :invoke, :f :txn, :value [[:append 5 1] [:r 3 nil]], :process 0, :time 123, :index 0}";
         let parsed = Edn::parse(line).unwrap();
-        assert_eq!(parsed.get("process").and_then(Edn::number), Some(0));
+        assert_eq!(parsed.get("process").and_then(Edn::as_u64), Some(0));
         assert_eq!(parsed.to_string(), line);
     }
 
     #[test]
-    fn sets_lists_texts_and_negative_numbers_are_read() {
+    fn parses_sets_lists_strings_and_negative_numbers() {
         let parsed = Edn::parse("{:a #{1 -2} :b (\"x\\\"y\" true)}").unwrap();
         assert_eq!(parsed.to_string(), "{:a [1 -2], :b [\"x\\\"y\" true]}");
     }
 
     #[test]
-    fn what_is_no_value_is_refused() {
+    fn invalid_edn_is_rejected() {
         for bad in [
             "",
             "[1 2",

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::BadHistory;
+use super::HistoryError;
 use super::edn::Edn;
 use super::journal::{self, Entry};
 use crate::serial::Status;
 use crate::serial::finding::Finding;
-use crate::serial::sets::{self, Add};
+use crate::serial::sets::{self, SetAdd};
 
 /// The `:f` name of the operation that adds an element.
 pub const ADD: &str = "add";
@@ -21,22 +21,22 @@ pub const READ: &str = "read";
 /// counts as having an unknown outcome. Returns `None` if there is no such read, because nothing
 /// can be checked then.
 pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
-    let is = |entry: &&Entry, function: &str| entry.function == function;
+    let has_function = |entry: &&Entry, function: &str| entry.function == function;
     let read = entries
         .iter()
-        .filter(|entry| is(entry, READ) && entry.status == Status::Ok);
+        .filter(|entry| has_function(entry, READ) && entry.status == Status::Ok);
     let read = read.max_by_key(|entry| entry.invoke_ns)?;
     let elements: BTreeSet<u64> = read
-        .answered
-        .items()?
+        .response
+        .as_sequence()?
         .iter()
-        .filter_map(Edn::number)
+        .filter_map(Edn::as_u64)
         .collect();
-    let adds = entries.iter().filter(|entry| is(entry, ADD));
+    let adds = entries.iter().filter(|entry| has_function(entry, ADD));
     let adds = adds.filter_map(|entry| {
         let is_late = entry.complete_ns.is_none_or(|end| end > read.invoke_ns);
-        Some(Add {
-            element: entry.asked.number()?,
+        Some(SetAdd {
+            element: entry.request.as_u64()?,
             status: match entry.status {
                 Status::Ok if is_late => Status::Info,
                 Status::Ok => Status::Ok,
@@ -45,18 +45,18 @@ pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
             },
         })
     });
-    Some(sets::findings(
-        &adds.collect::<Vec<Add>>(),
+    Some(sets::find_anomalies(
+        &adds.collect::<Vec<SetAdd>>(),
         &elements,
         read.complete_ns.unwrap_or_default(),
     ))
 }
 
 /// Parses a set history and checks it.
-pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
+pub fn check_text(text: &str) -> Result<Vec<Finding>, HistoryError> {
     let entries = journal::read(text)?;
     check(&entries).ok_or_else(|| {
-        BadHistory::at(
+        HistoryError::at(
             text.lines().count(),
             "the history has no successful read of the set",
         )
@@ -67,23 +67,23 @@ pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
 mod tests {
     use super::*;
 
-    const ADDED: &str = "{:type :invoke, :f :add, :value 5, :process 0, :time 1, :index 0}\n\
+    const ADD_THEN_READ: &str = "{:type :invoke, :f :add, :value 5, :process 0, :time 1, :index 0}\n\
                          {:type :ok, :f :add, :value 5, :process 0, :time 2, :index 1}\n\
                          {:type :invoke, :f :read, :value nil, :process 1, :time 3, :index 2}\n";
 
     #[test]
-    fn an_acknowledged_element_must_be_in_the_last_read() {
-        let with = |read: &str| {
+    fn acknowledged_element_must_be_in_the_last_read() {
+        let finding_count = |read: &str| {
             let line =
                 format!("{{:type :ok, :f :read, :value {read}, :process 1, :time 4, :index 3}}");
-            check_text(&format!("{ADDED}{line}")).unwrap().len()
+            check_text(&format!("{ADD_THEN_READ}{line}")).unwrap().len()
         };
-        assert_eq!(with("#{5}"), 0);
-        assert_eq!(with("[]"), 1);
+        assert_eq!(finding_count("#{5}"), 0);
+        assert_eq!(finding_count("[]"), 1);
     }
 
     #[test]
-    fn without_a_read_nothing_is_said() {
-        assert!(check_text(ADDED).is_err());
+    fn history_without_a_successful_read_is_an_error() {
+        assert!(check_text(ADD_THEN_READ).is_err());
     }
 }

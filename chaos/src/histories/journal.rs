@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::BadHistory;
+use super::HistoryError;
 use super::edn::Edn;
 use crate::serial::Status;
 
@@ -27,9 +27,9 @@ pub struct Entry {
     /// The operation's `:f` name, such as `txn`, `transfer`, `read` or `add`.
     pub function: String,
     /// The `:value` of the invocation.
-    pub asked: Edn,
+    pub request: Edn,
     /// The `:value` of the completion: the request with the results of its reads filled in.
-    pub answered: Edn,
+    pub response: Edn,
 }
 
 /// The Jepsen process number under which a worker currently runs.
@@ -90,16 +90,16 @@ pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     }
     lines.sort_by_key(|(time, rank, _)| (*time, *rank));
     for (index, (time, _, (entry, is_invoke))) in (0..).zip(lines) {
-        writeln!(out, "{}", line(entry, is_invoke, time, index))?;
+        writeln!(out, "{}", event_to_edn(entry, is_invoke, time, index))?;
     }
     out.flush()
 }
 
-fn line(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
+fn event_to_edn(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
     let (kind, value) = match (is_invoke, entry.status) {
-        (true, _) => ("invoke", &entry.asked),
-        (false, Status::Ok) => ("ok", &entry.answered),
-        (false, status) => (type_name(status), &entry.asked),
+        (true, _) => ("invoke", &entry.request),
+        (false, Status::Ok) => ("ok", &entry.response),
+        (false, status) => (type_name(status), &entry.request),
     };
     let field = |name: &str, value: Edn| (Edn::keyword(name), value);
     Edn::Map(vec![
@@ -116,64 +116,66 @@ fn line(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
 ///
 /// An operation that was invoked but never completed has an unknown outcome. Lines whose `:process`
 /// is not a number, such as those of Jepsen's nemesis, are skipped.
-pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
-    let mut open: BTreeMap<u64, usize> = BTreeMap::new();
+pub fn read(text: &str) -> Result<Vec<Entry>, HistoryError> {
+    let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
     let mut entries: Vec<Entry> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() {
             continue;
         }
-        let bad = |why: &str| BadHistory::at(number, why);
-        let map = Edn::parse(line).map_err(|why| BadHistory::at(number, why))?;
+        let error_at_line = |message: &str| HistoryError::at(number, message);
+        let map = Edn::parse(line).map_err(|message| HistoryError::at(number, message))?;
         let Some(process) = map
             .get("process")
-            .ok_or_else(|| bad("the event has no :process field"))?
-            .number()
+            .ok_or_else(|| error_at_line("the event has no :process field"))?
+            .as_u64()
         else {
             continue;
         };
         let kind = map
             .get("type")
-            .and_then(Edn::name)
-            .ok_or_else(|| bad("the event has no :type field"))?;
+            .and_then(Edn::as_keyword)
+            .ok_or_else(|| error_at_line("the event has no :type field"))?;
         let time = map
             .get("time")
-            .and_then(Edn::number)
-            .ok_or_else(|| bad("the event has no :time field"))?;
+            .and_then(Edn::as_u64)
+            .ok_or_else(|| error_at_line("the event has no :time field"))?;
         let value = map.get("value").cloned().unwrap_or(Edn::Nil);
         if kind == "invoke" {
             let function = map
                 .get("f")
-                .and_then(Edn::name)
-                .ok_or_else(|| bad("the event has no :f field"))?;
-            if open.insert(process, entries.len()).is_some() {
-                return Err(bad(
+                .and_then(Edn::as_keyword)
+                .ok_or_else(|| error_at_line("the event has no :f field"))?;
+            if pending.insert(process, entries.len()).is_some() {
+                return Err(error_at_line(
                     "this event's :process invokes an operation before its previous one has completed",
                 ));
             }
             entries.push(Entry {
                 line: number,
-                ..begun(process, time, function, value)
+                ..pending_entry(process, time, function, value)
             });
             continue;
         }
-        let place = open.remove(&process);
-        let entry = place.and_then(|place| entries.get_mut(place));
+        let index = pending.remove(&process);
+        let entry = index.and_then(|index| entries.get_mut(index));
         let entry = entry.ok_or_else(|| {
-            bad("this event completes an operation that its :process did not invoke")
+            error_at_line("this event completes an operation that its :process did not invoke")
         })?;
-        entry.status = status(kind)
-            .ok_or_else(|| bad("unknown :type, expected :invoke, :ok, :fail or :info"))?;
+        entry.status = parse_status(kind)
+            .ok_or_else(|| error_at_line("unknown :type, expected :invoke, :ok, :fail or :info"))?;
         entry.complete_ns = Some(time);
-        entry.answered = value;
+        entry.response = value;
         if time < entry.invoke_ns {
-            return Err(bad("the operation completes before it was invoked"));
+            return Err(error_at_line(
+                "the operation completes before it was invoked",
+            ));
         }
     }
     Ok(entries)
 }
 
-fn begun(process: u64, time: u64, function: &str, value: Edn) -> Entry {
+fn pending_entry(process: u64, time: u64, function: &str, value: Edn) -> Entry {
     Entry {
         process,
         invoke_ns: time,
@@ -181,12 +183,12 @@ fn begun(process: u64, time: u64, function: &str, value: Edn) -> Entry {
         status: Status::Info,
         line: 0,
         function: function.to_owned(),
-        asked: value.clone(),
-        answered: value,
+        request: value.clone(),
+        response: value,
     }
 }
 
-fn status(kind: &str) -> Option<Status> {
+fn parse_status(kind: &str) -> Option<Status> {
     [Status::Ok, Status::Fail, Status::Info]
         .into_iter()
         .find(|status| type_name(*status) == kind)
@@ -204,19 +206,19 @@ mod tests {
             status,
             line: 0,
             function: "read".to_owned(),
-            asked: Edn::Nil,
-            answered: Edn::Int(1),
+            request: Edn::Nil,
+            response: Edn::Int(1),
         }
     }
 
-    fn written(entries: &[Entry]) -> String {
+    fn write_to_string(entries: &[Entry]) -> String {
         let mut out = Vec::new();
         write(entries, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn lines_stand_in_the_order_of_time_and_are_numbered() {
+    fn lines_are_sorted_by_time_and_numbered() {
         let entries = [
             entry(0, (5, Some(9)), Status::Ok),
             entry(1, (6, Some(7)), Status::Fail),
@@ -229,18 +231,21 @@ mod tests {
             "{:type :invoke, :f :read, :value nil, :process 2, :time 8, :index 3}",
             "{:type :ok, :f :read, :value 1, :process 0, :time 9, :index 4}",
         ];
-        assert_eq!(written(&entries).lines().collect::<Vec<_>>(), expected);
+        assert_eq!(
+            write_to_string(&entries).lines().collect::<Vec<_>>(),
+            expected
+        );
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn entries_round_trip() {
         let mut entries = vec![
             entry(0, (5, Some(5)), Status::Ok),
             entry(0, (5, Some(9)), Status::Ok),
             entry(1, (6, None), Status::Info),
         ];
-        entries[2].answered = Edn::Nil;
-        let read = read(&written(&entries)).unwrap();
+        entries[2].response = Edn::Nil;
+        let read = read(&write_to_string(&entries)).unwrap();
         let read: Vec<Entry> = read
             .into_iter()
             .map(|entry| Entry { line: 0, ..entry })
@@ -249,20 +254,20 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_fits_no_history_is_named() {
+    fn error_reports_the_invalid_line() {
         let ok = "{:type :ok, :f :read, :value 1, :process 0, :time 9, :index 0}";
         assert_eq!(read(ok).unwrap_err().line, 1);
         let invoke = "{:type :invoke, :f :read, :value nil, :process 0, :time 10, :index 0}";
         assert_eq!(read(&format!("{invoke}\n{invoke}")).unwrap_err().line, 2);
         assert_eq!(
-            read(&format!("{invoke}\n{ok}")).unwrap_err().why,
+            read(&format!("{invoke}\n{ok}")).unwrap_err().message,
             "the operation completes before it was invoked"
         );
         assert_eq!(read("\n{:type").unwrap_err().line, 2);
     }
 
     #[test]
-    fn a_worker_whose_process_died_goes_on_under_a_number_nobody_else_has() {
+    fn worker_gets_a_unique_process_number_after_an_unknown_outcome() {
         let process = Process::first(1, 4);
         assert_eq!(process.after(Status::Ok).number(), 1);
         assert_eq!(process.after(Status::Info).after(Status::Info).number(), 9);

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::transactions::{self, Keys};
-use super::{BadHistory, elements, journal, money, registers};
+use super::transactions::{self, KeyType};
+use super::{HistoryError, elements, journal, money, registers};
 use crate::serial::{self, Finding};
 
 /// The kind of operations that the clients in a history performed.
@@ -33,18 +33,18 @@ impl Workload {
     ];
 
     /// Detects the workload from the text of a history.
-    pub fn of(text: &str) -> Self {
-        let holds = |function: &str| text.contains(&format!(":f :{function}"));
+    pub fn detect(text: &str) -> Self {
+        let has_function = |function: &str| text.contains(&format!(":f :{function}"));
         if text.trim_start().starts_with("{\"") {
             Self::Register
-        } else if holds(money::TRANSFER) {
+        } else if has_function(money::TRANSFER) {
             Self::Bank
-        } else if holds(elements::ADD) {
+        } else if has_function(elements::ADD) {
             Self::Set
         } else {
-            match Keys::of(text) {
-                Keys::Lists => Self::Append,
-                Keys::Registers => Self::Rw,
+            match KeyType::detect(text) {
+                KeyType::Lists => Self::Append,
+                KeyType::Registers => Self::Rw,
             }
         }
     }
@@ -71,7 +71,7 @@ impl fmt::Display for Workload {
 
 /// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judgement {
+pub struct CheckResult {
     /// The number of operations that were checked.
     pub operations: usize,
     /// The anomalies that were found.
@@ -82,53 +82,53 @@ pub struct Judgement {
 }
 
 /// Parses a history of `workload` and checks it.
-pub fn judge(workload: Workload, text: &str) -> Result<Judgement, BadHistory> {
+pub fn check_history(workload: Workload, text: &str) -> Result<CheckResult, HistoryError> {
     match workload {
-        Workload::Register => Ok(judge_records(&registers::read(text)?)),
-        Workload::Append => judge_txns(text, Keys::Lists),
-        Workload::Rw => judge_txns(text, Keys::Registers),
+        Workload::Register => Ok(check_registers(&registers::read(text)?)),
+        Workload::Append => check_txns(text, KeyType::Lists),
+        Workload::Rw => check_txns(text, KeyType::Registers),
         Workload::Bank => {
             let entries = journal::read(text)?;
-            Ok(Judgement {
+            Ok(CheckResult {
                 operations: entries.len(),
                 findings: money::check(&entries),
                 undecided: Vec::new(),
             })
         }
-        Workload::Set => Ok(judge_elements(&journal::read(text)?)),
+        Workload::Set => Ok(check_set(&journal::read(text)?)),
     }
 }
 
-fn judge_txns(text: &str, keys: Keys) -> Result<Judgement, BadHistory> {
+fn check_txns(text: &str, keys: KeyType) -> Result<CheckResult, HistoryError> {
     let txns = transactions::read(text, Some(keys))?;
-    Ok(Judgement {
+    Ok(CheckResult {
         operations: txns.len(),
-        findings: serial::findings(&txns),
+        findings: serial::find_anomalies(&txns),
         undecided: Vec::new(),
     })
 }
 
 /// Checks single-key operations for linearizability.
-pub fn judge_records(records: &[registers::Record]) -> Judgement {
-    let judged = registers::check(records);
-    let undecided = judged.undecided.iter();
+pub fn check_registers(records: &[registers::Record]) -> CheckResult {
+    let result = registers::check(records);
+    let undecided = result.undecided.iter();
     let undecided = undecided
         .map(|key| format!("the linearizability check of key {key:?} exceeded its search limit"));
-    Judgement {
+    CheckResult {
         operations: records.len(),
         undecided: undecided.collect(),
-        findings: judged.findings,
+        findings: result.findings,
     }
 }
 
 /// Checks a history of the set workload.
-pub fn judge_elements(entries: &[journal::Entry]) -> Judgement {
+pub fn check_set(entries: &[journal::Entry]) -> CheckResult {
     let findings = elements::check(entries);
     let undecided = match &findings {
         Some(_) => Vec::new(),
         None => vec!["the history has no successful read of the set".to_owned()],
     };
-    Judgement {
+    CheckResult {
         operations: entries.len(),
         findings: findings.unwrap_or_default(),
         undecided,
@@ -140,32 +140,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_workload_is_told_from_the_history() {
+    fn workload_is_detected_from_the_history() {
         let line = |function: &str, value: &str| {
             format!(
                 "{{:type :invoke, :f :{function}, :value {value}, :process 0, :time 1, :index 0}}"
             )
         };
-        let told = [
+        let cases = [
             ("{\"client\":0}".to_owned(), Workload::Register),
             (line("txn", "[[:r 1 nil] [:append 1 1]]"), Workload::Append),
             (line("txn", "[[:r 1 nil] [:w 1 1]]"), Workload::Rw),
             (line("transfer", "{}"), Workload::Bank),
             (line("add", "1"), Workload::Set),
         ];
-        for (text, workload) in told {
-            assert_eq!(Workload::of(&text), workload, "{text}");
+        for (text, workload) in cases {
+            assert_eq!(Workload::detect(&text), workload, "{text}");
             assert_eq!(workload.to_string().parse(), Ok(workload));
         }
         assert!("lists".parse::<Workload>().is_err());
     }
 
     #[test]
-    fn a_broken_history_is_judged_by_its_workload() {
+    fn checker_of_the_detected_workload_finds_an_anomaly() {
         let text = "{:type :invoke, :f :txn, :value [[:w 1 1] [:r 1 nil]], :process 0, :time 1, :index 0}\n\
                     {:type :ok, :f :txn, :value [[:w 1 1] [:r 1 2]], :process 0, :time 2, :index 1}";
-        let judged = judge(Workload::of(text), text).unwrap();
-        assert_eq!(judged.operations, 1);
-        assert_eq!(judged.findings.first().unwrap().anomaly.name(), "internal");
+        let result = check_history(Workload::detect(text), text).unwrap();
+        assert_eq!(result.operations, 1);
+        assert_eq!(result.findings.first().unwrap().anomaly.name(), "internal");
     }
 }

@@ -26,26 +26,26 @@ use std::fmt;
 
 /// An error from parsing a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BadHistory {
+pub struct HistoryError {
     /// The line number, starting at 1.
     pub line: usize,
     /// A description of the problem on that line.
-    pub why: String,
+    pub message: String,
 }
 
-impl BadHistory {
-    pub(crate) fn at(line: usize, why: impl Into<String>) -> Self {
+impl HistoryError {
+    pub(crate) fn at(line: usize, message: impl Into<String>) -> Self {
         Self {
             line,
-            why: why.into(),
+            message: message.into(),
         }
     }
 }
 
-impl fmt::Display for BadHistory {
+impl fmt::Display for HistoryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}", self.line, self.why)
+        write!(f, "line {}: {}", self.line, self.message)
     }
 }
 
-impl std::error::Error for BadHistory {}
+impl std::error::Error for HistoryError {}

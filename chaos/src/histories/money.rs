@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::BadHistory;
+use super::HistoryError;
 use super::edn::Edn;
 use super::journal::{self, Entry};
 use crate::serial::Status;
-use crate::serial::bank::{self, BankRead, LastState, Opening, Transfer};
+use crate::serial::bank::{self, BankRead, FinalBankState, InitialBalances, Transfer};
 use crate::serial::finding::Finding;
 
 /// The `:f` name of the operation that moves money between two accounts.
@@ -21,7 +21,7 @@ pub const READ: &str = "read";
 pub const RECEIPTS: &str = "receipts";
 
 /// Encodes a transfer as the `:value` of its invocation.
-pub fn transfer(transfer: &Transfer) -> Edn {
+pub fn encode_transfer(transfer: &Transfer) -> Edn {
     let field = |name: &str, value: Edn| (Edn::keyword(name), value);
     Edn::Map(vec![
         field("from", Edn::int(transfer.from)),
@@ -32,7 +32,7 @@ pub fn transfer(transfer: &Transfer) -> Edn {
 }
 
 /// Encodes balances as the `:value` of a read.
-pub fn balances(balances: &BTreeMap<u64, i64>) -> Edn {
+pub fn encode_balances(balances: &BTreeMap<u64, i64>) -> Edn {
     let entries = balances.iter();
     Edn::Map(
         entries
@@ -41,12 +41,12 @@ pub fn balances(balances: &BTreeMap<u64, i64>) -> Edn {
     )
 }
 
-fn to_balances(value: &Edn) -> Option<BTreeMap<u64, i64>> {
+fn decode_balances(value: &Edn) -> Option<BTreeMap<u64, i64>> {
     let Edn::Map(entries) = value else {
         return None;
     };
     let balances = entries.iter().map(|(account, balance)| match balance {
-        Edn::Int(balance) => Some((account.number()?, *balance)),
+        Edn::Int(balance) => Some((account.as_u64()?, *balance)),
         Edn::Nil
         | Edn::Bool(_)
         | Edn::Keyword(_)
@@ -57,8 +57,8 @@ fn to_balances(value: &Edn) -> Option<BTreeMap<u64, i64>> {
     balances.collect()
 }
 
-fn to_transfer(entry: &Entry) -> Option<Transfer> {
-    let number = |name: &str| entry.asked.get(name).and_then(Edn::number);
+fn decode_transfer(entry: &Entry) -> Option<Transfer> {
+    let number = |name: &str| entry.request.get(name).and_then(Edn::as_u64);
     Some(Transfer {
         number: number("receipt")?,
         from: number("from")?,
@@ -71,46 +71,46 @@ fn to_transfer(entry: &Entry) -> Option<Transfer> {
 /// Checks a bank history. The first read provides the opening balances.
 pub fn check(entries: &[Entry]) -> Vec<Finding> {
     let acknowledged = |function: &'static str| {
-        let of = entries
+        let matching = entries
             .iter()
             .filter(move |entry| entry.function == function);
-        of.filter(|entry| entry.status == Status::Ok)
+        matching.filter(|entry| entry.status == Status::Ok)
     };
-    let mut reads: Vec<BankRead> = acknowledged(READ).filter_map(read).collect();
+    let mut reads: Vec<BankRead> = acknowledged(READ).filter_map(decode_read).collect();
     reads.sort_by_key(|read| read.complete_ns);
     let (Some(first), Some(last)) = (reads.first(), reads.last()) else {
         return Vec::new();
     };
-    let opening: Opening = first.balances.clone();
+    let opening: InitialBalances = first.balances.clone();
     let mut findings = bank::check_reads(&opening, &reads);
     let receipts = acknowledged(RECEIPTS)
         .next_back()
-        .and_then(|entry| entry.answered.items());
+        .and_then(|entry| entry.response.as_sequence());
     if let Some(receipts) = receipts {
-        let state = LastState {
+        let state = FinalBankState {
             at_ns: last.complete_ns,
             balances: last.balances.clone(),
             receipts: receipts
                 .iter()
-                .filter_map(Edn::number)
+                .filter_map(Edn::as_u64)
                 .collect::<BTreeSet<u64>>(),
         };
         let transfers = entries.iter().filter(|entry| entry.function == TRANSFER);
-        let transfers: Vec<Transfer> = transfers.filter_map(to_transfer).collect();
-        findings.extend(bank::check_last(&opening, &transfers, &state));
+        let transfers: Vec<Transfer> = transfers.filter_map(decode_transfer).collect();
+        findings.extend(bank::check_final_state(&opening, &transfers, &state));
     }
     findings
 }
 
-fn read(entry: &Entry) -> Option<BankRead> {
+fn decode_read(entry: &Entry) -> Option<BankRead> {
     Some(BankRead {
         complete_ns: entry.complete_ns?,
-        balances: to_balances(&entry.answered)?,
+        balances: decode_balances(&entry.response)?,
     })
 }
 
 /// Parses a bank history and checks it.
-pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
+pub fn check_text(text: &str) -> Result<Vec<Finding>, HistoryError> {
     Ok(check(&journal::read(text)?))
 }
 
@@ -143,25 +143,28 @@ mod tests {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    fn names(last: &str, receipts: &str) -> Vec<&'static str> {
-        let found = check_text(&history(last, receipts)).unwrap();
-        found.iter().map(|finding| finding.anomaly.name()).collect()
+    fn anomaly_names(last: &str, receipts: &str) -> Vec<&'static str> {
+        let findings = check_text(&history(last, receipts)).unwrap();
+        findings
+            .iter()
+            .map(|finding| finding.anomaly.name())
+            .collect()
     }
 
     #[test]
-    fn money_that_moved_as_the_receipts_say_is_right() {
-        assert!(names("{0 6, 1 14}", "[7]").is_empty());
+    fn balances_that_match_the_receipts_pass() {
+        assert!(anomaly_names("{0 6, 1 14}", "[7]").is_empty());
     }
 
     #[test]
-    fn money_that_is_gone_and_transfers_that_are_gone_are_found() {
-        assert!(names("{0 6, 1 10}", "[7]").contains(&"total-changed"));
-        assert_eq!(names("{0 10, 1 10}", "[]"), ["transfer-lost"]);
+    fn lost_money_and_lost_transfers_are_detected() {
+        assert!(anomaly_names("{0 6, 1 10}", "[7]").contains(&"total-changed"));
+        assert_eq!(anomaly_names("{0 10, 1 10}", "[]"), ["transfer-lost"]);
     }
 
     #[test]
-    fn a_transfer_is_written_as_it_is_read() {
-        let asked = Transfer {
+    fn transfer_is_encoded_and_balances_round_trip() {
+        let request = Transfer {
             number: 7,
             from: 0,
             to: 1,
@@ -169,11 +172,11 @@ mod tests {
             status: Status::Ok,
         };
         assert_eq!(
-            transfer(&asked).to_string(),
+            encode_transfer(&request).to_string(),
             "{:from 0, :to 1, :amount 4, :receipt 7}"
         );
         assert_eq!(
-            to_balances(&balances(&BTreeMap::from([(3, -4)]))),
+            decode_balances(&encode_balances(&BTreeMap::from([(3, -4)]))),
             Some(BTreeMap::from([(3, -4)]))
         );
     }

@@ -7,22 +7,22 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::judge::{Judgement, Workload, judge};
+use super::judge::{CheckResult, Workload, check_history};
 
 /// Maximum number of findings that are printed in full.
-const SHOWN_MAX: usize = 5;
+const PRINTED_FINDINGS_MAX: usize = 5;
 
 /// Prints a check result and returns the exit code, which is 0 if no anomaly was found.
-pub fn tell(judgement: &Judgement) -> ExitCode {
-    let Judgement {
+pub fn print_result(result: &CheckResult) -> ExitCode {
+    let CheckResult {
         operations,
         findings,
         undecided,
-    } = judgement;
-    for what in undecided {
-        println!("undecided: {what}");
+    } = result;
+    for reason in undecided {
+        println!("undecided: {reason}");
     }
-    for finding in findings.iter().take(SHOWN_MAX) {
+    for finding in findings.iter().take(PRINTED_FINDINGS_MAX) {
         println!("{finding}");
     }
     if findings.is_empty() {
@@ -46,24 +46,24 @@ pub fn tell(judgement: &Judgement) -> ExitCode {
 /// Checks a history file. Returns exit code 0 if no anomaly was found, 1 if one was found, and 2 if
 /// the file is not a valid history.
 pub fn check_file(path: &Path, workload: Option<Workload>) -> ExitCode {
-    match read_and_judge(path, workload) {
-        Ok(judgement) => tell(&judgement),
-        Err(why) => {
-            println!("error: {}: {why}", path.display());
+    match read_and_check(path, workload) {
+        Ok(result) => print_result(&result),
+        Err(error) => {
+            println!("error: {}: {error}", path.display());
             ExitCode::from(2)
         }
     }
 }
 
-fn read_and_judge(path: &Path, workload: Option<Workload>) -> Result<Judgement, String> {
+fn read_and_check(path: &Path, workload: Option<Workload>) -> Result<CheckResult, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let workload = workload.unwrap_or_else(|| Workload::of(&text));
+    let workload = workload.unwrap_or_else(|| Workload::detect(&text));
     println!("workload {workload}");
-    let judgement = judge(workload, &text).map_err(|error| error.to_string())?;
-    if judgement.operations == 0 {
+    let result = check_history(workload, &text).map_err(|error| error.to_string())?;
+    if result.operations == 0 {
         return Err("the history is empty, so nothing was checked".to_owned());
     }
-    Ok(judgement)
+    Ok(result)
 }
 
 #[cfg(test)]
@@ -71,10 +71,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_history_is_no_proof() {
+    fn empty_history_is_an_error() {
         for workload in [None, Some(Workload::Append), Some(Workload::Bank)] {
-            let judged = read_and_judge(Path::new("/dev/null"), workload);
-            assert!(judged.unwrap_err().contains("empty"));
+            let result = read_and_check(Path::new("/dev/null"), workload);
+            assert!(result.unwrap_err().contains("empty"));
         }
     }
 }

@@ -7,14 +7,14 @@
 //! operations form a separate history.
 
 use meridian_causal::{Content, SiblingSet};
-use meridian_core::api::request::{Answer, ReadLevel};
+use meridian_core::api::request::{ReadLevel, ReadResult};
 
 use super::judge::Workload;
-use super::registers::{Ended, Record, Verb};
+use super::registers::{Record, RecordStatus, RegisterOp};
 use super::{registers, transactions};
 use crate::serial::{MicroOp, Txn};
 use crate::sim::history::{Action, Operation, Outcome};
-use crate::sim::lineage::is_of_first_era;
+use crate::sim::lineage::is_in_first_era;
 use crate::sim::run::Report;
 use crate::sim::transact::judge;
 use crate::sim::transact::program::Program;
@@ -23,7 +23,7 @@ use crate::sim::transact::program::Program;
 const KEYS_PER_ZONE: u64 = 1_000_000;
 
 /// The prefix of all register keys.
-pub(crate) const REGISTERS: &[u8] = b"r/";
+pub(crate) const REGISTER_PREFIX: &[u8] = b"r/";
 
 /// Writes the history of one workload. Returns an error with the reason if the simulator does not
 /// record that workload.
@@ -36,7 +36,9 @@ pub fn write(
         Workload::Register => {
             registers::write(&register_records(report, ReadLevel::Linearizable), out)
         }
-        Workload::Append | Workload::Rw => transactions::write(&txns(report, workload), out),
+        Workload::Append | Workload::Rw => {
+            transactions::write(&collect_txns(report, workload), out)
+        }
         Workload::Bank | Workload::Set => Err(std::io::Error::new(
             std::io::ErrorKind::InvalidInput,
             "the simulator can write histories only for --workload register, append or rw",
@@ -45,98 +47,102 @@ pub fn write(
 }
 
 /// Returns the register operations of a run: all writes, and the reads at `read_level`.
-pub(crate) fn register_records(report: &Report, read: ReadLevel) -> Vec<Record> {
+pub(crate) fn register_records(report: &Report, read_level: ReadLevel) -> Vec<Record> {
     let operations = report.history.operations.iter();
     let record = |operation: &Operation| {
-        let mut record = register_record(operation, read)?;
-        if !is_of_first_era(operation.keyspace, report.promoted) {
+        let mut record = register_record(operation, read_level)?;
+        if !is_in_first_era(operation.keyspace, report.first_promoted) {
             // The outcome is unknown, because an earlier attempt may have taken effect before the
             // promotion.
-            (record.status, record.returned) = (Ended::Info, None);
+            (record.status, record.returned) = (RecordStatus::Info, None);
         }
-        Some(record).filter(|record| record.op != Verb::Get || record.status != Ended::Info)
+        Some(record)
+            .filter(|record| record.op != RegisterOp::Get || record.status != RecordStatus::Info)
     };
     operations.filter_map(record).collect()
 }
 
-fn register_record(operation: &Operation, read: ReadLevel) -> Option<Record> {
-    let key = operation.key().filter(|key| key.starts_with(REGISTERS))?;
+fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Record> {
+    let key = operation
+        .key()
+        .filter(|key| key.starts_with(REGISTER_PREFIX))?;
     let (op, value) = match &operation.action {
         Action::Write { content, .. } => match content {
-            Content::Value(value) => (Verb::Put, Some(text(value))),
-            Content::Tombstone => (Verb::Del, None),
-            Content::Count(_)
-            | Content::CountEnded(_)
-            | Content::ValueOver(..)
-            | Content::TombstoneOver(_)
+            Content::Value(value) => (RegisterOp::Put, Some(lossy_string(value))),
+            Content::Tombstone => (RegisterOp::Del, None),
+            Content::Counter(_)
+            | Content::CounterExpired(_)
+            | Content::ValueWithReset(..)
+            | Content::TombstoneWithReset(_)
             | Content::Add(_)
             | Content::AddAndExpire(_)
-            | Content::Same
+            | Content::SetExpiry
             | Content::Fields(_)
             | Content::Map(_)
             | Content::Nothing => return None,
         },
-        Action::Get { level, .. } if *level == read => (Verb::Get, None),
+        Action::Get { level, .. } if *level == read_level => (RegisterOp::Get, None),
         Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => return None,
     };
-    let (status, shown) = match &operation.outcome {
-        Outcome::Info => (Ended::Info, None),
-        Outcome::Fail(_) => (Ended::Fail, None),
-        Outcome::Written(_) => (Ended::Ok, None),
-        Outcome::Read(Answer::Key(set)) => (Ended::Ok, Some(value_of(set))),
-        Outcome::Read(_) => (Ended::Ok, None),
+    let (status, read_value) = match &operation.outcome {
+        Outcome::Info => (RecordStatus::Info, None),
+        Outcome::Fail(_) => (RecordStatus::Fail, None),
+        Outcome::Written(_) => (RecordStatus::Ok, None),
+        Outcome::Read(ReadResult::Key(set)) => (RecordStatus::Ok, Some(first_value(set))),
+        Outcome::Read(_) => (RecordStatus::Ok, None),
     };
     Some(Record {
         client: u64::try_from(operation.client).unwrap_or(0),
         op,
-        key: text(key),
+        key: lossy_string(key),
         value,
         expected: None,
         call: operation.call_ns,
-        returned: operation.return_ns.filter(|_| status != Ended::Info),
+        returned: operation.return_ns.filter(|_| status != RecordStatus::Info),
         status,
-        found: shown.as_ref().map(Option::is_some),
-        output: shown.flatten(),
+        found: read_value.as_ref().map(Option::is_some),
+        output: read_value.flatten(),
     })
 }
 
-fn value_of(set: &SiblingSet) -> Option<String> {
+fn first_value(set: &SiblingSet) -> Option<String> {
     let versions = set.versions();
     let value = versions.iter().find_map(meridian_causal::Version::value);
-    value.as_ref().map(text)
+    value.as_ref().map(lossy_string)
 }
 
-fn text(bytes: &bytes::Bytes) -> String {
+fn lossy_string(bytes: &bytes::Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn txns(report: &Report, workload: Workload) -> Vec<Txn> {
-    let wanted = |record: &judge::Record| match record.program {
+fn collect_txns(report: &Report, workload: Workload) -> Vec<Txn> {
+    let is_in_workload = |record: &judge::TxnRecord| match record.program {
         Program::Lists(..) => workload == Workload::Append,
         Program::Registers(..) | Program::Swap { .. } => workload == Workload::Rw,
         Program::Transfer { .. }
         | Program::Audit(_)
         | Program::Withdraw { .. }
-        | Program::Weigh(..)
+        | Program::ReadPair(..)
         | Program::Claim { .. }
-        | Program::Look(_)
+        | Program::ScanGroup(_)
         | Program::ForkWrite { .. }
         | Program::ForkRead(..) => false,
     };
-    let numbered = |record: &judge::Record| {
-        let first = u64::try_from(record.zone).unwrap_or(0) * KEYS_PER_ZONE;
-        let mut txn = record.txn()?;
+    let to_txn = |record: &judge::TxnRecord| {
+        let key_offset = u64::try_from(record.key_zone).unwrap_or(0) * KEYS_PER_ZONE;
+        let mut txn = record.to_txn()?;
         for op in &mut txn.ops {
             let (MicroOp::Append { key, .. }
             | MicroOp::ReadList { key, .. }
             | MicroOp::Write { key, .. }
             | MicroOp::ReadRegister { key, .. }) = op;
-            *key += first;
+            *key += key_offset;
         }
         Some(txn)
     };
     let records = report.records.iter();
-    let records = records.filter_map(|one| judge::in_first_era(one, report.promoted));
-    let records = records.filter(|one| wanted(one));
-    records.filter_map(|one| numbered(&one)).collect()
+    let records =
+        records.filter_map(|candidate| judge::in_first_era(candidate, report.first_promoted));
+    let records = records.filter(|candidate| is_in_workload(candidate));
+    records.filter_map(|candidate| to_txn(&candidate)).collect()
 }

@@ -7,23 +7,23 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::BadHistory;
+use super::HistoryError;
 use super::edn::Edn;
 use super::journal::{self, Entry};
 use crate::serial::{MicroOp, Status, Txn};
 
 /// The data type of the keys in a history. A read has the same syntax for both types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keys {
+pub enum KeyType {
     /// Lists, which transactions append to.
     Lists,
     /// Registers, which transactions overwrite.
     Registers,
 }
 
-impl Keys {
+impl KeyType {
     /// Detects the key type from the first write in `text`. Returns `Lists` if there is no write.
-    pub fn of(text: &str) -> Self {
+    pub fn detect(text: &str) -> Self {
         let registers = text.find("[:w ");
         match text.find("[:append ") {
             Some(lists) if registers.is_none_or(|registers| lists < registers) => Self::Lists,
@@ -35,13 +35,17 @@ impl Keys {
 
 /// Writes a history of transactions.
 pub fn write(txns: &[Txn], out: &mut dyn Write) -> io::Result<()> {
-    let entries: Vec<Entry> = txns.iter().map(entry).collect();
+    let entries: Vec<Entry> = txns.iter().map(to_entry).collect();
     journal::write(&entries, out)
 }
 
-fn entry(txn: &Txn) -> Entry {
-    let asked: Vec<Edn> = txn.ops.iter().map(|op| to_edn(&op.asked())).collect();
-    let answered: Vec<Edn> = txn.ops.iter().map(to_edn).collect();
+fn to_entry(txn: &Txn) -> Entry {
+    let request: Vec<Edn> = txn
+        .ops
+        .iter()
+        .map(|op| to_edn(&op.without_result()))
+        .collect();
+    let response: Vec<Edn> = txn.ops.iter().map(to_edn).collect();
     Entry {
         process: txn.process,
         invoke_ns: txn.invoke_ns,
@@ -49,8 +53,8 @@ fn entry(txn: &Txn) -> Entry {
         status: txn.status,
         line: 0,
         function: "txn".to_owned(),
-        asked: Edn::Sequence(asked),
-        answered: Edn::Sequence(answered),
+        request: Edn::Sequence(request),
+        response: Edn::Sequence(response),
     }
 }
 
@@ -63,7 +67,7 @@ fn to_edn(op: &MicroOp) -> Edn {
             let items = list.map(|list| list.iter().copied().map(Edn::int).collect());
             ("r", items.map_or(Edn::Nil, Edn::Sequence))
         }
-        MicroOp::ReadRegister { value, .. } => ("r", Edn::maybe(value.flatten())),
+        MicroOp::ReadRegister { value, .. } => ("r", Edn::int_or_nil(value.flatten())),
     };
     Edn::Sequence(vec![Edn::keyword(name), Edn::int(op.key()), value])
 }
@@ -73,68 +77,73 @@ fn to_edn(op: &MicroOp) -> Edn {
 /// The operations on a key determine whether it is a list or a register. If they are ambiguous, the
 /// key has the type `default_type`, or, if that is `None`, the type of the first write in the
 /// history.
-pub fn read(text: &str, keys: Option<Keys>) -> Result<Vec<Txn>, BadHistory> {
+pub fn read(text: &str, default_type: Option<KeyType>) -> Result<Vec<Txn>, HistoryError> {
     let entries = journal::read(text)?;
-    let kinds = Kinds::of(&entries, keys.unwrap_or_else(|| Keys::of(text)));
+    let key_types = KeyTypeMap::infer(
+        &entries,
+        default_type.unwrap_or_else(|| KeyType::detect(text)),
+    );
     let txns = entries.iter().map(|entry| {
         let unknown = || {
-            BadHistory::at(
+            HistoryError::at(
                 entry.line,
-                format!("unrecognized transaction steps: {}", entry.asked),
+                format!("unrecognized transaction steps: {}", entry.request),
             )
         };
-        to_txn(entry, &kinds).ok_or_else(unknown)
+        to_txn(entry, &key_types).ok_or_else(unknown)
     });
     txns.collect()
 }
 
 /// The type of each key in a history: list or register.
-struct Kinds {
-    known: BTreeMap<u64, Keys>,
-    others: Keys,
+struct KeyTypeMap {
+    known: BTreeMap<u64, KeyType>,
+    default_type: KeyType,
 }
 
-impl Kinds {
-    fn of(entries: &[Entry], others: Keys) -> Self {
+impl KeyTypeMap {
+    fn infer(entries: &[Entry], default_type: KeyType) -> Self {
         let steps = entries
             .iter()
-            .flat_map(|entry| [&entry.asked, &entry.answered]);
-        let steps = steps.filter_map(Edn::items).flatten();
-        let known = steps.filter_map(|step| match step.items()? {
-            [name, key, value] => Some((key.number()?, kind(name.name()?, value)?)),
+            .flat_map(|entry| [&entry.request, &entry.response]);
+        let steps = steps.filter_map(Edn::as_sequence).flatten();
+        let known = steps.filter_map(|step| match step.as_sequence()? {
+            [name, key, value] => {
+                Some((key.as_u64()?, implied_key_type(name.as_keyword()?, value)?))
+            }
             _ => None,
         });
         Self {
             known: known.collect(),
-            others,
+            default_type,
         }
     }
 
-    fn get(&self, key: u64) -> Keys {
-        self.known.get(&key).copied().unwrap_or(self.others)
+    fn get(&self, key: u64) -> KeyType {
+        self.known.get(&key).copied().unwrap_or(self.default_type)
     }
 }
 
 /// Returns the key type that a transaction step implies, if any.
-fn kind(name: &str, value: &Edn) -> Option<Keys> {
+fn implied_key_type(name: &str, value: &Edn) -> Option<KeyType> {
     match (name, value) {
-        ("append", _) | ("r", Edn::Sequence(_)) => Some(Keys::Lists),
-        ("w", _) | ("r", Edn::Int(_)) => Some(Keys::Registers),
+        ("append", _) | ("r", Edn::Sequence(_)) => Some(KeyType::Lists),
+        ("w", _) | ("r", Edn::Int(_)) => Some(KeyType::Registers),
         _ => None,
     }
 }
 
-fn to_txn(entry: &Entry, kinds: &Kinds) -> Option<Txn> {
-    let is_answered = entry.status == Status::Ok;
-    let ops = if is_answered {
-        &entry.answered
+fn to_txn(entry: &Entry, key_types: &KeyTypeMap) -> Option<Txn> {
+    let is_acknowledged = entry.status == Status::Ok;
+    let ops = if is_acknowledged {
+        &entry.response
     } else {
-        &entry.asked
+        &entry.request
     };
     let ops = ops
-        .items()?
+        .as_sequence()?
         .iter()
-        .map(|op| from_edn(op, kinds, is_answered));
+        .map(|op| from_edn(op, key_types, is_acknowledged));
     Some(Txn {
         process: entry.process,
         invoke_ns: entry.invoke_ns,
@@ -144,45 +153,45 @@ fn to_txn(entry: &Entry, kinds: &Kinds) -> Option<Txn> {
     })
 }
 
-fn from_edn(op: &Edn, kinds: &Kinds, is_answered: bool) -> Option<MicroOp> {
-    let [name, key, value] = op.items()? else {
+fn from_edn(op: &Edn, key_types: &KeyTypeMap, is_acknowledged: bool) -> Option<MicroOp> {
+    let [name, key, value] = op.as_sequence()? else {
         return None;
     };
-    let key = key.number()?;
-    match name.name()? {
+    let key = key.as_u64()?;
+    match name.as_keyword()? {
         "append" => Some(MicroOp::Append {
             key,
-            value: value.number()?,
+            value: value.as_u64()?,
         }),
         "w" => Some(MicroOp::Write {
             key,
-            value: value.number()?,
+            value: value.as_u64()?,
         }),
-        "r" => read_of(key, kinds.get(key), is_answered.then_some(value)),
+        "r" => parse_read(key, key_types.get(key), is_acknowledged.then_some(value)),
         _ => None,
     }
 }
 
 /// Builds the read of `key`, including its result if there is a `response`. Returns `None` if the
 /// response does not match the key type.
-fn read_of(key: u64, keys: Keys, answer: Option<&Edn>) -> Option<MicroOp> {
-    match keys {
-        Keys::Lists => {
-            let list = answer.map(|value| match value {
+fn parse_read(key: u64, key_type: KeyType, response: Option<&Edn>) -> Option<MicroOp> {
+    match key_type {
+        KeyType::Lists => {
+            let list = response.map(|value| match value {
                 Edn::Nil => Some(Vec::new()),
-                Edn::Sequence(items) => items.iter().map(Edn::number).collect(),
+                Edn::Sequence(items) => items.iter().map(Edn::as_u64).collect(),
                 Edn::Bool(_) | Edn::Int(_) | Edn::Keyword(_) | Edn::Text(_) | Edn::Map(_) => None,
             });
-            let is_bad = matches!(list, Some(None));
-            (!is_bad).then(|| MicroOp::ReadList {
+            let is_invalid = matches!(list, Some(None));
+            (!is_invalid).then(|| MicroOp::ReadList {
                 key,
                 list: list.flatten(),
             })
         }
-        Keys::Registers => {
-            let value = answer.map(Edn::number);
-            let is_bad = value == Some(None) && answer != Some(&Edn::Nil);
-            (!is_bad).then_some(MicroOp::ReadRegister { key, value })
+        KeyType::Registers => {
+            let value = response.map(Edn::as_u64);
+            let is_invalid = value == Some(None) && response != Some(&Edn::Nil);
+            (!is_invalid).then_some(MicroOp::ReadRegister { key, value })
         }
     }
 }
@@ -201,14 +210,14 @@ mod tests {
         }
     }
 
-    fn written(txns: &[Txn]) -> String {
+    fn write_to_string(txns: &[Txn]) -> String {
         let mut out = Vec::new();
         write(txns, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn a_transaction_is_two_lines_as_jepsen_writes_them() {
+    fn transaction_is_written_as_two_jepsen_lines() {
         let list = Some(vec![1, 2]);
         let ops = vec![
             MicroOp::Append { key: 5, value: 1 },
@@ -216,11 +225,11 @@ mod tests {
         ];
         let expected = "{:type :invoke, :f :txn, :value [[:append 5 1] [:r 3 nil]], :process 0, :time 123, :index 0}\n\
                         {:type :ok, :f :txn, :value [[:append 5 1] [:r 3 [1 2]]], :process 0, :time 456, :index 1}\n";
-        assert_eq!(written(&[txn(Status::Ok, ops)]), expected);
+        assert_eq!(write_to_string(&[txn(Status::Ok, ops)]), expected);
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn transactions_round_trip() {
         let lists = [txn(
             Status::Ok,
             vec![
@@ -231,7 +240,7 @@ mod tests {
                 },
             ],
         )];
-        assert_eq!(read(&written(&lists), None).unwrap(), lists);
+        assert_eq!(read(&write_to_string(&lists), None).unwrap(), lists);
         let registers = [txn(
             Status::Ok,
             vec![
@@ -242,7 +251,7 @@ mod tests {
                 },
             ],
         )];
-        assert_eq!(read(&written(&registers), None).unwrap(), registers);
+        assert_eq!(read(&write_to_string(&registers), None).unwrap(), registers);
         let unknown = [txn(
             Status::Info,
             vec![
@@ -253,20 +262,20 @@ mod tests {
                 },
             ],
         )];
-        assert_eq!(read(&written(&unknown), None).unwrap(), unknown);
+        assert_eq!(read(&write_to_string(&unknown), None).unwrap(), unknown);
     }
 
     #[test]
-    fn a_step_that_is_not_known_is_refused() {
+    fn unknown_step_is_rejected() {
         let line =
             "{:type :invoke, :f :txn, :value [[:increment 5 1]], :process 0, :time 1, :index 0}";
-        let refused = read(line, None).unwrap_err();
-        assert!(refused.why.contains(":increment"));
-        assert_eq!(refused.line, 1);
+        let error = read(line, None).unwrap_err();
+        assert!(error.message.contains(":increment"));
+        assert_eq!(error.line, 1);
     }
 
     #[test]
-    fn lists_and_registers_in_one_history_are_told_apart_key_by_key() {
+    fn mixed_history_infers_the_type_of_each_key() {
         let ops = vec![
             MicroOp::Append { key: 2, value: 1 },
             MicroOp::Write { key: 3, value: 1 },
@@ -303,17 +312,17 @@ mod tests {
                 ..mixed[1].clone()
             },
         ];
-        assert_eq!(read(&written(&mixed), None).unwrap(), mixed);
+        assert_eq!(read(&write_to_string(&mixed), None).unwrap(), mixed);
     }
 
     #[test]
-    fn an_answer_that_fits_no_read_is_refused() {
-        for answer in ["[nil]", ":x", "[1 :x]"] {
+    fn malformed_read_result_is_rejected() {
+        for response in ["[nil]", ":x", "[1 :x]"] {
             let text = format!(
                 "{{:type :invoke, :f :txn, :value [[:r 1 nil]], :process 0, :time 1, :index 0}}\n\
-                 {{:type :ok, :f :txn, :value [[:r 1 {answer}]], :process 0, :time 2, :index 1}}"
+                 {{:type :ok, :f :txn, :value [[:r 1 {response}]], :process 0, :time 2, :index 1}}"
             );
-            assert!(read(&text, None).is_err(), "{answer}");
+            assert!(read(&text, None).is_err(), "{response}");
         }
     }
 }

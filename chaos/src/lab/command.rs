@@ -19,12 +19,12 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 
 use super::experiment::Experiment;
-use super::outcome::{FORMAT, Held, Outcome, Run, ZoneSeries};
+use super::outcome::{FORMAT, GuaranteeStatus, Outcome, Run, ZoneSeries};
 use super::simulated::Trial;
-use super::told::{can_write, tell};
+use super::told::{check_writable, report_outcome};
 use super::{file, shipped};
-use crate::sim::plant::Plant;
-use crate::sim::run::commit;
+use crate::sim::plant::InjectedBug;
+use crate::sim::run::build_commit;
 use crate::sim::trace::Trace;
 
 /// Makes an experiment, and says which promises held.
@@ -33,8 +33,8 @@ pub struct RunArgs {
     /// Path of an experiment file, or the name of a built-in experiment. Omit it to list the built-in experiments.
     experiment: Option<String>,
     /// Where to run the experiment.
-    #[arg(long, value_enum, default_value_t = On::Sim)]
-    on: On,
+    #[arg(long, value_enum, default_value_t = RunTarget::Sim)]
+    on: RunTarget,
     /// Random seed for the clients' operations. In the simulator, it determines the entire run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -53,7 +53,7 @@ pub struct RunArgs {
     show: bool,
     /// Inject a known bug, to verify that the experiment detects it (simulator only).
     #[arg(long)]
-    plant: Option<Plant>,
+    plant: Option<InjectedBug>,
     /// Path of the `kv-node` binary for `--on local`. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     node_bin: Option<PathBuf>,
@@ -75,7 +75,7 @@ pub struct CompareArgs {
 
 /// Where an experiment is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum On {
+enum RunTarget {
     /// In the deterministic simulator, in virtual time. The same seed reproduces the same run.
     Sim,
     /// On `kv-node` processes that are started on this machine for the experiment.
@@ -86,7 +86,7 @@ enum On {
     Docker,
 }
 
-impl On {
+impl RunTarget {
     const fn name(self) -> &'static str {
         match self {
             Self::Sim => "sim",
@@ -101,55 +101,57 @@ impl On {
 /// Implements `kv-chaos run`: runs an experiment and reports its outcome.
 pub fn run(args: &RunArgs) -> ExitCode {
     let Some(name) = &args.experiment else {
-        return list();
+        return list_builtin();
     };
-    let made = load(name).and_then(|experiment| {
+    let result = load_experiment(name).and_then(|experiment| {
         if args.show {
             print!("{}", experiment.text);
             return Ok(ExitCode::SUCCESS);
         }
-        can_write(args.report.as_deref())?;
+        check_writable(args.report.as_deref())?;
         #[cfg(feature = "local")]
         let experiment = match args.on {
-            On::Docker => super::real::fitted(&experiment)?,
-            On::Sim | On::Local => experiment,
+            RunTarget::Docker => super::real::adapt_to_containers(&experiment)?,
+            RunTarget::Sim | RunTarget::Local => experiment,
         };
-        let outcome = make(args, &experiment)?;
-        tell(&outcome, args.report.as_deref(), args.json)
+        let outcome = run_seeds(args, &experiment)?;
+        report_outcome(&outcome, args.report.as_deref(), args.json)
     });
-    made.unwrap_or_else(cannot)
+    result.unwrap_or_else(report_error)
 }
 
 /// Implements `kv-chaos compare`: combines saved outcomes into one report.
 pub fn compare(args: &CompareArgs) -> ExitCode {
-    let read = args.outcomes.iter().map(|path| read(path));
-    let joined = read.collect::<Result<Vec<_>, _>>().and_then(join);
-    let told = joined.and_then(|outcome| tell(&outcome, args.report.as_deref(), args.json));
-    told.unwrap_or_else(cannot)
+    let read = args.outcomes.iter().map(|path| read_outcome(path));
+    let merged = read.collect::<Result<Vec<_>, _>>().and_then(merge_outcomes);
+    let result =
+        merged.and_then(|outcome| report_outcome(&outcome, args.report.as_deref(), args.json));
+    result.unwrap_or_else(report_error)
 }
 
 /// Implements `kv-chaos heal`: stops the nodes and restores the containers that killed experiments
 /// left behind.
 #[cfg(feature = "local")]
 pub fn heal() -> ExitCode {
-    let healed = super::real::end_all().and_then(|ended| {
-        println!("stopped {ended} nodes left behind by earlier experiments");
-        if super::real::undo_left()? {
+    let healed = super::real::kill_all().and_then(|stopped| {
+        println!("stopped {stopped} nodes left behind by earlier experiments");
+        if super::real::restore_containers()? {
             println!("restored the containers to their state before the experiment");
         }
         Ok(ExitCode::SUCCESS)
     });
-    healed.unwrap_or_else(cannot)
+    healed.unwrap_or_else(report_error)
 }
 
-fn cannot(why: String) -> ExitCode {
-    eprintln!("error: {why}");
+fn report_error(message: String) -> ExitCode {
+    eprintln!("error: {message}");
     ExitCode::from(2)
 }
 
-fn list() -> ExitCode {
+fn list_builtin() -> ExitCode {
     for (name, text) in shipped::ALL {
-        let about = file::read(name, text).map_or_else(|bad| bad.to_string(), |found| found.about);
+        let about = file::parse(name, text)
+            .map_or_else(|error| error.to_string(), |experiment| experiment.about);
         println!("{name:24} {about}");
     }
     ExitCode::SUCCESS
@@ -157,16 +159,16 @@ fn list() -> ExitCode {
 
 /// Loads the experiment from the file `name`. If there is no such file, loads the built-in
 /// experiment of that name.
-fn load(name: &str) -> Result<Experiment, String> {
+fn load_experiment(name: &str) -> Result<Experiment, String> {
     let path = Path::new(name);
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
-        Err(error) => shipped::named(name).map(str::to_owned).ok_or_else(|| {
+        Err(error) => shipped::find_definition(name).map(str::to_owned).ok_or_else(|| {
             format!("cannot read {name}: {error}; it is not a built-in experiment either (list them with `kv-chaos run`)")
         })?,
     };
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-    file::read(&stem, &text).map_err(|bad| format!("{name}: {bad}"))
+    file::parse(&stem, &text).map_err(|invalid| format!("{name}: {invalid}"))
 }
 
 /// Runs the experiment with each seed and returns the outcome to report.
@@ -174,76 +176,78 @@ fn load(name: &str) -> Result<Experiment, String> {
 /// The result is the outcome of the first seed that broke a guarantee, otherwise of the first that
 /// did not exercise every required guarantee, otherwise of the first seed. The simulator runs one
 /// seed per CPU in parallel.
-fn make(args: &RunArgs, experiment: &Experiment) -> Result<Outcome, String> {
-    let at_once = match args.on {
-        On::Sim => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<Outcome, String> {
+    let parallelism = match args.on {
+        RunTarget::Sim => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         #[cfg(feature = "local")]
-        On::Local | On::Docker => 1,
+        RunTarget::Local | RunTarget::Docker => 1,
     };
-    let seeds: Vec<u64> = (args.seed..).take(count(args.seeds)).collect();
-    let mut told: Option<Outcome> = None;
-    for some in seeds.chunks(at_once) {
-        for outcome in make_some(args, experiment, some) {
+    let seeds: Vec<u64> = (args.seed..).take(seed_count(args.seeds)).collect();
+    let mut reported: Option<Outcome> = None;
+    for batch in seeds.chunks(parallelism) {
+        for outcome in run_in_parallel(args, experiment, batch) {
             let outcome = outcome?;
-            if outcome.verdict == Held::Broken {
+            if outcome.verdict == GuaranteeStatus::Broken {
                 return Ok(outcome);
             }
-            let is_less =
-                |than: &Outcome| than.verdict == Held::Held && outcome.verdict == Held::NotTried;
-            if told.as_ref().is_none_or(is_less) {
-                told = Some(outcome);
+            let is_worse_than = |other: &Outcome| {
+                other.verdict == GuaranteeStatus::Held
+                    && outcome.verdict == GuaranteeStatus::NotTried
+            };
+            if reported.as_ref().is_none_or(is_worse_than) {
+                reported = Some(outcome);
             }
         }
     }
-    told.ok_or_else(|| "no seed was run".to_owned())
+    reported.ok_or_else(|| "no seed was run".to_owned())
 }
 
-fn count(seeds: u64) -> usize {
+fn seed_count(seeds: u64) -> usize {
     usize::try_from(seeds.max(1)).unwrap_or(usize::MAX)
 }
 
-fn make_some(
+fn run_in_parallel(
     args: &RunArgs,
     experiment: &Experiment,
     seeds: &[u64],
 ) -> Vec<Result<Outcome, String>> {
     std::thread::scope(|scope| {
-        let made = seeds
+        let handles = seeds
             .iter()
-            .map(|seed| scope.spawn(|| make_once(args, experiment, *seed)));
-        let made: Vec<_> = made.collect();
-        let ended = made.into_iter().map(|one| {
+            .map(|seed| scope.spawn(|| run_seed(args, experiment, *seed)));
+        let handles: Vec<_> = handles.collect();
+        let results = handles.into_iter().map(|handle| {
             let panicked = |_panic| Err("the experiment panicked".to_owned());
-            one.join().unwrap_or_else(panicked)
+            handle.join().unwrap_or_else(panicked)
         });
-        ended.collect()
+        results.collect()
     })
 }
 
-fn make_once(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outcome, String> {
-    let planted = args.plant.map(Plant::bugs).unwrap_or_default();
+fn run_seed(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outcome, String> {
+    let injected_bugs = args.plant.map(InjectedBug::switches).unwrap_or_default();
     let keyspaces = experiment.keyspaces.iter();
     let runs = keyspaces.map(|keyspace| match args.on {
-        On::Sim => {
+        RunTarget::Sim => {
             let trial = Trial {
                 experiment,
                 keyspace,
                 seed,
-                planted,
+                injected_bugs,
             };
             Ok(trial.run(Trace::default()))
         }
         #[cfg(feature = "local")]
-        On::Local | On::Docker => {
+        RunTarget::Local | RunTarget::Docker => {
             let trial = super::real::Trial {
                 experiment,
                 keyspace,
                 seed,
             };
-            if args.on == On::Docker {
-                return trial.on_containers();
+            if args.on == RunTarget::Docker {
+                return trial.run_on_containers();
             }
-            trial.on_processes(args.node_bin.clone())
+            trial.run_on_processes(args.node_bin.clone())
         }
     });
     let runs = runs.collect::<Result<Vec<_>, String>>()?;
@@ -257,51 +261,54 @@ fn make_once(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outco
         on: on.to_owned(),
         seed,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        commit: commit(),
+        commit: build_commit(),
         repeat: format!(
             "kv-chaos run {name} --on {on} --seed {seed}{}",
             plant.unwrap_or_default()
         ),
         experiment: experiment.text.clone(),
-        verdict: Held::NotTried,
+        verdict: GuaranteeStatus::NotTried,
         runs,
     };
-    Ok(outcome.judged())
+    Ok(outcome.finalized())
 }
 
-fn read(path: &Path) -> Result<Outcome, String> {
-    let at = |why: String| format!("{}: {why}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| at(error.to_string()))?;
+fn read_outcome(path: &Path) -> Result<Outcome, String> {
+    let with_path = |message: String| format!("{}: {message}", path.display());
+    let text = std::fs::read_to_string(path).map_err(|error| with_path(error.to_string()))?;
     let mut outcome: Outcome = serde_json::from_str(&text).map_err(|error| {
-        at(format!(
+        with_path(format!(
             "the file does not contain the output of `kv-chaos run --json`: {error}"
         ))
     })?;
     if outcome.format > FORMAT {
-        return Err(at(
+        return Err(with_path(
             "the file was written by a newer release of kv-chaos; use that release to read it"
                 .to_owned(),
         ));
     }
     for run in &mut outcome.runs {
         let zones = std::mem::take(&mut run.zones).into_iter();
-        run.zones = zones.map(ZoneSeries::filled).collect();
+        run.zones = zones.map(ZoneSeries::with_legacy_outages).collect();
     }
     Ok(outcome)
 }
 
 /// Merges several outcomes into one that contains all their runs. Each run is labeled with the
 /// experiment name or backend that distinguishes it from the others.
-fn join(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
-    let names: Vec<String> = outcomes.iter().map(|one| one.name.clone()).collect();
-    let alike = names.iter().all(|name| Some(name) == names.first());
-    let places: BTreeSet<String> = outcomes.iter().map(|one| one.on.clone()).collect();
+fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
+    let names: Vec<String> = outcomes.iter().map(|result| result.name.clone()).collect();
+    let is_same_experiment = names.iter().all(|name| Some(name) == names.first());
+    let backends: BTreeSet<String> = outcomes.iter().map(|result| result.on.clone()).collect();
     let first = outcomes.first().cloned().ok_or("no results to compare")?;
-    let commands: Vec<String> = outcomes.iter().map(|one| one.repeat.clone()).collect();
+    let commands: Vec<String> = outcomes
+        .iter()
+        .map(|result| result.repeat.clone())
+        .collect();
     let mut runs: Vec<Run> = Vec::new();
     for outcome in outcomes {
         runs.extend(outcome.runs.into_iter().map(|run| Run {
-            label: match (alike, places.len()) {
+            label: match (is_same_experiment, backends.len()) {
                 (true, 0 | 1) => run.label,
                 (true, _) => format!("{} on {}", run.label, outcome.on),
                 (false, _) => format!("{}: {}", outcome.name, run.label),
@@ -309,12 +316,20 @@ fn join(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
             ..run
         }));
     }
-    let joined = Outcome {
-        name: if alike { first.name } else { names.join(", ") },
-        about: if alike { first.about } else { String::new() },
+    let merged = Outcome {
+        name: if is_same_experiment {
+            first.name
+        } else {
+            names.join(", ")
+        },
+        about: if is_same_experiment {
+            first.about
+        } else {
+            String::new()
+        },
         repeat: commands.join(" && "),
         runs,
         ..first
     };
-    Ok(joined.judged())
+    Ok(merged.finalized())
 }

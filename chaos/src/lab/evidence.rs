@@ -5,27 +5,27 @@
 //! guarantee holds either.
 
 use super::experiment::{Experiment, Keyspace};
-use super::outcome::{Held, Verdict};
-use super::promise::Promise;
-use super::tried::Tried;
+use super::outcome::{GuaranteeStatus, Verdict};
+use super::promise::Guarantee;
+use super::tried::RecordedOp;
 
 /// The period in which operations count as evidence: from the start of the first fault to the end
 /// of the last. Without faults, it is the entire run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct During {
+pub(super) struct FaultPeriod {
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
-    is_calm: bool,
+    is_fault_free: bool,
 }
 
-impl During {
+impl FaultPeriod {
     /// Returns the fault period of an experiment whose load started at `begin_ns`.
-    pub(super) fn of(experiment: &Experiment, begin_ns: u64) -> Self {
-        let (from_ms, to_ms) = experiment.faulty_ms();
+    pub(super) fn new(experiment: &Experiment, begin_ns: u64) -> Self {
+        let (from_ms, to_ms) = experiment.fault_period_ms();
         Self {
             from_ns: begin_ns + from_ms * 1_000_000,
             to_ns: begin_ns + to_ms * 1_000_000,
-            is_calm: experiment.faults.is_empty(),
+            is_fault_free: experiment.faults.is_empty(),
         }
     }
 
@@ -36,17 +36,17 @@ impl During {
 
     /// Counts the operations and transactions that succeeded within the period: the writes if
     /// `is_write` is true, otherwise the reads.
-    pub(super) fn succeeded(self, operations: &[Tried], is_write: bool) -> usize {
-        let samples = operations.iter().map(|one| &one.sample);
-        let counts = samples.filter(|one| {
-            let is_meant = one.is_write == is_write && one.error.is_none();
-            is_meant && self.covers(one.call_ns, Some(one.return_ns))
+    pub(super) fn count_successes(self, operations: &[RecordedOp], is_write: bool) -> usize {
+        let samples = operations.iter().map(|op| &op.sample);
+        let matching = samples.filter(|op| {
+            let is_match = op.is_write == is_write && op.error.is_none();
+            is_match && self.covers(op.call_ns, Some(op.return_ns))
         });
-        counts.count()
+        matching.count()
     }
 
-    const fn told(self) -> &'static str {
-        if self.is_calm {
+    const fn describe(self) -> &'static str {
+        if self.is_fault_free {
             "during the run, which had no faults"
         } else {
             "during the fault period"
@@ -56,62 +56,67 @@ impl During {
 
 /// The number and kind of operations that could have revealed a violation of a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct Coverage {
     pub(super) count: usize,
     /// A description of the operations for the report, such as "acknowledged writes".
-    pub(super) what: &'static str,
+    pub(super) description: &'static str,
 }
 
 /// The status of one guarantee in a run, with the reason and any counterexample.
 #[derive(Debug)]
-pub(super) struct Said {
-    held: Held,
-    why: String,
-    proof: Vec<String>,
+pub(super) struct Assessment {
+    status: GuaranteeStatus,
+    reason: String,
+    counterexample: Vec<String>,
 }
 
-impl Said {
+impl Assessment {
     /// Assesses a guarantee for which no violation was found: it held if at least one operation
     /// exercised it, and was not tried otherwise.
-    pub(super) fn held(during: During, shown: &Shown) -> Self {
-        let Shown { count, what } = shown;
-        let (held, number) = match count {
-            0 => (Held::NotTried, "no".to_owned()),
-            _ => (Held::Held, count.to_string()),
+    pub(super) fn from_coverage(period: FaultPeriod, coverage: &Coverage) -> Self {
+        let Coverage { count, description } = coverage;
+        let (status, number) = match count {
+            0 => (GuaranteeStatus::NotTried, "no".to_owned()),
+            _ => (GuaranteeStatus::Held, count.to_string()),
         };
         Self {
-            held,
-            why: format!("{number} {what} {}", during.told()),
-            proof: Vec::new(),
+            status,
+            reason: format!("{number} {description} {}", period.describe()),
+            counterexample: Vec::new(),
         }
     }
 
-    pub(super) const fn untried(why: String) -> Self {
+    pub(super) const fn not_tried(reason: String) -> Self {
         Self {
-            held: Held::NotTried,
-            why,
-            proof: Vec::new(),
+            status: GuaranteeStatus::NotTried,
+            reason,
+            counterexample: Vec::new(),
         }
     }
 
-    pub(super) const fn broken(why: String, proof: Vec<String>) -> Self {
+    pub(super) const fn broken(reason: String, counterexample: Vec<String>) -> Self {
         Self {
-            held: Held::Broken,
-            why,
-            proof,
+            status: GuaranteeStatus::Broken,
+            reason,
+            counterexample,
         }
     }
 
     /// Converts the assessment to a verdict for the report. `is_required` means that the exit code
     /// depends on this guarantee being exercised.
-    pub(super) fn of(self, promise: Promise, keyspace: &Keyspace, asked: bool) -> Verdict {
+    pub(super) fn into_verdict(
+        self,
+        guarantee: Guarantee,
+        keyspace: &Keyspace,
+        is_required: bool,
+    ) -> Verdict {
         Verdict {
-            promise: promise.name().to_owned(),
-            says: promise.says(keyspace.policy.mode).to_owned(),
-            verdict: self.held,
-            asked: Some(asked),
-            why: self.why,
-            proof: self.proof,
+            promise: guarantee.name().to_owned(),
+            says: guarantee.statement(keyspace.policy.mode).to_owned(),
+            verdict: self.status,
+            asked: Some(is_required),
+            why: self.reason,
+            proof: self.counterexample,
             repeat: None,
         }
     }
@@ -120,20 +125,20 @@ impl Said {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::file::read;
+    use crate::lab::file::parse;
 
-    fn during(faults: &str) -> During {
+    fn fault_period(faults: &str) -> FaultPeriod {
         let text = format!("about = \"\"\nlength = \"30s\"\n{faults}");
-        During::of(&read("", &text).unwrap(), 0)
+        FaultPeriod::new(&parse("", &text).unwrap(), 0)
     }
 
     const CUT: &str = "[[fault]]\nat = \"5s\"\ncut = [\"a\"]\nfor = \"5s\"\n";
     const CLOCK: &str = "[[fault]]\nat = \"8s\"\nclock = \"a1\"\nby = \"+1h\"\n";
 
     #[test]
-    fn what_was_asked_before_the_first_fault_or_answered_after_the_last_shows_nothing() {
+    fn period_covers_only_operations_that_start_and_end_within_it() {
         let second = 1_000_000_000;
-        let cut = during(CUT);
+        let cut = fault_period(CUT);
         assert!(cut.covers(5 * second, Some(10 * second)));
         assert!(!cut.covers(5 * second - 1, Some(6 * second)));
         assert!(!cut.covers(9 * second, Some(10 * second + 1)));
@@ -141,17 +146,20 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_lasts_as_long_as_the_load_and_so_does_a_load_without_faults() {
+    fn period_lasts_until_the_end_after_a_clock_fault_or_without_faults() {
         let second = 1_000_000_000;
-        let both = during(&format!("{CUT}{CLOCK}"));
+        let both = fault_period(&format!("{CUT}{CLOCK}"));
         assert_eq!((both.from_ns, both.to_ns), (5 * second, 30 * second));
-        let none = during("");
+        let none = fault_period("");
         assert_eq!((none.from_ns, none.to_ns), (0, 30 * second));
-        let shown = Shown {
+        let coverage = Coverage {
             count: 2,
-            what: "reads",
+            description: "reads",
         };
-        let said = Said::held(none, &shown);
-        assert_eq!(said.why, "2 reads during the run, which had no faults");
+        let assessment = Assessment::from_coverage(none, &coverage);
+        assert_eq!(
+            assessment.reason,
+            "2 reads during the run, which had no faults"
+        );
     }
 }

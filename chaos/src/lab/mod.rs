@@ -38,30 +38,32 @@ pub use command::{CompareArgs, RunArgs, compare, run};
 
 use experiment::{Experiment, Keyspace};
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
-use outcome::{FaultTold, Run};
+use outcome::{FaultSummary, Run};
 
 /// Returns a `Run` with only the fields that are known before the experiment starts.
-fn run_of(experiment: &Experiment, keyspace: &Keyspace) -> Run {
-    let place = &experiment.place;
-    let names = |zones: Vec<usize>| {
-        let names = zones.into_iter().filter_map(|zone| place.zones.get(zone));
-        names.cloned().collect()
+fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
+    let topology = &experiment.topology;
+    let zone_names = |zones: Vec<usize>| {
+        let zone_names = zones
+            .into_iter()
+            .filter_map(|zone| topology.zones.get(zone));
+        zone_names.cloned().collect()
     };
-    let faults = experiment.faults.iter().map(|fault| FaultTold {
-        what: fault.told(place),
+    let faults = experiment.faults.iter().map(|fault| FaultSummary {
+        what: fault.describe(topology),
         from_ms: fault.at_ms,
         to_ms: fault.at_ms + fault.for_ms,
-        zones: names(fault.zones(place)),
+        zones: zone_names(fault.affected_zones(topology)),
     });
     let load = &experiment.load;
     Run {
         label: keyspace.label.clone(),
         mode: keyspace.policy.mode.name().to_owned(),
-        settings: settings(experiment, keyspace),
+        settings: describe_settings(experiment, keyspace),
         load: format!(
             "in each zone, {} clients run single-key operations and {} clients run {}",
             load.clients,
-            load.transactors,
+            load.txn_clients,
             if load.is_bank {
                 "bank transfers"
             } else {
@@ -75,12 +77,12 @@ fn run_of(experiment: &Experiment, keyspace: &Keyspace) -> Run {
     }
 }
 
-fn settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
+fn describe_settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
     let policy = &keyspace.policy;
     let home = policy
         .home
         .map(|home| usize::from(home.0).saturating_sub(1));
-    let home = home.and_then(|home| experiment.place.zones.get(home));
+    let home = home.and_then(|home| experiment.topology.zones.get(home));
     let mut settings = vec![policy.mode.name().to_owned()];
     if policy.mode == Mode::Sync {
         let all = policy.ack == Ack::All;

@@ -9,33 +9,35 @@ use std::ops::Range;
 
 use meridian_core::catalog::Mode;
 
-use super::experiment::{Deed, Experiment, Fault, Keyspace, Place, Whom};
-use super::tried::Tried;
+use super::experiment::{ClusterTopology, Experiment, Fault, FaultTarget, FaultType, Keyspace};
+use super::tried::RecordedOp;
 
 /// The interval at which the fault schedule is sampled.
 const STEP_MS: usize = 50;
 
 /// Returns the longest period of acknowledged writes that were stored only in their own zone. The
 /// load started at `begin_ns`.
-pub(super) fn longest_ms(
+pub(super) fn longest_period_ms(
     experiment: &Experiment,
     keyspace: &Keyspace,
-    operations: &[Tried],
+    operations: &[RecordedOp],
     begin_ns: u64,
 ) -> u64 {
     let at_ms = |ns: u64| ns.saturating_sub(begin_ns) / 1_000_000;
-    let of_zone = |zone: usize| {
-        let samples = operations.iter().map(|one| &one.sample);
+    let longest_in_zone = |zone: usize| {
+        let samples = operations.iter().map(|op| &op.sample);
         let acknowledged =
-            samples.filter(|one| one.zone == zone && one.is_write && one.error.is_none());
+            samples.filter(|op| op.zone == zone && op.is_write && op.error.is_none());
         let writes: Vec<(u64, u64)> = acknowledged
-            .map(|one| (at_ms(one.call_ns), at_ms(one.return_ns)))
+            .map(|op| (at_ms(op.call_ns), at_ms(op.return_ns)))
             .collect();
-        let alone = times_alone(experiment, zone).into_iter();
-        alone.map(move |time| stretch_ms(&writes, &time)).max()
+        let isolated = isolated_periods(experiment, zone).into_iter();
+        isolated
+            .map(move |period| write_span_ms(&writes, &period))
+            .max()
     };
-    let zones = 0..experiment.place.zones.len();
-    match zones.filter_map(of_zone).max().unwrap_or(0) {
+    let zones = 0..experiment.topology.zones.len();
+    match zones.filter_map(longest_in_zone).max().unwrap_or(0) {
         0 => 0,
         // A mirror may already be one snapshot interval behind when the partition starts.
         ms if keyspace.policy.mode == Mode::Snapshot => ms + keyspace.policy.interval_ms,
@@ -45,85 +47,91 @@ pub(super) fn longest_ms(
 
 /// Returns the time from the first call to the last acknowledgment, among the writes that were both
 /// called and acknowledged within `period`.
-fn stretch_ms(writes: &[(u64, u64)], time: &Range<u64>) -> u64 {
-    let meant = writes
+fn write_span_ms(writes: &[(u64, u64)], period: &Range<u64>) -> u64 {
+    let in_period = writes
         .iter()
-        .filter(|(call, told)| time.contains(call) && time.contains(told));
-    let first = meant.clone().map(|(call, _)| *call).min();
-    let last = meant.map(|(_, told)| *told).max();
+        .filter(|(call, ack)| period.contains(call) && period.contains(ack));
+    let first = in_period.clone().map(|(call, _)| *call).min();
+    let last = in_period.map(|(_, ack)| *ack).max();
     first
         .zip(last)
         .map_or(0, |(first, last)| last.saturating_sub(first))
 }
 
 /// Returns the periods in which no message from `zone` reaches any other zone.
-fn times_alone(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
+fn isolated_periods(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
     let Experiment {
-        place,
+        topology,
         faults,
         length_ms,
         ..
     } = experiment;
-    let others = || (0..place.zones.len()).filter(|other| *other != zone);
-    let is_alone = |at_ms: &u64| {
-        let is_missed = |other| {
+    let others = || (0..topology.zones.len()).filter(|other| *other != zone);
+    let is_isolated = |at_ms: &u64| {
+        let is_unreachable = |other| {
             let mut faults = faults.iter();
-            faults.any(|fault| parts(fault, place, zone, other, *at_ms))
+            faults.any(|fault| blocks_link(fault, topology, zone, other, *at_ms))
         };
-        others().count() > 0 && others().all(is_missed)
+        others().count() > 0 && others().all(is_unreachable)
     };
-    let mut times: Vec<Range<u64>> = Vec::new();
-    for at_ms in (0..*length_ms).step_by(STEP_MS).filter(is_alone) {
+    let mut periods: Vec<Range<u64>> = Vec::new();
+    for at_ms in (0..*length_ms).step_by(STEP_MS).filter(is_isolated) {
         let end = at_ms + u64::try_from(STEP_MS).unwrap_or(0);
-        match times.last_mut() {
+        match periods.last_mut() {
             Some(last) if last.end == at_ms => last.end = end,
-            Some(_) | None => times.push(at_ms..end),
+            Some(_) | None => periods.push(at_ms..end),
         }
     }
-    times
+    periods
 }
 
 /// Returns whether `fault` keeps the messages of zone `from` from reaching zone `to` at the time
 /// `at_ms`.
-fn parts(fault: &Fault, place: &Place, from: usize, to: usize, at_ms: u64) -> bool {
+fn blocks_link(
+    fault: &Fault,
+    topology: &ClusterTopology,
+    from: usize,
+    to: usize,
+    at_ms: u64,
+) -> bool {
     let Some(since_ms) = at_ms.checked_sub(fault.at_ms) else {
         return false;
     };
-    let parts = match &fault.deed {
-        Deed::Cut(links, None) => links.contains(&(from, to)),
-        Deed::Cut(links, Some(each_ms)) => {
-            links.contains(&(from, to)) && (since_ms / each_ms.max(&1)).is_multiple_of(2)
+    let is_blocked = match &fault.kind {
+        FaultType::Cut(links, None) => links.contains(&(from, to)),
+        FaultType::Cut(links, Some(flap_ms)) => {
+            links.contains(&(from, to)) && (since_ms / flap_ms.max(&1)).is_multiple_of(2)
         }
-        Deed::Kill(Whom::Nodes(nodes))
-        | Deed::Pause(Whom::Nodes(nodes))
-        | Deed::LoseDisk(Whom::Nodes(nodes)) => {
-            place.nodes_of(to).all(|node| nodes.contains(&node))
+        FaultType::Kill(FaultTarget::Nodes(nodes))
+        | FaultType::Pause(FaultTarget::Nodes(nodes))
+        | FaultType::LoseDisk(FaultTarget::Nodes(nodes)) => {
+            topology.zone_nodes(to).all(|node| nodes.contains(&node))
         }
-        Deed::Kill(Whom::Leader)
-        | Deed::Pause(Whom::Leader)
-        | Deed::LoseDisk(Whom::Leader)
-        | Deed::Loss(_)
-        | Deed::Slow(..)
-        | Deed::Restart(_)
-        | Deed::FillDisk(_)
-        | Deed::SetClock(..)
-        | Deed::Alter(_)
-        | Deed::Promote(_) => false,
+        FaultType::Kill(FaultTarget::Leader)
+        | FaultType::Pause(FaultTarget::Leader)
+        | FaultType::LoseDisk(FaultTarget::Leader)
+        | FaultType::Loss(_)
+        | FaultType::Slow(..)
+        | FaultType::Restart(_)
+        | FaultType::FillDisk(_)
+        | FaultType::SetClock(..)
+        | FaultType::Alter(_)
+        | FaultType::Promote(_) => false,
     };
-    parts && since_ms < fault.for_ms
+    is_blocked && since_ms < fault.for_ms
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::histories::samples::Sample;
-    use crate::lab::file::read;
+    use crate::lab::file::parse;
 
     /// Returns the longest unreplicated period under `faults`, if `zone` acknowledges one write
     /// every 100 ms for 20 s.
-    fn longest_of(zone: usize, faults: &str) -> u64 {
+    fn unreplicated_ms(zone: usize, faults: &str) -> u64 {
         let text = format!("about = \"\"\nlength = \"20s\"\n{faults}");
-        let write = |n: u64| Tried {
+        let write = |n: u64| RecordedOp {
             kind: None,
             sample: Sample {
                 zone,
@@ -134,37 +142,37 @@ mod tests {
                 conflict: false,
             },
         };
-        let writes: Vec<Tried> = (0..200).map(write).collect();
-        let experiment = read("", &text).unwrap();
-        longest_ms(&experiment, &experiment.keyspaces[0], &writes, 0)
+        let writes: Vec<RecordedOp> = (0..200).map(write).collect();
+        let experiment = parse("", &text).unwrap();
+        longest_period_ms(&experiment, &experiment.keyspaces[0], &writes, 0)
     }
 
     #[test]
-    fn what_a_zone_takes_while_it_is_cut_off_stands_there_alone() {
+    fn writes_in_an_isolated_zone_are_unreplicated() {
         let cut = "[[fault]]\nat = \"5s\"\ncut = [\"a\"]\nfor = \"10s\"";
-        assert_eq!(longest_of(0, cut), 9_901);
-        assert_eq!(longest_of(1, cut), 0, "b and c have each other");
-        assert_eq!(longest_of(0, ""), 0);
+        assert_eq!(unreplicated_ms(0, cut), 9_901);
+        assert_eq!(unreplicated_ms(1, cut), 0, "b and c have each other");
+        assert_eq!(unreplicated_ms(0, ""), 0);
     }
 
     #[test]
-    fn a_zone_that_reaches_one_other_is_not_alone() {
+    fn zone_that_reaches_another_zone_is_not_isolated() {
         let cut = "[[fault]]\nat = \"5s\"\ncut = [\"a\", \"b\"]\nfor = \"10s\"";
-        assert_eq!(longest_of(0, cut), 0);
+        assert_eq!(unreplicated_ms(0, cut), 0);
         let killed = format!("{cut}\n[[fault]]\nat = \"8s\"\nkill = \"c\"\nfor = \"2s\"");
-        assert_eq!(longest_of(0, &killed), 1_901, "until c is back");
+        assert_eq!(unreplicated_ms(0, &killed), 1_901, "until c is back");
     }
 
     #[test]
-    fn mirrors_lack_an_interval_more() {
+    fn snapshot_mode_adds_one_interval() {
         let home = "[[keyspace]]\nmode = \"snapshot\"\ninterval = \"500ms\"";
         let cut = "[[fault]]\nat = \"5s\"\ncut = [\"a\"]\nfor = \"10s\"";
-        assert_eq!(longest_of(0, &format!("{home}\n{cut}")), 10_401);
+        assert_eq!(unreplicated_ms(0, &format!("{home}\n{cut}")), 10_401);
     }
 
     #[test]
-    fn links_that_come_and_go_take_the_writes_along_each_time() {
+    fn flapping_link_replicates_writes_each_time_it_is_up() {
         let flap = "[[fault]]\nat = \"5s\"\ncut = [\"a\"]\nflap = \"1s\"\nfor = \"10s\"";
-        assert_eq!(longest_of(0, flap), 901);
+        assert_eq!(unreplicated_ms(0, flap), 901);
     }
 }

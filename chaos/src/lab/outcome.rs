@@ -34,7 +34,7 @@ pub struct Outcome {
     /// The overall verdict. It is `Held` if, in every keyspace, all required guarantees were
     /// exercised and held.
     #[serde(default)]
-    pub verdict: Held,
+    pub verdict: GuaranteeStatus,
     /// The results for each keyspace.
     pub runs: Vec<Run>,
 }
@@ -66,7 +66,7 @@ pub struct Run {
     #[serde(default)]
     pub keys_in_conflict: Option<u64>,
     /// The faults that were injected.
-    pub faults: Vec<FaultTold>,
+    pub faults: Vec<FaultSummary>,
     /// The verdict for each guarantee.
     pub verdicts: Vec<Verdict>,
     /// The metrics of each zone over time.
@@ -75,7 +75,7 @@ pub struct Run {
 
 /// An injected fault, as the report displays it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct FaultTold {
+pub struct FaultSummary {
     /// A human-readable description of the fault.
     pub what: String,
     /// The start time of the fault.
@@ -88,7 +88,7 @@ pub struct FaultTold {
 
 /// Whether a guarantee held in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Held {
+pub enum GuaranteeStatus {
     /// The run exercised the guarantee and found no violation.
     #[serde(rename = "held")]
     Held,
@@ -109,7 +109,7 @@ pub struct Verdict {
     /// The statement of the guarantee, as one sentence.
     pub says: String,
     /// Whether the guarantee held.
-    pub verdict: Held,
+    pub verdict: GuaranteeStatus,
     /// Whether the experiment requires the guarantee, in which case the exit code depends on it.
     /// `None` in the output of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -124,7 +124,7 @@ pub struct Verdict {
 
 /// A kind of client operation. In the same zone, one kind may fail while another succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Kind {
+pub enum OpKind {
     /// Puts and deletes.
     #[serde(rename = "writes")]
     Writes,
@@ -143,9 +143,9 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outages {
     /// The kind of operation.
-    pub of: Kind,
+    pub of: OpKind,
     /// The outages in chronological order. Empty if the zone served this kind throughout the run.
-    pub times: Vec<Gap>,
+    pub times: Vec<Interval>,
 }
 
 /// The metrics of one zone over time.
@@ -154,9 +154,9 @@ pub struct ZoneSeries {
     /// The name of the zone.
     pub zone: String,
     /// The writes of the zone's clients.
-    pub writes: KindSeries,
+    pub writes: OpSeries,
     /// The reads of the zone's clients.
-    pub reads: KindSeries,
+    pub reads: OpSeries,
     /// The outages, with one entry for each kind of operation that the zone's clients sent.
     #[serde(default)]
     pub outages: Vec<Outages>,
@@ -169,7 +169,7 @@ pub struct ZoneSeries {
 
 /// The metrics of a zone's reads, or of its writes, over time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct KindSeries {
+pub struct OpSeries {
     /// The number of operations that succeeded.
     pub ok: Vec<u64>,
     /// The median latency of the successful operations.
@@ -180,26 +180,26 @@ pub struct KindSeries {
     pub errors: std::collections::BTreeMap<String, Vec<u64>>,
     /// The longest outage; for reads, the longest at any read level. [`ZoneSeries::outages`] lists
     /// all outages.
-    pub longest_gap: Option<Gap>,
+    pub longest_gap: Option<Interval>,
 }
 
 /// A period of time, such as an outage as the `outages` module defines it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
+pub struct Interval {
     /// The start time.
     pub from_ms: u64,
     /// The end time. For an outage that did not end earlier, this is the end of the run.
     pub to_ms: u64,
 }
 
-impl Gap {
+impl Interval {
     /// Returns the length of the interval.
-    pub const fn ms(self) -> u64 {
+    pub const fn duration_ms(self) -> u64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
 }
 
-impl Kind {
+impl OpKind {
     /// Returns the name that the JSON output uses for this kind.
     pub const fn name(self) -> &'static str {
         match self {
@@ -213,28 +213,33 @@ impl Kind {
 
 impl Outages {
     /// Returns the longest outage, if there is any.
-    pub fn longest(&self) -> Option<Gap> {
-        self.times.iter().copied().max_by_key(|one| one.ms())
+    pub fn longest(&self) -> Option<Interval> {
+        self.times
+            .iter()
+            .copied()
+            .max_by_key(|outage| outage.duration_ms())
     }
 }
 
 impl ZoneSeries {
     /// Returns the outages of `kind`, or `None` if the zone's clients sent no such operation.
-    pub fn outages_of(&self, kind: Kind) -> Option<&Outages> {
-        self.outages.iter().find(|one| one.of == kind)
+    pub fn outages_of(&self, kind: OpKind) -> Option<&Outages> {
+        self.outages.iter().find(|outages| outages.of == kind)
     }
 
     /// Fills in `outages` for the output of older releases. These recorded only the longest period
     /// without a successful write, and the longest without a successful read.
     #[must_use]
-    pub fn filled(mut self) -> Self {
+    pub fn with_legacy_outages(mut self) -> Self {
         if self.outages.is_empty() {
-            let told = [
-                (Kind::Writes, &self.writes),
-                (Kind::Linearizable, &self.reads),
+            let by_kind = [
+                (OpKind::Writes, &self.writes),
+                (OpKind::Linearizable, &self.reads),
             ];
-            let asked = told.into_iter().filter(|(_, series)| series.was_asked());
-            let outages = asked.map(|(of, series)| Outages {
+            let active = by_kind
+                .into_iter()
+                .filter(|(_, series)| series.has_operations());
+            let outages = active.map(|(of, series)| Outages {
                 of,
                 times: series.longest_gap.into_iter().collect(),
             });
@@ -244,8 +249,8 @@ impl ZoneSeries {
     }
 }
 
-impl KindSeries {
-    fn was_asked(&self) -> bool {
+impl OpSeries {
+    fn has_operations(&self) -> bool {
         !self.errors.is_empty() || self.ok.iter().any(|count| *count > 0)
     }
 }
@@ -254,13 +259,13 @@ impl Outcome {
     /// Returns this outcome with the overall verdict and the summary sentence of each run filled
     /// in.
     #[must_use]
-    pub fn judged(mut self) -> Self {
-        let each: Vec<Held> = self.runs.iter().map(Run::verdict).collect();
+    pub fn finalized(mut self) -> Self {
+        let statuses: Vec<GuaranteeStatus> = self.runs.iter().map(Run::verdict).collect();
         for run in &mut self.runs {
-            run.summary = summary::of(run);
+            run.summary = summary::summarize(run);
         }
         Self {
-            verdict: Held::of_all(&each),
+            verdict: GuaranteeStatus::combine(&statuses),
             ..self
         }
     }
@@ -269,39 +274,42 @@ impl Outcome {
 impl Run {
     /// Returns the combined verdict of all required guarantees. A broken guarantee counts even if
     /// it is not required.
-    pub fn verdict(&self) -> Held {
-        let counts = |one: &&Verdict| one.is_asked() || one.verdict == Held::Broken;
-        let each: Vec<Held> = self
+    pub fn verdict(&self) -> GuaranteeStatus {
+        let is_relevant =
+            |result: &&Verdict| result.is_required() || result.verdict == GuaranteeStatus::Broken;
+        let statuses: Vec<GuaranteeStatus> = self
             .verdicts
             .iter()
-            .filter(counts)
-            .map(|one| one.verdict)
+            .filter(is_relevant)
+            .map(|result| result.verdict)
             .collect();
-        Held::of_all(&each)
+        GuaranteeStatus::combine(&statuses)
     }
 
     /// Returns the verdicts of the required guarantees that were not exercised.
-    pub fn untried(&self) -> impl Iterator<Item = &Verdict> {
+    pub fn unexercised(&self) -> impl Iterator<Item = &Verdict> {
         let verdicts = self.verdicts.iter();
-        verdicts.filter(|one| one.is_asked() && one.verdict == Held::NotTried)
+        verdicts
+            .filter(|result| result.is_required() && result.verdict == GuaranteeStatus::NotTried)
     }
 }
 
 impl Verdict {
     /// Returns whether the guarantee is required. In the output of older releases, every guarantee
     /// that held or was broken counts as required.
-    fn is_asked(&self) -> bool {
-        self.asked.unwrap_or(self.verdict != Held::NotTried)
+    fn is_required(&self) -> bool {
+        self.asked
+            .unwrap_or(self.verdict != GuaranteeStatus::NotTried)
     }
 }
 
-impl Held {
+impl GuaranteeStatus {
     /// Combines several statuses: `Broken` if any is broken, `Held` if there is at least one and
     /// all held, and `NotTried` otherwise.
-    fn of_all(each: &[Self]) -> Self {
-        if each.contains(&Self::Broken) {
+    fn combine(statuses: &[Self]) -> Self {
+        if statuses.contains(&Self::Broken) {
             Self::Broken
-        } else if each.is_empty() || each.contains(&Self::NotTried) {
+        } else if statuses.is_empty() || statuses.contains(&Self::NotTried) {
             Self::NotTried
         } else {
             Self::Held
@@ -313,10 +321,10 @@ impl Held {
 mod tests {
     use super::*;
 
-    fn whole(verdicts: &[(Held, Option<bool>)]) -> Held {
-        let verdict = |(verdict, asked): &(Held, Option<bool>)| Verdict {
+    fn overall_verdict(verdicts: &[(GuaranteeStatus, Option<bool>)]) -> GuaranteeStatus {
+        let verdict = |(verdict, required): &(GuaranteeStatus, Option<bool>)| Verdict {
             verdict: *verdict,
-            asked: *asked,
+            asked: *required,
             ..Verdict::default()
         };
         let run = Run {
@@ -327,39 +335,48 @@ mod tests {
     }
 
     #[test]
-    fn an_older_release_has_told_the_longest_outage_of_what_was_asked() {
-        let gap = Gap {
+    fn longest_gap_from_an_older_release_becomes_an_outage() {
+        let gap = Interval {
             from_ms: 5_000,
             to_ms: 9_000,
         };
-        let writes = KindSeries {
+        let writes = OpSeries {
             ok: vec![3, 0, 4],
             longest_gap: Some(gap),
-            ..KindSeries::default()
+            ..OpSeries::default()
         };
         let zone = ZoneSeries {
             writes,
             ..ZoneSeries::default()
         };
-        let told = zone.filled().outages;
+        let outages = zone.with_legacy_outages().outages;
         let expected = Outages {
-            of: Kind::Writes,
+            of: OpKind::Writes,
             times: vec![gap],
         };
-        assert_eq!(told, [expected]);
+        assert_eq!(outages, [expected]);
     }
 
     #[test]
-    fn the_whole_holds_if_all_that_is_asked_for_was_tried_and_held() {
-        use Held::{Broken, Held as Kept, NotTried};
-        let (asked, beside) = (Some(true), Some(false));
-        assert_eq!(whole(&[(Kept, asked), (NotTried, beside)]), Kept);
-        assert_eq!(whole(&[(Kept, asked), (NotTried, asked)]), NotTried);
-        assert_eq!(whole(&[(NotTried, asked), (Broken, beside)]), Broken);
-        assert_eq!(whole(&[]), NotTried, "nothing is asked for");
+    fn run_holds_if_every_required_guarantee_was_exercised_and_held() {
+        use GuaranteeStatus::{Broken, Held, NotTried};
+        let (required, optional) = (Some(true), Some(false));
         assert_eq!(
-            whole(&[(Kept, None), (NotTried, None)]),
-            Kept,
+            overall_verdict(&[(Held, required), (NotTried, optional)]),
+            Held
+        );
+        assert_eq!(
+            overall_verdict(&[(Held, required), (NotTried, required)]),
+            NotTried
+        );
+        assert_eq!(
+            overall_verdict(&[(NotTried, required), (Broken, optional)]),
+            Broken
+        );
+        assert_eq!(overall_verdict(&[]), NotTried, "nothing is asked for");
+        assert_eq!(
+            overall_verdict(&[(Held, None), (NotTried, None)]),
+            Held,
             "as older releases say it"
         );
     }

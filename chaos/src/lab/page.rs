@@ -2,23 +2,21 @@
 
 use super::outcome::Outcome;
 
-const PAGE: &str = include_str!("page.html");
+const TEMPLATE: &str = include_str!("page.html");
 
 /// The report reuses the chart code of the web console.
 const CHART_SCRIPT: &str = include_str!("../../../node/src/console/page/chart.js");
 const CHART_STYLE: &str = include_str!("../../../node/src/console/page/chart.css");
 
 /// The placeholder in the template that is replaced by the outcome.
-const PLACE: &str = "__DATA__";
+const DATA_PLACEHOLDER: &str = "__DATA__";
 
 /// Renders the HTML report. The outcome is embedded as JSON in a script element, so `<`, the only
 /// character that could end the element, is escaped.
-pub(super) fn html(outcome: &Outcome) -> Result<String, serde_json::Error> {
+pub(super) fn render(outcome: &Outcome) -> Result<String, serde_json::Error> {
     let data = serde_json::to_string(outcome)?.replace('<', "\\u003c");
-    let page = PAGE.replacen("__CHART_STYLE__", CHART_STYLE, 1).replacen(
-        "__CHART_SCRIPT__",
-        CHART_SCRIPT,
-        1,
-    );
-    Ok(page.replacen(PLACE, &data, 1))
+    let page = TEMPLATE
+        .replacen("__CHART_STYLE__", CHART_STYLE, 1)
+        .replacen("__CHART_SCRIPT__", CHART_SCRIPT, 1);
+    Ok(page.replacen(DATA_PLACEHOLDER, &data, 1))
 }

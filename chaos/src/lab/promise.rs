@@ -7,7 +7,7 @@ use meridian_core::catalog::Mode;
 
 /// A guarantee that an experiment can check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
+pub enum Guarantee {
     /// No acknowledged write is lost.
     Durable,
     /// Reads return every conflicting version, and none that was replaced.
@@ -36,7 +36,7 @@ pub enum Promise {
     Recovers,
 }
 
-impl Promise {
+impl Guarantee {
     /// All guarantees, in the order in which reports list them.
     pub const ALL: [Self; 13] = [
         Self::Durable,
@@ -74,7 +74,7 @@ impl Promise {
     }
 
     /// Returns a sentence that states the guarantee for a keyspace in `mode`.
-    pub const fn says(self, mode: Mode) -> &'static str {
+    pub const fn statement(self, mode: Mode) -> &'static str {
         match (self, mode) {
             (Self::Durable, _) => "No acknowledged write is lost.",
             (Self::Siblings, _) => {
@@ -116,7 +116,7 @@ impl Promise {
     }
 
     /// Returns a phrase that describes a violation of the guarantee.
-    pub const fn broken(self) -> &'static str {
+    pub const fn describe_violation(self) -> &'static str {
         match self {
             Self::Durable => "acknowledged writes were lost",
             Self::Siblings => "reads missed conflicting values or returned replaced ones",
@@ -137,14 +137,16 @@ impl Promise {
     }
 
     /// Returns the guarantee with this name, if there is one.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|promise| promise.name() == name)
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|guarantee| guarantee.name() == name)
     }
 
     /// Returns the guarantees that a keyspace in `mode` provides.
-    pub fn of(mode: Mode) -> Vec<Self> {
+    pub fn for_mode(mode: Mode) -> Vec<Self> {
         let all = Self::ALL.into_iter();
-        all.filter(|promise| match promise {
+        all.filter(|guarantee| match guarantee {
             Self::Mirrors => mode == Mode::Snapshot,
             Self::Receipts => mode == Mode::Sync,
             Self::Sessions | Self::Staleness => mode != Mode::Snapshot,
@@ -163,7 +165,7 @@ impl Promise {
 
     /// Returns the guarantee that is broken when the simulator's checker `check` reports a
     /// violation.
-    pub fn broken_by(check: &str) -> Self {
+    pub fn from_checker(check: &str) -> Self {
         match check {
             "durability" | "damage" => Self::Durable,
             "siblings" | "justified" | "values" | "read" => Self::Siblings,
@@ -188,10 +190,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_promise_is_found_by_its_name_and_an_unknown_name_is_none() {
-        for promise in Promise::ALL {
-            assert_eq!(Promise::named(promise.name()), Some(promise));
+    fn guarantee_names_round_trip_and_an_unknown_name_is_none() {
+        for guarantee in Guarantee::ALL {
+            assert_eq!(Guarantee::from_name(guarantee.name()), Some(guarantee));
         }
-        assert_eq!(Promise::named("fast"), None);
+        assert_eq!(Guarantee::from_name("fast"), None);
     }
 }

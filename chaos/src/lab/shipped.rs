@@ -31,7 +31,7 @@ pub(super) const ALL: [(&str, &str); 19] = experiments![
 ];
 
 /// Returns the TOML definition of the built-in experiment `name`.
-pub(super) fn named(name: &str) -> Option<&'static str> {
+pub(super) fn find_definition(name: &str) -> Option<&'static str> {
     let found = ALL.iter().find(|(other, _)| *other == name);
     found.map(|(_, text)| *text)
 }
@@ -42,9 +42,10 @@ mod tests {
     use crate::lab::file;
 
     #[test]
-    fn each_is_right_and_says_what_it_teaches() {
+    fn every_experiment_parses_and_has_a_description_and_faults() {
         for (name, text) in ALL {
-            let experiment = file::read(name, text).unwrap_or_else(|bad| panic!("{name}: {bad}"));
+            let experiment =
+                file::parse(name, text).unwrap_or_else(|error| panic!("{name}: {error}"));
             assert!(
                 !experiment.about.is_empty() && !experiment.faults.is_empty(),
                 "{name}"
@@ -54,7 +55,7 @@ mod tests {
 
     #[test]
     fn every_file_is_listed() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/experiments");
-        assert_eq!(std::fs::read_dir(folder).unwrap().count(), ALL.len());
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/experiments");
+        assert_eq!(std::fs::read_dir(dir).unwrap().count(), ALL.len());
     }
 }

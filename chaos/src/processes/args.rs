@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::plan::Shape;
+use super::plan::ClusterShape;
 
 /// Kills real processes under load, and checks that no acknowledged write is lost.
 #[derive(Clone, Debug, Args)]
@@ -14,7 +14,7 @@ pub struct LocalArgs {
     pub seed: u64,
     /// Cluster size as ZONESxNODES, for example 3x1, 3x3 or 1x3.
     #[arg(long, default_value = "3x1")]
-    pub cluster: Shape,
+    pub cluster: ClusterShape,
     /// Number of times to kill a node.
     #[arg(long, default_value_t = 20)]
     pub kills: u32,
@@ -44,7 +44,7 @@ pub struct LocalArgs {
 
 impl LocalArgs {
     /// Returns the command line that repeats this run.
-    pub fn line(&self) -> String {
+    pub fn command_line(&self) -> String {
         let Self {
             seed,
             cluster,

@@ -11,24 +11,24 @@ use wire::kv_client::KvClient;
 use super::table::ms;
 
 /// The latency and the result of one request.
-pub(super) type Told<T> = (Duration, Result<T, Error>);
+pub(super) type TimedResult<T> = (Duration, Result<T, Error>);
 
 /// Formats the outcome and the latency of a request.
-pub(super) fn told<T>((time, answer): &Told<T>) -> String {
-    match answer {
-        Ok(_) => format!("succeeded in {}", ms(*time)),
-        Err(error) => format!("{} after {}", error.reason(), ms(*time)),
+pub(super) fn format_result<T>((latency, result): &TimedResult<T>) -> String {
+    match result {
+        Ok(_) => format!("succeeded in {}", ms(*latency)),
+        Err(error) => format!("{} after {}", error.reason(), ms(*latency)),
     }
 }
 
 /// A connection to one node, which sends timed requests as a client in the node's zone would.
 #[derive(Clone, Debug)]
-pub(super) struct Asker {
+pub(super) struct Probe {
     client: KvClient<Channel>,
     deadline: Duration,
 }
 
-impl Asker {
+impl Probe {
     pub(super) async fn connect(addr: &str, deadline: Duration) -> Result<Self, String> {
         let endpoint = Channel::from_shared(format!("http://{addr}"));
         let channel = endpoint.map_err(|error| error.to_string())?.connect().await;
@@ -36,28 +36,33 @@ impl Asker {
         Ok(Self { client, deadline })
     }
 
-    fn timed<T>(&self, message: T) -> tonic::Request<T> {
+    fn with_deadline<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         request.set_timeout(self.deadline);
         request
     }
 
-    pub(super) async fn put(&self, keyspace: &str, key: &str, value: &str) -> Told<wire::Receipt> {
+    pub(super) async fn put(
+        &self,
+        keyspace: &str,
+        key: &str,
+        value: &str,
+    ) -> TimedResult<wire::Receipt> {
         let put = wire::Put {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
             ..wire::Put::default()
         };
-        let request = self.timed(wire::PutRequest {
+        let request = self.with_deadline(wire::PutRequest {
             keyspace: keyspace.to_owned(),
             put: Some(put),
         });
-        let begun = Instant::now();
-        let answer = self.client.clone().put(request).await;
-        let answer = answer
+        let start = Instant::now();
+        let result = self.client.clone().put(request).await;
+        let result = result
             .map(|written| written.into_inner().receipt.unwrap_or_default())
             .map_err(|status| Error::from_status(&status));
-        (begun.elapsed(), answer)
+        (start.elapsed(), result)
     }
 
     pub(super) async fn get(
@@ -65,22 +70,22 @@ impl Asker {
         keyspace: &str,
         key: &str,
         level: wire::ReadLevel,
-    ) -> Told<wire::GetResponse> {
+    ) -> TimedResult<wire::GetResponse> {
         let get = wire::Get {
             key: key.to_owned().into(),
             level: Some(level),
             ..wire::Get::default()
         };
-        let request = self.timed(wire::GetRequest {
+        let request = self.with_deadline(wire::GetRequest {
             keyspace: keyspace.to_owned(),
             get: Some(get),
         });
-        let begun = Instant::now();
-        let answer = self.client.clone().get(request).await;
-        let answer = answer
+        let start = Instant::now();
+        let result = self.client.clone().get(request).await;
+        let result = result
             .map(tonic::Response::into_inner)
             .map_err(|status| Error::from_status(&status));
-        (begun.elapsed(), answer)
+        (start.elapsed(), result)
     }
 }
 

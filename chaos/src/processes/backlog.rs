@@ -7,87 +7,98 @@ use std::time::{Duration, Instant};
 use meridian_client::DEFAULT_KEYSPACE;
 use meridian_client::proto::admin::v1 as admin;
 
-use super::zones::Zones;
+use super::zones::ThreeZoneCluster;
 
 /// The interval between two polls. Each poll queries every shard of every zone, so an experiment
 /// that compares two phases must poll at the same rate in both.
-pub(super) const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the number of effects in the keyspace `default` that some zone is missing, summed over
 /// all pairs of zones. Returns `None` if a zone did not respond.
-pub(super) async fn entries(zones: &Zones) -> Option<u64> {
+pub(super) async fn total_entries(zones: &ThreeZoneCluster) -> Option<u64> {
     let request = admin::LagRequest {
         keyspace: DEFAULT_KEYSPACE.to_owned(),
     };
     let admin = zones.admin();
-    let answers = admin.each_zone(|node| {
+    let responses = admin.each_zone(|node| {
         let request = request.clone();
         async move { node.lag(request).await }
     });
     let mut entries = 0;
-    for answer in answers.await {
-        entries += answer.ok()?.rows.iter().map(|row| row.entries).sum::<u64>();
+    for response in responses.await {
+        entries += response
+            .ok()?
+            .rows
+            .iter()
+            .map(|row| row.entries)
+            .sum::<u64>();
     }
     Some(entries)
 }
 
 /// Waits until the backlog has at most `limit` entries, and returns how long that took.
-pub(super) async fn shrinks_to(
-    zones: &Zones,
-    most: u64,
-    within: Duration,
+pub(super) async fn wait_until_at_most(
+    zones: &ThreeZoneCluster,
+    limit: u64,
+    timeout: Duration,
 ) -> Result<Duration, String> {
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
-        let found = entries(zones).await;
-        if found.is_some_and(|entries| entries <= most) {
-            return Ok(begun.elapsed());
+        let remaining = total_entries(zones).await;
+        if remaining.is_some_and(|entries| entries <= limit) {
+            return Ok(start.elapsed());
         }
-        if begun.elapsed() >= within {
-            let within = within.as_secs();
+        if start.elapsed() >= timeout {
+            let timeout = timeout.as_secs();
             return Err(format!(
-                "the replication backlog has not drained after {within} s: {found:?} writes remain"
+                "the replication backlog has not drained after {timeout} s: {remaining:?} writes remain"
             ));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the backlog is empty, and returns how long that took.
-pub(super) async fn drained(zones: &Zones, within: Duration) -> Result<Duration, String> {
-    shrinks_to(zones, 0, within).await
+pub(super) async fn wait_until_drained(
+    zones: &ThreeZoneCluster,
+    timeout: Duration,
+) -> Result<Duration, String> {
+    wait_until_at_most(zones, 0, timeout).await
 }
 
 /// Waits until all zones have the same digest. Call this after the backlog has drained. On timeout,
 /// the error lists the digests.
-pub(super) async fn converged(zones: &Zones, within: Duration) -> Result<(), String> {
-    let until = Instant::now() + within;
+pub(super) async fn wait_for_convergence(
+    zones: &ThreeZoneCluster,
+    timeout: Duration,
+) -> Result<(), String> {
+    let deadline = Instant::now() + timeout;
     loop {
-        let digests = digests(zones).await;
+        let digests = fetch_digests(zones).await;
         if digests.as_ref().is_some_and(|digests| digests.len() == 1) {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return Err(format!(
                 "zones did not converge: their digests are {digests:?}"
             ));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn digests(zones: &Zones) -> Option<BTreeSet<String>> {
+async fn fetch_digests(zones: &ThreeZoneCluster) -> Option<BTreeSet<String>> {
     let request = admin::DigestRequest {
         keyspace: DEFAULT_KEYSPACE.to_owned(),
     };
     let admin = zones.admin();
-    let answers = admin.each_zone(|node| {
+    let responses = admin.each_zone(|node| {
         let request = request.clone();
         async move { node.digest(request).await }
     });
     let mut digests = BTreeSet::new();
-    for answer in answers.await {
-        digests.extend(answer.ok()?.rows.into_iter().map(|row| row.digest));
+    for response in responses.await {
+        digests.extend(response.ok()?.rows.into_iter().map(|row| row.digest));
     }
     Some(digests)
 }

@@ -20,13 +20,13 @@ use clap::Args;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::cluster::{Cluster, Setting};
-use super::ends::Ends;
-use super::plan::Shape;
-use super::process::last_lines;
-use crate::drive::{BankRun, Session, Settings, drive_bank};
-use crate::histories::judge::Judgement;
-use crate::histories::report::tell;
+use super::cluster::{Cluster, ClusterConfig};
+use super::ends::ShutdownSignals;
+use super::plan::ClusterShape;
+use super::process::log_tail;
+use crate::drive::{BankRun, Session, WorkloadSettings, drive_bank};
+use crate::histories::judge::CheckResult;
+use crate::histories::report::print_result;
 use crate::histories::{journal, money};
 use crate::serial::Anomaly;
 use crate::serial::finding::Finding;
@@ -44,7 +44,7 @@ pub struct BankArgs {
     pub seed: u64,
     /// Cluster size as ZONESxNODES, for example 1x3 or 1x1.
     #[arg(long, default_value = "1x3")]
-    pub cluster: Shape,
+    pub cluster: ClusterShape,
     /// Duration of the workload, in minutes.
     #[arg(long, default_value_t = 10.0)]
     pub minutes: f64,
@@ -69,7 +69,7 @@ pub struct BankArgs {
 }
 
 impl BankArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         format!(
             "kv-chaos bank --seed {} --cluster {} --minutes {} --kill-every {} --accounts {} --clients {} --core-threads {}",
             self.seed,
@@ -82,7 +82,7 @@ impl BankArgs {
         )
     }
 
-    fn time(&self) -> Duration {
+    fn duration(&self) -> Duration {
         Duration::try_from_secs_f64(self.minutes * 60.0).unwrap_or_default()
     }
 }
@@ -96,41 +96,41 @@ pub fn main(args: &BankArgs) -> ExitCode {
         .build();
     let outcome = runtime
         .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(experiment(args)));
+        .and_then(|runtime| runtime.block_on(run_experiment(args)));
     match outcome {
-        Ok(judgement) => {
-            let code = tell(&judgement);
-            println!("{}", args.line());
+        Ok(result) => {
+            let code = print_result(&result);
+            println!("{}", args.command_line());
             code
         }
-        Err(why) => {
-            println!("error: {why}");
+        Err(message) => {
+            println!("error: {message}");
             ExitCode::from(2)
         }
     }
 }
 
-async fn experiment(args: &BankArgs) -> Result<Judgement, String> {
-    let folder = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
-    let folder = folder.map_err(|error| error.to_string())?;
+async fn run_experiment(args: &BankArgs) -> Result<CheckResult, String> {
+    let dir = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
+    let dir = dir.map_err(|error| error.to_string())?;
     // Handle signals, so that an interrupted experiment leaves no process behind.
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
-        outcome = experiment_in(args, folder.path()) => outcome,
-        () = ends.any() => Err("interrupted".to_owned()),
+        outcome = run_in_dir(args, dir.path()) => outcome,
+        () = signals.recv() => Err("interrupted".to_owned()),
     }
 }
 
-async fn experiment_in(args: &BankArgs, folder: &Path) -> Result<Judgement, String> {
-    let mut cluster = start(args, folder).await?;
+async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<CheckResult, String> {
+    let mut cluster = start_cluster(args, dir).await?;
     let zone = cluster
-        .plan
+        .topology
         .zones()
         .into_iter()
         .next()
         .ok_or("the cluster has no zones")?;
     let client = cluster.client(&zone, CALL_TIME_MAX).await;
-    let settings = Settings {
+    let settings = WorkloadSettings {
         clients: args.clients.max(1),
         seed: args.seed,
         keys: None,
@@ -141,21 +141,22 @@ async fn experiment_in(args: &BankArgs, folder: &Path) -> Result<Judgement, Stri
     let session = Session::new(client.map_err(|error| error.to_string())?, settings);
     let bank = session.clone();
     let load = tokio::spawn(async move { drive_bank(&bank).await });
-    let disturbed = disturb(args, &mut cluster, &session).await;
+    let fault_result = kill_and_restart(args, &mut cluster, &session).await;
     session.stop();
     let run = load.await.map_err(|error| error.to_string())??;
     if let Some(path) = &args.history {
-        write(path, &run).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        write_history(path, &run)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     }
-    summary(&run);
-    Ok(judge(run, &session, disturbed))
+    print_summary(&run);
+    Ok(check_run(run, &session, fault_result))
 }
 
-async fn start(args: &BankArgs, folder: &Path) -> Result<Cluster, String> {
-    let mut cluster = Cluster::create(&Setting {
+async fn start_cluster(args: &BankArgs, dir: &Path) -> Result<Cluster, String> {
+    let mut cluster = Cluster::create(&ClusterConfig {
         shape: args.cluster,
         program: args.node_bin.clone(),
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         core_threads: args.core_threads,
         first_subnet: std::process::id().to_le_bytes()[0],
     })?;
@@ -165,18 +166,22 @@ async fn start(args: &BankArgs, folder: &Path) -> Result<Cluster, String> {
 
 /// Kills and restarts random nodes until the experiment's time is over. `Err` is a violation: a
 /// node exited unexpectedly or failed to restart.
-async fn disturb(args: &BankArgs, cluster: &mut Cluster, session: &Session) -> Result<(), String> {
-    let until = Instant::now() + args.time();
-    let every = Duration::from_secs(args.kill_every.max(1));
-    let nodes = cluster.plan.nodes();
+async fn kill_and_restart(
+    args: &BankArgs,
+    cluster: &mut Cluster,
+    session: &Session,
+) -> Result<(), String> {
+    let deadline = Instant::now() + args.duration();
+    let interval = Duration::from_secs(args.kill_every.max(1));
+    let nodes = cluster.topology.nodes();
     let mut rng = SmallRng::seed_from_u64(args.seed);
     for number in 1.. {
-        if Instant::now() + every >= until || session.is_stopped() {
+        if Instant::now() + interval >= deadline || session.is_stopped() {
             break;
         }
-        tokio::time::sleep(every).await;
-        if let Some(name) = cluster.ended().first() {
-            let lines = last_lines(&cluster.log(name));
+        tokio::time::sleep(interval).await;
+        if let Some(name) = cluster.exited_nodes().first() {
+            let lines = log_tail(&cluster.log_path(name));
             return Err(format!("node {name} exited unexpectedly\n{lines}"));
         }
         let Some(node) = nodes.get(rng.random_range(0..nodes.len())) else {
@@ -185,43 +190,47 @@ async fn disturb(args: &BankArgs, cluster: &mut Cluster, session: &Session) -> R
         cluster.kill(&node.name)?;
         tokio::time::sleep(Duration::from_millis(rng.random_range(DOWN_MS))).await;
         cluster.start(node).await?;
-        println!("kill {number}: {}; {}", node.name, session.counts.line());
+        println!("kill {number}: {}; {}", node.name, session.counts.summary());
     }
-    tokio::time::sleep(until.saturating_duration_since(Instant::now())).await;
+    tokio::time::sleep(deadline.saturating_duration_since(Instant::now())).await;
     Ok(())
 }
 
-fn write(path: &Path, run: &BankRun) -> std::io::Result<()> {
+fn write_history(path: &Path, run: &BankRun) -> std::io::Result<()> {
     journal::write(&run.entries, &mut BufWriter::new(File::create(path)?))
 }
 
-fn summary(run: &BankRun) {
-    for (what, told) in [
+fn print_summary(run: &BankRun) {
+    for (label, counts) in [
         ("transfers", run.transfers()),
         ("reads of all accounts", run.reads()),
     ] {
         println!(
-            "{what}: {} succeeded, {} failed, {} with unknown outcome",
-            told.ok, told.fail, told.info
+            "{label}: {} succeeded, {} failed, {} with unknown outcome",
+            counts.ok, counts.fail, counts.info
         );
     }
 }
 
-fn judge(run: BankRun, session: &Session, disturbed: Result<(), String>) -> Judgement {
-    let finding = |anomaly, what| Finding::new(anomaly, session.now_ns(), what);
-    let strange = session.strange().into_iter();
-    let mut findings: Vec<Finding> = strange
-        .map(|what| finding(Anomaly::GarbageRead, what))
+fn check_run(run: BankRun, session: &Session, fault_result: Result<(), String>) -> CheckResult {
+    let finding = |anomaly, message| Finding::new(anomaly, session.now_ns(), message);
+    let anomalies = session.anomalies().into_iter();
+    let mut findings: Vec<Finding> = anomalies
+        .map(|message| finding(Anomaly::GarbageRead, message))
         .collect();
-    findings.extend(disturbed.err().map(|what| finding(Anomaly::NodeLost, what)));
-    findings.extend(run.unread.map(|what| {
+    findings.extend(
+        fault_result
+            .err()
+            .map(|message| finding(Anomaly::NodeLost, message)),
+    );
+    findings.extend(run.final_read_error.map(|message| {
         finding(
             Anomaly::NodeLost,
-            format!("the final read of all accounts failed: {what}"),
+            format!("the final read of all accounts failed: {message}"),
         )
     }));
     findings.extend(money::check(&run.entries));
-    Judgement {
+    CheckResult {
         operations: run.entries.len(),
         findings,
         undecided: Vec::new(),

@@ -7,46 +7,51 @@ use std::time::{Duration, SystemTime};
 use meridian_tls::authority::{Authority, write};
 use meridian_tls::{Identity, Role, TlsError};
 
-use super::plan::{CLUSTER, Plan};
+use super::plan::{CLUSTER_NAME, Topology};
 
 /// The validity period of the certificates. It is longer than any experiment.
-const LASTS: Duration = Duration::from_hours(24);
+const CERT_VALIDITY: Duration = Duration::from_hours(24);
 
 /// The paths of the files that a cluster with TLS needs.
 #[derive(Clone, Debug)]
-pub(super) struct Certified {
+pub(super) struct TlsSetup {
     /// The node configuration file, which requires TLS.
     pub(super) config: PathBuf,
     /// The operator certificate that the experiment's clients use.
-    pub(super) operator: PathBuf,
+    pub(super) operator_cert: PathBuf,
 }
 
-impl Certified {
-    pub(super) fn make(folder: &Path, plan: Plan) -> Result<Self, String> {
-        let config = folder.join("node.toml");
+impl TlsSetup {
+    pub(super) fn create(dir: &Path, topology: Topology) -> Result<Self, String> {
+        let config = dir.join("node.toml");
         std::fs::write(&config, "tls = \"required\"\n").map_err(|error| error.to_string())?;
-        let operator = certificates(&folder.join("certs"), plan);
+        let operator = issue_certificates(&dir.join("certs"), topology);
         Ok(Self {
             config,
-            operator: operator.map_err(|error| error.to_string())?,
+            operator_cert: operator.map_err(|error| error.to_string())?,
         })
     }
 }
 
-fn certificates(folder: &Path, plan: Plan) -> Result<PathBuf, TlsError> {
-    std::fs::create_dir_all(folder).map_err(|source| TlsError::Write {
-        path: folder.to_owned(),
+fn issue_certificates(dir: &Path, topology: Topology) -> Result<PathBuf, TlsError> {
+    std::fs::create_dir_all(dir).map_err(|source| TlsError::Write {
+        path: dir.to_owned(),
         source,
     })?;
-    let ends = SystemTime::now() + LASTS;
-    let authority = Authority::create(folder, CLUSTER, ends)?;
-    let make = |role, name: &str| {
-        let identity = Identity::new(CLUSTER, role, name)
-            .ok_or_else(|| TlsError::Refused(format!("{name} is not a valid certificate name")))?;
-        write(folder, name, &authority.sign(&identity, &[], ends)?, true)
+    let expires_at = SystemTime::now() + CERT_VALIDITY;
+    let authority = Authority::create(dir, CLUSTER_NAME, expires_at)?;
+    let issue = |role, name: &str| {
+        let identity = Identity::new(CLUSTER_NAME, role, name)
+            .ok_or_else(|| TlsError::Invalid(format!("{name} is not a valid certificate name")))?;
+        write(
+            dir,
+            name,
+            &authority.sign(&identity, &[], expires_at)?,
+            true,
+        )
     };
-    for node in plan.nodes() {
-        make(Role::Node, &node.name)?;
+    for node in topology.nodes() {
+        issue(Role::Node, &node.name)?;
     }
-    make(Role::Operator, "experiment")
+    issue(Role::Operator, "experiment")
 }

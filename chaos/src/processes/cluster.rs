@@ -9,27 +9,27 @@ use std::time::{Duration, Instant};
 
 use meridian_client::{Client, ClientBuilder, ReadOptions};
 
-use super::certified::Certified;
-use super::plan::{Node, Plan, Shape};
-use super::process::{Places, Process};
+use super::certified::TlsSetup;
+use super::plan::{ClusterShape, Node, Topology};
+use super::process::{LaunchConfig, NodeProcess};
 
 const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of keys that the readiness probe reads. With this many, each of 8 shards has a key
 /// except in about one case in 100,000.
 const PROBE_KEYS: u32 = 100;
 
 /// The parameters for creating a cluster.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct ClusterConfig {
     /// The number of zones, and of nodes per zone.
-    pub shape: Shape,
+    pub shape: ClusterShape,
     /// The path of the node binary. `None` selects `KV_NODE_BIN`, or else `kv-node` in the
     /// directory of the running program.
     pub program: Option<PathBuf>,
     /// The directory that contains all files of the cluster.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The number of core threads per node.
     pub core_threads: u32,
     /// The loopback subnet at which the search for free addresses starts.
@@ -40,36 +40,37 @@ pub struct Setting {
 #[derive(Debug)]
 pub struct Cluster {
     /// The zones, nodes and addresses of the cluster.
-    pub plan: Plan,
+    pub topology: Topology,
     program: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     core_threads: u32,
-    faults: bool,
-    certified: Option<Certified>,
+    allow_faults: bool,
+    tls: Option<TlsSetup>,
     /// The configuration file for Redis clients.
     redis_config: Option<PathBuf>,
-    processes: BTreeMap<String, Process>,
+    processes: BTreeMap<String, NodeProcess>,
 }
 
 impl Cluster {
     /// Writes the cluster file and creates the data directories. No node is started yet.
-    pub fn create(setting: &Setting) -> Result<Self, String> {
-        let plan = Plan::free(setting.shape, setting.first_subnet)
+    pub fn create(config: &ClusterConfig) -> Result<Self, String> {
+        let topology = Topology::find_free(config.shape, config.first_subnet)
             .ok_or("cannot start the test cluster: no loopback subnet in 127.78.0.0/16 is free")?;
         let cluster = Self {
-            plan,
-            program: find_program(setting.program.as_deref())?,
-            folder: setting.folder.clone(),
-            core_threads: setting.core_threads,
-            faults: false,
-            certified: None,
+            topology,
+            program: find_program(config.program.as_deref())?,
+            dir: config.dir.clone(),
+            core_threads: config.core_threads,
+            allow_faults: false,
+            tls: None,
             redis_config: None,
             processes: BTreeMap::new(),
         };
-        std::fs::write(cluster.cluster_file(), plan.cluster_file())
+        std::fs::write(cluster.cluster_file(), topology.cluster_file())
             .map_err(|error| error.to_string())?;
-        for node in plan.nodes() {
-            std::fs::create_dir_all(cluster.data(&node.name)).map_err(|error| error.to_string())?;
+        for node in topology.nodes() {
+            std::fs::create_dir_all(cluster.data_dir(&node.name))
+                .map_err(|error| error.to_string())?;
         }
         Ok(cluster)
     }
@@ -77,19 +78,19 @@ impl Cluster {
     /// Makes the nodes start with network fault injection enabled.
     #[must_use]
     pub const fn allow_faults(mut self) -> Self {
-        self.faults = true;
+        self.allow_faults = true;
         self
     }
 
     /// Makes the nodes start with TLS required, and creates their certificates.
-    pub fn by_tls(self) -> Result<Self, String> {
-        let certified = Some(Certified::make(&self.folder, self.plan)?);
-        Ok(Self { certified, ..self })
+    pub fn with_tls(self) -> Result<Self, String> {
+        let tls = Some(TlsSetup::create(&self.dir, self.topology)?);
+        Ok(Self { tls, ..self })
     }
 
     /// Makes the nodes serve `keyspace` to Redis clients as database 0, without TLS.
     pub fn with_redis(self, keyspace: &str) -> Result<Self, String> {
-        let path = self.folder.join("redis.toml");
+        let path = self.dir.join("redis.toml");
         let config = format!("redis_databases = [{keyspace:?}]\n");
         std::fs::write(&path, config).map_err(|error| error.to_string())?;
         Ok(Self {
@@ -99,64 +100,64 @@ impl Cluster {
     }
 
     fn cluster_file(&self) -> PathBuf {
-        self.folder.join("cluster.toml")
+        self.dir.join("cluster.toml")
     }
 
     /// Returns the data directory of a node.
-    pub fn data(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+    pub fn data_dir(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
     }
 
-    fn places(&self, name: &str) -> Places {
-        let tls_config = self.certified.as_ref().map(|made| made.config.clone());
-        Places {
+    fn launch_config(&self, name: &str) -> LaunchConfig {
+        let tls_config = self.tls.as_ref().map(|tls| tls.config.clone());
+        LaunchConfig {
             program: self.program.clone(),
             cluster_file: self.cluster_file(),
-            data: self.data(name),
-            output: self.folder.join(format!("{name}.out")),
-            log: self.log(name),
+            data_dir: self.data_dir(name),
+            output: self.dir.join(format!("{name}.out")),
+            log: self.log_path(name),
             core_threads: self.core_threads,
-            faults: self.faults,
+            allow_faults: self.allow_faults,
             redis: self.redis_config.is_some(),
             config: tls_config.or_else(|| self.redis_config.clone()),
         }
     }
 
     /// Returns the path of a node's log file.
-    pub fn log(&self, name: &str) -> PathBuf {
-        self.folder.join(format!("{name}.log"))
+    pub fn log_path(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.log"))
     }
 
     /// Starts all nodes, and waits until every zone serves requests.
     pub async fn start_all(&mut self) -> Result<(), String> {
-        for node in self.plan.nodes() {
+        for node in self.topology.nodes() {
             self.spawn(&node)?;
         }
-        for node in self.plan.nodes() {
+        for node in self.topology.nodes() {
             self.wait_ready(&node).await?;
         }
-        for zone in self.plan.zones() {
+        for zone in self.topology.zones() {
             self.wait_serving(&zone).await?;
         }
         Ok(())
     }
 
     fn spawn(&mut self, node: &Node) -> Result<(), String> {
-        let places = self.places(&node.name);
-        let process = Process::start(node, &places)
-            .map_err(|error| format!("cannot start {}: {error}", places.program.display()))?;
+        let launch = self.launch_config(&node.name);
+        let process = NodeProcess::start(node, &launch)
+            .map_err(|error| format!("cannot start {}: {error}", launch.program.display()))?;
         self.processes.insert(node.name.clone(), process);
         Ok(())
     }
 
     async fn wait_ready(&mut self, node: &Node) -> Result<(), String> {
-        let places = self.places(&node.name);
+        let launch = self.launch_config(&node.name);
         let process = self
             .processes
             .get_mut(&node.name)
             .ok_or("internal error: waiting for a node that was never started")?;
-        let ready = process.ready(&places, READY_TIME_MAX).await;
-        ready.map_err(|why| format!("node {} failed to start: {why}", node.name))
+        let ready = process.wait_ready(&launch, READY_TIME_MAX).await;
+        ready.map_err(|error| format!("node {} failed to start: {error}", node.name))
     }
 
     /// Starts a node, and waits until it is ready.
@@ -178,10 +179,10 @@ impl Cluster {
     }
 
     /// Pauses a node with SIGSTOP (`paused` is `true`), or resumes it with SIGCONT.
-    pub fn pause(&self, name: &str, still: bool) -> Result<(), String> {
+    pub fn pause(&self, name: &str, paused: bool) -> Result<(), String> {
         let process = self.processes.get(name);
         let process = process.ok_or_else(|| format!("node {name} is not running"))?;
-        process.pause(still).map_err(|error| error.to_string())
+        process.pause(paused).map_err(|error| error.to_string())
     }
 
     /// Kills a node with SIGKILL.
@@ -196,17 +197,17 @@ impl Cluster {
     }
 
     /// Returns the names of the nodes that have exited without being killed.
-    pub fn ended(&mut self) -> Vec<String> {
-        let ended = self
+    pub fn exited_nodes(&mut self) -> Vec<String> {
+        let exited = self
             .processes
             .iter_mut()
             .filter_map(|(name, process)| (!process.is_running()).then(|| name.clone()));
-        ended.collect()
+        exited.collect()
     }
 
     /// Returns the process ids of the nodes, ordered by node name.
     pub fn pids(&self) -> Vec<u32> {
-        self.processes.values().map(Process::pid).collect()
+        self.processes.values().map(NodeProcess::pid).collect()
     }
 
     /// Connects a client that sends requests only to the nodes of `zone`.
@@ -215,35 +216,35 @@ impl Cluster {
         zone: &str,
         timeout: Duration,
     ) -> Result<Client, meridian_client::Error> {
-        self.builder(zone).timeout(timeout).connect().await
+        self.client_builder(zone).timeout(timeout).connect().await
     }
 
     /// Returns a builder for a client that sends requests only to the nodes of `zone`.
-    pub fn builder(&self, zone: &str) -> ClientBuilder {
-        let nodes = self.plan.nodes().into_iter();
-        let of_zone = nodes.filter(|node| node.zone == zone);
+    pub fn client_builder(&self, zone: &str) -> ClientBuilder {
+        let nodes = self.topology.nodes().into_iter();
+        let zone_nodes = nodes.filter(|node| node.zone == zone);
         let builder = Client::builder()
-            .endpoints(of_zone.map(|node| node.addr()))
+            .endpoints(zone_nodes.map(|node| node.addr()))
             .zone(zone)
             .stay_in_zone();
-        match &self.certified {
-            Some(certified) => builder.cert(&certified.operator),
+        match &self.tls {
+            Some(tls) => builder.cert(&tls.operator_cert),
             None => builder,
         }
     }
 
     async fn wait_serving(&self, zone: &str) -> Result<(), String> {
-        let until = Instant::now() + READY_TIME_MAX;
+        let deadline = Instant::now() + READY_TIME_MAX;
         loop {
             let Err(error) = self.probe(zone).await else {
                 return Ok(());
             };
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return Err(format!(
                     "timed out waiting for {zone} to serve requests: {error}"
                 ));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -252,28 +253,28 @@ impl Cluster {
         let keys = (0..PROBE_KEYS)
             .map(|n| format!("probe-{n}").into())
             .collect();
-        let answers = client.batch_get(keys, &ReadOptions::default()).await;
-        answers.into_iter().try_for_each(|answer| answer.map(drop))
+        let results = client.batch_get(keys, &ReadOptions::default()).await;
+        results.into_iter().try_for_each(|result| result.map(drop))
     }
 }
 
 /// Returns the path of the node binary: `explicit` if given, else `KV_NODE_BIN`, else `kv-node` in
 /// this program's directory.
-fn find_program(asked: Option<&Path>) -> Result<PathBuf, String> {
-    if let Some(program) = asked {
+fn find_program(explicit: Option<&Path>) -> Result<PathBuf, String> {
+    if let Some(program) = explicit {
         return Ok(program.to_owned());
     }
     if let Some(program) = std::env::var_os("KV_NODE_BIN") {
         return Ok(PathBuf::from(program));
     }
-    let own = std::env::current_exe().map_err(|error| error.to_string())?;
-    let beside = own.with_file_name("kv-node");
-    if beside.exists() {
-        Ok(beside)
+    let current_exe = std::env::current_exe().map_err(|error| error.to_string())?;
+    let default_path = current_exe.with_file_name("kv-node");
+    if default_path.exists() {
+        Ok(default_path)
     } else {
         Err(format!(
             "{} does not exist; build kv-node, or set KV_NODE_BIN to its path",
-            beside.display()
+            default_path.display()
         ))
     }
 }

@@ -8,22 +8,22 @@ use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client, ReadOptions};
 
-use super::ledger::Ledger;
-use super::workload::held;
+use super::ledger::WriteLedger;
+use super::workload::observed_siblings;
 
 const CONVERGED_TIME_MAX: Duration = Duration::from_mins(2);
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of keys in one batch read.
-const READ_CHUNK: usize = 512;
+const READ_BATCH_KEYS: usize = 512;
 
 /// Waits until the replication backlog is empty and all zones have the same digest. Returns the
 /// number of keys.
-pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, String> {
-    let until = Instant::now() + CONVERGED_TIME_MAX;
+pub(crate) async fn wait_for_convergence(admin: &Admin, keyspace: &str) -> Result<u64, String> {
+    let deadline = Instant::now() + CONVERGED_TIME_MAX;
     loop {
-        let why = match (
-            unshipped(admin, keyspace).await,
-            digests(admin, keyspace).await,
+        let state = match (
+            unreplicated_entries(admin, keyspace).await,
+            fetch_digests(admin, keyspace).await,
         ) {
             (Some(0), Some(digests)) if digests.len() == 1 => {
                 return Ok(digests.first().map_or(0, |(_, keys)| *keys));
@@ -34,43 +34,48 @@ pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, Stri
                 )
             }
         };
-        if Instant::now() >= until {
-            return Err(format!("zones did not converge: {why}"));
+        if Instant::now() >= deadline {
+            return Err(format!("zones did not converge: {state}"));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the number of log entries that are not yet replicated, over all pairs of zones, or
 /// `None` if a zone did not respond.
-async fn unshipped(admin: &Admin, keyspace: &str) -> Option<u64> {
+async fn unreplicated_entries(admin: &Admin, keyspace: &str) -> Option<u64> {
     let request = wire::LagRequest {
         keyspace: keyspace.to_owned(),
     };
-    let ask = |node: meridian_client::NodeAdmin| {
+    let call = |node: meridian_client::NodeAdmin| {
         let request = request.clone();
         async move { node.lag(request).await }
     };
     let mut entries = 0;
-    for answer in admin.each_zone(ask).await {
-        entries += answer.ok()?.rows.iter().map(|row| row.entries).sum::<u64>();
+    for response in admin.each_zone(call).await {
+        entries += response
+            .ok()?
+            .rows
+            .iter()
+            .map(|row| row.entries)
+            .sum::<u64>();
     }
     Some(entries)
 }
 
 /// Returns the distinct pairs of digest and key count that the zones report, or `None` if a zone
 /// did not respond. There is exactly one pair if all zones have the same data.
-async fn digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)>> {
+async fn fetch_digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)>> {
     let request = wire::DigestRequest {
         keyspace: keyspace.to_owned(),
     };
-    let ask = |node: meridian_client::NodeAdmin| {
+    let call = |node: meridian_client::NodeAdmin| {
         let request = request.clone();
         async move { node.digest(request).await }
     };
     let mut digests = BTreeSet::new();
-    for answer in admin.each_zone(ask).await {
-        let rows = answer.ok()?.rows;
+    for response in admin.each_zone(call).await {
+        let rows = response.ok()?.rows;
         digests.extend(rows.into_iter().map(|row| (row.digest, row.keys)));
     }
     Some(digests)
@@ -80,29 +85,29 @@ async fn digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)
 pub(crate) async fn check_zone(
     zone: &str,
     client: &Client,
-    ledger: &Ledger,
+    ledger: &WriteLedger,
 ) -> Result<Vec<String>, String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let keys: Vec<&str> = ledger.keys().collect();
-    for chunk in keys.chunks(READ_CHUNK) {
-        let asked = chunk
+    for chunk in keys.chunks(READ_BATCH_KEYS) {
+        let batch = chunk
             .iter()
             .map(|key| Bytes::copy_from_slice(key.as_bytes()))
             .collect();
-        let answers = client.batch_get(asked, &ReadOptions::default()).await;
-        for (key, answer) in chunk.iter().zip(answers) {
-            match answer {
+        let responses = client.batch_get(batch, &ReadOptions::default()).await;
+        for (key, response) in chunk.iter().zip(responses) {
+            match response {
                 Ok(versions) => {
-                    let findings = ledger.check(key, &held(&versions));
-                    wrong.extend(
+                    let findings = ledger.check(key, &observed_siblings(&versions));
+                    violations.extend(
                         findings
                             .into_iter()
                             .map(|finding| format!("{zone}: {finding}")),
                     );
                 }
-                Err(error) => wrong.push(format!("{zone}: cannot read key {key}: {error}")),
+                Err(error) => violations.push(format!("{zone}: cannot read key {key}: {error}")),
             }
         }
     }
-    Ok(wrong)
+    Ok(violations)
 }

@@ -5,12 +5,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives the SIGINT and SIGTERM signals that arrive after its creation.
 #[derive(Debug)]
-pub struct Ends {
+pub struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Ends {
+impl ShutdownSignals {
     /// Installs the signal handlers. Must be called inside a Tokio runtime.
     pub fn new() -> std::io::Result<Self> {
         Ok(Self {
@@ -20,7 +20,7 @@ impl Ends {
     }
 
     /// Waits for either signal.
-    pub async fn any(&mut self) {
+    pub async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -22,26 +22,26 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::ends::Ends;
-use crate::sim::run::commit;
+use super::ends::ShutdownSignals;
+use crate::sim::run::build_commit;
 
 /// The maximum number of failures of each kind that are printed.
-const SHOWN_MAX: usize = 20;
+const PRINTED_FAILURES_MAX: usize = 20;
 
 /// The failures that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Wrong {
+pub(super) struct Failures {
     /// One message for each violated guarantee.
     pub(super) broken: Vec<String>,
     /// One message for each missed target.
     pub(super) missed: Vec<String>,
 }
 
-impl Wrong {
+impl Failures {
     /// Records a missed target with the text from `message`, unless `reached` is `true`.
-    pub(super) fn expect(&mut self, reached: bool, otherwise: impl FnOnce() -> String) {
+    pub(super) fn check_target(&mut self, reached: bool, message: impl FnOnce() -> String) {
         if !reached {
-            self.missed.push(otherwise());
+            self.missed.push(message());
         }
     }
 }
@@ -59,16 +59,16 @@ pub(super) struct Experiment {
 }
 
 /// The result of an experiment, which can be printed as text or as JSON.
-pub(super) trait Findings: Serialize {
+pub(super) trait ExperimentReport: Serialize {
     /// Returns the violated guarantees and the missed targets.
-    fn wrong(&self) -> &Wrong;
+    fn failures(&self) -> &Failures;
     /// Prints the report as human-readable text.
-    fn show(&self);
+    fn print_text(&self);
 }
 
 /// The adjustment to the client thread's nice value, which gives it a higher CPU priority than the
 /// threads of the nodes.
-const NICER: i32 = -10;
+const CLIENT_NICE_ADJUSTMENT: i32 = -10;
 
 /// Raises the CPU priority of the current thread above that of the nodes.
 ///
@@ -76,8 +76,8 @@ const NICER: i32 = -10;
 /// measured latency also includes the time for which the measuring thread waited for a CPU. Call
 /// this after the nodes have started, because nodes that start later inherit the priority. If the
 /// process is not permitted to raise its priority, measured latencies are higher.
-pub(super) fn go_first() {
-    if let Err(error) = rustix::process::nice(NICER) {
+pub(super) fn raise_cpu_priority() {
+    if let Err(error) = rustix::process::nice(CLIENT_NICE_ADJUSTMENT) {
         eprintln!(
             "cannot raise the CPU priority of the clients, so measured latencies may be higher: {error}"
         );
@@ -87,9 +87,9 @@ pub(super) fn go_first() {
 impl Experiment {
     /// Runs `measure` in a temporary directory and prints its report. The exit code is 0 without
     /// failures, 1 with failures, and 2 if the experiment could not be run.
-    pub(super) fn run<R: Findings>(
+    pub(super) fn run<R: ExperimentReport>(
         &self,
-        make: impl AsyncFnOnce(&Path) -> Result<R, String>,
+        measure: impl AsyncFnOnce(&Path) -> Result<R, String>,
     ) -> ExitCode {
         // A single thread keeps the clients' CPU cost low and steady, and their counters need no
         // locks.
@@ -97,43 +97,43 @@ impl Experiment {
             .enable_all()
             .build();
         let outcome = match runtime {
-            Ok(runtime) => runtime.block_on(self.bounded(make)),
+            Ok(runtime) => runtime.block_on(self.run_with_time_limit(measure)),
             Err(error) => Err(error.to_string()),
         };
         outcome
-            .and_then(|report| self.tell(&report))
-            .unwrap_or_else(|why| {
-                eprintln!("error: {why}");
-                eprintln!("{}", self.line(&format!("error={why:?}")));
+            .and_then(|report| self.print_report(&report))
+            .unwrap_or_else(|message| {
+                eprintln!("error: {message}");
+                eprintln!("{}", self.reproduce_line(&format!("error={message:?}")));
                 ExitCode::from(2)
             })
     }
 
-    async fn bounded<R>(
+    async fn run_with_time_limit<R>(
         &self,
-        make: impl AsyncFnOnce(&Path) -> Result<R, String>,
+        measure: impl AsyncFnOnce(&Path) -> Result<R, String>,
     ) -> Result<R, String> {
         let prefix = format!("kv-chaos-{}-", self.name);
-        let folder = tempfile::Builder::new().prefix(&prefix).tempdir();
-        let folder = folder.map_err(|error| error.to_string())?;
-        let mut ends = Ends::new().map_err(|error| error.to_string())?;
+        let dir = tempfile::Builder::new().prefix(&prefix).tempdir();
+        let dir = dir.map_err(|error| error.to_string())?;
+        let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
         tokio::select! {
-            outcome = make(folder.path()) => outcome,
-            () = ends.any() => Err("interrupted".to_owned()),
+            outcome = measure(dir.path()) => outcome,
+            () = signals.recv() => Err("interrupted".to_owned()),
             () = tokio::time::sleep(self.time_max) => {
                 Err(format!("the experiment timed out after {} s", self.time_max.as_secs()))
             }
         }
     }
 
-    fn tell<R: Findings>(&self, report: &R) -> Result<ExitCode, String> {
+    fn print_report<R: ExperimentReport>(&self, report: &R) -> Result<ExitCode, String> {
         if self.json {
             let json = serde_json::to_string(report).map_err(|error| error.to_string())?;
             println!("{json}");
         } else {
-            report.show();
+            report.print_text();
         }
-        let lines = self.lines(report.wrong());
+        let lines = self.failure_lines(report.failures());
         for line in &lines {
             eprintln!("{line}");
         }
@@ -146,28 +146,28 @@ impl Experiment {
 
     /// Returns the lines that describe `failures`, or no lines if there are none. The last line has
     /// the command that reproduces the run.
-    fn lines(&self, wrong: &Wrong) -> Vec<String> {
-        let Wrong { broken, missed } = wrong;
+    fn failure_lines(&self, failures: &Failures) -> Vec<String> {
+        let Failures { broken, missed } = failures;
         if broken.is_empty() && missed.is_empty() {
             return Vec::new();
         }
-        let told = |word: &'static str, found: &[String]| {
-            let lines = found.iter().take(SHOWN_MAX);
-            let lines = lines.map(|what| format!("{word} {what}"));
+        let labeled = |label: &'static str, messages: &[String]| {
+            let lines = messages.iter().take(PRINTED_FAILURES_MAX);
+            let lines = lines.map(|message| format!("{label} {message}"));
             lines.collect::<Vec<_>>()
         };
-        let mut lines = told("BROKEN", broken);
-        lines.extend(told("MISSED", missed));
+        let mut lines = labeled("BROKEN", broken);
+        lines.extend(labeled("MISSED", missed));
         let counts = format!("broken={} missed={}", broken.len(), missed.len());
-        lines.push(self.line(&counts));
+        lines.push(self.reproduce_line(&counts));
         lines
     }
 
-    fn line(&self, what: &str) -> String {
+    fn reproduce_line(&self, details: &str) -> String {
         let Self { name, command, .. } = self;
         format!(
-            "FAIL experiment={name} {what} commit={} reproduce: {command}",
-            commit()
+            "FAIL experiment={name} {details} commit={} reproduce: {command}",
+            build_commit()
         )
     }
 }
@@ -186,12 +186,12 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_ends_with_a_line_to_paste_and_a_success_says_nothing() {
-        let mut wrong = Wrong::default();
-        wrong.expect(true, || "never".to_owned());
-        assert_eq!(experiment().lines(&wrong), Vec::<String>::new());
-        wrong.expect(false, || "zone-1 to zone-2 took 99 ms".to_owned());
-        let lines = experiment().lines(&wrong);
+    fn failure_ends_with_a_reproduce_line_and_success_prints_nothing() {
+        let mut failures = Failures::default();
+        failures.check_target(true, || "never".to_owned());
+        assert_eq!(experiment().failure_lines(&failures), Vec::<String>::new());
+        failures.check_target(false, || "zone-1 to zone-2 took 99 ms".to_owned());
+        let lines = experiment().failure_lines(&failures);
         assert_eq!(lines.first().unwrap(), "MISSED zone-1 to zone-2 took 99 ms");
         let last = lines.last().unwrap();
         assert!(last.starts_with("FAIL experiment=lag broken=0 missed=1 commit="));

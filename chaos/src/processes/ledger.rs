@@ -16,18 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The outcome of a write, as reported to the writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum WriteOutcome {
     /// The write took effect, with this dot.
     Acknowledged(String),
     /// The write may or may not have taken effect.
     Unknown,
     /// The write definitely had no effect.
-    Refused,
+    Rejected,
 }
 
 /// One write and its outcome.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub struct WriteAttempt {
     /// The key that was written.
     pub key: String,
     /// The value that was written. It is unique among all writes of the experiment.
@@ -35,7 +35,7 @@ pub struct Attempt {
     /// The values that the write's context covers.
     pub replaces: Vec<String>,
     /// The outcome that the writer received.
-    pub told: Told,
+    pub outcome: WriteOutcome,
     /// The times of the request and of the response on the clock of the writer's session, or `None`
     /// if the writer has no session.
     pub times_ns: Option<(u64, u64)>,
@@ -43,7 +43,7 @@ pub struct Attempt {
 
 /// One sibling that was read from a zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct ObservedSibling {
     /// The value of the sibling.
     pub value: String,
     /// The dot of the sibling.
@@ -52,30 +52,30 @@ pub struct Held {
 
 /// All writes to one key, by value.
 #[derive(Debug, Default)]
-struct KeyRecord {
-    writes: BTreeMap<String, Attempt>,
+struct KeyWrites {
+    writes: BTreeMap<String, WriteAttempt>,
 }
 
 /// All writes of an experiment with their outcomes, by key.
 #[derive(Debug, Default)]
-pub struct Ledger {
-    keys: BTreeMap<String, KeyRecord>,
+pub struct WriteLedger {
+    keys: BTreeMap<String, KeyWrites>,
 }
 
 /// The number of writes, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct WriteTotals {
     /// Writes that were acknowledged.
     pub acknowledged: usize,
     /// Writes with an unknown outcome.
     pub unknown: usize,
     /// Writes that definitely had no effect.
-    pub refused: usize,
+    pub rejected: usize,
 }
 
-impl Ledger {
+impl WriteLedger {
     /// Records a write and its outcome.
-    pub fn note(&mut self, attempt: Attempt) {
+    pub fn record(&mut self, attempt: WriteAttempt) {
         let record = self.keys.entry(attempt.key.clone()).or_default();
         record.writes.insert(attempt.value.clone(), attempt);
     }
@@ -86,13 +86,13 @@ impl Ledger {
     }
 
     /// Returns the number of writes, by outcome.
-    pub fn totals(&self) -> Totals {
-        let mut totals = Totals::default();
+    pub fn totals(&self) -> WriteTotals {
+        let mut totals = WriteTotals::default();
         for attempt in self.keys.values().flat_map(|record| record.writes.values()) {
-            match attempt.told {
-                Told::Acknowledged(_) => totals.acknowledged += 1,
-                Told::Unknown => totals.unknown += 1,
-                Told::Refused => totals.refused += 1,
+            match attempt.outcome {
+                WriteOutcome::Acknowledged(_) => totals.acknowledged += 1,
+                WriteOutcome::Unknown => totals.unknown += 1,
+                WriteOutcome::Rejected => totals.rejected += 1,
             }
         }
         totals
@@ -100,97 +100,101 @@ impl Ledger {
 
     /// Counts the acknowledged writes for whose request time and response time `covers` returns
     /// `true`.
-    pub fn acknowledged_when(&self, covers: impl Fn(u64, u64) -> bool) -> usize {
+    pub fn count_acknowledged(&self, covers: impl Fn(u64, u64) -> bool) -> usize {
         let writes = self.keys.values().flat_map(|record| record.writes.values());
-        let counts = writes.filter(|attempt| {
-            let is_told = matches!(attempt.told, Told::Acknowledged(_));
-            is_told
+        let matching = writes.filter(|attempt| {
+            let is_acknowledged = matches!(attempt.outcome, WriteOutcome::Acknowledged(_));
+            is_acknowledged
                 && attempt
                     .times_ns
-                    .is_some_and(|(call, told)| covers(call, told))
+                    .is_some_and(|(call_ns, return_ns)| covers(call_ns, return_ns))
         });
-        counts.count()
+        matching.count()
     }
 
     /// Checks the siblings that a zone returned for `key`, and returns the violations.
-    pub fn check(&self, key: &str, held: &[Held]) -> Vec<String> {
+    pub fn check(&self, key: &str, stored: &[ObservedSibling]) -> Vec<String> {
         let Some(record) = self.keys.get(key) else {
             return vec![format!("{key}: the key exists, but no client wrote it")];
         };
-        let mut wrong = record.strangers(held);
-        wrong.extend(record.lost(held));
-        wrong
+        let mut violations = record.find_unexpected_values(stored);
+        violations.extend(record.find_lost_writes(stored));
+        violations
             .into_iter()
-            .map(|what| format!("{key}: {what}"))
+            .map(|message| format!("{key}: {message}"))
             .collect()
     }
 }
 
-impl KeyRecord {
+impl KeyWrites {
     /// Returns whether a write definitely took effect: it was acknowledged, or its value is in
     /// `observed`.
-    fn took_effect(attempt: &Attempt, read: &BTreeSet<&str>) -> bool {
-        matches!(attempt.told, Told::Acknowledged(_)) || read.contains(attempt.value.as_str())
+    fn took_effect(attempt: &WriteAttempt, observed: &BTreeSet<&str>) -> bool {
+        matches!(attempt.outcome, WriteOutcome::Acknowledged(_))
+            || observed.contains(attempt.value.as_str())
     }
 
     /// Returns the values that a client has read, during the experiment or in the final read
     /// (`siblings`).
-    fn read<'a>(&'a self, held: &'a [Held]) -> BTreeSet<&'a str> {
+    fn observed_values<'a>(&'a self, siblings: &'a [ObservedSibling]) -> BTreeSet<&'a str> {
         let earlier = self
             .writes
             .values()
             .flat_map(|attempt| attempt.replaces.iter().map(String::as_str));
         earlier
-            .chain(held.iter().map(|sibling| sibling.value.as_str()))
+            .chain(siblings.iter().map(|sibling| sibling.value.as_str()))
             .collect()
     }
 
     /// Returns the values that were replaced by writes that took effect.
-    fn replaced<'a>(&'a self, read: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+    fn replaced_values<'a>(&'a self, observed: &BTreeSet<&str>) -> BTreeSet<&'a str> {
         let effective = self
             .writes
             .values()
-            .filter(|attempt| Self::took_effect(attempt, read));
+            .filter(|attempt| Self::took_effect(attempt, observed));
         effective
             .flat_map(|attempt| attempt.replaces.iter().map(String::as_str))
             .collect()
     }
 
-    fn strangers(&self, held: &[Held]) -> Vec<String> {
+    fn find_unexpected_values(&self, siblings: &[ObservedSibling]) -> Vec<String> {
         let acknowledged = self
             .writes
             .values()
-            .filter(|attempt| matches!(attempt.told, Told::Acknowledged(_)));
+            .filter(|attempt| matches!(attempt.outcome, WriteOutcome::Acknowledged(_)));
         let replaced: BTreeSet<&str> = acknowledged
             .flat_map(|attempt| attempt.replaces.iter().map(String::as_str))
             .collect();
-        let judge = |sibling: &Held| {
-            let Held { value, dot } = sibling;
+        let check_sibling = |sibling: &ObservedSibling| {
+            let ObservedSibling { value, dot } = sibling;
             let Some(attempt) = self.writes.get(value) else {
                 return Some(format!("value {value} is readable, but no client wrote it"));
             };
-            match &attempt.told {
-                Told::Refused => Some(format!("value {value} is readable, but its write was rejected")),
-                Told::Acknowledged(other) if other != dot => Some(format!(
+            match &attempt.outcome {
+                WriteOutcome::Rejected => Some(format!("value {value} is readable, but its write was rejected")),
+                WriteOutcome::Acknowledged(other) if other != dot => Some(format!(
                     "value {value} has write id {dot}, but its write was acknowledged with id {other}"
                 )),
-                Told::Acknowledged(_) | Told::Unknown => {
+                WriteOutcome::Acknowledged(_) | WriteOutcome::Unknown => {
                     replaced.contains(value.as_str()).then(|| {
                         format!("value {value} is readable again, although an acknowledged write had replaced it")
                     })
                 }
             }
         };
-        held.iter().filter_map(judge).collect()
+        siblings.iter().filter_map(check_sibling).collect()
     }
 
-    fn lost(&self, held: &[Held]) -> Vec<String> {
-        let read = self.read(held);
-        let replaced = self.replaced(&read);
-        let readable: BTreeSet<&str> = held.iter().map(|sibling| sibling.value.as_str()).collect();
-        let is_lost = |attempt: &&Attempt| {
+    fn find_lost_writes(&self, siblings: &[ObservedSibling]) -> Vec<String> {
+        let observed = self.observed_values(siblings);
+        let replaced = self.replaced_values(&observed);
+        let readable: BTreeSet<&str> = siblings
+            .iter()
+            .map(|sibling| sibling.value.as_str())
+            .collect();
+        let is_lost = |attempt: &&WriteAttempt| {
             let value = attempt.value.as_str();
-            matches!(attempt.told, Told::Acknowledged(_))
+            matches!(attempt.outcome, WriteOutcome::Acknowledged(_))
                 && !readable.contains(value)
                 && !replaced.contains(value)
         };
@@ -209,33 +213,33 @@ impl KeyRecord {
 mod tests {
     use super::*;
 
-    fn acknowledged(value: &str) -> Told {
-        Told::Acknowledged(format!("dot-{value}"))
+    fn acknowledged(value: &str) -> WriteOutcome {
+        WriteOutcome::Acknowledged(format!("dot-{value}"))
     }
 
     /// Returns the violations for a key that has the values `stored` after `writes`.
-    fn check(writes: &[(&str, &[&str], Told)], held: &[&str]) -> String {
-        let mut ledger = Ledger::default();
-        for (value, replaces, told) in writes {
-            ledger.note(Attempt {
+    fn check(writes: &[(&str, &[&str], WriteOutcome)], stored: &[&str]) -> String {
+        let mut ledger = WriteLedger::default();
+        for (value, replaces, outcome) in writes {
+            ledger.record(WriteAttempt {
                 key: "k".to_owned(),
                 value: (*value).to_owned(),
                 replaces: replaces.iter().map(|value| (*value).to_owned()).collect(),
-                told: told.clone(),
+                outcome: outcome.clone(),
                 times_ns: None,
             });
         }
-        let sibling = |value: &&str| Held {
+        let sibling = |value: &&str| ObservedSibling {
             value: (*value).to_owned(),
             dot: format!("dot-{value}"),
         };
         ledger
-            .check("k", &held.iter().map(sibling).collect::<Vec<_>>())
+            .check("k", &stored.iter().map(sibling).collect::<Vec<_>>())
             .join("; ")
     }
 
     #[test]
-    fn the_last_of_a_chain_is_enough_and_siblings_stand_together() {
+    fn last_write_of_a_chain_and_concurrent_siblings_pass() {
         let chain = [
             ("1", &[][..], acknowledged("1")),
             ("2", &["1"], acknowledged("2")),
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_that_is_neither_readable_nor_replaced_is_lost() {
+    fn acknowledged_write_that_is_neither_readable_nor_replaced_is_lost() {
         let chain = [
             ("1", &[][..], acknowledged("1")),
             ("2", &["1"], acknowledged("2")),
@@ -257,7 +261,7 @@ mod tests {
         assert!(check(&chain, &[]).contains("acknowledged value 2 is neither"));
         let unseen = [
             ("1", &[][..], acknowledged("1")),
-            ("2", &["1"], Told::Unknown),
+            ("2", &["1"], WriteOutcome::Unknown),
         ];
         assert!(
             check(&unseen, &[]).contains("acknowledged value 1 is neither"),
@@ -266,10 +270,10 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_replaces_if_somebody_saw_it() {
+    fn write_with_unknown_outcome_replaces_values_once_it_was_read() {
         let now = [
             ("1", &[][..], acknowledged("1")),
-            ("2", &["1"], Told::Unknown),
+            ("2", &["1"], WriteOutcome::Unknown),
         ];
         assert_eq!(check(&now, &["2"]), "");
         assert_eq!(check(&now, &["1"]), "");
@@ -282,19 +286,19 @@ mod tests {
     }
 
     #[test]
-    fn what_was_replaced_refused_or_never_written_is_not_readable() {
+    fn replaced_rejected_or_unwritten_value_must_not_be_readable() {
         let chain = [
             ("1", &[][..], acknowledged("1")),
             ("2", &["1"], acknowledged("2")),
         ];
         assert!(check(&chain, &["1", "2"]).contains("1 is readable again"));
         assert!(check(&chain, &["2", "9"]).contains("no client wrote"));
-        assert!(check(&[("1", &[], Told::Refused)], &["1"]).contains("was rejected"));
+        assert!(check(&[("1", &[], WriteOutcome::Rejected)], &["1"]).contains("was rejected"));
     }
 
     #[test]
-    fn a_write_is_held_under_the_dot_it_was_acknowledged_as() {
-        let other = Told::Acknowledged("dot-other".to_owned());
+    fn stored_dot_must_match_the_acknowledged_dot() {
+        let other = WriteOutcome::Acknowledged("dot-other".to_owned());
         assert!(check(&[("1", &[], other)], &["1"]).contains("acknowledged with id dot-other"));
     }
 }

@@ -7,15 +7,15 @@ use serde::Serialize;
 
 /// The value of one measurement in each run, and the median of those values.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Over {
+pub(super) struct RunSummary {
     /// The median. For an even number of runs, it is the larger of the two middle values.
     pub(super) median: f64,
     /// The value of each run, in the order of the runs.
     pub(super) runs: Vec<f64>,
 }
 
-impl Over {
-    pub(super) fn of(runs: Vec<f64>) -> Self {
+impl RunSummary {
+    pub(super) fn from_runs(runs: Vec<f64>) -> Self {
         let mut sorted = runs.clone();
         sorted.sort_by(f64::total_cmp);
         let median = sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN);
@@ -23,7 +23,7 @@ impl Over {
     }
 
     /// Formats the median, followed by the values of all runs in parentheses.
-    pub(super) fn told(&self, decimals: usize, unit: &str) -> String {
+    pub(super) fn format(&self, decimals: usize, unit: &str) -> String {
         let runs = self.runs.iter().map(|run| format!("{run:.decimals$}"));
         let runs = runs.collect::<Vec<_>>().join(", ");
         format!("{:.decimals$}{unit} ({runs})", self.median)
@@ -35,14 +35,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_stands_before_its_runs_in_their_order() {
-        let over = Over::of(vec![3.0, 1.25, 2.0]);
-        assert_eq!(over.told(1, " ms"), "2.0 ms (3.0, 1.2, 2.0)");
+    fn format_has_the_median_followed_by_the_runs_in_order() {
+        let summary = RunSummary::from_runs(vec![3.0, 1.25, 2.0]);
+        assert_eq!(summary.format(1, " ms"), "2.0 ms (3.0, 1.2, 2.0)");
     }
 
     #[test]
-    fn a_run_without_a_figure_counts_as_the_worst() {
-        assert!(Over::of(vec![1.0, f64::NAN]).median.is_nan());
-        assert!(Over::of(Vec::new()).median.is_nan());
+    fn run_without_a_value_counts_as_the_worst() {
+        assert!(RunSummary::from_runs(vec![1.0, f64::NAN]).median.is_nan());
+        assert!(RunSummary::from_runs(Vec::new()).median.is_nan());
     }
 }

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::str::FromStr;
 
 /// The name of every test cluster.
-pub(super) const CLUSTER: &str = "experiment";
+pub(super) const CLUSTER_NAME: &str = "experiment";
 
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
@@ -17,37 +17,37 @@ const REDIS_PORT: u16 = 7403;
 const METRICS_PORT: u16 = 7402;
 /// The maximum number of zones, and of nodes per zone. The last byte of a node's IP address is
 /// `10 * zone + node`.
-const SIDE_MAX: u8 = 9;
+const DIMENSION_MAX: u8 = 9;
 
 /// The size of a cluster, written as `ZONESxNODES`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct ClusterShape {
     /// The number of zones.
     pub zones: u8,
     /// The number of nodes in each zone.
     pub nodes_per_zone: u8,
 }
 
-impl FromStr for Shape {
+impl FromStr for ClusterShape {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let sides = text.split_once('x');
+        let parts = text.split_once('x');
         let parsed =
-            sides.and_then(|(zones, nodes)| Some((zones.parse().ok()?, nodes.parse().ok()?)));
+            parts.and_then(|(zones, nodes)| Some((zones.parse().ok()?, nodes.parse().ok()?)));
         match parsed {
-            Some((zones @ 1..=SIDE_MAX, nodes_per_zone @ 1..=SIDE_MAX)) => Ok(Self {
+            Some((zones @ 1..=DIMENSION_MAX, nodes_per_zone @ 1..=DIMENSION_MAX)) => Ok(Self {
                 zones,
                 nodes_per_zone,
             }),
             Some(_) | None => Err(format!(
-                "invalid cluster size {text:?}, expected ZONESxNODES such as 3x1, with each number from 1 to {SIDE_MAX}"
+                "invalid cluster size {text:?}, expected ZONESxNODES such as 3x1, with each number from 1 to {DIMENSION_MAX}"
             )),
         }
     }
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for ClusterShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}x{}", self.zones, self.nodes_per_zone)
     }
@@ -83,27 +83,27 @@ impl Node {
 
 /// The zones, nodes and addresses of a cluster on 127.78.`subnet`.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Plan {
-    shape: Shape,
+pub struct Topology {
+    shape: ClusterShape,
     subnet: u8,
 }
 
-impl Plan {
+impl Topology {
     /// Finds a topology whose addresses are all unused. The search starts at subnet `first`.
-    pub fn free(shape: Shape, first: u8) -> Option<Self> {
-        let plans = (0..=u8::MAX).map(|step| Self {
+    pub fn find_free(shape: ClusterShape, first: u8) -> Option<Self> {
+        let candidates = (0..=u8::MAX).map(|step| Self {
             shape,
             subnet: first.wrapping_add(step),
         });
-        plans.into_iter().find(|plan| plan.is_free())
+        candidates.into_iter().find(|topology| topology.is_free())
     }
 
     /// Returns whether all addresses can be bound. They are bound at the same time, so that no
     /// address is counted twice.
     fn is_free(self) -> bool {
         let addrs = self.nodes().into_iter().flat_map(|node| node.addrs());
-        let held: Result<Vec<_>, _> = addrs.map(TcpListener::bind).collect();
-        held.is_ok()
+        let listeners: Result<Vec<_>, _> = addrs.map(TcpListener::bind).collect();
+        listeners.is_ok()
     }
 
     /// Returns the names of the zones.
@@ -115,9 +115,9 @@ impl Plan {
 
     /// Returns the nodes, which are named n1, n2, … and ordered by zone.
     pub fn nodes(self) -> Vec<Node> {
-        let places = (1..=self.shape.zones)
+        let positions = (1..=self.shape.zones)
             .flat_map(|zone| (1..=self.shape.nodes_per_zone).map(move |node| (zone, node)));
-        let nodes = (1..).zip(places).map(|(id, (zone, node))| Node {
+        let nodes = (1..).zip(positions).map(|(id, (zone, node))| Node {
             name: format!("n{id}"),
             zone: format!("zone-{zone}"),
             id,
@@ -128,7 +128,7 @@ impl Plan {
 
     /// Returns the contents of the cluster file.
     pub fn cluster_file(self) -> String {
-        let mut lines = vec![format!("cluster = \"{CLUSTER}\"")];
+        let mut lines = vec![format!("cluster = \"{CLUSTER_NAME}\"")];
         lines.extend(
             self.zones()
                 .iter()
@@ -157,27 +157,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shape_is_read_as_it_is_written_and_nonsense_is_refused() {
-        let shape: Shape = "3x1".parse().unwrap();
+    fn shape_round_trips_and_invalid_text_is_rejected() {
+        let shape: ClusterShape = "3x1".parse().unwrap();
         assert_eq!((shape.zones, shape.nodes_per_zone), (3, 1));
         assert_eq!(shape.to_string(), "3x1");
         for text in ["", "3", "x3", "0x1", "3x0", "10x1", "3x1x1", "-1x2"] {
-            assert!(text.parse::<Shape>().is_err(), "{text:?}");
+            assert!(text.parse::<ClusterShape>().is_err(), "{text:?}");
         }
     }
 
     #[test]
     fn names_ids_and_addresses_are_unique_and_in_the_cluster_file() {
-        let plan = Plan {
+        let topology = Topology {
             shape: "3x3".parse().unwrap(),
             subnet: 9,
         };
-        let nodes = plan.nodes();
+        let nodes = topology.nodes();
         let mut addrs: Vec<_> = nodes.iter().flat_map(Node::addrs).collect();
         addrs.sort();
         addrs.dedup();
         assert_eq!((nodes.len(), addrs.len()), (9, 27));
-        let file: toml::Table = plan.cluster_file().parse().unwrap();
+        let file: toml::Table = topology.cluster_file().parse().unwrap();
         assert_eq!(file["zone"].as_array().unwrap().len(), 3);
         let last = &file["node"].as_array().unwrap()[8];
         assert_eq!(last["id"].as_integer(), Some(9));
@@ -185,11 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_with_one_address_taken_is_passed_over() {
+    fn subnet_with_an_address_in_use_is_skipped() {
         let shape = "1x2".parse().unwrap();
-        let plan = Plan::free(shape, 200).unwrap();
-        let _taken = TcpListener::bind(plan.nodes()[1].addr()).unwrap();
-        assert!(!plan.is_free());
-        assert_ne!(Plan::free(shape, plan.subnet), Some(plan));
+        let topology = Topology::find_free(shape, 200).unwrap();
+        let _taken = TcpListener::bind(topology.nodes()[1].addr()).unwrap();
+        assert!(!topology.is_free());
+        assert_ne!(Topology::find_free(shape, topology.subnet), Some(topology));
     }
 }

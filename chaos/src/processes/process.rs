@@ -13,18 +13,18 @@ use rustix::process::Signal;
 
 use super::plan::Node;
 
-const POLL: Duration = Duration::from_millis(10);
-const LOG_LINES_SHOWN: usize = 12;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const LOG_TAIL_LINES: usize = 12;
 
 /// The paths and options with which a node process is started.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct LaunchConfig {
     /// The path of the `kv-node` binary.
     pub program: PathBuf,
     /// The path of the cluster file.
     pub cluster_file: PathBuf,
     /// The node's data directory.
-    pub data: PathBuf,
+    pub data_dir: PathBuf,
     /// The file that receives the node's standard output.
     pub output: PathBuf,
     /// The file that receives the node's log. A restarted node appends to it.
@@ -32,7 +32,7 @@ pub struct Places {
     /// The number of core threads.
     pub core_threads: u32,
     /// Whether the node allows network fault injection.
-    pub faults: bool,
+    pub allow_faults: bool,
     /// Whether the node listens for Redis clients.
     pub redis: bool,
     /// The node's configuration file, if it has one.
@@ -41,38 +41,38 @@ pub struct Places {
 
 /// A `kv-node` child process. Dropping it kills the process.
 #[derive(Debug)]
-pub struct Process {
+pub struct NodeProcess {
     child: Child,
 }
 
-impl Process {
+impl NodeProcess {
     /// Spawns the process for `node`, without waiting until it is ready.
-    pub fn start(node: &Node, places: &Places) -> io::Result<Self> {
+    pub fn start(node: &Node, launch: &LaunchConfig) -> io::Result<Self> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
-            .open(&places.log)?;
-        let child = Command::new(&places.program)
+            .open(&launch.log)?;
+        let child = Command::new(&launch.program)
             .arg("--cluster")
-            .arg(&places.cluster_file)
+            .arg(&launch.cluster_file)
             .args(["--node", &node.name])
             .arg("--data")
-            .arg(&places.data)
-            .args(["--core-threads", &places.core_threads.to_string()])
-            .args(places.faults.then_some("--allow-fault-injection"))
+            .arg(&launch.data_dir)
+            .args(["--core-threads", &launch.core_threads.to_string()])
+            .args(launch.allow_faults.then_some("--allow-fault-injection"))
             .args(
-                places
+                launch
                     .redis
                     .then(|| format!("--redis-addr={}", node.redis_addr())),
             )
             .args(
-                places
+                launch
                     .config
                     .iter()
                     .flat_map(|file| ["--config".as_ref(), file.as_os_str()]),
             )
             .stdin(Stdio::null())
-            .stdout(File::create(&places.output)?)
+            .stdout(File::create(&launch.output)?)
             .stderr(log)
             .spawn()?;
         Ok(Self { child })
@@ -89,9 +89,9 @@ impl Process {
     }
 
     /// Pauses the process with SIGSTOP (`paused` is `true`), or resumes it with SIGCONT.
-    pub fn pause(&self, still: bool) -> io::Result<()> {
+    pub fn pause(&self, paused: bool) -> io::Result<()> {
         let pid = rustix::process::Pid::from_child(&self.child);
-        let signal = if still { Signal::STOP } else { Signal::CONT };
+        let signal = if paused { Signal::STOP } else { Signal::CONT };
         rustix::process::kill_process(pid, signal).map_err(io::Error::from)
     }
 
@@ -102,28 +102,32 @@ impl Process {
     }
 
     /// Waits until the node prints the line `READY …`.
-    pub async fn ready(&mut self, places: &Places, within: Duration) -> Result<(), String> {
-        let until = Instant::now() + within;
+    pub async fn wait_ready(
+        &mut self,
+        launch: &LaunchConfig,
+        timeout: Duration,
+    ) -> Result<(), String> {
+        let deadline = Instant::now() + timeout;
         loop {
-            let said = std::fs::read_to_string(&places.output).unwrap_or_default();
-            if said.lines().any(|line| line.starts_with("READY ")) {
+            let output = std::fs::read_to_string(&launch.output).unwrap_or_default();
+            if output.lines().any(|line| line.starts_with("READY ")) {
                 return Ok(());
             }
             if !self.is_running() {
-                return Err(format!("the process exited\n{}", last_lines(&places.log)));
+                return Err(format!("the process exited\n{}", log_tail(&launch.log)));
             }
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return Err(format!(
                     "timed out waiting for the process to become ready\n{}",
-                    last_lines(&places.log)
+                    log_tail(&launch.log)
                 ));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-impl Drop for Process {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         if self.is_running() {
             // Ignore the error: the process is no longer needed, and a process that cannot be
@@ -134,10 +138,10 @@ impl Drop for Process {
 }
 
 /// Returns the last lines of a log file, for use in an error message.
-pub fn last_lines(log: &Path) -> String {
+pub fn log_tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();
-    let skipped = lines.len().saturating_sub(LOG_LINES_SHOWN);
+    let skipped = lines.len().saturating_sub(LOG_TAIL_LINES);
     lines
         .into_iter()
         .skip(skipped)

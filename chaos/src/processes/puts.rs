@@ -25,7 +25,7 @@ const IN_FLIGHT_MAX: usize = 1024;
 
 /// The parameters of a load of puts.
 #[derive(Clone)]
-pub(super) struct Puts {
+pub(super) struct PutLoad {
     /// One client per zone.
     pub(super) clients: Vec<Client>,
     /// The total number of keys, over all zones.
@@ -36,44 +36,48 @@ pub(super) struct Puts {
 
 /// One acknowledged put.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Answered {
+pub(super) struct AckedPut {
     /// The index of the zone that received the put.
     pub(super) zone: usize,
-    pub(super) at: Instant,
+    pub(super) acked_at: Instant,
     /// The time from the scheduled start of the put to its acknowledgment.
     pub(super) latency: Duration,
 }
 
 /// The results of all puts of a load.
 #[derive(Debug, Default)]
-pub(super) struct Outcomes {
+pub(super) struct LoadResults {
     /// The acknowledged puts, ordered by slot and not by time.
-    pub(super) answered: Vec<Answered>,
+    pub(super) acked: Vec<AckedPut>,
     /// The number of failed puts, by error reason.
     pub(super) errors: BTreeMap<String, u64>,
 }
 
-impl Outcomes {
+impl LoadResults {
     /// Returns the puts that were acknowledged in the time range `from..to`.
-    pub(super) fn within(&self, from: Instant, to: Instant) -> Vec<Answered> {
-        let within = self.answered.iter();
-        let within = within.filter(|put| (from..to).contains(&put.at));
-        within.copied().collect()
+    pub(super) fn acked_between(&self, from: Instant, to: Instant) -> Vec<AckedPut> {
+        let puts = self.acked.iter();
+        let puts = puts.filter(|put| (from..to).contains(&put.acked_at));
+        puts.copied().collect()
     }
 
-    fn note(&mut self, zone: usize, due: Instant, answer: Result<(), Error>) {
-        match answer {
+    fn record(&mut self, zone: usize, due: Instant, result: Result<(), Error>) {
+        match result {
             Ok(()) => {
-                let at = Instant::now();
-                let latency = at.saturating_duration_since(due);
-                self.answered.push(Answered { zone, at, latency });
+                let acked_at = Instant::now();
+                let latency = acked_at.saturating_duration_since(due);
+                self.acked.push(AckedPut {
+                    zone,
+                    acked_at,
+                    latency,
+                });
             }
             Err(error) => *self.errors.entry(error.reason().to_owned()).or_default() += 1,
         }
     }
 
-    fn join(&mut self, other: Self) {
-        self.answered.extend(other.answered);
+    fn merge(&mut self, other: Self) {
+        self.acked.extend(other.acked);
         for (reason, count) in other.errors {
             *self.errors.entry(reason).or_default() += count;
         }
@@ -82,65 +86,65 @@ impl Outcomes {
 
 /// The schedule on which a slot sends its puts.
 #[derive(Clone, Copy, Debug)]
-enum Pace {
+enum Schedule {
     /// Each put starts as soon as the previous one completes.
     Closed,
     /// The first put is due at `first`, and the following puts at a fixed `interval`.
-    Open { first: Instant, every: Duration },
+    Open { first: Instant, interval: Duration },
 }
 
 /// A load that runs until `finish` is called.
-pub(super) struct Running {
+pub(super) struct RunningLoad {
     stop: watch::Sender<bool>,
-    slots: Vec<tokio::task::JoinHandle<Outcomes>>,
+    slots: Vec<tokio::task::JoinHandle<LoadResults>>,
 }
 
-impl Running {
+impl RunningLoad {
     /// Stops the load, and returns the results of all puts.
-    pub(super) async fn end(self) -> Result<Outcomes, String> {
+    pub(super) async fn finish(self) -> Result<LoadResults, String> {
         self.stop.send_replace(true);
-        let mut all = Outcomes::default();
+        let mut all = LoadResults::default();
         for slot in self.slots {
-            all.join(slot.await.map_err(|error| error.to_string())?);
+            all.merge(slot.await.map_err(|error| error.to_string())?);
         }
         Ok(all)
     }
 }
 
-impl Puts {
+impl PutLoad {
     /// Starts a closed loop with a total of `in_flight` concurrent puts.
-    pub(super) fn closed(&self, in_flight: usize) -> Running {
-        self.start((0..in_flight).map(|_| Pace::Closed))
+    pub(super) fn start_closed_loop(&self, in_flight: usize) -> RunningLoad {
+        self.start((0..in_flight).map(|_| Schedule::Closed))
     }
 
     /// Starts an open loop with a total rate of `per_second` puts per second.
-    pub(super) fn open(&self, per_second: f64) -> Running {
+    pub(super) fn start_open_loop(&self, per_second: f64) -> RunningLoad {
         let slots = self.clients.len() * IN_FLIGHT_MAX;
-        let every = Duration::from_secs_f64(slots as f64 / per_second.max(1.0));
-        let begun = Instant::now();
+        let interval = Duration::from_secs_f64(slots as f64 / per_second.max(1.0));
+        let start = Instant::now();
         // Stagger the slots, so that their puts are evenly spaced in time.
-        let first = move |slot: usize| begun + every.mul_f64(slot as f64 / slots as f64);
-        self.start((0..slots).map(move |slot| Pace::Open {
+        let first = move |slot: usize| start + interval.mul_f64(slot as f64 / slots as f64);
+        self.start((0..slots).map(move |slot| Schedule::Open {
             first: first(slot),
-            every,
+            interval,
         }))
     }
 
-    fn start(&self, paces: impl Iterator<Item = Pace>) -> Running {
+    fn start(&self, schedules: impl Iterator<Item = Schedule>) -> RunningLoad {
         let (stop, stopped) = watch::channel(false);
-        let places = self.clients.iter().cloned().enumerate().cycle();
-        let slots = paces.zip(places).zip(0_u64..);
-        let slots = slots.map(|((pace, (place, client)), slot)| {
-            let slot = Slot {
+        let clients = self.clients.iter().cloned().enumerate().cycle();
+        let slots = schedules.zip(clients).zip(0_u64..);
+        let slots = slots.map(|((schedule, (zone, client)), slot)| {
+            let slot = LoadSlot {
                 puts: self.clone(),
                 client,
-                place,
+                zone,
                 rng: SmallRng::seed_from_u64(self.seed.wrapping_add(slot)),
                 stopped: stopped.clone(),
             };
-            tokio::spawn(slot.run(pace))
+            tokio::spawn(slot.run(schedule))
         });
-        Running {
+        RunningLoad {
             slots: slots.collect(),
             stop,
         }
@@ -148,47 +152,49 @@ impl Puts {
 }
 
 /// A task that sends puts sequentially, with at most one in flight.
-struct Slot {
-    puts: Puts,
+struct LoadSlot {
+    puts: PutLoad,
     client: Client,
     /// The index of this slot's zone, and of its client in `PutLoad::clients`.
-    place: usize,
+    zone: usize,
     rng: SmallRng,
     stopped: watch::Receiver<bool>,
 }
 
-impl Slot {
-    async fn run(mut self, pace: Pace) -> Outcomes {
-        let mut outcomes = Outcomes::default();
-        for turn in 0_u32.. {
-            let due = match pace {
-                Pace::Closed => Instant::now(),
-                Pace::Open { first, every } => first + every * turn,
+impl LoadSlot {
+    async fn run(mut self, schedule: Schedule) -> LoadResults {
+        let mut results = LoadResults::default();
+        for round in 0_u32.. {
+            let due = match schedule {
+                Schedule::Closed => Instant::now(),
+                Schedule::Open { first, interval } => first + interval * round,
             };
-            if self.ends_before(due).await {
+            if self.wait_or_stop(due).await {
                 break;
             }
-            let key = self.key();
-            let answer = put(&self.client, key, self.puts.value.clone()).await;
-            outcomes.note(self.place, due, answer);
+            let key = self.random_key();
+            let result = put(&self.client, key, self.puts.value.clone()).await;
+            results.record(self.zone, due, result);
         }
-        outcomes
+        results
     }
 
     /// Waits until `due`. Returns `true` if the load is stopped before then.
-    async fn ends_before(&mut self, due: Instant) -> bool {
+    async fn wait_or_stop(&mut self, due: Instant) -> bool {
         if due > Instant::now() {
-            let ended = self.stopped.wait_for(|stop| *stop);
-            return tokio::time::timeout_at(due.into(), ended).await.is_ok();
+            let stop_signal = self.stopped.wait_for(|stop| *stop);
+            return tokio::time::timeout_at(due.into(), stop_signal)
+                .await
+                .is_ok();
         }
         *self.stopped.borrow()
     }
 
-    fn key(&mut self) -> Bytes {
+    fn random_key(&mut self) -> Bytes {
         let zones = u64::try_from(self.puts.clients.len()).unwrap_or(1).max(1);
-        let place = u64::try_from(self.place).unwrap_or_default();
+        let zone = u64::try_from(self.zone).unwrap_or_default();
         let number = self.rng.random_range(0..(self.puts.keys / zones).max(1));
-        Bytes::from(format!("key-{:010}", number * zones + place))
+        Bytes::from(format!("key-{:010}", number * zones + zone))
     }
 }
 
@@ -215,9 +221,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_a_value_that_was_seen_and_none_of_none() {
+    fn percentile_is_an_observed_value_or_none_for_empty_input() {
         let mut times: Vec<_> = (1..=100).rev().map(Duration::from_millis).collect();
-        let mut at = |share| percentile(&mut times, share).map(|time| time.as_millis());
+        let mut at = |thousandths| percentile(&mut times, thousandths).map(|time| time.as_millis());
         assert_eq!(
             (at(500), at(990), at(1000)),
             (Some(50), Some(99), Some(100))

@@ -10,8 +10,8 @@
 use std::time::{Duration, Instant};
 
 use super::backlog;
-use super::puts::Puts;
-use super::zones::Zones;
+use super::puts::PutLoad;
+use super::zones::ThreeZoneCluster;
 
 /// The initial period that is excluded from the acknowledged rate.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -20,35 +20,38 @@ const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// The maximum put rates of a cluster, in puts per second.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct MaximalRate {
+pub(super) struct MaxRate {
     /// The rate at which puts were acknowledged while the load ran.
-    pub(super) taken: f64,
+    pub(super) acknowledged: f64,
     /// The rate at which puts were replicated to every zone.
-    pub(super) carried: f64,
+    pub(super) replicated: f64,
 }
 
 /// Measures the maximum acknowledged rate and the maximum replicated rate.
-pub(super) async fn maximal_rate(
-    zones: &Zones,
-    puts: &Puts,
+pub(super) async fn measure_max_rate(
+    zones: &ThreeZoneCluster,
+    puts: &PutLoad,
     in_flight: usize,
     seconds: u64,
-) -> Result<MaximalRate, String> {
-    let began = Instant::now();
-    let load = puts.closed(in_flight.max(1));
+) -> Result<MaxRate, String> {
+    let start = Instant::now();
+    let load = puts.start_closed_loop(in_flight.max(1));
     tokio::time::sleep(WARM_UP).await;
-    let counted = Instant::now();
+    let window_start = Instant::now();
     tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
-    let ended = Instant::now();
-    let outcomes = load.end().await?;
-    backlog::drained(zones, DRAIN_TIME_MAX).await?;
-    let carried = began.elapsed().as_secs_f64();
-    let done = outcomes.within(counted, ended).len();
-    if done == 0 {
-        return Err(format!("no put was acknowledged: {:?}", outcomes.errors));
+    let window_end = Instant::now();
+    let results = load.finish().await?;
+    backlog::wait_until_drained(zones, DRAIN_TIME_MAX).await?;
+    let total_seconds = start.elapsed().as_secs_f64();
+    let acked = results.acked_between(window_start, window_end).len();
+    if acked == 0 {
+        return Err(format!("no put was acknowledged: {:?}", results.errors));
     }
-    Ok(MaximalRate {
-        taken: done as f64 / ended.saturating_duration_since(counted).as_secs_f64(),
-        carried: outcomes.answered.len() as f64 / carried,
+    Ok(MaxRate {
+        acknowledged: acked as f64
+            / window_end
+                .saturating_duration_since(window_start)
+                .as_secs_f64(),
+        replicated: results.acked.len() as f64 / total_seconds,
     })
 }

@@ -18,13 +18,13 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 
 use super::args::LocalArgs;
-use super::cluster::{Cluster, Setting};
-use super::converge::{check_zone, converged};
-use super::ends::Ends;
-use super::ledger::{Attempt, Ledger};
-use super::lossy::{LossyDisk, disk::Lost, unavailable};
+use super::cluster::{Cluster, ClusterConfig};
+use super::converge::{check_zone, wait_for_convergence};
+use super::ends::ShutdownSignals;
+use super::ledger::{WriteAttempt, WriteLedger};
+use super::lossy::{LossyDisk, disk::LostChanges, unavailable_reason};
 use super::plan::Node;
-use super::process::last_lines;
+use super::process::log_tail;
 use super::workload::Writer;
 
 /// The timeout of a writer's operation.
@@ -34,15 +34,17 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 1500;
 /// The maximum number of violations that are printed.
-const SHOWN_MAX: usize = 20;
+const PRINTED_VIOLATIONS_MAX: usize = 20;
 
 /// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
 /// the experiment could not be run.
 pub fn main(args: &LocalArgs) -> ExitCode {
     if args.lossy
-        && let Some(why) = unavailable()
+        && let Some(message) = unavailable_reason()
     {
-        println!("SKIPPED: --lossy needs a FUSE file system, which cannot be mounted here: {why}");
+        println!(
+            "SKIPPED: --lossy needs a FUSE file system, which cannot be mounted here: {message}"
+        );
         return ExitCode::from(2);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -51,142 +53,142 @@ pub fn main(args: &LocalArgs) -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return cannot(&error.to_string()),
+        Err(error) => return report_error(&error.to_string()),
     };
     println!("seed {}", args.seed);
-    match runtime.block_on(experiment(args)) {
-        Ok(wrong) if wrong.is_empty() => {
+    match runtime.block_on(run_experiment(args)) {
+        Ok(violations) if violations.is_empty() => {
             println!("no acknowledged write was lost");
-            println!("{}", args.line());
+            println!("{}", args.command_line());
             ExitCode::SUCCESS
         }
-        Ok(wrong) => {
-            println!("VIOLATION: {} checks failed", wrong.len());
-            wrong
+        Ok(violations) => {
+            println!("VIOLATION: {} checks failed", violations.len());
+            violations
                 .iter()
-                .take(SHOWN_MAX)
+                .take(PRINTED_VIOLATIONS_MAX)
                 .for_each(|finding| println!("  {finding}"));
-            println!("{}", args.line());
+            println!("{}", args.command_line());
             ExitCode::FAILURE
         }
-        Err(why) => cannot(&why),
+        Err(message) => report_error(&message),
     }
 }
 
-fn cannot(why: &str) -> ExitCode {
-    println!("error: {why}");
+fn report_error(message: &str) -> ExitCode {
+    println!("error: {message}");
     ExitCode::from(2)
 }
 
 /// The state of one run: the cluster and, with `--lossy`, the disks of its nodes.
-struct World<'a> {
+struct KillExperiment<'a> {
     args: &'a LocalArgs,
     rng: SmallRng,
     cluster: Cluster,
     disks: BTreeMap<String, LossyDisk>,
-    lost: Lost,
+    lost: LostChanges,
 }
 
 /// Runs the experiment and returns the violations, or `Err` if the experiment could not be run.
-async fn experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
-    let folder = tempfile::Builder::new()
+async fn run_experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
+    let dir = tempfile::Builder::new()
         .prefix("kv-chaos-local-")
         .tempdir()
         .map_err(|error| error.to_string())?;
     // Handle signals, so that an interrupted experiment leaves no process and no mount behind.
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     let outcome = tokio::select! {
-        outcome = experiment_in(args, folder.path()) => outcome,
-        () = ends.any() => Err("interrupted".to_owned()),
+        outcome = run_in_dir(args, dir.path()) => outcome,
+        () = signals.recv() => Err("interrupted".to_owned()),
     };
     if let Some(keep) = &args.keep {
-        keep_logs(folder.path(), keep).map_err(|error| {
+        keep_logs(dir.path(), keep).map_err(|error| {
             format!("cannot copy the node logs to the --keep directory: {error}")
         })?;
     }
     outcome
 }
 
-async fn experiment_in(args: &LocalArgs, folder: &Path) -> Result<Vec<String>, String> {
-    let mut world = World::start(args, folder).await?;
-    let begun = Instant::now();
+async fn run_in_dir(args: &LocalArgs, dir: &Path) -> Result<Vec<String>, String> {
+    let mut run = KillExperiment::start(args, dir).await?;
+    let start = Instant::now();
     let stop = Arc::new(AtomicBool::new(false));
-    let writers = world.start_writers(&stop).await?;
-    let disturbed = world.disturb().await;
+    let writers = run.start_writers(&stop).await?;
+    let fault_result = run.kill_and_restart().await;
     stop.store(true, Ordering::Relaxed);
-    let mut ledger = Ledger::default();
+    let mut ledger = WriteLedger::default();
     for writer in writers {
         for attempt in writer.await.map_err(|error| error.to_string())? {
-            ledger.note(attempt);
+            ledger.record(attempt);
         }
     }
     let totals = ledger.totals();
     println!(
         "{} kills in {:.0} s; writes: {} acknowledged, {} with unknown outcome, {} rejected, on {} keys",
         args.kills,
-        begun.elapsed().as_secs_f64(),
+        start.elapsed().as_secs_f64(),
         totals.acknowledged,
         totals.unknown,
-        totals.refused,
+        totals.rejected,
         ledger.keys().count()
     );
     if args.lossy {
         println!(
             "changes discarded because they were not fsynced when a node was killed: {} file writes, {} directory changes",
-            world.lost.writes, world.lost.entries
+            run.lost.writes, run.lost.entries
         );
     }
-    if let Err(finding) = disturbed {
+    if let Err(finding) = fault_result {
         return Ok(vec![finding]);
     }
-    world.judge(&ledger).await
+    run.check_final_state(&ledger).await
 }
 
-impl<'a> World<'a> {
-    async fn start(args: &'a LocalArgs, folder: &Path) -> Result<Self, String> {
-        let cluster = Cluster::create(&Setting {
+impl<'a> KillExperiment<'a> {
+    async fn start(args: &'a LocalArgs, dir: &Path) -> Result<Self, String> {
+        let cluster = Cluster::create(&ClusterConfig {
             shape: args.cluster,
             program: args.node_bin.clone(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             core_threads: args.core_threads,
             first_subnet: std::process::id().to_le_bytes()[0],
         })?;
         let mut disks = BTreeMap::new();
         if args.lossy {
-            for node in cluster.plan.nodes() {
-                let disk = LossyDisk::mount(&cluster.data(&node.name));
+            for node in cluster.topology.nodes() {
+                let disk = LossyDisk::mount(&cluster.data_dir(&node.name));
                 let disk = disk
                     .map_err(|error| format!("cannot mount a disk for {}: {error}", node.name))?;
                 disks.insert(node.name, disk);
             }
         }
         let rng = SmallRng::seed_from_u64(args.seed);
-        let mut world = Self {
+        let mut run = Self {
             args,
             rng,
             cluster,
             disks,
-            lost: Lost::default(),
+            lost: LostChanges::default(),
         };
-        world.cluster.start_all().await?;
-        world.deafen();
-        Ok(world)
+        run.cluster.start_all().await?;
+        run.ignore_fsync_if_requested();
+        Ok(run)
     }
 
     /// Makes the disks ignore fsync if `--deaf` is set. Call this only when the nodes are ready, so
     /// that the data that a node wrote during startup survives the next crash.
-    fn deafen(&self) {
+    fn ignore_fsync_if_requested(&self) {
         if self.args.deaf {
-            self.disks.values().for_each(LossyDisk::deafen);
+            self.disks.values().for_each(LossyDisk::ignore_fsync);
         }
     }
 
     async fn start_writers(
         &self,
         stop: &Arc<AtomicBool>,
-    ) -> Result<Vec<JoinHandle<Vec<Attempt>>>, String> {
+    ) -> Result<Vec<JoinHandle<Vec<WriteAttempt>>>, String> {
         let mut writers = Vec::new();
-        for zone in self.cluster.plan.zones() {
+        for zone in self.cluster.topology.zones() {
             let client = self
                 .cluster
                 .client(&zone, WRITE_TIME_MAX)
@@ -203,39 +205,41 @@ impl<'a> World<'a> {
 
     /// Kills and restarts random nodes. `Err` is a violation: a node exited unexpectedly or failed
     /// to restart.
-    async fn disturb(&mut self) -> Result<(), String> {
-        let nodes = self.cluster.plan.nodes();
+    async fn kill_and_restart(&mut self) -> Result<(), String> {
+        let nodes = self.cluster.topology.nodes();
         for number in 1..=self.args.kills {
-            self.rest(self.args.every_ms / 2, self.args.every_ms).await;
-            let ended = self.cluster.ended();
-            if let Some(name) = ended.first() {
+            self.sleep_random(self.args.every_ms / 2, self.args.every_ms)
+                .await;
+            let exited = self.cluster.exited_nodes();
+            if let Some(name) = exited.first() {
                 return Err(format!(
                     "node {name} exited unexpectedly\n{}",
-                    last_lines(&self.cluster.log(name))
+                    log_tail(&self.cluster.log_path(name))
                 ));
             }
-            let place = self.rng.random_range(0..nodes.len());
-            let Some(node) = nodes.get(place) else {
+            let index = self.rng.random_range(0..nodes.len());
+            let Some(node) = nodes.get(index) else {
                 continue;
             };
-            let down = Instant::now();
+            let killed_at = Instant::now();
             self.kill(node)?;
-            self.rest(0, DOWN_MS_MAX).await;
+            self.sleep_random(0, DOWN_MS_MAX).await;
             self.cluster.start(node).await?;
-            self.deafen();
+            self.ignore_fsync_if_requested();
             println!(
                 "kill {number}: {} in {}, ready again after {} ms",
                 node.name,
                 node.zone,
-                down.elapsed().as_millis()
+                killed_at.elapsed().as_millis()
             );
         }
-        self.rest(self.args.every_ms / 2, self.args.every_ms).await;
+        self.sleep_random(self.args.every_ms / 2, self.args.every_ms)
+            .await;
         Ok(())
     }
 
-    async fn rest(&mut self, least_ms: u64, most_ms: u64) {
-        let time = self.rng.random_range(least_ms..=most_ms.max(least_ms));
+    async fn sleep_random(&mut self, min_ms: u64, max_ms: u64) {
+        let time = self.rng.random_range(min_ms..=max_ms.max(min_ms));
         tokio::time::sleep(Duration::from_millis(time)).await;
     }
 
@@ -247,10 +251,10 @@ impl<'a> World<'a> {
         let Some(disk) = self.disks.get_mut(&node.name) else {
             return Ok(());
         };
-        let nothing = self.rng.random_bool(0.5);
+        let lose_all = self.rng.random_bool(0.5);
         let rng = &mut self.rng;
         let lost = disk.crash(|changes| {
-            if nothing {
+            if lose_all {
                 0
             } else {
                 rng.random_range(0..=changes)
@@ -265,9 +269,9 @@ impl<'a> World<'a> {
 
     /// Waits for convergence, checks every zone against the ledger, and searches the node logs for
     /// panics. Returns the violations.
-    async fn judge(&self, ledger: &Ledger) -> Result<Vec<String>, String> {
-        let mut wrong = Vec::new();
-        let zones = self.cluster.plan.zones();
+    async fn check_final_state(&self, ledger: &WriteLedger) -> Result<Vec<String>, String> {
+        let mut violations = Vec::new();
+        let zones = self.cluster.topology.zones();
         let mut clients = Vec::new();
         for zone in &zones {
             clients.push(
@@ -278,24 +282,25 @@ impl<'a> World<'a> {
             );
         }
         if let Some(client) = clients.first() {
-            let begun = Instant::now();
-            match converged(&client.admin(), DEFAULT_KEYSPACE).await {
+            let start = Instant::now();
+            match wait_for_convergence(&client.admin(), DEFAULT_KEYSPACE).await {
                 Ok(keys) => println!(
                     "converged after {:.1} s, {keys} keys in every zone",
-                    begun.elapsed().as_secs_f64()
+                    start.elapsed().as_secs_f64()
                 ),
-                Err(finding) => wrong.push(finding),
+                Err(finding) => violations.push(finding),
             }
         }
         for (zone, client) in zones.iter().zip(&clients) {
-            wrong.extend(check_zone(zone, client, ledger).await?);
+            violations.extend(check_zone(zone, client, ledger).await?);
         }
-        for node in self.cluster.plan.nodes() {
-            let log = std::fs::read_to_string(self.cluster.log(&node.name)).unwrap_or_default();
+        for node in self.cluster.topology.nodes() {
+            let log =
+                std::fs::read_to_string(self.cluster.log_path(&node.name)).unwrap_or_default();
             let panics = log.lines().filter(|line| line.contains("panicked at"));
-            wrong.extend(panics.map(|line| format!("node {} panicked: {line}", node.name)));
+            violations.extend(panics.map(|line| format!("node {} panicked: {line}", node.name)));
         }
-        Ok(wrong)
+        Ok(violations)
     }
 }
 

@@ -9,40 +9,40 @@
 
 /// The number of columns to sum: user, nice, system, idle, iowait, irq, softirq and steal. The
 /// remaining columns are already included in the first two.
-const TIMES: usize = 8;
+const TIME_COLUMNS: usize = 8;
 
 /// The total time and the steal time of all CPUs since boot, in kernel ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticks {
-    all: u64,
+pub(super) struct CpuTicks {
+    total: u64,
     stolen: u64,
 }
 
-impl Ticks {
+impl CpuTicks {
     /// Reads the current values. Returns `None` if the kernel does not report steal time.
     pub(super) fn now() -> Option<Self> {
-        parsed(&std::fs::read_to_string("/proc/stat").ok()?)
+        parse_proc_stat(&std::fs::read_to_string("/proc/stat").ok()?)
     }
 }
 
 /// Returns the percentage of CPU time that was stolen between two readings, or NaN if either
 /// reading is `None`.
-pub(super) fn stolen_percent(from: Option<Ticks>, to: Option<Ticks>) -> f64 {
+pub(super) fn stolen_percent(from: Option<CpuTicks>, to: Option<CpuTicks>) -> f64 {
     let (Some(from), Some(to)) = (from, to) else {
         return f64::NAN;
     };
-    let all = to.all.saturating_sub(from.all);
+    let total = to.total.saturating_sub(from.total);
     let stolen = to.stolen.saturating_sub(from.stolen);
-    100.0 * stolen as f64 / all as f64
+    100.0 * stolen as f64 / total as f64
 }
 
-fn parsed(stat: &str) -> Option<Ticks> {
+fn parse_proc_stat(stat: &str) -> Option<CpuTicks> {
     let times = stat.lines().next()?.strip_prefix("cpu ")?;
-    let times = times.split_ascii_whitespace().take(TIMES);
+    let times = times.split_ascii_whitespace().take(TIME_COLUMNS);
     let times: Vec<u64> = times.map(str::parse).collect::<Result<_, _>>().ok()?;
-    let stolen = *times.get(TIMES - 1)?;
-    Some(Ticks {
-        all: times.iter().sum(),
+    let stolen = *times.get(TIME_COLUMNS - 1)?;
+    Some(CpuTicks {
+        total: times.iter().sum(),
         stolen,
     })
 }
@@ -52,17 +52,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_host_took_is_told_as_a_part_of_all_time() {
-        let from = parsed("cpu  10 0 0 90 0 0 0 0 5 0\ncpu0 1 1 1 1 1 1 1 1 1 1\n");
-        let to = parsed("cpu  60 0 0 115 0 0 0 25 9 0\n");
+    fn steal_time_is_a_percentage_of_total_cpu_time() {
+        let from = parse_proc_stat("cpu  10 0 0 90 0 0 0 0 5 0\ncpu0 1 1 1 1 1 1 1 1 1 1\n");
+        let to = parse_proc_stat("cpu  60 0 0 115 0 0 0 25 9 0\n");
         assert_eq!(format!("{:.2}", stolen_percent(from, to)), "25.00");
     }
 
     #[test]
-    fn a_line_without_it_gives_no_number() {
-        assert_eq!(parsed("cpu  10 0 0 90\n"), None);
-        assert_eq!(parsed("cpu  10 0 0 90 0 0 0 x\n"), None);
-        assert_eq!(parsed("intr 1 2 3 4 5 6 7 8\n"), None);
-        assert!(stolen_percent(None, Ticks::now()).is_nan());
+    fn line_without_a_steal_column_gives_no_value() {
+        assert_eq!(parse_proc_stat("cpu  10 0 0 90\n"), None);
+        assert_eq!(parse_proc_stat("cpu  10 0 0 90 0 0 0 x\n"), None);
+        assert_eq!(parse_proc_stat("intr 1 2 3 4 5 6 7 8\n"), None);
+        assert!(stolen_percent(None, CpuTicks::now()).is_nan());
     }
 }

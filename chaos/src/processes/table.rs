@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 /// Prints a Markdown table, followed by an empty line.
-pub(super) fn print<const N: usize>(head: [&str; N], rows: &[[String; N]]) {
-    println!("| {} |", head.join(" | "));
+pub(super) fn print<const N: usize>(header: [&str; N], rows: &[[String; N]]) {
+    println!("| {} |", header.join(" | "));
     println!("|{}", "---|".repeat(N));
     for row in rows {
         println!("| {} |", row.join(" | "));
@@ -27,10 +27,10 @@ pub(super) fn ms(time: Duration) -> String {
 }
 
 /// Formats the median of `times`, followed by the maximum in parentheses.
-pub(super) fn median_and_most(mut times: Vec<Duration>) -> String {
+pub(super) fn median_and_max(mut times: Vec<Duration>) -> String {
     times.sort();
     match (times.get(times.len() / 2), times.last()) {
-        (Some(median), Some(most)) => format!("{} ({})", ms(*median), ms(*most)),
+        (Some(median), Some(max)) => format!("{} ({})", ms(*median), ms(*max)),
         (_, _) => "none".to_owned(),
     }
 }
@@ -40,9 +40,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_by_their_middle_and_their_worst() {
+    fn durations_are_formatted_as_median_and_maximum() {
         let times = [3, 1, 250].map(Duration::from_millis).to_vec();
-        assert_eq!(median_and_most(times), "3.0 ms (250 ms)");
-        assert_eq!(median_and_most(Vec::new()), "none");
+        assert_eq!(median_and_max(times), "3.0 ms (250 ms)");
+        assert_eq!(median_and_max(Vec::new()), "none");
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use meridian_client::{Client, Context, Effect, ReadOptions, Versions, WriteOptions};
 
-use super::ledger::{Attempt, Held, Told};
+use super::ledger::{ObservedSibling, WriteAttempt, WriteOutcome};
 use crate::drive::Session;
 
 /// The number of its own keys that each writer cycles through.
@@ -22,10 +22,10 @@ const CONTENDED_KEYS: u64 = 20;
 /// One in this many writes goes to a contended key.
 const CONTENDED_EVERY: u64 = 5;
 /// The pause after a failed operation, because the zone's node may be down.
-const PAUSE: Duration = Duration::from_millis(20);
+const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The context that the next write of a key passes, and the values that this context covers.
-struct Chain {
+struct KeyContext {
     context: Context,
     values: Vec<String>,
 }
@@ -35,9 +35,9 @@ pub(crate) struct Writer {
     name: String,
     client: Client,
     stop: Arc<AtomicBool>,
-    chains: BTreeMap<String, Chain>,
-    attempts: Vec<Attempt>,
-    written: u64,
+    contexts: BTreeMap<String, KeyContext>,
+    attempts: Vec<WriteAttempt>,
+    sequence: u64,
     /// The session in which the writer records a sample for each operation, if it has one.
     session: Option<Session>,
 }
@@ -49,16 +49,16 @@ impl Writer {
             name,
             client,
             stop,
-            chains: BTreeMap::new(),
+            contexts: BTreeMap::new(),
             attempts: Vec::new(),
-            written: 0,
+            sequence: 0,
             session: None,
         }
     }
 
     /// Creates a writer that uses the client of `session`, follows its rate limit, and records
     /// samples in it.
-    pub(crate) fn of(name: String, session: Session, stop: Arc<AtomicBool>) -> Self {
+    pub(crate) fn from_session(name: String, session: Session, stop: Arc<AtomicBool>) -> Self {
         Self {
             session: Some(session.clone()),
             ..Self::new(name, session.client, stop)
@@ -66,21 +66,21 @@ impl Writer {
     }
 
     /// Writes until the stop flag is set, and returns all attempted writes.
-    pub(crate) async fn run(mut self) -> Vec<Attempt> {
+    pub(crate) async fn run(mut self) -> Vec<WriteAttempt> {
         while !self.stop.load(Ordering::Relaxed) {
-            self.written += 1;
-            let number = self.written;
+            self.sequence += 1;
+            let number = self.sequence;
             let key = if number.is_multiple_of(CONTENDED_EVERY) {
                 format!("contended-{}", number / CONTENDED_EVERY % CONTENDED_KEYS)
             } else {
                 format!("own-{}-{}", self.name, number % OWN_KEYS)
             };
-            let begun_ns = self.session.as_ref().map(Session::now_ns);
+            let start_ns = self.session.as_ref().map(Session::now_ns);
             if !self.write(key, number).await {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(FAILURE_PAUSE).await;
             }
-            if let Some((session, begun_ns)) = self.session.as_ref().zip(begun_ns) {
-                session.pace(begun_ns).await;
+            if let Some((session, start_ns)) = self.session.as_ref().zip(start_ns) {
+                session.pace(start_ns).await;
             }
         }
         self.attempts
@@ -89,9 +89,9 @@ impl Writer {
     /// Returns the context and the values that the next write of `key` replaces. Uses the result of
     /// the previous write if there is one, and otherwise reads the key. Returns `None` if the read
     /// fails.
-    async fn chain(&mut self, key: &str) -> Option<Chain> {
-        if let Some(chain) = self.chains.remove(key) {
-            return Some(chain);
+    async fn take_or_read_context(&mut self, key: &str) -> Option<KeyContext> {
+        if let Some(known) = self.contexts.remove(key) {
+            return Some(known);
         }
         let call_ns = self.session.as_ref().map(Session::now_ns);
         let read = self
@@ -99,14 +99,14 @@ impl Writer {
             .get(key.to_owned(), &ReadOptions::default())
             .await;
         if let Some((session, call_ns)) = self.session.as_ref().zip(call_ns) {
-            session.tried(false, call_ns, read.as_ref().map(Versions::in_conflict));
+            session.record_sample(false, call_ns, read.as_ref().map(Versions::in_conflict));
         }
         let versions = read.ok()?;
-        let values = held(&versions)
+        let values = observed_siblings(&versions)
             .into_iter()
             .map(|sibling| sibling.value)
             .collect();
-        Some(Chain {
+        Some(KeyContext {
             context: versions.context,
             values,
         })
@@ -114,7 +114,7 @@ impl Writer {
 
     /// Writes `key` once and records the attempt. Returns whether the write was acknowledged.
     async fn write(&mut self, key: String, number: u64) -> bool {
-        let Some(Chain { context, values }) = self.chain(&key).await else {
+        let Some(KeyContext { context, values }) = self.take_or_read_context(&key).await else {
             return false;
         };
         let value = format!("{}:{number}", self.name);
@@ -132,31 +132,31 @@ impl Writer {
             .as_ref()
             .zip(call_ns)
             .map(|(session, call_ns)| {
-                session.tried(true, call_ns, written.as_ref().map(|_written| false));
+                session.record_sample(true, call_ns, written.as_ref().map(|_written| false));
                 (call_ns, session.now_ns())
             });
-        let told = match written {
+        let outcome = match written {
             Ok(written) => {
                 if key.starts_with("own-") {
-                    let chain = Chain {
+                    let known = KeyContext {
                         context: written.context,
                         values: vec![value.clone()],
                     };
-                    self.chains.insert(key.clone(), chain);
+                    self.contexts.insert(key.clone(), known);
                 }
-                Told::Acknowledged(written.receipt.dot)
+                WriteOutcome::Acknowledged(written.receipt.dot)
             }
             Err(error) => match error.effect() {
-                Effect::None => Told::Refused,
-                Effect::Unknown | Effect::Applied => Told::Unknown,
+                Effect::None => WriteOutcome::Rejected,
+                Effect::Unknown | Effect::Applied => WriteOutcome::Unknown,
             },
         };
-        let acknowledged = matches!(told, Told::Acknowledged(_));
-        self.attempts.push(Attempt {
+        let acknowledged = matches!(outcome, WriteOutcome::Acknowledged(_));
+        self.attempts.push(WriteAttempt {
             key,
             value,
             replaces: values,
-            told,
+            outcome,
             times_ns,
         });
         acknowledged
@@ -164,8 +164,8 @@ impl Writer {
 }
 
 /// Converts the siblings of a key to the form that the ledger checks.
-pub(super) fn held(versions: &Versions) -> Vec<Held> {
-    let siblings = versions.siblings.iter().map(|sibling| Held {
+pub(super) fn observed_siblings(versions: &Versions) -> Vec<ObservedSibling> {
+    let siblings = versions.siblings.iter().map(|sibling| ObservedSibling {
         value: String::from_utf8_lossy(&sibling.value).into_owned(),
         dot: sibling.dot.clone(),
     });

@@ -12,9 +12,9 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1::read_level::Kind;
 use meridian_client::{Admin, Client, Error, NodeAdmin};
 
-use super::ask::{Asker, level};
-use super::cluster::{Cluster, Setting};
-use super::plan::Shape;
+use super::ask::{Probe, level};
+use super::cluster::{Cluster, ClusterConfig};
+use super::plan::ClusterShape;
 
 /// The pairs of zones, in the order in which their delays are specified: 1-2, 2-3, 1-3.
 pub(super) const PAIRS: [(usize, usize); 3] = [(0, 1), (1, 2), (0, 2)];
@@ -23,30 +23,30 @@ pub(super) const PAIRS: [(usize, usize); 3] = [(0, 1), (1, 2), (0, 2)];
 /// responses are observed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const CALL_TIME_MAX: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of keys that the readiness probe reads. It is large enough that every shard of a
 /// small keyspace has a key.
 const PROBE_KEYS: u32 = 32;
 
 /// A running cluster of three zones, with a connection to each zone.
-pub(super) struct Zones {
+pub(super) struct ThreeZoneCluster {
     pub(super) cluster: Cluster,
     /// The names of the zones.
     pub(super) names: Vec<String>,
     /// One probe per zone. Probes do not retry.
-    pub(super) askers: Vec<Asker>,
+    pub(super) probes: Vec<Probe>,
     /// The client for administrative calls, which may go to any zone.
     pub(super) client: Client,
     /// The one-way delays between the zones, in the order of `PAIRS`.
     delays: [Duration; 3],
 }
 
-pub(super) fn text(error: impl ToString) -> String {
+pub(super) fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
 /// Converts the values of `--delays-ms` to an array. Fails unless there are exactly three.
-pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
+pub(super) fn three_delays(delays_ms: &[u64]) -> Result<[u64; 3], String> {
     <[u64; 3]>::try_from(delays_ms).map_err(|_other| {
         format!(
             "--delays-ms needs three values such as 30,50,70, but got {} value(s)",
@@ -57,53 +57,56 @@ pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
 
 /// The options for starting a three-zone cluster: the directory for all its files, and the node
 /// settings from the command line.
-pub(super) struct Start<'a> {
-    pub(super) folder: &'a std::path::Path,
+pub(super) struct StartOptions<'a> {
+    pub(super) dir: &'a std::path::Path,
     pub(super) program: Option<std::path::PathBuf>,
     pub(super) core_threads: u32,
     pub(super) delays_ms: [u64; 3],
 }
 
-impl Zones {
+impl ThreeZoneCluster {
     /// Starts the nodes, waits until each zone serves requests, and applies the network delays.
-    pub(super) async fn start(start: Start<'_>) -> Result<Self, String> {
-        Self::start_configured(start, Ok).await
+    pub(super) async fn start(options: StartOptions<'_>) -> Result<Self, String> {
+        Self::start_configured(options, Ok).await
     }
 
     /// Starts the cluster like [`ThreeZoneCluster::start`], but calls `configure` on it before the
     /// nodes start.
     pub(super) async fn start_configured(
-        start: Start<'_>,
+        options: StartOptions<'_>,
         configure: impl FnOnce(Cluster) -> Result<Cluster, String>,
     ) -> Result<Self, String> {
-        let shape = Shape {
+        let shape = ClusterShape {
             zones: 3,
             nodes_per_zone: 1,
         };
-        let cluster = Cluster::create(&Setting {
+        let cluster = Cluster::create(&ClusterConfig {
             shape,
-            program: start.program,
-            folder: start.folder.to_owned(),
-            core_threads: start.core_threads,
+            program: options.program,
+            dir: options.dir.to_owned(),
+            core_threads: options.core_threads,
             first_subnet: std::process::id().to_le_bytes()[0],
         })?;
         let mut cluster = configure(cluster.allow_faults())?;
         cluster.start_all().await?;
-        let names = cluster.plan.zones();
-        let mut askers = Vec::new();
-        for node in cluster.plan.nodes() {
-            askers.push(Asker::connect(&node.addr(), REQUEST_TIME_MAX).await?);
+        let names = cluster.topology.zones();
+        let mut probes = Vec::new();
+        for node in cluster.topology.nodes() {
+            probes.push(Probe::connect(&node.addr(), REQUEST_TIME_MAX).await?);
         }
         let first = names.first().ok_or("the cluster has no zones")?;
-        let client = cluster.client(first, CALL_TIME_MAX).await.map_err(text)?;
+        let client = cluster
+            .client(first, CALL_TIME_MAX)
+            .await
+            .map_err(error_text)?;
         let zones = Self {
             cluster,
             names,
-            askers,
+            probes,
             client,
-            delays: start.delays_ms.map(Duration::from_millis),
+            delays: options.delays_ms.map(Duration::from_millis),
         };
-        zones.move_apart().await?;
+        zones.apply_delays().await?;
         Ok(zones)
     }
 
@@ -116,9 +119,9 @@ impl Zones {
         self.names.len()
     }
 
-    pub(super) fn asker(&self, zone: usize) -> Result<&Asker, String> {
-        let asker = self.askers.get(zone);
-        asker.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
+    pub(super) fn probe(&self, zone: usize) -> Result<&Probe, String> {
+        let probe = self.probes.get(zone);
+        probe.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
     }
 
     pub(super) fn name(&self, zone: usize) -> Result<String, String> {
@@ -128,11 +131,11 @@ impl Zones {
 
     /// Returns the one-way delay between two zones.
     pub(super) fn delay(&self, from: usize, to: usize) -> Duration {
-        let place = PAIRS
+        let index = PAIRS
             .iter()
             .position(|pair| *pair == (from, to) || *pair == (to, from));
-        place
-            .and_then(|place| self.delays.get(place).copied())
+        index
+            .and_then(|index| self.delays.get(index).copied())
             .unwrap_or_default()
     }
 
@@ -142,13 +145,13 @@ impl Zones {
         let mut clients = Vec::new();
         for name in &self.names {
             let client = self.cluster.client(name, CALL_TIME_MAX).await;
-            clients.push(client.map_err(text)?.keyspace(keyspace));
+            clients.push(client.map_err(error_text)?.keyspace(keyspace));
         }
         Ok(clients)
     }
 
     /// Sets the network delays between the zones on every node.
-    pub(super) async fn move_apart(&self) -> Result<(), String> {
+    pub(super) async fn apply_delays(&self) -> Result<(), String> {
         for (from, to) in PAIRS {
             let delay_ms = u64::try_from(self.delay(from, to).as_millis()).unwrap_or(u64::MAX);
             let request = admin::FaultDelayRequest {
@@ -157,7 +160,7 @@ impl Zones {
                 delay_ms,
                 one_way: false,
             };
-            self.every_node(|node| {
+            self.call_every_node(|node| {
                 let request = request.clone();
                 async move { node.fault_delay(request).await.map(drop) }
             })
@@ -167,9 +170,9 @@ impl Zones {
     }
 
     /// Partitions `zone` from the other zones.
-    pub(super) async fn block(&self, zone: usize) -> Result<(), String> {
+    pub(super) async fn partition(&self, zone: usize) -> Result<(), String> {
         for (from, to) in self.links_of(zone)? {
-            self.every_node(|node| {
+            self.call_every_node(|node| {
                 let (from, to) = (from.clone(), to.clone());
                 let block = admin::FaultBlockRequest {
                     from,
@@ -186,7 +189,7 @@ impl Zones {
     /// Removes the partition that `partition` created.
     pub(super) async fn heal(&self, zone: usize) -> Result<(), String> {
         for (from, to) in self.links_of(zone)? {
-            self.every_node(|node| {
+            self.call_every_node(|node| {
                 let heal = admin::FaultHealRequest {
                     from: from.clone(),
                     to: to.clone(),
@@ -204,17 +207,18 @@ impl Zones {
         Ok(others.map(|to| (from.clone(), to.clone())).collect())
     }
 
-    async fn every_node<F>(&self, call: impl Fn(NodeAdmin) -> F) -> Result<(), String>
+    async fn call_every_node<F>(&self, call: impl Fn(NodeAdmin) -> F) -> Result<(), String>
     where
         F: Future<Output = Result<(), Error>>,
     {
-        let told = self.admin().each_node(call).await;
-        told.into_iter()
-            .try_for_each(|(_, answer)| answer.map_err(text))
+        let results = self.admin().each_node(call).await;
+        results
+            .into_iter()
+            .try_for_each(|(_, result)| result.map_err(error_text))
     }
 
     /// Creates a keyspace, and waits until every zone serves reads for every shard.
-    pub(super) async fn create(
+    pub(super) async fn create_keyspace(
         &self,
         name: &str,
         shards: u32,
@@ -231,28 +235,32 @@ impl Zones {
             let request = request.clone();
             async move { node.keyspace_create(request).await }
         });
-        Box::pin(created).await.map_err(text)?;
+        Box::pin(created).await.map_err(error_text)?;
         for zone in 0..self.count() {
-            self.serves(name, zone).await?;
+            self.wait_until_serving(name, zone).await?;
         }
         Ok(())
     }
 
     /// Waits until `zone` serves reads for every shard of `keyspace`. The values that it returns
     /// are ignored.
-    pub(super) async fn serves(&self, keyspace: &str, zone: usize) -> Result<(), String> {
-        let until = Instant::now() + CALL_TIME_MAX;
-        let asker = self.asker(zone)?;
+    pub(super) async fn wait_until_serving(
+        &self,
+        keyspace: &str,
+        zone: usize,
+    ) -> Result<(), String> {
+        let deadline = Instant::now() + CALL_TIME_MAX;
+        let probe = self.probe(zone)?;
         for n in 0..PROBE_KEYS {
             let key = format!("probe-{n}");
-            while let (_, Err(error)) = asker.get(keyspace, &key, level(Kind::Eventual)).await {
-                if Instant::now() >= until {
+            while let (_, Err(error)) = probe.get(keyspace, &key, level(Kind::Eventual)).await {
+                if Instant::now() >= deadline {
                     let zone = zone + 1;
                     return Err(format!(
                         "keyspace {keyspace} is unavailable in zone {zone}: {error}"
                     ));
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -264,9 +272,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_delays_are_taken_and_any_other_number_is_refused() {
-        assert_eq!(three(&[30, 50, 70]), Ok([30, 50, 70]));
-        assert!(three(&[30, 50]).is_err());
-        assert!(three(&[1, 2, 3, 4]).is_err());
+    fn exactly_three_delays_are_accepted() {
+        assert_eq!(three_delays(&[30, 50, 70]), Ok([30, 50, 70]));
+        assert!(three_delays(&[30, 50]).is_err());
+        assert!(three_delays(&[1, 2, 3, 4]).is_err());
     }
 }

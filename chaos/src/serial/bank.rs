@@ -12,7 +12,7 @@ use super::finding::{Anomaly, Finding};
 use super::model::Status;
 
 /// The maximum number of findings reported for each kind of anomaly.
-const SHOWN_MAX: usize = 5;
+const FINDINGS_MAX: usize = 5;
 
 /// A read of all accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct Transfer {
 
 /// The balances and receipts at the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastState {
+pub struct FinalBankState {
     /// When the state was read.
     pub at_ns: u64,
     /// The final balance of each account.
@@ -50,31 +50,31 @@ pub struct LastState {
 }
 
 /// The initial balance of each account, by account number.
-pub type Opening = BTreeMap<u64, i64>;
+pub type InitialBalances = BTreeMap<u64, i64>;
 
 /// Checks that every read returns all accounts, the correct total and no negative balance.
-pub fn check_reads(opening: &Opening, reads: &[BankRead]) -> Vec<Finding> {
-    let total: i64 = opening.values().sum();
+pub fn check_reads(initial: &InitialBalances, reads: &[BankRead]) -> Vec<Finding> {
+    let total: i64 = initial.values().sum();
     let changed = reads
         .iter()
-        .filter_map(|read| check_total(opening, total, read));
+        .filter_map(|read| check_total(initial, total, read));
     let negative = reads.iter().filter_map(check_negative);
     changed
-        .take(SHOWN_MAX)
-        .chain(negative.take(SHOWN_MAX))
+        .take(FINDINGS_MAX)
+        .chain(negative.take(FINDINGS_MAX))
         .collect()
 }
 
-fn check_total(opening: &Opening, total: i64, read: &BankRead) -> Option<Finding> {
+fn check_total(initial: &InitialBalances, total: i64, read: &BankRead) -> Option<Finding> {
     let sum: i64 = read.balances.values().sum();
-    let is_whole = read.balances.keys().eq(opening.keys());
-    if is_whole && sum == total {
+    let is_complete = read.balances.keys().eq(initial.keys());
+    if is_complete && sum == total {
         return None;
     }
     let message = format!(
         "a read returned {} of {} accounts with a total balance of {sum}; expected all accounts and a total of {total}",
         read.balances.len(),
-        opening.len()
+        initial.len()
     );
     Some(Finding::new(Anomaly::Total, read.complete_ns, message))
 }
@@ -86,49 +86,53 @@ fn check_negative(read: &BankRead) -> Option<Finding> {
 }
 
 /// Checks that the final state is the result of applying the transfers to the initial balances.
-pub fn check_last(opening: &Opening, transfers: &[Transfer], last: &LastState) -> Vec<Finding> {
-    let mut wrong = check_receipts(transfers, last);
-    let mut expected = opening.clone();
+pub fn check_final_state(
+    initial: &InitialBalances,
+    transfers: &[Transfer],
+    state: &FinalBankState,
+) -> Vec<Finding> {
+    let mut findings = check_receipts(transfers, state);
+    let mut expected = initial.clone();
     for transfer in transfers
         .iter()
-        .filter(|transfer| last.receipts.contains(&transfer.number))
+        .filter(|transfer| state.receipts.contains(&transfer.number))
     {
         *expected.entry(transfer.from).or_default() -= transfer.amount;
         *expected.entry(transfer.to).or_default() += transfer.amount;
     }
     let differing = expected
         .iter()
-        .filter(|(account, balance)| last.balances.get(account) != Some(balance));
-    for (account, balance) in differing.take(SHOWN_MAX) {
-        let held = last.balances.get(account);
+        .filter(|(account, balance)| state.balances.get(account) != Some(balance));
+    for (account, balance) in differing.take(FINDINGS_MAX) {
+        let actual = state.balances.get(account);
         let message = format!(
-            "account {account} has balance {held:?}, but the recorded transfers add up to {balance}"
+            "account {account} has balance {actual:?}, but the recorded transfers add up to {balance}"
         );
-        wrong.push(Finding::new(Anomaly::Transfer, last.at_ns, message));
+        findings.push(Finding::new(Anomaly::Transfer, state.at_ns, message));
     }
-    wrong
+    findings
 }
 
-fn check_receipts(transfers: &[Transfer], last: &LastState) -> Vec<Finding> {
+fn check_receipts(transfers: &[Transfer], state: &FinalBankState) -> Vec<Finding> {
     let statuses: BTreeMap<u64, Status> = transfers
         .iter()
         .map(|transfer| (transfer.number, transfer.status))
         .collect();
     let lost = statuses
         .iter()
-        .filter(|(number, status)| **status == Status::Ok && !last.receipts.contains(number));
+        .filter(|(number, status)| **status == Status::Ok && !state.receipts.contains(number));
     let lost = lost.map(|(number, _)| {
         format!("transfer {number} was acknowledged, but its record is missing")
     });
-    let strange = last.receipts.iter().filter(|number| {
+    let unexpected = state.receipts.iter().filter(|number| {
         let status = statuses.get(number);
         status.is_none_or(|status| *status == Status::Fail)
     });
-    let strange = strange
+    let unexpected = unexpected
         .map(|number| format!("transfer {number} failed or was never sent, but its record exists"));
-    let messages = lost.take(SHOWN_MAX).chain(strange.take(SHOWN_MAX));
+    let messages = lost.take(FINDINGS_MAX).chain(unexpected.take(FINDINGS_MAX));
     messages
-        .map(|message| Finding::new(Anomaly::Transfer, last.at_ns, message))
+        .map(|message| Finding::new(Anomaly::Transfer, state.at_ns, message))
         .collect()
 }
 
@@ -136,8 +140,8 @@ fn check_receipts(transfers: &[Transfer], last: &LastState) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    fn balances(of: &[i64]) -> BTreeMap<u64, i64> {
-        (0..).zip(of.iter().copied()).collect()
+    fn balances(amounts: &[i64]) -> BTreeMap<u64, i64> {
+        (0..).zip(amounts.iter().copied()).collect()
     }
 
     fn transfer(number: u64, amount: i64, status: Status) -> Transfer {
@@ -150,50 +154,54 @@ mod tests {
         }
     }
 
-    fn reads(of: &[i64]) -> Vec<&'static str> {
+    fn read_anomalies(amounts: &[i64]) -> Vec<&'static str> {
         let read = BankRead {
             complete_ns: 5,
-            balances: balances(of),
+            balances: balances(amounts),
         };
         let found = check_reads(&balances(&[10, 10]), &[read]);
         found.iter().map(|finding| finding.anomaly.name()).collect()
     }
 
-    fn last(transfers: &[Transfer], of: &[i64], receipts: &[u64]) -> Vec<&'static str> {
-        let state = LastState {
+    fn final_anomalies(
+        transfers: &[Transfer],
+        amounts: &[i64],
+        receipts: &[u64],
+    ) -> Vec<&'static str> {
+        let state = FinalBankState {
             at_ns: 9,
-            balances: balances(of),
+            balances: balances(amounts),
             receipts: receipts.iter().copied().collect(),
         };
-        let found = check_last(&balances(&[10, 10]), transfers, &state);
+        let found = check_final_state(&balances(&[10, 10]), transfers, &state);
         found.iter().map(|finding| finding.anomaly.name()).collect()
     }
 
     #[test]
-    fn a_read_must_show_all_the_money_of_all_accounts_and_no_debt() {
-        assert!(reads(&[3, 17]).is_empty());
-        assert_eq!(reads(&[3, 16]), ["total-changed"]);
-        assert_eq!(reads(&[20]), ["total-changed"]);
-        assert_eq!(reads(&[-1, 21]), ["negative-balance"]);
+    fn read_must_return_all_accounts_the_correct_total_and_no_negative_balance() {
+        assert!(read_anomalies(&[3, 17]).is_empty());
+        assert_eq!(read_anomalies(&[3, 16]), ["total-changed"]);
+        assert_eq!(read_anomalies(&[20]), ["total-changed"]);
+        assert_eq!(read_anomalies(&[-1, 21]), ["negative-balance"]);
     }
 
     #[test]
-    fn an_acknowledged_transfer_has_a_receipt_and_is_in_the_balances() {
+    fn acknowledged_transfer_must_have_a_receipt_and_change_the_balances() {
         let done = [transfer(1, 4, Status::Ok)];
-        assert!(last(&done, &[6, 14], &[1]).is_empty());
-        assert_eq!(last(&done, &[10, 10], &[]), ["transfer-lost"]);
+        assert!(final_anomalies(&done, &[6, 14], &[1]).is_empty());
+        assert_eq!(final_anomalies(&done, &[10, 10], &[]), ["transfer-lost"]);
         assert_eq!(
-            last(&done, &[10, 10], &[1]),
+            final_anomalies(&done, &[10, 10], &[1]),
             ["transfer-lost", "transfer-lost"]
         );
     }
 
     #[test]
-    fn a_transfer_of_unknown_outcome_may_have_a_receipt_and_a_refused_one_may_not() {
-        assert!(last(&[transfer(1, 4, Status::Info)], &[6, 14], &[1]).is_empty());
-        assert!(last(&[transfer(1, 4, Status::Info)], &[10, 10], &[]).is_empty());
+    fn transfer_with_unknown_outcome_may_have_a_receipt_but_a_failed_one_may_not() {
+        assert!(final_anomalies(&[transfer(1, 4, Status::Info)], &[6, 14], &[1]).is_empty());
+        assert!(final_anomalies(&[transfer(1, 4, Status::Info)], &[10, 10], &[]).is_empty());
         assert_eq!(
-            last(&[transfer(1, 4, Status::Fail)], &[6, 14], &[1]),
+            final_anomalies(&[transfer(1, 4, Status::Fail)], &[6, 14], &[1]),
             ["transfer-lost"]
         );
     }

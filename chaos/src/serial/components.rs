@@ -4,104 +4,107 @@
 //! Source: Tarjan, "Depth-first search and linear graph algorithms" (1972). This implementation
 //! uses an explicit stack instead of recursion.
 
-use super::graph::{Graph, Link, PerNode};
+use super::graph::{Edge, Graph, PerNode};
 
 /// The discovery index of a node that has not been visited yet.
-const NEW: usize = usize::MAX;
+const UNVISITED: usize = usize::MAX;
 
-struct Search<'a, F> {
+struct TarjanSearch<'a, F> {
     graph: &'a Graph,
-    takes: F,
-    order: PerNode<usize>,
-    lowest: PerNode<usize>,
-    open: PerNode<bool>,
-    met: usize,
+    accepts: F,
+    discovery: PerNode<usize>,
+    low_link: PerNode<usize>,
+    on_stack: PerNode<bool>,
+    visited: usize,
     stack: Vec<usize>,
-    found: Vec<Vec<usize>>,
+    components: Vec<Vec<usize>>,
 }
 
 /// Returns the strongly connected components with more than one node, using only the edges that
 /// `accepts` selects. The nodes of each component are sorted.
-pub(super) fn components(graph: &Graph, takes: impl Fn(&Link) -> bool) -> Vec<Vec<usize>> {
-    let nodes = graph.nodes();
-    let mut search = Search {
+pub(super) fn find_components(graph: &Graph, accepts: impl Fn(&Edge) -> bool) -> Vec<Vec<usize>> {
+    let nodes = graph.node_count();
+    let mut search = TarjanSearch {
         graph,
-        takes,
-        order: PerNode::new(nodes, NEW),
-        lowest: PerNode::new(nodes, NEW),
-        open: PerNode::new(nodes, false),
-        met: 0,
+        accepts,
+        discovery: PerNode::new(nodes, UNVISITED),
+        low_link: PerNode::new(nodes, UNVISITED),
+        on_stack: PerNode::new(nodes, false),
+        visited: 0,
         stack: Vec::new(),
-        found: Vec::new(),
+        components: Vec::new(),
     };
     for node in 0..nodes {
-        if search.order.get(node, 0) == NEW {
+        if search.discovery.get(node, 0) == UNVISITED {
             search.visit(node);
         }
     }
-    search.found
+    search.components
 }
 
-impl<F: Fn(&Link) -> bool> Search<'_, F> {
+impl<F: Fn(&Edge) -> bool> TarjanSearch<'_, F> {
     fn visit(&mut self, root: usize) {
         let mut path = vec![self.enter(root)];
         while let Some((node, mut rest)) = path.pop() {
             let Some(number) = rest.next() else {
                 self.leave(node);
                 if let Some((parent, _)) = path.last() {
-                    self.lower(*parent, self.lowest.get(node, NEW));
+                    self.update_low_link(*parent, self.low_link.get(node, UNVISITED));
                 }
                 continue;
             };
             path.push((node, rest));
-            if let Some(next) = self.follow(node, number) {
+            if let Some(next) = self.follow_edge(node, number) {
                 path.push(self.enter(next));
             }
         }
     }
 
     fn enter(&mut self, node: usize) -> (usize, std::ops::Range<usize>) {
-        self.order.set(node, self.met);
-        self.lowest.set(node, self.met);
-        self.open.set(node, true);
-        self.met += 1;
+        self.discovery.set(node, self.visited);
+        self.low_link.set(node, self.visited);
+        self.on_stack.set(node, true);
+        self.visited += 1;
         self.stack.push(node);
-        (node, self.graph.out(node))
+        (node, self.graph.out_edges(node))
     }
 
     /// Follows the edge `number` from `node`. Returns the edge's target if it has not been visited
     /// yet.
-    fn follow(&mut self, node: usize, number: usize) -> Option<usize> {
-        let link = self.graph.link(number).filter(|link| (self.takes)(link))?;
-        let order = self.order.get(link.to, 0);
-        if order == NEW {
-            return Some(link.to);
+    fn follow_edge(&mut self, node: usize, number: usize) -> Option<usize> {
+        let edge = self
+            .graph
+            .edge(number)
+            .filter(|edge| (self.accepts)(edge))?;
+        let discovery = self.discovery.get(edge.to, 0);
+        if discovery == UNVISITED {
+            return Some(edge.to);
         }
-        if self.open.get(link.to, false) {
-            self.lower(node, order);
+        if self.on_stack.get(edge.to, false) {
+            self.update_low_link(node, discovery);
         }
         None
     }
 
-    fn lower(&mut self, node: usize, to: usize) {
-        let lowest = self.lowest.get(node, NEW).min(to);
-        self.lowest.set(node, lowest);
+    fn update_low_link(&mut self, node: usize, to: usize) {
+        let low_link = self.low_link.get(node, UNVISITED).min(to);
+        self.low_link.set(node, low_link);
     }
 
     /// Finishes the visit of `node`. If the node reaches no node that was discovered before it, it
     /// is the root of a component, which is popped from the stack.
     fn leave(&mut self, node: usize) {
-        if self.lowest.get(node, 0) != self.order.get(node, 1) {
+        if self.low_link.get(node, 0) != self.discovery.get(node, 1) {
             return;
         }
-        let place = self.stack.iter().rposition(|open| *open == node);
-        let mut component = self.stack.split_off(place.unwrap_or_default());
+        let position = self.stack.iter().rposition(|other| *other == node);
+        let mut component = self.stack.split_off(position.unwrap_or_default());
         for node in &component {
-            self.open.set(*node, false);
+            self.on_stack.set(*node, false);
         }
         if component.len() > 1 {
             component.sort_unstable();
-            self.found.push(component);
+            self.components.push(component);
         }
     }
 }

@@ -8,17 +8,17 @@
 
 use std::collections::VecDeque;
 
-use super::components::components;
-use super::finding::{Order, Shape};
-use super::graph::{Graph, Kind, Layer, Link, PerNode};
+use super::components::find_components;
+use super::finding::{CycleKind, CycleOrder};
+use super::graph::{Edge, EdgeKind, Graph, Layer, PerNode};
 
 /// The maximum number of components for which a cycle is reported.
-const SHOWN_MAX: usize = 8;
+const CYCLES_MAX: usize = 8;
 /// The maximum number of edges examined for one cycle kind in one component.
-const LINKS_LOOKED_AT_MAX: usize = 20_000_000;
+const EDGES_EXAMINED_MAX: usize = 20_000_000;
 /// The number of further starting edges that are tried, once a cycle is known, to find a shorter
 /// one.
-const BEGINNINGS_MAX: usize = 256;
+const EXTRA_STARTS_MAX: usize = 256;
 
 /// A dependency between two transactions, possibly through junctions. The first edge gives the
 /// reason, and the last edge reaches the later transaction.
@@ -29,10 +29,10 @@ pub(super) struct Step {
     /// The later transaction.
     pub(super) to: usize,
     /// The edge that leaves the earlier transaction.
-    pub(super) first: Link,
+    pub(super) first: Edge,
     /// The edge that enters the later transaction. It equals `first` if there is no junction in
     /// between.
-    pub(super) last: Link,
+    pub(super) last: Edge,
     /// The highest layer of any edge on the path.
     pub(super) layer: Layer,
 }
@@ -47,36 +47,36 @@ pub(super) struct Cycle {
 
 impl Cycle {
     /// Classifies the cycle by the kinds of its dependencies.
-    pub(super) fn shape(&self) -> Shape {
+    pub(super) fn kind(&self) -> CycleKind {
         let count = |kind| {
             self.steps
                 .iter()
                 .filter(|step| step.first.kind == kind)
                 .count()
         };
-        match (count(Kind::Rw), count(Kind::Wr)) {
-            (0, 0) => Shape::G0,
-            (0, _) => Shape::G1c,
-            (1, _) => Shape::GSingle,
-            (_, _) => Shape::G2,
+        match (count(EdgeKind::Rw), count(EdgeKind::Wr)) {
+            (0, 0) => CycleKind::G0,
+            (0, _) => CycleKind::G1c,
+            (1, _) => CycleKind::GSingle,
+            (_, _) => CycleKind::G2,
         }
     }
 
     /// Returns the ordering constraint that the cycle depends on, based on the highest layer among
     /// its steps.
-    pub(super) fn order(&self) -> Order {
+    pub(super) fn order(&self) -> CycleOrder {
         let highest = self.steps.iter().map(|step| step.layer).max();
         match highest.unwrap_or(Layer::Values) {
-            Layer::Values => Order::Dependencies,
-            Layer::Process => Order::Process,
-            Layer::Realtime | Layer::Reads => Order::Realtime,
+            Layer::Values => CycleOrder::Dependencies,
+            Layer::Process => CycleOrder::Process,
+            Layer::Realtime | Layer::Reads => CycleOrder::Realtime,
         }
     }
 }
 
 /// Returns cycles from the lowest layer that has any. The result is empty if the transactions can
 /// be put into a serial order.
-pub(super) fn cycles(graph: &Graph) -> Vec<Cycle> {
+pub(super) fn find_cycles(graph: &Graph) -> Vec<Cycle> {
     let found = Layer::ALL.into_iter().map(|layer| cycles_at(graph, layer));
     found
         .into_iter()
@@ -85,71 +85,77 @@ pub(super) fn cycles(graph: &Graph) -> Vec<Cycle> {
 }
 
 fn cycles_at(graph: &Graph, layer: Layer) -> Vec<Cycle> {
-    let all = components(graph, |link| link.layer <= layer);
+    let all = find_components(graph, |edge| edge.layer <= layer);
     if all.is_empty() {
         return Vec::new();
     }
-    let mut found = Found {
+    let mut finder = CycleFinder {
         graph,
         layer,
-        covered: PerNode::new(graph.nodes(), false),
+        covered: PerNode::new(graph.node_count(), false),
         cycles: Vec::new(),
     };
-    found.within(Shape::G0, Kind::Ww);
-    found.within(Shape::G1c, Kind::Wr);
+    finder.search_subgraph(CycleKind::G0, EdgeKind::Ww);
+    finder.search_subgraph(CycleKind::G1c, EdgeKind::Wr);
     for component in all {
-        found.with_reads(&component);
+        finder.search_rw_cycles(&component);
     }
-    found.cycles
+    finder.cycles
 }
 
 /// Returns whether a cycle of `cycle_kind` may contain an edge of `kind`, apart from its starting
 /// edge.
-const fn admits(shape: Shape, kind: Kind) -> bool {
+const fn allows_edge(cycle_kind: CycleKind, kind: EdgeKind) -> bool {
     match kind {
-        Kind::Ww | Kind::Order | Kind::Pass => true,
-        Kind::Wr => !matches!(shape, Shape::G0),
-        Kind::Rw => matches!(shape, Shape::G2),
+        EdgeKind::Ww | EdgeKind::Order | EdgeKind::PassThrough => true,
+        EdgeKind::Wr => !matches!(cycle_kind, CycleKind::G0),
+        EdgeKind::Rw => matches!(cycle_kind, CycleKind::G2),
     }
 }
 
-struct Found<'a> {
+struct CycleFinder<'a> {
     graph: &'a Graph,
     layer: Layer,
     covered: PerNode<bool>,
     cycles: Vec<Cycle>,
 }
 
-impl Found<'_> {
+impl CycleFinder<'_> {
     /// Searches for cycles of a kind that allows its own starting edge (G0 and G1c). Such cycles
     /// lie within the components of the subgraph of allowed edges.
-    fn within(&mut self, shape: Shape, begin: Kind) {
+    fn search_subgraph(&mut self, cycle_kind: CycleKind, start: EdgeKind) {
         let layer = self.layer;
-        let takes = |link: &Link| link.layer <= layer && admits(shape, link.kind);
-        for component in components(self.graph, takes) {
-            self.cover(&component, shape, begin);
+        let accepts = |edge: &Edge| edge.layer <= layer && allows_edge(cycle_kind, edge.kind);
+        for component in find_components(self.graph, accepts) {
+            self.search_component(&component, cycle_kind, start);
         }
     }
 
     /// Searches a component for a cycle with read-write edges, unless a more severe cycle was
     /// already found in it.
-    fn with_reads(&mut self, component: &[usize]) {
-        if !self.cover(component, Shape::GSingle, Kind::Rw) {
-            self.cover(component, Shape::G2, Kind::Rw);
+    fn search_rw_cycles(&mut self, component: &[usize]) {
+        if !self.search_component(component, CycleKind::GSingle, EdgeKind::Rw) {
+            self.search_component(component, CycleKind::G2, EdgeKind::Rw);
         }
     }
 
     /// Searches a component for a cycle of `cycle_kind` that starts with an edge of kind `start`.
     /// Returns whether the component needs no further search.
-    fn cover(&mut self, component: &[usize], shape: Shape, begin: Kind) -> bool {
-        if self.cycles.len() >= SHOWN_MAX
+    fn search_component(
+        &mut self,
+        component: &[usize],
+        cycle_kind: CycleKind,
+        start: EdgeKind,
+    ) -> bool {
+        if self.cycles.len() >= CYCLES_MAX
             || component.iter().any(|node| self.covered.get(*node, false))
         {
             return true;
         }
         let layer = self.layer;
-        let takes = |link: &Link| link.layer <= layer && admits(shape, link.kind);
-        let cycle = Shortest::new(self.graph, component, takes).beginning_with(begin, layer);
+        let accepts = |edge: &Edge| edge.layer <= layer && allows_edge(cycle_kind, edge.kind);
+        let cycle = ShortestCycleSearch::new(self.graph, component, accepts)
+            .shortest_starting_with(start, layer);
         let is_found = cycle.is_some();
         if is_found {
             for node in component {
@@ -162,23 +168,23 @@ impl Found<'_> {
 }
 
 /// The predecessor node and the edge through which the search reached a node.
-type Origin = Option<(usize, usize)>;
+type Predecessor = Option<(usize, usize)>;
 
 /// A search for shortest cycles within one component.
-struct Shortest<'a, F> {
+struct ShortestCycleSearch<'a, F> {
     graph: &'a Graph,
     component: &'a [usize],
     inside: PerNode<bool>,
-    takes: F,
-    round: PerNode<usize>,
-    origin: PerNode<Origin>,
+    accepts: F,
+    visited_in_round: PerNode<usize>,
+    predecessor: PerNode<Predecessor>,
     rounds: usize,
-    looked_at: usize,
+    edges_examined: usize,
 }
 
-impl<'a, F: Fn(&Link) -> bool> Shortest<'a, F> {
-    fn new(graph: &'a Graph, component: &'a [usize], takes: F) -> Self {
-        let nodes = graph.nodes();
+impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
+    fn new(graph: &'a Graph, component: &'a [usize], accepts: F) -> Self {
+        let nodes = graph.node_count();
         let mut inside = PerNode::new(nodes, false);
         for node in component {
             inside.set(*node, true);
@@ -187,90 +193,91 @@ impl<'a, F: Fn(&Link) -> bool> Shortest<'a, F> {
             graph,
             component,
             inside,
-            takes,
-            round: PerNode::new(nodes, 0),
-            origin: PerNode::new(nodes, None),
+            accepts,
+            visited_in_round: PerNode::new(nodes, 0),
+            predecessor: PerNode::new(nodes, None),
             rounds: 0,
-            looked_at: 0,
+            edges_examined: 0,
         }
     }
 
     /// Returns the shortest cycle among those tried that start with an edge of `kind`.
-    fn beginning_with(&mut self, kind: Kind, layer: Layer) -> Option<Cycle> {
+    fn shortest_starting_with(&mut self, kind: EdgeKind, layer: Layer) -> Option<Cycle> {
         let mut best: Option<Cycle> = None;
         let mut tried = 0;
         for from in self.component {
-            for number in self.graph.out(*from) {
-                let Some(link) = self
+            for number in self.graph.out_edges(*from) {
+                let Some(edge) = self
                     .graph
-                    .link(number)
-                    .filter(|link| link.kind == kind && link.layer <= layer)
+                    .edge(number)
+                    .filter(|edge| edge.kind == kind && edge.layer <= layer)
                 else {
                     continue;
                 };
                 let enough = best
                     .as_ref()
-                    .is_some_and(|cycle| cycle.steps.len() <= 2 || tried >= BEGINNINGS_MAX);
-                if enough || self.looked_at > LINKS_LOOKED_AT_MAX {
+                    .is_some_and(|cycle| cycle.steps.len() <= 2 || tried >= EXTRA_STARTS_MAX);
+                if enough || self.edges_examined > EDGES_EXAMINED_MAX {
                     return best;
                 }
                 tried += usize::from(best.is_some());
-                best = shorter(best, self.closing(*from, number, link.to));
+                best = shorter(best, self.close_cycle(*from, number, edge.to));
             }
         }
         best
     }
 
     /// Returns a shortest cycle that starts with the edge `number` from `from` to `to`.
-    fn closing(&mut self, from: usize, number: usize, to: usize) -> Option<Cycle> {
-        if !self.inside.get(to, false) || !self.reach(to, from) {
+    fn close_cycle(&mut self, from: usize, number: usize, to: usize) -> Option<Cycle> {
+        if !self.inside.get(to, false) || !self.find_path(to, from) {
             return None;
         }
-        let mut links = Vec::new();
+        let mut edges = Vec::new();
         let mut node = from;
         while node != to {
-            let (before, number) = self.origin.get(node, None)?;
-            links.push((before, number));
+            let (before, number) = self.predecessor.get(node, None)?;
+            edges.push((before, number));
             node = before;
         }
-        links.push((from, number));
-        links.reverse();
+        edges.push((from, number));
+        edges.reverse();
         Some(Cycle {
-            steps: steps(self.graph, &links),
+            steps: to_steps(self.graph, &edges),
         })
     }
 
     /// Returns whether there is a path from `start` to `goal`. Uses a breadth-first search in which
     /// junctions add no length.
-    fn reach(&mut self, start: usize, goal: usize) -> bool {
+    fn find_path(&mut self, start: usize, goal: usize) -> bool {
         self.rounds += 1;
-        self.round.set(start, self.rounds);
+        self.visited_in_round.set(start, self.rounds);
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
             if node == goal {
                 return true;
             }
-            for number in self.graph.out(node) {
-                self.step(node, number, &mut queue);
+            for number in self.graph.out_edges(node) {
+                self.visit_edge(node, number, &mut queue);
             }
         }
         false
     }
 
-    fn step(&mut self, node: usize, number: usize, queue: &mut VecDeque<usize>) {
-        self.looked_at += 1;
-        let Some(link) = self.graph.link(number).filter(|link| (self.takes)(link)) else {
+    fn visit_edge(&mut self, node: usize, number: usize, queue: &mut VecDeque<usize>) {
+        self.edges_examined += 1;
+        let Some(edge) = self.graph.edge(number).filter(|edge| (self.accepts)(edge)) else {
             return;
         };
-        if !self.inside.get(link.to, false) || self.round.get(link.to, 0) == self.rounds {
+        if !self.inside.get(edge.to, false) || self.visited_in_round.get(edge.to, 0) == self.rounds
+        {
             return;
         }
-        self.round.set(link.to, self.rounds);
-        self.origin.set(link.to, Some((node, number)));
-        if link.to >= self.graph.txns() {
-            queue.push_front(link.to);
+        self.visited_in_round.set(edge.to, self.rounds);
+        self.predecessor.set(edge.to, Some((node, number)));
+        if edge.to >= self.graph.txn_count() {
+            queue.push_front(edge.to);
         } else {
-            queue.push_back(link.to);
+            queue.push_back(edge.to);
         }
     }
 }
@@ -284,24 +291,24 @@ fn shorter(best: Option<Cycle>, other: Option<Cycle>) -> Option<Cycle> {
 
 /// Converts a path of edges between nodes into steps between transactions. The first edge must
 /// leave a transaction.
-fn steps(graph: &Graph, links: &[(usize, usize)]) -> Vec<Step> {
+fn to_steps(graph: &Graph, edges: &[(usize, usize)]) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    for (from, number) in links {
-        let Some(link) = graph.link(*number) else {
+    for (from, number) in edges {
+        let Some(edge) = graph.edge(*number) else {
             continue;
         };
-        match steps.last_mut().filter(|_| *from >= graph.txns()) {
+        match steps.last_mut().filter(|_| *from >= graph.txn_count()) {
             Some(step) => {
-                step.to = link.to;
-                step.last = *link;
-                step.layer = step.layer.max(link.layer);
+                step.to = edge.to;
+                step.last = *edge;
+                step.layer = step.layer.max(edge.layer);
             }
             None => steps.push(Step {
                 from: *from,
-                to: link.to,
-                first: *link,
-                last: *link,
-                layer: link.layer,
+                to: edge.to,
+                first: *edge,
+                last: *edge,
+                layer: edge.layer,
             }),
         }
     }

@@ -3,26 +3,30 @@
 
 use super::cycles::{Cycle, Step};
 use super::finding::{Anomaly, Finding};
-use super::graph::{Kind, Layer};
-use super::known::Known;
+use super::graph::{EdgeKind, Layer};
+use super::known::WriteIndex;
 
 /// Converts a cycle into a finding with an explanation of each step.
-pub(super) fn explain(cycle: &Cycle, known: &Known<'_>) -> Finding {
+pub(super) fn explain(cycle: &Cycle, index: &WriteIndex<'_>) -> Finding {
     let numbers: Vec<usize> = cycle.steps.iter().map(|step| step.from).collect();
     let names: Vec<String> = numbers.iter().map(|number| format!("T{number}")).collect();
     let first = names.first().cloned().unwrap_or_default();
     let message = format!("{} < {first}", names.join(" < "));
-    let anomaly = Anomaly::Cycle(cycle.shape(), cycle.order());
-    let reasons = cycle
-        .steps
-        .iter()
-        .map(|step| format!("T{} < T{}: {}", step.from, step.to, reason(step, known)));
-    known
+    let anomaly = Anomaly::Cycle(cycle.kind(), cycle.order());
+    let reasons = cycle.steps.iter().map(|step| {
+        format!(
+            "T{} < T{}: {}",
+            step.from,
+            step.to,
+            explain_step(step, index)
+        )
+    });
+    index
         .finding(anomaly, &numbers, message)
-        .with(reasons.collect())
+        .with_details(reasons.collect())
 }
 
-fn reason(step: &Step, known: &Known<'_>) -> String {
+fn explain_step(step: &Step, index: &WriteIndex<'_>) -> String {
     let Step {
         from,
         to,
@@ -30,9 +34,9 @@ fn reason(step: &Step, known: &Known<'_>) -> String {
         last,
         layer,
     } = step;
-    let key = first.why.key.unwrap_or_default();
-    let before = version(first.why.from);
-    let after = version(last.why.to.or(first.why.to));
+    let key = first.label.key.unwrap_or_default();
+    let before = format_version(first.label.from);
+    let after = format_version(last.label.to.or(first.label.to));
     let inferred = match layer {
         Layer::Values | Layer::Process => "",
         Layer::Realtime => {
@@ -43,34 +47,34 @@ fn reason(step: &Step, known: &Known<'_>) -> String {
         }
     };
     match first.kind {
-        Kind::Ww => {
+        EdgeKind::Ww => {
             format!("T{from} wrote {before} to key {key} before T{to} wrote {after}{inferred}")
         }
-        Kind::Wr => format!("T{to} read {before} from key {key}, which T{from} wrote"),
-        Kind::Rw => format!(
+        EdgeKind::Wr => format!("T{to} read {before} from key {key}, which T{from} wrote"),
+        EdgeKind::Rw => format!(
             "T{from} read {before} from key {key} and missed {after}, which T{to} wrote{inferred}"
         ),
-        Kind::Order | Kind::Pass => order(step, known),
+        EdgeKind::Order | EdgeKind::PassThrough => explain_order(step, index),
     }
 }
 
-fn order(step: &Step, known: &Known<'_>) -> String {
+fn explain_order(step: &Step, index: &WriteIndex<'_>) -> String {
     let Step {
         from, to, layer, ..
     } = step;
     if *layer == Layer::Process {
         return format!(
             "process {} started T{to} after T{from}",
-            known.process(*from)
+            index.process(*from)
         );
     }
     format!(
         "T{from} finished at {} ns, before T{to} started at {} ns",
-        known.ended_ns(*from).unwrap_or_default(),
-        known.invoked_ns(*to)
+        index.ended_ns(*from).unwrap_or_default(),
+        index.invoked_ns(*to)
     )
 }
 
-fn version(value: Option<u64>) -> String {
+fn format_version(value: Option<u64>) -> String {
     value.map_or_else(|| "nothing".to_owned(), |value| value.to_string())
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// A kind of anomaly. The names follow Adya ("Weak Consistency", 1999) and Elle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,7 @@ pub enum Anomaly {
     /// Two transactions read the same version and both replaced it.
     LostUpdate,
     /// The dependencies between transactions form a cycle.
-    Cycle(Shape, Order),
+    Cycle(CycleKind, CycleOrder),
     /// The total balance of a bank's accounts changed.
     Total,
     /// An account had a negative balance.
@@ -50,7 +50,7 @@ pub enum Anomaly {
 
 /// The classification of a cycle by the kinds of dependencies that it contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Shape {
+pub enum CycleKind {
     /// The cycle contains only write-write dependencies.
     G0,
     /// The cycle also contains write-read dependencies.
@@ -63,7 +63,7 @@ pub enum Shape {
 
 /// The ordering constraint that a cycle needs in addition to the data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Order {
+pub enum CycleOrder {
     /// The data dependencies alone form the cycle.
     Dependencies,
     /// The cycle needs process order: the transactions of one process take effect in the order in
@@ -87,7 +87,7 @@ impl Anomaly {
             Self::G1b => "G1b",
             Self::DirtyUpdate => "dirty-update",
             Self::LostUpdate => "lost-update",
-            Self::Cycle(shape, order) => shape.name(order),
+            Self::Cycle(kind, order) => kind.name(order),
             Self::Total => "total-changed",
             Self::Negative => "negative-balance",
             Self::Transfer => "transfer-lost",
@@ -101,21 +101,21 @@ impl Anomaly {
     }
 }
 
-impl Shape {
-    const fn name(self, order: Order) -> &'static str {
+impl CycleKind {
+    const fn name(self, order: CycleOrder) -> &'static str {
         match (self, order) {
-            (Self::G0, Order::Dependencies) => "G0",
-            (Self::G0, Order::Process) => "G0-process",
-            (Self::G0, Order::Realtime) => "G0-realtime",
-            (Self::G1c, Order::Dependencies) => "G1c",
-            (Self::G1c, Order::Process) => "G1c-process",
-            (Self::G1c, Order::Realtime) => "G1c-realtime",
-            (Self::GSingle, Order::Dependencies) => "G-single",
-            (Self::GSingle, Order::Process) => "G-single-process",
-            (Self::GSingle, Order::Realtime) => "G-single-realtime",
-            (Self::G2, Order::Dependencies) => "G2",
-            (Self::G2, Order::Process) => "G2-process",
-            (Self::G2, Order::Realtime) => "G2-realtime",
+            (Self::G0, CycleOrder::Dependencies) => "G0",
+            (Self::G0, CycleOrder::Process) => "G0-process",
+            (Self::G0, CycleOrder::Realtime) => "G0-realtime",
+            (Self::G1c, CycleOrder::Dependencies) => "G1c",
+            (Self::G1c, CycleOrder::Process) => "G1c-process",
+            (Self::G1c, CycleOrder::Realtime) => "G1c-realtime",
+            (Self::GSingle, CycleOrder::Dependencies) => "G-single",
+            (Self::GSingle, CycleOrder::Process) => "G-single-process",
+            (Self::GSingle, CycleOrder::Realtime) => "G-single-realtime",
+            (Self::G2, CycleOrder::Dependencies) => "G2",
+            (Self::G2, CycleOrder::Process) => "G2-process",
+            (Self::G2, CycleOrder::Realtime) => "G2-realtime",
         }
     }
 }
@@ -151,7 +151,7 @@ impl Finding {
     }
 
     /// Appends `details` to the finding.
-    pub(crate) fn with(mut self, details: Vec<String>) -> Self {
+    pub(crate) fn with_details(mut self, details: Vec<String>) -> Self {
         self.details.extend(details);
         self
     }
@@ -168,7 +168,7 @@ impl fmt::Display for Finding {
 
 /// Converts findings into the result of a simulated run's check. The first finding becomes the
 /// violation, and the others are summarized in its details.
-pub fn checked(findings: Vec<Finding>) -> Checked {
+pub fn findings_to_result(findings: Vec<Finding>) -> CheckerResult {
     let mut findings = findings.into_iter();
     let Some(first) = findings.next() else {
         return Ok(());
@@ -176,7 +176,7 @@ pub fn checked(findings: Vec<Finding>) -> Checked {
     let others = findings.map(|finding| format!("also {}: {}", finding.anomaly, finding.message));
     Err(
         Violation::new(first.anomaly.name(), first.at_ns, first.message)
-            .with(first.details)
-            .with(others.collect()),
+            .with_details(first.details)
+            .with_details(others.collect()),
     )
 }

@@ -24,7 +24,7 @@ pub struct GroupRead {
 }
 
 /// Returns a finding for each group whose reads cannot be put into a total order.
-pub fn findings(reads: &[GroupRead]) -> Vec<Finding> {
+pub fn find_anomalies(reads: &[GroupRead]) -> Vec<Finding> {
     let mut groups: BTreeMap<u64, Vec<&GroupRead>> = BTreeMap::new();
     for read in reads {
         groups.entry(read.group).or_default().push(read);
@@ -36,19 +36,19 @@ fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
     reads.sort_by_key(|read| (read.written.len(), read.complete_ns));
     for (smaller, greater) in reads.iter().zip(reads.iter().skip(1)) {
         if !smaller.written.is_subset(&greater.written) {
-            return Some(finding(
+            return Some(long_fork_finding(
                 smaller,
                 greater,
                 "each read saw a write that the other read missed",
             ));
         }
     }
-    check_time(&reads)
+    check_real_time(&reads)
 }
 
 /// Checks that no read started after a read that observed more writes had completed. Iterates from
 /// the read that observed the most writes down.
-fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
+fn check_real_time(sorted: &[&GroupRead]) -> Option<Finding> {
     let mut greater: Option<&GroupRead> = None;
     for equal in sorted
         .chunk_by(|one, other| one.written.len() == other.written.len())
@@ -57,7 +57,7 @@ fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
         let first = greater;
         for read in equal {
             if let Some(earlier) = first.filter(|earlier| earlier.complete_ns < read.invoke_ns) {
-                return Some(finding(
+                return Some(long_fork_finding(
                     earlier,
                     read,
                     "the later read missed a write that the earlier one saw",
@@ -72,8 +72,8 @@ fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
     None
 }
 
-fn finding(one: &GroupRead, other: &GroupRead, what: &str) -> Finding {
-    let show = |read: &GroupRead| {
+fn long_fork_finding(one: &GroupRead, other: &GroupRead, reason: &str) -> Finding {
+    let describe = |read: &GroupRead| {
         format!(
             "a multi-key read of key set {} (started at {} ns, finished at {} ns) saw {:?}",
             read.group, read.invoke_ns, read.complete_ns, read.written
@@ -81,10 +81,11 @@ fn finding(one: &GroupRead, other: &GroupRead, what: &str) -> Finding {
     };
     let at_ns = one.complete_ns.max(other.complete_ns);
     let message = format!(
-        "two reads of the same keys (set {}) are inconsistent: {what}",
+        "two reads of the same keys (set {}) are inconsistent: {reason}",
         one.group
     );
-    Finding::new(Anomaly::LongFork, at_ns, message).with(vec![show(one), show(other)])
+    Finding::new(Anomaly::LongFork, at_ns, message)
+        .with_details(vec![describe(one), describe(other)])
 }
 
 #[cfg(test)]
@@ -101,19 +102,24 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_see_more_and_more_pass() {
-        assert!(findings(&[read(0, 9, &[]), read(1, 5, &[1]), read(2, 4, &[1, 2])]).is_empty());
+    fn reads_that_observe_growing_sets_of_writes_pass() {
+        assert!(
+            find_anomalies(&[read(0, 9, &[]), read(1, 5, &[1]), read(2, 4, &[1, 2])]).is_empty()
+        );
     }
 
     #[test]
-    fn two_reads_that_each_miss_what_the_other_saw_are_a_long_fork() {
-        let found = findings(&[read(0, 9, &[1]), read(0, 9, &[2])]);
+    fn reads_that_each_miss_a_write_seen_by_the_other_are_a_long_fork() {
+        let found = find_anomalies(&[read(0, 9, &[1]), read(0, 9, &[2])]);
         assert_eq!(found.first().unwrap().anomaly, Anomaly::LongFork);
     }
 
     #[test]
-    fn a_later_read_that_sees_less_is_found() {
-        assert_eq!(findings(&[read(0, 1, &[1]), read(2, 3, &[])]).len(), 1);
-        assert!(findings(&[read(0, 1, &[]), read(2, 3, &[1])]).is_empty());
+    fn later_read_that_observes_fewer_writes_is_detected() {
+        assert_eq!(
+            find_anomalies(&[read(0, 1, &[1]), read(2, 3, &[])]).len(),
+            1
+        );
+        assert!(find_anomalies(&[read(0, 1, &[]), read(2, 3, &[1])]).is_empty());
     }
 }

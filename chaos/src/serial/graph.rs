@@ -11,7 +11,7 @@
 
 /// The reason why the source of an edge precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum EdgeKind {
     /// Write-write dependency: the target's write followed the source's write.
     Ww,
     /// Write-read dependency: the target read the source's write.
@@ -22,7 +22,7 @@ pub(super) enum Kind {
     /// Process order or real-time order.
     Order,
     /// An edge that leaves a junction. The edge that entered the junction gives the reason.
-    Pass,
+    PassThrough,
 }
 
 /// The evidence from which an edge is inferred. A cycle of edges from the lower layers proves an
@@ -46,7 +46,7 @@ impl Layer {
 
 /// The key and values from which an edge was inferred. Fields that do not apply are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Why {
+pub(super) struct EdgeLabel {
     /// The key that both ends of the edge accessed.
     pub(super) key: Option<u64>,
     /// The value that the edge's source wrote or read.
@@ -57,15 +57,15 @@ pub(super) struct Why {
 
 /// A directed edge. It is stored with its source node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Link {
+pub(super) struct Edge {
     /// The target node.
     pub(super) to: usize,
     /// The kind of dependency.
-    pub(super) kind: Kind,
+    pub(super) kind: EdgeKind,
     /// The evidence from which the edge was inferred.
     pub(super) layer: Layer,
     /// The key and values that explain the edge.
-    pub(super) why: Why,
+    pub(super) label: EdgeLabel,
 }
 
 /// An array with one value for each node of the graph.
@@ -79,54 +79,54 @@ impl<T: Copy> PerNode<T> {
     }
 
     /// Returns the value of `node`, or `default` if the node does not exist.
-    pub(super) fn get(&self, node: usize, other: T) -> T {
-        self.0.get(node).copied().unwrap_or(other)
+    pub(super) fn get(&self, node: usize, default: T) -> T {
+        self.0.get(node).copied().unwrap_or(default)
     }
 
     /// Sets the value of `node`.
     pub(super) fn set(&mut self, node: usize, value: T) {
-        if let Some(place) = self.0.get_mut(node) {
-            *place = value;
+        if let Some(slot) = self.0.get_mut(node) {
+            *slot = value;
         }
     }
 }
 
 /// A graph under construction.
 #[derive(Debug)]
-pub(super) struct Builder {
+pub(super) struct GraphBuilder {
     txns: usize,
     nodes: usize,
-    links: Vec<(usize, Link)>,
+    edges: Vec<(usize, Edge)>,
 }
 
-impl Builder {
+impl GraphBuilder {
     /// Creates a graph with `txns` transactions and no edges.
     pub(super) const fn new(txns: usize) -> Self {
         Self {
             txns,
             nodes: txns,
-            links: Vec::new(),
+            edges: Vec::new(),
         }
     }
 
     /// Adds a junction and returns its node number.
-    pub(super) const fn relay(&mut self) -> usize {
+    pub(super) const fn add_junction(&mut self) -> usize {
         self.nodes += 1;
         self.nodes - 1
     }
 
     /// Adds an edge that leaves `from`. An edge from a node to itself is ignored.
-    pub(super) fn link(&mut self, from: usize, link: Link) {
-        if from != link.to {
-            self.links.push((from, link));
+    pub(super) fn add_edge(&mut self, from: usize, edge: Edge) {
+        if from != edge.to {
+            self.edges.push((from, edge));
         }
     }
 
     /// Groups the edges by source node and returns the finished graph.
     pub(super) fn build(mut self) -> Graph {
-        self.links.sort_by_key(|(from, _)| *from);
+        self.edges.sort_by_key(|(from, _)| *from);
         let mut starts = vec![0; self.nodes + 1];
-        for (from, _) in &self.links {
+        for (from, _) in &self.edges {
             if let Some(start) = starts.get_mut(from + 1) {
                 *start += 1;
             }
@@ -139,7 +139,7 @@ impl Builder {
         Graph {
             txns: self.txns,
             starts,
-            links: self.links.into_iter().map(|(_, link)| link).collect(),
+            edges: self.edges.into_iter().map(|(_, edge)| edge).collect(),
         }
     }
 }
@@ -149,28 +149,28 @@ impl Builder {
 pub(super) struct Graph {
     txns: usize,
     starts: Vec<usize>,
-    links: Vec<Link>,
+    edges: Vec<Edge>,
 }
 
 impl Graph {
     /// Returns the number of nodes, including junctions.
-    pub(super) const fn nodes(&self) -> usize {
+    pub(super) const fn node_count(&self) -> usize {
         self.starts.len().saturating_sub(1)
     }
 
     /// Returns the number of transactions. They have the lowest node numbers.
-    pub(super) const fn txns(&self) -> usize {
+    pub(super) const fn txn_count(&self) -> usize {
         self.txns
     }
 
     /// Returns the numbers of the edges that leave `node`.
-    pub(super) fn out(&self, node: usize) -> std::ops::Range<usize> {
-        let place = |at: usize| self.starts.get(at).copied().unwrap_or_default();
-        place(node)..place(node + 1)
+    pub(super) fn out_edges(&self, node: usize) -> std::ops::Range<usize> {
+        let start = |at: usize| self.starts.get(at).copied().unwrap_or_default();
+        start(node)..start(node + 1)
     }
 
     /// Returns the edge with the given number.
-    pub(super) fn link(&self, number: usize) -> Option<&Link> {
-        self.links.get(number)
+    pub(super) fn edge(&self, number: usize) -> Option<&Edge> {
+        self.edges.get(number)
     }
 }

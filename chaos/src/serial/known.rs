@@ -11,7 +11,7 @@ use super::model::{Status, Txn};
 
 /// The transaction that wrote a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Source {
+pub(super) struct ValueSource {
     /// The index of the transaction in the history.
     pub(super) txn: usize,
     /// Whether the value is the last one that the transaction wrote to the key.
@@ -20,40 +20,40 @@ pub(super) struct Source {
 
 /// A history, indexed by the values that its transactions wrote.
 #[derive(Debug)]
-pub(super) struct Known<'a> {
+pub(super) struct WriteIndex<'a> {
     txns: &'a [Txn],
-    sources: BTreeMap<(u64, u64), Source>,
-    seen: BTreeSet<usize>,
+    sources: BTreeMap<(u64, u64), ValueSource>,
+    observed: BTreeSet<usize>,
 }
 
-impl<'a> Known<'a> {
+impl<'a> WriteIndex<'a> {
     /// Indexes the writes of a history. Also returns a finding for each value that was written to a
     /// key twice.
     pub(super) fn new(txns: &'a [Txn]) -> (Self, Vec<Finding>) {
-        let mut known = Self {
+        let mut index = Self {
             txns,
             sources: BTreeMap::new(),
-            seen: BTreeSet::new(),
+            observed: BTreeSet::new(),
         };
-        let wrong = (0..txns.len()).flat_map(|number| known.take(number));
-        let wrong = wrong.collect::<Vec<_>>();
-        (known, wrong)
+        let findings = (0..txns.len()).flat_map(|number| index.add_txn(number));
+        let findings = findings.collect::<Vec<_>>();
+        (index, findings)
     }
 
-    fn take(&mut self, number: usize) -> Vec<Finding> {
+    fn add_txn(&mut self, number: usize) -> Vec<Finding> {
         let mut last: BTreeMap<u64, u64> = BTreeMap::new();
-        let mut wrong = Vec::new();
+        let mut findings = Vec::new();
         let ops = self.txns.get(number).map(|txn| txn.ops.as_slice());
         for op in ops.unwrap_or_default() {
             let Some(value) = op.written() else {
                 continue;
             };
-            let source = Source {
+            let source = ValueSource {
                 txn: number,
                 is_last: true,
             };
             if let Some(first) = self.sources.insert((op.key(), value), source) {
-                wrong.push(self.reused(first.txn, number, op.key(), value));
+                findings.push(self.reused_value_finding(first.txn, number, op.key(), value));
             }
             let before = last.insert(op.key(), value);
             if let Some(earlier) = before.and_then(|value| self.sources.get_mut(&(op.key(), value)))
@@ -61,10 +61,10 @@ impl<'a> Known<'a> {
                 earlier.is_last = false;
             }
         }
-        wrong
+        findings
     }
 
-    fn reused(&self, first: usize, second: usize, key: u64, value: u64) -> Finding {
+    fn reused_value_finding(&self, first: usize, second: usize, key: u64, value: u64) -> Finding {
         let message = format!(
             "invalid history: written values must be unique, but {value} was written to key {key} twice"
         );
@@ -72,17 +72,17 @@ impl<'a> Known<'a> {
     }
 
     /// Returns the transaction that wrote `value` to `key`.
-    pub(super) fn source(&self, key: u64, value: u64) -> Option<Source> {
+    pub(super) fn source(&self, key: u64, value: u64) -> Option<ValueSource> {
         self.sources.get(&(key, value)).copied()
     }
 
     /// Records that a value was read, which proves that its writer took effect if the writer's
     /// outcome was unknown.
-    pub(super) fn see(&mut self, key: u64, value: u64) {
+    pub(super) fn record_read(&mut self, key: u64, value: u64) {
         if let Some(source) = self.source(key, value)
             && self.status(source.txn) == Some(Status::Info)
         {
-            self.seen.insert(source.txn);
+            self.observed.insert(source.txn);
         }
     }
 
@@ -93,11 +93,11 @@ impl<'a> Known<'a> {
 
     /// Returns whether a transaction certainly took effect.
     pub(super) fn is_effective(&self, number: usize) -> bool {
-        self.status(number) == Some(Status::Ok) || self.seen.contains(&number)
+        self.status(number) == Some(Status::Ok) || self.observed.contains(&number)
     }
 
     /// Iterates over the transactions that certainly took effect.
-    pub(super) fn happened(&self) -> impl Iterator<Item = (usize, &'a Txn)> {
+    pub(super) fn effective_txns(&self) -> impl Iterator<Item = (usize, &'a Txn)> {
         let all = self.txns.iter().enumerate();
         all.filter(|(number, _)| self.is_effective(*number))
     }
@@ -113,7 +113,7 @@ impl<'a> Known<'a> {
     }
 
     /// Formats a transaction as one line of text.
-    pub(super) fn show(&self, number: usize) -> String {
+    pub(super) fn describe_txn(&self, number: usize) -> String {
         let txn = self.txns.get(number);
         format!(
             "T{number} = {}",
@@ -128,10 +128,13 @@ impl<'a> Known<'a> {
 
     /// Creates a finding that involves the transactions `numbers`.
     pub(super) fn finding(&self, anomaly: Anomaly, numbers: &[usize], message: String) -> Finding {
-        let over = numbers
+        let completions = numbers
             .iter()
             .filter_map(|number| self.txns.get(*number)?.complete_ns);
-        let details = numbers.iter().map(|number| self.show(*number)).collect();
-        Finding::new(anomaly, over.max().unwrap_or_default(), message).with(details)
+        let details = numbers
+            .iter()
+            .map(|number| self.describe_txn(*number))
+            .collect();
+        Finding::new(anomaly, completions.max().unwrap_or_default(), message).with_details(details)
     }
 }

@@ -60,24 +60,28 @@ pub struct Operation {
 }
 
 impl Operation {
-    fn show(&self, name: &dyn Fn(u64) -> String) -> String {
-        let asked = match self.action {
-            Action::Put(value) => format!("put {}", name(value)),
-            Action::Get(state) => format!("get of {}", show_state(state, name)),
+    fn describe(&self, format_value: &dyn Fn(u64) -> String) -> String {
+        let action = match self.action {
+            Action::Put(value) => format!("put {}", format_value(value)),
+            Action::Get(state) => format!("get of {}", describe_state(state, format_value)),
             Action::Cas { expected, value } => {
-                format!("cas from {} to {}", name(expected), name(value))
+                format!(
+                    "cas from {} to {}",
+                    format_value(expected),
+                    format_value(value)
+                )
             }
             Action::Delete => "delete".to_owned(),
         };
         format!(
-            "{asked}, called at {} ns, returned at {} ns",
+            "{action}, called at {} ns, returned at {} ns",
             self.call_ns, self.return_ns
         )
     }
 }
 
-fn show_state(state: State, name: &dyn Fn(u64) -> String) -> String {
-    state.map_or_else(|| "nothing".to_owned(), name)
+fn describe_state(state: State, format_value: &dyn Fn(u64) -> String) -> String {
+    state.map_or_else(|| "nothing".to_owned(), format_value)
 }
 
 /// The result of a linearizability check.
@@ -86,7 +90,7 @@ pub enum Verdict {
     /// A valid order of the operations exists.
     Linearizable,
     /// No valid order exists. The finding names the operation that cannot be ordered.
-    Not(Box<Finding>),
+    NotLinearizable(Box<Finding>),
     /// The search exceeded its budget.
     Undecided,
 }
@@ -103,8 +107,8 @@ struct Configuration {
 
 /// Checks the operations on one register, which is initially absent. `format_value` formats a value
 /// for messages.
-pub fn check(key: &str, operations: &[Operation], name: &dyn Fn(u64) -> String) -> Verdict {
-    let kept = relevant(operations);
+pub fn check(key: &str, operations: &[Operation], format_value: &dyn Fn(u64) -> String) -> Verdict {
+    let kept = relevant_operations(operations);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (number, operation) in kept.iter().enumerate() {
         events.push((operation.call_ns, false, number));
@@ -114,18 +118,18 @@ pub fn check(key: &str, operations: &[Operation], name: &dyn Fn(u64) -> String) 
     }
     events.sort_unstable();
     let mut search = Search::new(&kept);
-    for (_, returns, number) in events {
-        if !returns {
-            search.open.insert(number);
-        } else if let Err(end) = search.returned(number) {
-            return search.verdict(end, key, number, name);
+    for (_, is_return, number) in events {
+        if !is_return {
+            search.pending.insert(number);
+        } else if let Err(reason) = search.process_return(number) {
+            return search.verdict(reason, key, number, format_value);
         }
     }
     Verdict::Linearizable
 }
 
 /// Returns the operations without those that certainly had no effect or that the search can ignore.
-fn relevant(operations: &[Operation]) -> Vec<Operation> {
+fn relevant_operations(operations: &[Operation]) -> Vec<Operation> {
     let acknowledged = operations
         .iter()
         .filter(|operation| operation.status == Status::Ok);
@@ -150,15 +154,15 @@ fn relevant(operations: &[Operation]) -> Vec<Operation> {
 }
 
 /// The reason why a search stopped early.
-enum End {
+enum StopReason {
     NoOrder,
-    TooMany,
+    BudgetExceeded,
 }
 
 struct Search<'a> {
     operations: &'a [Operation],
     steps_left: usize,
-    open: BTreeSet<usize>,
+    pending: BTreeSet<usize>,
     configurations: BTreeSet<Configuration>,
 }
 
@@ -171,72 +175,82 @@ impl<'a> Search<'a> {
         Self {
             operations,
             steps_left: STEPS_MAX,
-            open: BTreeSet::new(),
+            pending: BTreeSet::new(),
             configurations: BTreeSet::from([first]),
         }
     }
 
-    fn verdict(&self, end: End, key: &str, number: usize, name: &dyn Fn(u64) -> String) -> Verdict {
+    fn verdict(
+        &self,
+        reason: StopReason,
+        key: &str,
+        number: usize,
+        format_value: &dyn Fn(u64) -> String,
+    ) -> Verdict {
         let returned = self.operations.get(number);
-        let (End::NoOrder, Some(returned)) = (end, returned) else {
+        let (StopReason::NoOrder, Some(returned)) = (reason, returned) else {
             return Verdict::Undecided;
         };
         let message = format!(
             "not linearizable: no order of the operations on key {key:?} explains this operation: {}",
-            returned.show(name)
+            returned.describe(format_value)
         );
         let states = self.configurations.iter().map(|found| {
             format!(
                 "possible value of the key during the non-linearizable operation: {}",
-                show_state(found.state, name)
+                describe_state(found.state, format_value)
             )
         });
         let states: BTreeSet<String> = states.collect();
-        let open = self.open.iter().filter(|other| **other != number);
-        let open = open.filter_map(|number| self.operations.get(*number));
-        let open = open.map(|operation| format!("concurrent operation: {}", operation.show(name)));
-        let details = states.into_iter().chain(open).collect();
+        let pending = self.pending.iter().filter(|other| **other != number);
+        let pending = pending.filter_map(|number| self.operations.get(*number));
+        let pending = pending
+            .map(|operation| format!("concurrent operation: {}", operation.describe(format_value)));
+        let details = states.into_iter().chain(pending).collect();
         let finding = Finding::new(Anomaly::NotLinearizable, returned.return_ns, message);
-        Verdict::Not(Box::new(finding.with(details)))
+        Verdict::NotLinearizable(Box::new(finding.with_details(details)))
     }
 
-    fn returned(&mut self, number: usize) -> Result<(), End> {
+    fn process_return(&mut self, number: usize) -> Result<(), StopReason> {
         let mut found: BTreeSet<Configuration> = BTreeSet::new();
-        let mut met: BTreeSet<Configuration> = BTreeSet::new();
-        let mut open: Vec<Configuration> = self.configurations.iter().cloned().collect();
-        while let Some(mut next) = open.pop() {
-            self.spend(1)?;
-            self.read_all(&mut next);
+        let mut visited: BTreeSet<Configuration> = BTreeSet::new();
+        let mut stack: Vec<Configuration> = self.configurations.iter().cloned().collect();
+        while let Some(mut next) = stack.pop() {
+            self.spend_budget(1)?;
+            self.apply_matching_reads(&mut next);
             if next.done.remove(&number) {
                 found.insert(next);
-            } else if met.insert(next.clone()) {
-                open.extend(self.successors(&next));
+            } else if visited.insert(next.clone()) {
+                stack.extend(self.successors(&next));
             }
-            if met.len() > CONFIGURATIONS_MAX {
-                return Err(End::TooMany);
+            if visited.len() > CONFIGURATIONS_MAX {
+                return Err(StopReason::BudgetExceeded);
             }
         }
         if found.is_empty() {
-            return Err(End::NoOrder);
+            return Err(StopReason::NoOrder);
         }
-        self.open.remove(&number);
-        self.configurations = self.needed(found)?;
+        self.pending.remove(&number);
+        self.configurations = self.prune_dominated(found)?;
         Ok(())
     }
 
-    fn spend(&mut self, steps: usize) -> Result<(), End> {
-        self.steps_left = self.steps_left.checked_sub(steps).ok_or(End::TooMany)?;
+    fn spend_budget(&mut self, steps: usize) -> Result<(), StopReason> {
+        self.steps_left = self
+            .steps_left
+            .checked_sub(steps)
+            .ok_or(StopReason::BudgetExceeded)?;
         Ok(())
     }
 
     /// Lets every pending read that matches the configuration's state take effect.
-    fn read_all(&self, configuration: &mut Configuration) {
-        let fit = self
-            .open
+    fn apply_matching_reads(&self, configuration: &mut Configuration) {
+        let matching = self
+            .pending
             .iter()
             .filter(|number| self.action(**number) == Some(Action::Get(configuration.state)));
-        let fit: Vec<usize> = fit.copied().collect();
-        configuration.done.extend(fit);
+        let matching: Vec<usize> = matching.copied().collect();
+        configuration.done.extend(matching);
     }
 
     fn action(&self, number: usize) -> Option<Action> {
@@ -247,16 +261,17 @@ impl<'a> Search<'a> {
 
     fn successors(&self, from: &Configuration) -> Vec<Configuration> {
         let mut next = Vec::new();
-        let mut deletes = false;
-        for number in self.open.difference(&from.done) {
+        let mut tried_delete = false;
+        for number in self.pending.difference(&from.done) {
             let Some(operation) = self.operations.get(*number) else {
                 continue;
             };
-            let is_spare = operation.action == Action::Delete && operation.status == Status::Info;
-            if is_spare && std::mem::replace(&mut deletes, true) {
+            let is_optional =
+                operation.action == Action::Delete && operation.status == Status::Info;
+            if is_optional && std::mem::replace(&mut tried_delete, true) {
                 continue;
             }
-            if let Some(state) = apply(operation.action, from.state, is_spare) {
+            if let Some(state) = apply(operation.action, from.state, is_optional) {
                 let mut done = from.done.clone();
                 done.insert(*number);
                 next.push(Configuration { state, done });
@@ -267,7 +282,10 @@ impl<'a> Search<'a> {
 
     /// Removes each configuration that has used more writes with an unknown outcome than another
     /// configuration with the same state.
-    fn needed(&mut self, found: BTreeSet<Configuration>) -> Result<BTreeSet<Configuration>, End> {
+    fn prune_dominated(
+        &mut self,
+        found: BTreeSet<Configuration>,
+    ) -> Result<BTreeSet<Configuration>, StopReason> {
         let operations = self.operations;
         let is_known = |number: &usize| {
             let operation = operations.get(*number);
@@ -275,31 +293,31 @@ impl<'a> Search<'a> {
         };
         // One configuration can replace another only if they differ in nothing but writes with an
         // unknown outcome.
-        let mut alike: BTreeMap<(State, Vec<usize>), Vec<Configuration>> = BTreeMap::new();
+        let mut groups: BTreeMap<(State, Vec<usize>), Vec<Configuration>> = BTreeMap::new();
         for one in found {
             let known = one.done.iter().copied().filter(is_known).collect();
-            alike.entry((one.state, known)).or_default().push(one);
+            groups.entry((one.state, known)).or_default().push(one);
         }
-        let mut needed = BTreeSet::new();
-        for group in alike.into_values() {
-            self.spend(group.len().saturating_mul(group.len()))?;
-            let is_spare = |other: &&Configuration| {
+        let mut kept = BTreeSet::new();
+        for group in groups.into_values() {
+            self.spend_budget(group.len().saturating_mul(group.len()))?;
+            let is_dominated = |other: &&Configuration| {
                 let mut better = group.iter().filter(|one| one != other);
                 better.any(|one| one.done.is_subset(&other.done))
             };
-            needed.extend(group.iter().filter(|other| !is_spare(other)).cloned());
+            kept.extend(group.iter().filter(|other| !is_dominated(other)).cloned());
         }
-        Ok(needed)
+        Ok(kept)
     }
 }
 
 /// Returns the state after `action`, or `None` if the action cannot or need not take effect.
-fn apply(action: Action, state: State, is_spare: bool) -> Option<State> {
+fn apply(action: Action, state: State, is_optional: bool) -> Option<State> {
     match action {
         Action::Put(value) => Some(Some(value)),
         Action::Get(_) => None,
         Action::Cas { expected, value } => (state == Some(expected)).then_some(Some(value)),
-        Action::Delete => (!is_spare || state.is_some()).then_some(None),
+        Action::Delete => (!is_optional || state.is_some()).then_some(None),
     }
 }
 
@@ -325,23 +343,23 @@ mod tests {
         }
     }
 
-    fn judge(operations: &[Operation]) -> bool {
+    fn is_linearizable(operations: &[Operation]) -> bool {
         match check("k", operations, &|value| value.to_string()) {
             Verdict::Linearizable => true,
-            Verdict::Not(_) => false,
+            Verdict::NotLinearizable(_) => false,
             Verdict::Undecided => panic!("undecided"),
         }
     }
 
     #[test]
-    fn a_stale_read_is_found_and_a_concurrent_one_passes() {
+    fn stale_read_is_detected_and_a_concurrent_read_passes() {
         let writes = [ok(0, 1, Action::Put(1)), ok(2, 5, Action::Put(2))];
-        assert!(judge(&[
+        assert!(is_linearizable(&[
             writes[0],
             writes[1],
             ok(3, 4, Action::Get(Some(1)))
         ]));
-        assert!(!judge(&[
+        assert!(!is_linearizable(&[
             writes[0],
             writes[1],
             ok(6, 7, Action::Get(Some(1)))
@@ -349,33 +367,47 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_go_back_and_forth_between_concurrent_writes_are_found() {
+    fn reads_that_alternate_between_concurrent_writes_are_detected() {
         let writes = [ok(0, 9, Action::Put(1)), ok(0, 9, Action::Put(2))];
         let get = |at, value| ok(at, at + 1, Action::Get(Some(value)));
-        assert!(judge(&[writes[0], writes[1], get(10, 1), get(12, 1)]));
-        assert!(!judge(&[writes[0], writes[1], get(10, 1), get(12, 2)]));
+        assert!(is_linearizable(&[
+            writes[0],
+            writes[1],
+            get(10, 1),
+            get(12, 1)
+        ]));
+        assert!(!is_linearizable(&[
+            writes[0],
+            writes[1],
+            get(10, 1),
+            get(12, 2)
+        ]));
     }
 
     #[test]
-    fn a_compare_and_set_needs_what_it_expects() {
+    fn compare_and_set_requires_the_expected_value() {
         let cas = |at, expected, value| ok(at, at + 1, Action::Cas { expected, value });
         let put = ok(0, 1, Action::Put(1));
-        assert!(judge(&[put, cas(2, 1, 2), cas(4, 2, 3)]));
-        assert!(!judge(&[put, cas(2, 1, 2), cas(4, 1, 3)]));
+        assert!(is_linearizable(&[put, cas(2, 1, 2), cas(4, 2, 3)]));
+        assert!(!is_linearizable(&[put, cas(2, 1, 2), cas(4, 1, 3)]));
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_may_take_effect_late_or_never() {
+    fn write_with_unknown_outcome_may_take_effect_late_or_never() {
         let put = ok(0, 1, Action::Put(1));
         let late = info(2, Action::Put(2));
-        assert!(judge(&[put, late, ok(5, 6, Action::Get(Some(1)))]));
-        assert!(judge(&[
+        assert!(is_linearizable(&[
+            put,
+            late,
+            ok(5, 6, Action::Get(Some(1)))
+        ]));
+        assert!(is_linearizable(&[
             put,
             late,
             ok(5, 6, Action::Get(Some(1))),
             ok(7, 8, Action::Get(Some(2)))
         ]));
-        assert!(!judge(&[
+        assert!(!is_linearizable(&[
             put,
             late,
             ok(5, 6, Action::Get(Some(2))),
@@ -384,20 +416,20 @@ mod tests {
     }
 
     #[test]
-    fn many_deletes_of_unknown_outcome_do_not_make_the_search_explode() {
+    fn many_deletes_with_unknown_outcome_keep_the_search_small() {
         let mut operations: Vec<Operation> = (0..200).map(|at| info(at, Action::Delete)).collect();
         for round in 0..100 {
             let at = 1000 + 10 * round;
             operations.push(ok(at, at + 1, Action::Put(round)));
             operations.push(ok(at + 2, at + 3, Action::Get(None)));
         }
-        assert!(judge(&operations));
+        assert!(is_linearizable(&operations));
         operations.push(ok(9000, 9001, Action::Get(Some(0))));
-        assert!(!judge(&operations));
+        assert!(!is_linearizable(&operations));
     }
 
     #[test]
-    fn a_search_that_would_not_end_is_given_up() {
+    fn search_that_exceeds_its_budget_is_undecided() {
         let operations: Vec<Operation> = (0..4_000)
             .map(|at| ok(at, at + 14, Action::Put(at)))
             .collect();
@@ -406,11 +438,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_that_is_read_is_found() {
+    fn read_of_a_failed_write_is_detected() {
         let failed = Operation {
             status: Status::Fail,
             ..ok(0, 1, Action::Put(7))
         };
-        assert!(!judge(&[failed, ok(2, 3, Action::Get(Some(7)))]));
+        assert!(!is_linearizable(&[failed, ok(2, 3, Action::Get(Some(7)))]));
     }
 }

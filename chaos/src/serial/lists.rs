@@ -8,24 +8,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Anomaly, Finding};
-use super::graph::{Builder, Kind, Layer, Link, Why};
-use super::known::Known;
+use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
+use super::known::WriteIndex;
 use super::model::{MicroOp, Status, Txn};
-use super::orders::passes;
+use super::orders::pass_through;
 
 /// One transaction's reads of and appends to one list.
 #[derive(Clone, Debug, Default)]
-struct Access<'a> {
+struct ListAccess<'a> {
     /// The contents of the list before the transaction's own appends, if the transaction has read
     /// it.
     base: Option<&'a [u64]>,
     /// The values that the transaction appended.
-    own: Vec<u64>,
+    appended: Vec<u64>,
 }
 
 /// All reads of and appends to one list.
 #[derive(Debug, Default)]
-struct List<'a> {
+struct ListHistory<'a> {
     /// The longest read, which gives the version order.
     order: &'a [u64],
     /// The result of each read, with its transaction.
@@ -38,37 +38,37 @@ struct List<'a> {
 
 /// The histories of all lists, by key.
 #[derive(Debug, Default)]
-pub(super) struct Lists<'a>(BTreeMap<u64, List<'a>>);
+pub(super) struct Lists<'a>(BTreeMap<u64, ListHistory<'a>>);
 
 impl<'a> Lists<'a> {
     /// Extracts the lists from a history. Also returns the anomalies within single transactions.
-    pub(super) fn new(txns: &'a [Txn], known: &Known<'_>) -> (Self, Vec<Finding>) {
+    pub(super) fn new(txns: &'a [Txn], index: &WriteIndex<'_>) -> (Self, Vec<Finding>) {
         let mut lists = Self::default();
-        let mut wrong = Vec::new();
+        let mut findings = Vec::new();
         for (number, txn) in txns.iter().enumerate() {
-            wrong.extend(lists.take(number, txn, known));
+            findings.extend(lists.add_txn(number, txn, index));
         }
-        (lists, wrong)
+        (lists, findings)
     }
 
-    fn take(&mut self, number: usize, txn: &'a Txn, known: &Known<'_>) -> Vec<Finding> {
-        let mut accesses: BTreeMap<u64, Access<'a>> = BTreeMap::new();
-        let mut wrong = Vec::new();
+    fn add_txn(&mut self, number: usize, txn: &'a Txn, index: &WriteIndex<'_>) -> Vec<Finding> {
+        let mut accesses: BTreeMap<u64, ListAccess<'a>> = BTreeMap::new();
+        let mut findings = Vec::new();
         for op in &txn.ops {
             match op {
                 MicroOp::Append { key, value } => {
-                    accesses.entry(*key).or_default().own.push(*value);
+                    accesses.entry(*key).or_default().appended.push(*value);
                 }
                 MicroOp::ReadList {
                     key,
                     list: Some(list),
                 } if txn.status == Status::Ok => {
-                    self.read(number, *key, list);
-                    if !accesses.entry(*key).or_default().read(list) {
+                    self.add_read(number, *key, list);
+                    if !accesses.entry(*key).or_default().check_read(list) {
                         let message = format!(
                             "T{number} read {list:?} from key {key}, which contradicts its own earlier reads and appends"
                         );
-                        wrong.push(known.finding(Anomaly::Internal, &[number], message));
+                        findings.push(index.finding(Anomaly::Internal, &[number], message));
                     }
                 }
                 MicroOp::ReadList { .. } | MicroOp::Write { .. } | MicroOp::ReadRegister { .. } => {
@@ -76,12 +76,12 @@ impl<'a> Lists<'a> {
             }
         }
         for (key, access) in accesses {
-            self.note(number, key, access);
+            self.add_access(number, key, access);
         }
-        wrong
+        findings
     }
 
-    fn read(&mut self, number: usize, key: u64, read: &'a [u64]) {
+    fn add_read(&mut self, number: usize, key: u64, read: &'a [u64]) {
         let list = self.0.entry(key).or_default();
         if read.len() > list.order.len() {
             list.order = read;
@@ -89,60 +89,60 @@ impl<'a> Lists<'a> {
         list.reads.push((number, read));
     }
 
-    fn note(&mut self, number: usize, key: u64, access: Access<'a>) {
+    fn add_access(&mut self, number: usize, key: u64, access: ListAccess<'a>) {
         let list = self.0.entry(key).or_default();
         list.bases.extend(access.base.map(|base| (number, base)));
-        if !access.own.is_empty() {
-            list.appends.push((number, access.own));
+        if !access.appended.is_empty() {
+            list.appends.push((number, access.appended));
         }
     }
 
     /// Records in `index` every value that was read.
-    pub(super) fn see(&self, known: &mut Known<'_>) {
+    pub(super) fn record_reads(&self, index: &mut WriteIndex<'_>) {
         for (key, list) in &self.0 {
-            let strays = list.strays().flat_map(|(_, read)| read);
-            for value in list.order.iter().chain(strays) {
-                known.see(*key, *value);
+            let divergent = list.divergent_reads().flat_map(|(_, read)| read);
+            for value in list.order.iter().chain(divergent) {
+                index.record_read(*key, *value);
             }
         }
     }
 
     /// Returns the anomalies that the reads reveal without a cycle search.
-    pub(super) fn check(&self, known: &Known<'_>) -> Vec<Finding> {
+    pub(super) fn check(&self, index: &WriteIndex<'_>) -> Vec<Finding> {
         let lists = self.0.iter();
         lists
-            .flat_map(|(key, list)| list.check(*key, known))
+            .flat_map(|(key, list)| list.check(*key, index))
             .collect()
     }
 
     /// Adds the edges that follow from the transactions' appends and reads.
-    pub(super) fn link(&self, known: &Known<'_>, graph: &mut Builder) {
+    pub(super) fn add_edges(&self, index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
         for (key, list) in &self.0 {
-            list.link(*key, known, graph);
+            list.add_edges(*key, index, graph);
         }
     }
 }
 
-impl<'a> Access<'a> {
+impl<'a> ListAccess<'a> {
     /// Records a read, and returns whether it is consistent with the transaction's earlier reads
     /// and appends.
-    fn read(&mut self, list: &'a [u64]) -> bool {
-        let Some(base) = list.strip_suffix(self.own.as_slice()) else {
+    fn check_read(&mut self, list: &'a [u64]) -> bool {
+        let Some(base) = list.strip_suffix(self.appended.as_slice()) else {
             return false;
         };
         *self.base.get_or_insert(base) == base
     }
 }
 
-impl<'a> List<'a> {
+impl<'a> ListHistory<'a> {
     /// Iterates over the reads that are not a prefix of the longest read.
-    fn strays(&self) -> impl Iterator<Item = (usize, &'a [u64])> {
+    fn divergent_reads(&self) -> impl Iterator<Item = (usize, &'a [u64])> {
         let reads = self.reads.iter().copied();
         reads.filter(|(_, read)| !self.order.starts_with(read))
     }
 
     /// Returns the transaction that made the longest read.
-    fn reader(&self) -> usize {
+    fn longest_reader(&self) -> usize {
         let longest = self
             .reads
             .iter()
@@ -150,63 +150,74 @@ impl<'a> List<'a> {
         longest.map_or(0, |(number, _)| *number)
     }
 
-    fn check(&self, key: u64, known: &Known<'_>) -> Vec<Finding> {
-        let mut wrong = Self::check_elements(key, self.reader(), self.order, known);
-        if let Some((number, read)) = self.strays().next() {
+    fn check(&self, key: u64, index: &WriteIndex<'_>) -> Vec<Finding> {
+        let mut findings = Self::check_elements(key, self.longest_reader(), self.order, index);
+        if let Some((number, read)) = self.divergent_reads().next() {
             let message = format!(
                 "key {key} was read in two incompatible orders: {read:?} and {:?}",
                 self.order
             );
-            wrong.push(known.finding(
+            findings.push(index.finding(
                 Anomaly::IncompatibleOrder,
-                &[number, self.reader()],
+                &[number, self.longest_reader()],
                 message,
             ));
-            wrong.extend(Self::check_elements(key, number, read, known));
+            findings.extend(Self::check_elements(key, number, read, index));
         }
-        wrong.extend(self.check_ends(key, known));
-        wrong.extend(self.check_lost(key, known));
-        wrong
+        findings.extend(self.check_intermediate_reads(key, index));
+        findings.extend(self.check_lost_updates(key, index));
+        findings
     }
 
     /// Detects elements of a read that no transaction appended, that appear twice, or that a failed
     /// transaction appended.
-    fn check_elements(key: u64, reader: usize, read: &[u64], known: &Known<'_>) -> Vec<Finding> {
-        let mut met = BTreeSet::new();
-        let mut wrong = Vec::new();
-        for (place, value) in read.iter().enumerate() {
-            if !met.insert(*value) {
+    fn check_elements(
+        key: u64,
+        reader: usize,
+        read: &[u64],
+        index: &WriteIndex<'_>,
+    ) -> Vec<Finding> {
+        let mut seen = BTreeSet::new();
+        let mut findings = Vec::new();
+        for (position, value) in read.iter().enumerate() {
+            if !seen.insert(*value) {
                 let message =
                     format!("T{reader} read a list from key {key} that contains {value} twice");
-                wrong.push(known.finding(Anomaly::DuplicateElement, &[reader], message));
+                findings.push(index.finding(Anomaly::DuplicateElement, &[reader], message));
             }
-            let Some(source) = known.source(key, *value) else {
+            let Some(source) = index.source(key, *value) else {
                 let message = format!(
                     "T{reader} read {value} from key {key}, but no transaction appended it"
                 );
-                wrong.push(known.finding(Anomaly::GarbageRead, &[reader], message));
+                findings.push(index.finding(Anomaly::GarbageRead, &[reader], message));
                 continue;
             };
-            if known.status(source.txn) == Some(Status::Fail) {
+            if index.status(source.txn) == Some(Status::Fail) {
                 let message = format!(
                     "T{reader} read {value} from key {key}, which the aborted transaction T{} appended",
                     source.txn
                 );
-                wrong.push(known.finding(Anomaly::G1a, &[source.txn, reader], message));
-                wrong.extend(updated(key, source.txn, *value, read.get(place + 1), known));
+                findings.push(index.finding(Anomaly::G1a, &[source.txn, reader], message));
+                findings.extend(check_dirty_update(
+                    key,
+                    source.txn,
+                    *value,
+                    read.get(position + 1),
+                    index,
+                ));
             }
         }
-        wrong
+        findings
     }
 
     /// Detects a read that ends between two appends of another transaction (G1b).
-    fn check_ends(&self, key: u64, known: &Known<'_>) -> Option<Finding> {
+    fn check_intermediate_reads(&self, key: u64, index: &WriteIndex<'_>) -> Option<Finding> {
         let ends = self
             .bases
             .iter()
             .filter_map(|(number, base)| Some((*number, *base.last()?)));
         for (number, value) in ends {
-            if let Some(source) = known
+            if let Some(source) = index
                 .source(key, value)
                 .filter(|source| !source.is_last && source.txn != number)
             {
@@ -214,14 +225,14 @@ impl<'a> List<'a> {
                     "T{number} saw only some of T{}'s appends to key {key}: the list it read ends at {value} (intermediate read)",
                     source.txn
                 );
-                return Some(known.finding(Anomaly::G1b, &[source.txn, number], message));
+                return Some(index.finding(Anomaly::G1b, &[source.txn, number], message));
             }
         }
         None
     }
 
     /// Detects two transactions that read the list at the same length and both appended to it.
-    fn check_lost(&self, key: u64, known: &Known<'_>) -> Option<Finding> {
+    fn check_lost_updates(&self, key: u64, index: &WriteIndex<'_>) -> Option<Finding> {
         let appended: BTreeSet<usize> = self.appends.iter().map(|(number, _)| *number).collect();
         let mut updates: BTreeMap<usize, usize> = BTreeMap::new();
         let prefixes = self
@@ -234,29 +245,32 @@ impl<'a> List<'a> {
                     "T{other} and T{number} both read the same list of {} values from key {key} and then appended to it (lost update)",
                     base.len()
                 );
-                return Some(known.finding(Anomaly::LostUpdate, &[other, *number], message));
+                return Some(index.finding(Anomaly::LostUpdate, &[other, *number], message));
             }
         }
         None
     }
 
-    fn link(&self, key: u64, known: &Known<'_>, graph: &mut Builder) {
+    fn add_edges(&self, key: u64, index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
         let writer = |value: u64| {
-            let source = known.source(key, value)?;
-            known.is_effective(source.txn).then_some(source.txn)
+            let source = index.source(key, value)?;
+            index.is_effective(source.txn).then_some(source.txn)
         };
         for (from, to) in self.order.iter().zip(self.order.iter().skip(1)) {
             if let (Some(earlier), Some(later)) = (writer(*from), writer(*to)) {
-                graph.link(earlier, link(Kind::Ww, later, key, Some(*from), Some(*to)));
+                graph.add_edge(
+                    earlier,
+                    value_edge(EdgeKind::Ww, later, key, Some(*from), Some(*to)),
+                );
             }
         }
-        let unread = Unread::new(key, self, known, graph);
+        let unread = UnreadAppends::new(key, self, index, graph);
         if let Some((last, earlier)) = self
             .order
             .last()
             .and_then(|last| Some((*last, writer(*last)?)))
         {
-            unread.follow(graph, earlier, Kind::Ww, Some(last));
+            unread.order_after(graph, earlier, EdgeKind::Ww, Some(last));
         }
         for (number, base) in self
             .bases
@@ -265,97 +279,124 @@ impl<'a> List<'a> {
         {
             let last = base.last().copied();
             if let Some(earlier) = last.and_then(writer) {
-                graph.link(earlier, link(Kind::Wr, *number, key, last, None));
+                graph.add_edge(earlier, value_edge(EdgeKind::Wr, *number, key, last, None));
             }
             match self.order.get(base.len()) {
                 Some(next) => {
                     if let Some(later) = writer(*next) {
-                        graph.link(*number, link(Kind::Rw, later, key, last, Some(*next)));
+                        graph.add_edge(
+                            *number,
+                            value_edge(EdgeKind::Rw, later, key, last, Some(*next)),
+                        );
                     }
                 }
-                None => unread.follow(graph, *number, Kind::Rw, last),
+                None => unread.order_after(graph, *number, EdgeKind::Rw, last),
             }
         }
     }
 }
 
 /// The appends that took effect but appear in no read. They came after the longest read.
-struct Unread {
+struct UnreadAppends {
     key: u64,
     first: BTreeMap<usize, u64>,
-    relay: Option<usize>,
+    junction: Option<usize>,
 }
 
-impl Unread {
-    fn new(key: u64, list: &List<'_>, known: &Known<'_>, graph: &mut Builder) -> Self {
+impl UnreadAppends {
+    fn new(
+        key: u64,
+        list: &ListHistory<'_>,
+        index: &WriteIndex<'_>,
+        graph: &mut GraphBuilder,
+    ) -> Self {
         let order: BTreeSet<u64> = list.order.iter().copied().collect();
         let effective = list
             .appends
             .iter()
-            .filter(|(number, _)| known.is_effective(*number));
-        let first = effective.filter_map(|(number, own)| {
-            let value = own.iter().find(|value| !order.contains(value))?;
+            .filter(|(number, _)| index.is_effective(*number));
+        let first = effective.filter_map(|(number, appended)| {
+            let value = appended.iter().find(|value| !order.contains(value))?;
             Some((*number, *value))
         });
         let first: BTreeMap<usize, u64> = first.collect();
-        let relay = (!first.is_empty()).then(|| graph.relay());
+        let junction = (!first.is_empty()).then(|| graph.add_junction());
         for (number, value) in &first {
-            if let Some(relay) = relay {
-                graph.link(
-                    relay,
-                    passes(*number, Layer::Values, why(key, None, Some(*value))),
+            if let Some(junction) = junction {
+                graph.add_edge(
+                    junction,
+                    pass_through(*number, Layer::Values, edge_label(key, None, Some(*value))),
                 );
             }
         }
-        Self { key, first, relay }
+        Self {
+            key,
+            first,
+            junction,
+        }
     }
 
     /// Orders the unread appends after the transaction `earlier`. Uses the junction, unless the
     /// junction leads back to `earlier`.
-    fn follow(&self, graph: &mut Builder, earlier: usize, kind: Kind, value: Option<u64>) {
+    fn order_after(
+        &self,
+        graph: &mut GraphBuilder,
+        earlier: usize,
+        kind: EdgeKind,
+        value: Option<u64>,
+    ) {
         if !self.first.contains_key(&earlier) {
-            if let Some(relay) = self.relay {
-                graph.link(earlier, link(kind, relay, self.key, value, None));
+            if let Some(junction) = self.junction {
+                graph.add_edge(earlier, value_edge(kind, junction, self.key, value, None));
             }
             return;
         }
         for (later, to) in &self.first {
-            graph.link(earlier, link(kind, *later, self.key, value, Some(*to)));
+            graph.add_edge(
+                earlier,
+                value_edge(kind, *later, self.key, value, Some(*to)),
+            );
         }
     }
 }
 
 /// Returns a dirty-update finding if an append that took effect directly follows an append by a
 /// failed transaction.
-fn updated(
+fn check_dirty_update(
     key: u64,
     failed: usize,
     value: u64,
     next: Option<&u64>,
-    known: &Known<'_>,
+    index: &WriteIndex<'_>,
 ) -> Option<Finding> {
     let next = *next?;
-    let later = known.source(key, next)?.txn;
-    if !known.is_effective(later) {
+    let later = index.source(key, next)?.txn;
+    if !index.is_effective(later) {
         return None;
     }
     let message = format!(
         "T{later} appended {next} to key {key} after {value}, which the aborted transaction T{failed} appended"
     );
-    Some(known.finding(Anomaly::DirtyUpdate, &[failed, later], message))
+    Some(index.finding(Anomaly::DirtyUpdate, &[failed, later], message))
 }
 
-const fn link(kind: Kind, to: usize, key: u64, from: Option<u64>, value: Option<u64>) -> Link {
-    Link {
+const fn value_edge(
+    kind: EdgeKind,
+    to: usize,
+    key: u64,
+    from: Option<u64>,
+    value: Option<u64>,
+) -> Edge {
+    Edge {
         to,
         kind,
         layer: Layer::Values,
-        why: why(key, from, value),
+        label: edge_label(key, from, value),
     }
 }
 
-const fn why(key: u64, from: Option<u64>, to: Option<u64>) -> Why {
-    Why {
+const fn edge_label(key: u64, from: Option<u64>, to: Option<u64>) -> EdgeLabel {
+    EdgeLabel {
         key: Some(key),
         from,
         to,

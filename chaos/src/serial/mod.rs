@@ -39,40 +39,40 @@ pub mod skew;
 #[cfg(test)]
 mod tests;
 
-pub use finding::{Anomaly, Finding, checked};
+pub use finding::{Anomaly, Finding, findings_to_result};
 pub use model::{MicroOp, Status, Txn};
 
-use graph::Builder;
-use known::Known;
+use graph::GraphBuilder;
+use known::WriteIndex;
 use lists::Lists;
 use registers::Registers;
 
 /// Returns the anomalies in a history of transactions. The result is empty if the history may be
 /// strictly serializable.
-pub fn findings(txns: &[Txn]) -> Vec<Finding> {
-    let (mut known, mut wrong) = Known::new(txns);
-    if !wrong.is_empty() {
-        return wrong;
+pub fn find_anomalies(txns: &[Txn]) -> Vec<Finding> {
+    let (mut index, mut findings) = WriteIndex::new(txns);
+    if !findings.is_empty() {
+        return findings;
     }
-    let (lists, within) = Lists::new(txns, &known);
-    wrong.extend(within);
-    let (registers, within) = Registers::new(txns, &known);
-    wrong.extend(within);
-    lists.see(&mut known);
-    registers.see(&mut known);
-    wrong.extend(lists.check(&known));
-    wrong.extend(registers.check(&known));
-    let mut graph = Builder::new(txns.len());
-    lists.link(&known, &mut graph);
-    registers.link(&known, &mut graph);
-    orders::link_processes(&known, &mut graph);
-    orders::link_real_time(&known, &mut graph);
-    let cycles = cycles::cycles(&graph.build());
-    wrong.extend(cycles.iter().map(|cycle| explain::explain(cycle, &known)));
-    wrong
+    let (lists, internal) = Lists::new(txns, &index);
+    findings.extend(internal);
+    let (registers, internal) = Registers::new(txns, &index);
+    findings.extend(internal);
+    lists.record_reads(&mut index);
+    registers.record_reads(&mut index);
+    findings.extend(lists.check(&index));
+    findings.extend(registers.check(&index));
+    let mut graph = GraphBuilder::new(txns.len());
+    lists.add_edges(&index, &mut graph);
+    registers.add_edges(&index, &mut graph);
+    orders::add_process_edges(&index, &mut graph);
+    orders::add_real_time_edges(&index, &mut graph);
+    let cycles = cycles::find_cycles(&graph.build());
+    findings.extend(cycles.iter().map(|cycle| explain::explain(cycle, &index)));
+    findings
 }
 
 /// Checks a history of transactions, and returns any anomalies as the violation of a simulated run.
-pub fn check(txns: &[Txn]) -> crate::sim::violation::Checked {
-    checked(findings(txns))
+pub fn check(txns: &[Txn]) -> crate::sim::violation::CheckerResult {
+    findings_to_result(find_anomalies(txns))
 }

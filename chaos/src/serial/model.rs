@@ -69,7 +69,7 @@ impl MicroOp {
 
     /// Returns the operation as it was requested, without the result of a read.
     #[must_use]
-    pub const fn asked(&self) -> Self {
+    pub const fn without_result(&self) -> Self {
         match self {
             Self::Append { key, value } => Self::Append {
                 key: *key,

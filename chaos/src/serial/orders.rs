@@ -8,93 +8,96 @@
 
 use std::collections::BTreeMap;
 
-use super::graph::{Builder, Kind, Layer, Link, Why};
-use super::known::Known;
+use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
+use super::known::WriteIndex;
 
 /// A chain of points in time, each with a junction that represents everything after it.
 #[derive(Debug, Default)]
-pub(super) struct Moments {
+pub(super) struct Timeline {
     chain: Vec<(u64, usize)>,
 }
 
-impl Moments {
+impl Timeline {
     /// Creates a junction for each of `times`, which must be sorted, and adds an edge from each
     /// junction to the next.
     pub(super) fn new(
-        graph: &mut Builder,
-        moments: impl Iterator<Item = u64>,
+        graph: &mut GraphBuilder,
+        times: impl Iterator<Item = u64>,
         layer: Layer,
     ) -> Self {
-        let chain: Vec<(u64, usize)> = moments.map(|moment| (moment, graph.relay())).collect();
+        let chain: Vec<(u64, usize)> = times.map(|time| (time, graph.add_junction())).collect();
         for ((_, earlier), (_, later)) in chain.iter().zip(chain.iter().skip(1)) {
-            graph.link(*earlier, passes(*later, layer, Why::default()));
+            graph.add_edge(*earlier, pass_through(*later, layer, EdgeLabel::default()));
         }
         Self { chain }
     }
 
     /// Iterates over the junctions in time order.
-    pub(super) fn relays(&self) -> impl Iterator<Item = usize> {
-        self.chain.iter().map(|(_, relay)| *relay)
+    pub(super) fn junctions(&self) -> impl Iterator<Item = usize> {
+        self.chain.iter().map(|(_, junction)| *junction)
     }
 
     /// Returns the junction of the last point in time before `time`.
-    pub(super) fn before(&self, time: u64) -> Option<usize> {
-        let later = self.chain.partition_point(|(moment, _)| *moment < time);
-        let place = later.checked_sub(1)?;
-        self.chain.get(place).map(|(_, relay)| *relay)
+    pub(super) fn junction_before(&self, time: u64) -> Option<usize> {
+        let later = self.chain.partition_point(|(at, _)| *at < time);
+        let position = later.checked_sub(1)?;
+        self.chain.get(position).map(|(_, junction)| *junction)
     }
 }
 
 /// Creates a pass-through edge, which leaves a junction.
-pub(super) const fn passes(to: usize, layer: Layer, why: Why) -> Link {
-    Link {
+pub(super) const fn pass_through(to: usize, layer: Layer, label: EdgeLabel) -> Edge {
+    Edge {
         to,
-        kind: Kind::Pass,
+        kind: EdgeKind::PassThrough,
         layer,
-        why,
+        label,
     }
 }
 
 /// Adds edges between the consecutive transactions of each process.
-pub(super) fn link_processes(known: &Known<'_>, graph: &mut Builder) {
+pub(super) fn add_process_edges(index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
     let mut processes: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
-    for (number, txn) in known.happened() {
+    for (number, txn) in index.effective_txns() {
         processes.entry(txn.process).or_default().push(number);
     }
     for numbers in processes.values_mut() {
-        numbers.sort_by_key(|number| known.invoked_ns(*number));
+        numbers.sort_by_key(|number| index.invoked_ns(*number));
         for (earlier, later) in numbers.iter().zip(numbers.iter().skip(1)) {
-            let end = known.ended_ns(*earlier);
-            if end.is_some_and(|end| end <= known.invoked_ns(*later)) {
-                graph.link(*earlier, order(*later, Layer::Process));
+            let end = index.ended_ns(*earlier);
+            if end.is_some_and(|end| end <= index.invoked_ns(*later)) {
+                graph.add_edge(*earlier, order_edge(*later, Layer::Process));
             }
         }
     }
 }
 
 /// Adds edges that order each completed transaction before all transactions that started later.
-pub(super) fn link_real_time(known: &Known<'_>, graph: &mut Builder) {
-    let ended = known
-        .happened()
+pub(super) fn add_real_time_edges(index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
+    let ended = index
+        .effective_txns()
         .filter_map(|(number, txn)| Some((txn.ended_ns()?, number)));
     let mut ends: Vec<(u64, usize)> = ended.collect();
     ends.sort_unstable();
-    let moments = Moments::new(graph, ends.iter().map(|(end, _)| *end), Layer::Realtime);
-    for ((_, number), relay) in ends.iter().zip(moments.relays()) {
-        graph.link(*number, order(relay, Layer::Realtime));
+    let timeline = Timeline::new(graph, ends.iter().map(|(end, _)| *end), Layer::Realtime);
+    for ((_, number), junction) in ends.iter().zip(timeline.junctions()) {
+        graph.add_edge(*number, order_edge(junction, Layer::Realtime));
     }
-    for (number, txn) in known.happened() {
-        if let Some(relay) = moments.before(txn.invoke_ns) {
-            graph.link(relay, passes(number, Layer::Realtime, Why::default()));
+    for (number, txn) in index.effective_txns() {
+        if let Some(junction) = timeline.junction_before(txn.invoke_ns) {
+            graph.add_edge(
+                junction,
+                pass_through(number, Layer::Realtime, EdgeLabel::default()),
+            );
         }
     }
 }
 
-fn order(to: usize, layer: Layer) -> Link {
-    Link {
+fn order_edge(to: usize, layer: Layer) -> Edge {
+    Edge {
         to,
-        kind: Kind::Order,
+        kind: EdgeKind::Order,
         layer,
-        why: Why::default(),
+        label: EdgeLabel::default(),
     }
 }

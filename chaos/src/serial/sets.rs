@@ -6,11 +6,11 @@ use super::finding::{Anomaly, Finding};
 use super::model::Status;
 
 /// The maximum number of elements listed in a finding.
-const SHOWN_MAX: usize = 10;
+const LISTED_ELEMENTS_MAX: usize = 10;
 
 /// An attempt to add one element to the set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Add {
+pub struct SetAdd {
     /// The element, which is unique in the history.
     pub element: u64,
     /// The outcome of the attempt.
@@ -19,16 +19,16 @@ pub struct Add {
 
 /// Checks that the final read contains every acknowledged element, and only elements that may have
 /// been added.
-pub fn findings(adds: &[Add], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Finding> {
-    let of = |wanted: fn(Status) -> bool| -> BTreeSet<u64> {
-        let adds = adds.iter().filter(|add| wanted(add.status));
+pub fn find_anomalies(adds: &[SetAdd], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Finding> {
+    let elements_with = |predicate: fn(Status) -> bool| -> BTreeSet<u64> {
+        let adds = adds.iter().filter(|add| predicate(add.status));
         adds.map(|add| add.element).collect()
     };
-    let acknowledged = of(|status| status == Status::Ok);
-    let possible = of(|status| status != Status::Fail);
+    let acknowledged = elements_with(|status| status == Status::Ok);
+    let possible = elements_with(|status| status != Status::Fail);
     let lost: Vec<u64> = acknowledged.difference(last_read).copied().collect();
-    let strange: Vec<u64> = last_read.difference(&possible).copied().collect();
-    let wrong = [
+    let unexpected: Vec<u64> = last_read.difference(&possible).copied().collect();
+    let problems = [
         (
             Anomaly::LostElement,
             lost,
@@ -36,54 +36,58 @@ pub fn findings(adds: &[Add], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Find
         ),
         (
             Anomaly::UnexpectedElement,
-            strange,
+            unexpected,
             "are in the set, although no client added them",
         ),
     ];
-    let wrong = wrong
+    let problems = problems
         .into_iter()
         .filter(|(_, elements, _)| !elements.is_empty());
-    let wrong = wrong.map(|(anomaly, elements, what)| {
-        let shown: Vec<String> = elements
+    let problems = problems.map(|(anomaly, elements, description)| {
+        let listed: Vec<String> = elements
             .iter()
-            .take(SHOWN_MAX)
+            .take(LISTED_ELEMENTS_MAX)
             .map(u64::to_string)
             .collect();
-        let message = format!("{} elements {what}: {}", elements.len(), shown.join(" "));
+        let message = format!(
+            "{} elements {description}: {}",
+            elements.len(),
+            listed.join(" ")
+        );
         Finding::new(anomaly, at_ns, message)
     });
-    wrong.collect()
+    problems.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const fn add(element: u64, status: Status) -> Add {
-        Add { element, status }
+    const fn add(element: u64, status: Status) -> SetAdd {
+        SetAdd { element, status }
     }
 
-    fn names(adds: &[Add], read: &[u64]) -> Vec<&'static str> {
-        let found = findings(adds, &read.iter().copied().collect(), 0);
+    fn anomaly_names(adds: &[SetAdd], read: &[u64]) -> Vec<&'static str> {
+        let found = find_anomalies(adds, &read.iter().copied().collect(), 0);
         found.iter().map(|finding| finding.anomaly.name()).collect()
     }
 
     #[test]
-    fn unknown_additions_may_be_there_or_not() {
+    fn additions_with_unknown_outcome_may_be_present_or_absent() {
         let adds = [
             add(1, Status::Ok),
             add(2, Status::Info),
             add(3, Status::Fail),
         ];
-        assert!(names(&adds, &[1]).is_empty());
-        assert!(names(&adds, &[1, 2]).is_empty());
+        assert!(anomaly_names(&adds, &[1]).is_empty());
+        assert!(anomaly_names(&adds, &[1, 2]).is_empty());
     }
 
     #[test]
-    fn a_lost_element_and_a_refused_one_that_appears_are_found() {
+    fn lost_and_unexpected_elements_are_detected() {
         let adds = [add(1, Status::Ok), add(3, Status::Fail)];
-        assert_eq!(names(&adds, &[]), ["lost-element"]);
-        assert_eq!(names(&adds, &[1, 3]), ["unexpected-element"]);
-        assert_eq!(names(&adds, &[1, 9]), ["unexpected-element"]);
+        assert_eq!(anomaly_names(&adds, &[]), ["lost-element"]);
+        assert_eq!(anomaly_names(&adds, &[1, 3]), ["unexpected-element"]);
+        assert_eq!(anomaly_names(&adds, &[1, 9]), ["unexpected-element"]);
     }
 }

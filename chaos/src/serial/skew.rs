@@ -22,9 +22,9 @@ pub struct PairRead {
 }
 
 /// Returns a finding for the first read with a negative sum, if there is one.
-pub fn findings(reads: &[PairRead]) -> Vec<Finding> {
-    let broken = reads.iter().find(|read| read.x.saturating_add(read.y) < 0);
-    let broken = broken.map(
+pub fn find_anomalies(reads: &[PairRead]) -> Vec<Finding> {
+    let negative = reads.iter().find(|read| read.x.saturating_add(read.y) < 0);
+    let negative = negative.map(
         |PairRead {
              complete_ns,
              pair,
@@ -35,26 +35,26 @@ pub fn findings(reads: &[PairRead]) -> Vec<Finding> {
             Finding::new(Anomaly::WriteSkew, *complete_ns, message)
         },
     );
-    broken.into_iter().collect()
+    negative.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(x: i64, y: i64) -> usize {
+    fn count_findings(x: i64, y: i64) -> usize {
         let read = PairRead {
             complete_ns: 1,
             pair: 7,
             x,
             y,
         };
-        findings(&[read]).len()
+        find_anomalies(&[read]).len()
     }
 
     #[test]
-    fn a_sum_of_zero_is_kept_and_one_below_is_write_skew() {
-        assert_eq!(found(-5, 5), 0);
-        assert_eq!(found(-5, 4), 1);
+    fn zero_sum_passes_and_negative_sum_is_write_skew() {
+        assert_eq!(count_findings(-5, 5), 0);
+        assert_eq!(count_findings(-5, 4), 1);
     }
 }

@@ -12,23 +12,23 @@ use meridian_causal::{CausalContext, Content, OpId, SessionVector};
 use meridian_core::Error;
 use meridian_core::api::levels::{OnBehind, Session};
 use meridian_core::api::request::{
-    Answer, Filter, Query, Read, ReadLevel, Request, Response, Write,
+    Filter, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::shard_of;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::sim::history::{Action, Outcome};
-use crate::sim::keys::EXPIRING;
+use crate::sim::keys::TTL_PREFIX;
 use crate::sim::rng::Draw;
 use crate::sim::scenario::{Scenario, WorkloadProfile};
 
 /// The kind of an operation is a random number below 100. Numbers from this one up select an
 /// operation on a register.
-const REGISTER: u64 = 96;
+const FIRST_REGISTER_KIND: u64 = 96;
 
 /// The fraction of operations that use registers in an experiment. Registers are the best test of
 /// which values reads return.
@@ -36,7 +36,7 @@ const REGISTER_SHARE: f64 = 0.3;
 
 /// The keys that the key-value clients of a run use.
 #[derive(Clone, Debug)]
-pub struct Keys {
+pub struct WorkloadKeys {
     hot: Vec<Bytes>,
     wide: Vec<Bytes>,
     expiring: Vec<Bytes>,
@@ -46,26 +46,26 @@ pub struct Keys {
     shards: u16,
 }
 
-impl Keys {
+impl WorkloadKeys {
     /// Creates the keys for a scenario.
     pub fn new(scenario: &Scenario) -> Self {
-        let named = |prefix: &str, count: usize| {
+        let make_keys = |prefix: &str, count: usize| {
             (0..count)
                 .map(|n| Bytes::from(format!("{prefix}/{n:03}")))
                 .collect()
         };
         let profile = &scenario.workload;
-        let zones = if scenario.is_one_store() {
+        let zones = if scenario.is_globally_consistent() {
             0..1
         } else {
             0..scenario.topology.zones
         };
         Self {
-            hot: named("h", profile.hot_keys),
-            wide: named("w", profile.wide_keys),
-            expiring: named("ttl", profile.ttl_keys),
+            hot: make_keys("h", profile.hot_keys),
+            wide: make_keys("w", profile.cold_keys),
+            expiring: make_keys("ttl", profile.ttl_keys),
             registers: zones
-                .map(|zone| named(&format!("r/{zone}"), profile.register_keys))
+                .map(|zone| make_keys(&format!("r/{zone}"), profile.register_keys))
                 .collect(),
             shards: scenario.shards,
         }
@@ -88,7 +88,7 @@ impl Keys {
 
 /// The operation that a client is currently running.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub struct RunningOp {
     /// The index of the operation in the history.
     pub operation: usize,
     /// The number of the attempt in flight, counted over all operations of the client. It is 0
@@ -106,7 +106,7 @@ pub struct Running {
 
 /// The client's decision after a response or a timeout.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Verdict {
+pub enum RetryDecision {
     /// The operation has finished with this outcome.
     Done(Outcome),
     /// The operation must be retried.
@@ -123,15 +123,15 @@ pub struct Client {
     /// The client's own random number generator.
     pub rng: SmallRng,
     /// The operation in progress, if any.
-    pub running: Option<Running>,
+    pub running: Option<RunningOp>,
     /// The number of attempts started so far, over all operations.
     pub attempts: u32,
     profile: WorkloadProfile,
-    written: u64,
+    values_written: u64,
     /// The writes that the client's session has observed, per shard.
     session: SessionVector,
     /// The index in the history of the session's first operation.
-    session_since: usize,
+    session_start: usize,
     read_contexts: BTreeMap<Bytes, CausalContext>,
     put_contexts: BTreeMap<Bytes, CausalContext>,
 }
@@ -146,9 +146,9 @@ impl Client {
             running: None,
             attempts: 0,
             profile,
-            written: 0,
+            values_written: 0,
             session: SessionVector::new(),
-            session_since: 0,
+            session_start: 0,
             read_contexts: BTreeMap::new(),
             put_contexts: BTreeMap::new(),
         }
@@ -160,12 +160,12 @@ impl Client {
     }
 
     /// Chooses the client's next action. `stamp_ms` is the timestamp for a new op id.
-    pub fn next_action(&mut self, keys: &Keys, stamp_ms: u64) -> Action {
+    pub fn next_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> Action {
         if self.rng.chance(0.08) {
-            return self.visit(keys);
+            return self.visit_action(keys);
         }
-        let drawn = self.draw();
-        if drawn >= REGISTER {
+        let kind = self.draw_kind();
+        if kind >= FIRST_REGISTER_KIND {
             return self.register_action(keys, stamp_ms);
         }
         let key = if self.profile.ttl_keys > 0 && self.rng.chance(0.2) {
@@ -176,30 +176,39 @@ impl Client {
             self.rng.pick(&keys.wide)
         };
         let key = key.cloned().unwrap_or_default();
-        let read = self.read_contexts.get(&key).cloned();
-        let put = self.put_contexts.get(&key).cloned();
+        let read_context = self.read_contexts.get(&key).cloned();
+        let put_context = self.put_contexts.get(&key).cloned();
         let value = if self.rng.chance(0.1) {
-            repeated()
+            repeated_value()
         } else {
             self.next_value()
         };
-        match drawn {
+        match kind {
             0..22 => self.write(key, value, WriteIntent::Blind, stamp_ms),
-            22..36 => self.write_with(key, value, read.map(WriteIntent::Context), stamp_ms),
-            36..41 => self.write_with(key, value, put.map(WriteIntent::Context), stamp_ms),
+            22..36 => {
+                self.write_or_get(key, value, read_context.map(WriteIntent::Context), stamp_ms)
+            }
+            36..41 => {
+                self.write_or_get(key, value, put_context.map(WriteIntent::Context), stamp_ms)
+            }
             41..44 => self.write(key, value, WriteIntent::Overwrite, stamp_ms),
             44..47 => self.write(key, value, WriteIntent::IfAbsent, stamp_ms),
-            47..51 => self.write_with(key, value, read.map(WriteIntent::IfContext), stamp_ms),
+            47..51 => self.write_or_get(
+                key,
+                value,
+                read_context.map(WriteIntent::IfContext),
+                stamp_ms,
+            ),
             51..56 => self.write(key, Content::Tombstone, WriteIntent::Blind, stamp_ms),
-            56..60 => self.write_with(
+            56..60 => self.write_or_get(
                 key,
                 Content::Tombstone,
-                read.map(WriteIntent::Context),
+                read_context.map(WriteIntent::Context),
                 stamp_ms,
             ),
             60..86 => Action::Get {
                 key,
-                level: self.reads(),
+                level: self.read_level(),
             },
             86..93 => Action::Get {
                 key,
@@ -215,28 +224,28 @@ impl Client {
 
     /// Chooses the kind of the next operation, as a number below 100. Numbers below 60 select a
     /// write, and numbers from [`FIRST_REGISTER_KIND`] up select an operation on a register.
-    fn draw(&mut self) -> u64 {
-        let Some(wanted) = self.profile.wanted else {
+    fn draw_kind(&mut self) -> u64 {
+        let Some(mix) = self.profile.mix else {
             return self.rng.between(0, 100);
         };
         if self.rng.chance(REGISTER_SHARE) {
-            REGISTER
-        } else if self.rng.between(0, 100) < wanted.writes_percent {
+            FIRST_REGISTER_KIND
+        } else if self.rng.between(0, 100) < mix.writes_percent {
             self.rng.between(0, 60)
         } else {
-            self.rng.between(60, REGISTER)
+            self.rng.between(60, FIRST_REGISTER_KIND)
         }
     }
 
     /// Returns the read level of the client's ordinary reads.
-    fn reads(&self) -> ReadLevel {
-        let wanted = self.profile.wanted;
-        wanted.map_or(ReadLevel::Linearizable, |wanted| wanted.reads)
+    fn read_level(&self) -> ReadLevel {
+        let mix = self.profile.mix;
+        mix.map_or(ReadLevel::Linearizable, |mix| mix.read_level)
     }
 
     /// Returns an action that moves to a random zone, with the client's session, and reads a key
     /// there.
-    fn visit(&mut self, keys: &Keys) -> Action {
+    fn visit_action(&mut self, keys: &WorkloadKeys) -> Action {
         let key = self.rng.pick(&keys.hot).cloned().unwrap_or_default();
         let level = match self.rng.between(0, 10) {
             0..=5 => ReadLevel::Session,
@@ -248,17 +257,17 @@ impl Client {
             _ => ReadLevel::Eventual,
         };
         Action::Visit {
-            after: self.session.of(keys.shard_of(&key).0),
+            after: self.session.for_shard(keys.shard_of(&key).0),
             key,
             zone: self.rng.index(keys.registers.len()),
             level,
-            since: self.session_since,
+            since: self.session_start,
         }
     }
 
     /// Adds the versions that a finished operation read or wrote to the client's session. If a read
     /// with the session fails, the client may abandon the session and start a new one.
-    pub fn session_goes_on(&mut self, keys: &Keys, running: &Running, outcome: &Outcome) {
+    pub fn update_session(&mut self, keys: &WorkloadKeys, running: &RunningOp, outcome: &Outcome) {
         let key = match &running.action {
             Action::Write { key, .. } | Action::Get { key, .. } | Action::Visit { key, .. } => key,
             Action::Scan { .. } => return,
@@ -269,27 +278,27 @@ impl Client {
                 self.session.join_context(shard, &receipt.context);
                 self.session.join_dot(shard, receipt.dot);
             }
-            Outcome::Read(Answer::Key(set)) => self.session.join_context(shard, set.context()),
-            Outcome::Read(Answer::Shown(shown)) => {
-                if let Answer::Key(set) = &shown.answer
+            Outcome::Read(ReadResult::Key(set)) => self.session.join_context(shard, set.context()),
+            Outcome::Read(ReadResult::Annotated(annotated)) => {
+                if let ReadResult::Key(set) = &annotated.result
                     && !set.is_empty()
                 {
                     self.session.join_context(shard, set.context());
                 } else {
-                    self.session.join(shard, &shown.seen);
+                    self.session.join(shard, &annotated.seen);
                 }
             }
             Outcome::Read(_) => {}
             Outcome::Info | Outcome::Fail(_) => {
                 if matches!(running.action, Action::Visit { .. }) && self.rng.chance(0.3) {
                     self.session = SessionVector::new();
-                    self.session_since = running.operation + 1;
+                    self.session_start = running.operation + 1;
                 }
             }
         }
     }
 
-    fn register_action(&mut self, keys: &Keys, stamp_ms: u64) -> Action {
+    fn register_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> Action {
         let registers = keys
             .registers
             .get(self.zone)
@@ -297,15 +306,15 @@ impl Client {
             .map(Vec::as_slice)
             .unwrap_or_default();
         let key = self.rng.pick(registers).cloned().unwrap_or_default();
-        let writes = match self.profile.wanted {
+        let is_write = match self.profile.mix {
             None => self.rng.chance(0.5),
-            Some(wanted) => self.rng.between(0, 100) < wanted.writes_percent,
+            Some(mix) => self.rng.between(0, 100) < mix.writes_percent,
         };
-        if writes {
+        if is_write {
             let value = self.next_value();
             self.write(key, value, WriteIntent::Overwrite, stamp_ms)
         } else {
-            let level = self.reads();
+            let level = self.read_level();
             Action::Get { key, level }
         }
     }
@@ -313,8 +322,8 @@ impl Client {
     /// Returns a new unique value. Register values must be unique, so that a value that was read
     /// identifies its write.
     fn next_value(&mut self) -> Content {
-        self.written += 1;
-        let mut value = format!("c{}-{}", self.index, self.written).into_bytes();
+        self.values_written += 1;
+        let mut value = format!("c{}-{}", self.index, self.values_written).into_bytes();
         value.resize(self.profile.value_bytes.max(value.len()), b'.');
         Content::Value(Bytes::from(value))
     }
@@ -326,7 +335,7 @@ impl Client {
         intent: WriteIntent,
         stamp_ms: u64,
     ) -> Action {
-        let ttl_ms = self.ttl_ms(&key, &content);
+        let ttl_ms = self.draw_ttl_ms(&key, &content);
         Action::Write {
             key,
             content,
@@ -340,14 +349,14 @@ impl Client {
     }
 
     /// Chooses the TTL of a write. Only some puts to keys with the expiring prefix get one.
-    fn ttl_ms(&mut self, key: &[u8], content: &Content) -> Option<u64> {
-        let may = key.starts_with(EXPIRING) && *content != Content::Tombstone;
-        (may && self.rng.chance(0.7)).then(|| self.rng.between(2_000, 10_000))
+    fn draw_ttl_ms(&mut self, key: &[u8], content: &Content) -> Option<u64> {
+        let can_expire = key.starts_with(TTL_PREFIX) && *content != Content::Tombstone;
+        (can_expire && self.rng.chance(0.7)).then(|| self.rng.between(2_000, 10_000))
     }
 
     /// Returns a write with the causal context in `intent`, or a read of the key if the client has
     /// no context for it yet.
-    fn write_with(
+    fn write_or_get(
         &mut self,
         key: Bytes,
         content: Content,
@@ -364,9 +373,9 @@ impl Client {
     }
 
     /// Handles the response to the attempt in flight, and decides whether to retry.
-    pub fn judge(&mut self, now: u64, result: Result<Response, Error>) -> Verdict {
+    pub fn on_response(&mut self, now: u64, result: Result<Response, Error>) -> RetryDecision {
         let Some(running) = &mut self.running else {
-            return Verdict::Retry;
+            return RetryDecision::Retry;
         };
         let is_write = matches!(running.action, Action::Write { .. });
         match result {
@@ -375,12 +384,12 @@ impl Client {
                     self.put_contexts
                         .insert(key.clone(), receipt.context.clone());
                 }
-                Verdict::Done(Outcome::Written(receipt))
+                RetryDecision::Done(Outcome::Written(receipt))
             }
-            Ok(Response::Read(answer)) => {
-                let answer = answer.unwrapped();
-                self.remember(&answer);
-                Verdict::Done(Outcome::Read(answer))
+            Ok(Response::Read(read)) => {
+                let read = read.without_mirror_stamp();
+                self.remember_context(&read);
+                RetryDecision::Done(Outcome::Read(read))
             }
             Ok(
                 Response::KeyspaceCreated(_)
@@ -392,25 +401,25 @@ impl Client {
                 | Response::Lag(_)
                 | Response::Groups(_)
                 | Response::Backup(_)
-                | Response::Copies(_)
+                | Response::ReplicaHealth(_)
                 | Response::Transacted(_)
                 | Response::ViewOpened(_)
                 | Response::ViewClosed
-                | Response::Inner(_)
-                | Response::Counted(..)
+                | Response::Internal(_)
+                | Response::CounterWritten(..)
                 | Response::LeasesFreed(_)
                 | Response::LeaseHeld(_)
                 | Response::LeaseEnded
                 | Response::Mirror(_)
-                | Response::MirrorShown(_),
-            ) => Verdict::Done(Outcome::Info),
+                | Response::MirrorGeneration(_),
+            ) => RetryDecision::Done(Outcome::Info),
             Err(error) => {
-                running.may_have_effect |= is_write && error.effect() != EffectOf::None;
-                if may_be_tried_again(&error) && now < running.give_up_at {
-                    return Verdict::Retry;
+                running.may_have_effect |= is_write && error.effect() != EffectStatus::None;
+                if should_retry(&error) && now < running.give_up_at {
+                    return RetryDecision::Retry;
                 }
-                let unknown = running.may_have_effect;
-                Verdict::Done(if unknown {
+                let is_unknown = running.may_have_effect;
+                RetryDecision::Done(if is_unknown {
                     Outcome::Info
                 } else {
                     Outcome::Fail(error)
@@ -420,27 +429,27 @@ impl Client {
     }
 
     /// Handles a timeout of the attempt in flight, and decides whether to retry.
-    pub fn judge_silence(&mut self, now: u64) -> Verdict {
+    pub fn on_timeout(&mut self, now: u64) -> RetryDecision {
         let Some(running) = &mut self.running else {
-            return Verdict::Retry;
+            return RetryDecision::Retry;
         };
         running.may_have_effect |= matches!(running.action, Action::Write { .. });
         if now < running.give_up_at {
-            Verdict::Retry
+            RetryDecision::Retry
         } else {
-            Verdict::Done(Outcome::Info)
+            RetryDecision::Done(Outcome::Info)
         }
     }
 
-    fn remember(&mut self, answer: &Answer) {
-        let Some(Running {
+    fn remember_context(&mut self, result: &ReadResult) {
+        let Some(RunningOp {
             action: Action::Get { key, .. },
             ..
         }) = &self.running
         else {
             return;
         };
-        if let Answer::Key(set) = answer {
+        if let ReadResult::Key(set) = result {
             self.read_contexts.insert(key.clone(), set.read_context());
         }
     }
@@ -453,19 +462,19 @@ impl Client {
 
 /// Returns a constant value that clients write repeatedly, so that some siblings have equal
 /// content.
-const fn repeated() -> Content {
+const fn repeated_value() -> Content {
     Content::Value(Bytes::from_static(b"again"))
 }
 
 /// Returns whether a client retries after `error`. `KeyspaceNotFound` is retried because, around an
 /// alter, a node may not know the keyspace's successor or predecessor.
-pub fn may_be_tried_again(error: &Error) -> bool {
+pub fn should_retry(error: &Error) -> bool {
     error.is_retryable() || *error == Error::KeyspaceNotFound
 }
 
 /// Builds the request for an action. The request refers to the keyspace by name and carries a TTL.
 /// The receiving node resolves these to a keyspace id and an expiry time.
-pub fn request_of(action: &Action) -> Request {
+pub fn build_request(action: &Action) -> Request {
     let keyspace = KeyspaceId::DEFAULT;
     match action {
         Action::Write {
@@ -496,7 +505,7 @@ pub fn request_of(action: &Action) -> Request {
             query: Query::Get { key: key.clone() },
             session: Some(Box::new(Session {
                 after: after.clone(),
-                behind: OnBehind::Wait,
+                on_behind: OnBehind::Wait,
             })),
         }),
         Action::Scan { shard, from, level } => {

@@ -50,19 +50,19 @@ impl NodeClock {
     }
 
     /// Moves the wall clock forward or backward by a random amount of up to `max_ms`.
-    pub fn jump(&mut self, most_ms: u64) {
-        self.wall_base_ms = self.wall_base_ms + self.rng.between(0, most_ms * 2 + 1) - most_ms;
+    pub fn jump(&mut self, max_ms: u64) {
+        self.wall_base_ms = self.wall_base_ms + self.rng.between(0, max_ms * 2 + 1) - max_ms;
     }
 
     /// Moves the wall clock by exactly `by_ms`.
-    pub const fn set_by(&mut self, by_ms: i64) {
+    pub const fn shift_by(&mut self, by_ms: i64) {
         self.wall_base_ms = self.wall_base_ms.saturating_add_signed(by_ms);
     }
 
     /// Resets the wall clock to the true time. `skipped_ms` is the total idle time that the
     /// simulation has skipped.
-    pub const fn mend(&mut self, passed_ms: u64) {
-        self.wall_base_ms = EPOCH_MS + passed_ms;
+    pub const fn correct(&mut self, skipped_ms: u64) {
+        self.wall_base_ms = EPOCH_MS + skipped_ms;
     }
 
     /// Advances both clocks by `ms` of idle time that is not simulated.
@@ -75,12 +75,12 @@ impl NodeClock {
     pub fn now(&self, virtual_ns: u64) -> Now {
         let elapsed = virtual_ns.saturating_sub(self.boot_at);
         Now {
-            mono_ns: self.mono_base + self.drifted(elapsed),
-            wall_ms: self.wall_base_ms + self.drifted(virtual_ns) / MS,
+            mono_ns: self.mono_base + self.apply_drift(elapsed),
+            wall_ms: self.wall_base_ms + self.apply_drift(virtual_ns) / MS,
         }
     }
 
-    fn drifted(&self, elapsed: u64) -> u64 {
+    fn apply_drift(&self, elapsed: u64) -> u64 {
         let millis = elapsed / MS;
         (elapsed + millis * self.drift).saturating_sub(millis * self.drift_max)
     }
@@ -89,9 +89,9 @@ impl NodeClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Streams;
+    use crate::sim::rng::RngStreams;
     use crate::sim::scenario::{Options, Scenario};
-    use meridian_core::config::PlantedBugs;
+    use meridian_core::config::InjectedBugs;
 
     fn clock(seed: u64) -> NodeClock {
         let options = Options {
@@ -99,22 +99,22 @@ mod tests {
             seconds: 60,
             topology: None,
             mode: meridian_core::catalog::Mode::Async,
-            alters: crate::sim::scenario::Alters::Never,
-            members: crate::sim::scenario::Alters::Never,
-            backups: crate::sim::scenario::Alters::Never,
-            retires: crate::sim::scenario::Alters::Never,
-            caches: crate::sim::scenario::Alters::Never,
-            corruption: crate::sim::scenario::Alters::Never,
-            planted: PlantedBugs::default(),
+            alters: crate::sim::scenario::Occurrence::Never,
+            members: crate::sim::scenario::Occurrence::Never,
+            backups: crate::sim::scenario::Occurrence::Never,
+            retires: crate::sim::scenario::Occurrence::Never,
+            caches: crate::sim::scenario::Occurrence::Never,
+            corruption: crate::sim::scenario::Occurrence::Never,
+            injected_bugs: InjectedBugs::default(),
         };
         NodeClock::new(
             &Scenario::draw(&options).faults,
-            Streams::new(seed).stream("clock", 0),
+            RngStreams::new(seed).stream("clock", 0),
         )
     }
 
     #[test]
-    fn the_monotonic_clock_never_goes_back_while_a_boot_lasts() {
+    fn monotonic_clock_never_decreases_between_reboots() {
         for seed in 0..20 {
             let mut clock = clock(seed);
             let mut last = clock.now(0);

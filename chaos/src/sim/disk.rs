@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_causal::number_of;
-use meridian_core::config::PlantedBugs;
+use meridian_causal::parse_integer;
+use meridian_core::config::InjectedBugs;
 use meridian_core::log::values;
 use meridian_storage::{
-    ApartEngine, Batch, Durability, Engine, Files, MemoryEngine, MemoryFiles, PlantedValueBugs,
-    StorageError, ValueOptions,
+    Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles,
+    StorageError, ValueLogEngine, ValueOptions,
 };
 use rand::rngs::SmallRng;
 
@@ -22,60 +22,60 @@ use crate::sim::rng::Draw;
 pub type ValueLocation = (u32, u32);
 
 /// The number of writes between two runs of value log garbage collection.
-const WRITES_BETWEEN: u64 = 16;
+const GC_INTERVAL_WRITES: u64 = 16;
 
 /// An in-memory disk with the value log engine on top of it. It can simulate crashes, failed writes
 /// and corruption.
 pub struct SimDisk {
     records: Arc<MemoryEngine>,
     files: Arc<MemoryFiles>,
-    engine: Arc<ApartEngine>,
-    planted: PlantedBugs,
+    engine: Arc<ValueLogEngine>,
+    injected_bugs: InjectedBugs,
     writes: u64,
 }
 
-fn opened(
+fn open_engine(
     records: &Arc<MemoryEngine>,
     files: &Arc<MemoryFiles>,
-    planted: PlantedBugs,
-) -> Arc<ApartEngine> {
+    injected_bugs: InjectedBugs,
+) -> Arc<ValueLogEngine> {
     let options = ValueOptions {
         locate: values::locate,
         value_bytes_min: 4,
         write_bytes_min: 8,
-        alone_bytes_min: 8,
+        single_value_bytes_min: 8,
         file_bytes: 1 << 10,
-        planted: PlantedValueBugs {
-            early_record: planted.record_before_value,
-            forgets_owners: planted.collect_what_is_named,
+        injected_bugs: InjectedValueBugs {
+            record_before_value: injected_bugs.record_before_value,
+            skip_back_refs: injected_bugs.collect_referenced_values,
         },
     };
-    let files: Arc<dyn Files> = Arc::clone(files) as Arc<dyn Files>;
+    let files: Arc<dyn FileBackend> = Arc::clone(files) as Arc<dyn FileBackend>;
     let records: Arc<dyn Engine> = Arc::clone(records) as Arc<dyn Engine>;
     #[expect(
         clippy::expect_used,
         reason = "a disk in memory that was just started reads"
     )]
     let engine =
-        ApartEngine::open(records, files, options).expect("a new in-memory disk is readable");
+        ValueLogEngine::open(records, files, options).expect("a new in-memory disk is readable");
     Arc::new(engine)
 }
 
 impl SimDisk {
     /// Creates an empty disk.
-    pub fn new(planted: PlantedBugs) -> Self {
+    pub fn new(injected_bugs: InjectedBugs) -> Self {
         let (records, files) = (Arc::default(), Arc::default());
         Self {
-            engine: opened(&records, &files, planted),
+            engine: open_engine(&records, &files, injected_bugs),
             records,
             files,
-            planted,
+            injected_bugs,
             writes: 0,
         }
     }
 
     /// Returns the storage engine that the node uses.
-    pub const fn engine(&self) -> &Arc<ApartEngine> {
+    pub const fn engine(&self) -> &Arc<ValueLogEngine> {
         &self.engine
     }
 
@@ -83,8 +83,8 @@ impl SimDisk {
     pub fn write(&mut self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         self.engine.write(batch, durability)?;
         self.writes += 1;
-        if self.writes.is_multiple_of(WRITES_BETWEEN) {
-            self.engine.collect(false, &mut || {})?;
+        if self.writes.is_multiple_of(GC_INTERVAL_WRITES) {
+            self.engine.collect_garbage(false, &mut || {})?;
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl SimDisk {
         };
         let mut value = vec![0; range.len()];
         self.files.read(*file, range.start.into(), &mut value)?;
-        if number_of(&value).is_some() || spared.contains(&(*file, range.start)) {
+        if parse_integer(&value).is_some() || spared.contains(&(*file, range.start)) {
             return Ok(false);
         }
         let start = usize::try_from(range.start).unwrap_or(usize::MAX);
@@ -139,14 +139,14 @@ impl SimDisk {
 
     /// Simulates a power loss on a disk that persisted writes out of order, and reopens the engine.
     /// Returns the number of unsynced batches that survive. See [`MemoryEngine::crash_scattered`].
-    pub fn crash_scattered(&mut self, reached: impl FnMut(&usize) -> bool) -> usize {
-        let kept = self.records.crash_scattered(reached);
+    pub fn crash_scattered(&mut self, is_persisted: impl FnMut(&usize) -> bool) -> usize {
+        let kept = self.records.crash_scattered(is_persisted);
         self.restart();
         kept
     }
 
     fn restart(&mut self) {
         self.files.crash();
-        self.engine = opened(&self.records, &self.files, self.planted);
+        self.engine = open_engine(&self.records, &self.files, self.injected_bugs);
     }
 }

@@ -10,12 +10,12 @@ use std::io::Write;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet, VersionVector};
 use meridian_core::Error;
-use meridian_core::api::request::{Answer, ReadLevel, Receipt};
+use meridian_core::api::request::{ReadLevel, ReadResult, Receipt};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::KeyspaceId;
 use serde::Serialize;
 
-use super::keys::COUNTED;
+use super::keys::COUNTER_PREFIX;
 use crate::sim::transact::program::is_transactional;
 
 /// The request of a client operation.
@@ -69,7 +69,7 @@ pub enum Action {
 impl Action {
     /// Returns the zone that a `Visit` is sent to, regardless of the client's own zone, or `None`
     /// for other actions.
-    pub const fn zone_of_visit(&self) -> Option<usize> {
+    pub const fn visited_zone(&self) -> Option<usize> {
         match self {
             Self::Visit { zone, .. } => Some(*zone),
             Self::Write { .. } | Self::Get { .. } | Self::Scan { .. } => None,
@@ -86,7 +86,7 @@ pub enum Outcome {
     /// The write took effect.
     Written(Receipt),
     /// The read returned this result.
-    Read(Answer),
+    Read(ReadResult),
     /// The operation failed and definitely had no effect.
     Fail(Error),
 }
@@ -138,14 +138,14 @@ impl Operation {
     ///
     /// The keys of transactions, counters and maps are omitted from scans. Transactional keys are
     /// checked through the reads of the transactions instead.
-    pub fn found(&self) -> Vec<(&Bytes, &SiblingSet)> {
+    pub fn keys_read(&self) -> Vec<(&Bytes, &SiblingSet)> {
         match (&self.action, &self.outcome) {
-            (Action::Get { key, .. }, Outcome::Read(Answer::Key(set))) => vec![(key, set)],
-            (Action::Scan { .. }, Outcome::Read(Answer::Page { keys, .. })) => {
-                let own = keys
+            (Action::Get { key, .. }, Outcome::Read(ReadResult::Key(set))) => vec![(key, set)],
+            (Action::Scan { .. }, Outcome::Read(ReadResult::Page { keys, .. })) => {
+                let checked = keys
                     .iter()
-                    .filter(|(key, _)| !is_transactional(key) && !key.starts_with(COUNTED));
-                own.map(|(key, set)| (key, set)).collect()
+                    .filter(|(key, _)| !is_transactional(key) && !key.starts_with(COUNTER_PREFIX));
+                checked.map(|(key, set)| (key, set)).collect()
             }
             // The checker of read levels checks the result of a `Visit`.
             (
@@ -187,7 +187,7 @@ pub struct History {
 
 /// The JSON form of an operation. Each one is written as one line.
 #[derive(Debug, Serialize)]
-struct Line {
+struct JsonLine {
     client: usize,
     zone: usize,
     op: &'static str,
@@ -206,15 +206,15 @@ impl History {
     /// Writes every operation as a line of JSON.
     pub fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
         for operation in &self.operations {
-            let line = serde_json::to_string(&Line::of(operation))?;
+            let line = serde_json::to_string(&JsonLine::from_operation(operation))?;
             writeln!(out, "{line}")?;
         }
         out.flush()
     }
 }
 
-impl Line {
-    fn of(operation: &Operation) -> Self {
+impl JsonLine {
+    fn from_operation(operation: &Operation) -> Self {
         let (key, value, op_id) = match &operation.action {
             Action::Write {
                 key,
@@ -222,17 +222,19 @@ impl Line {
                 op_id,
                 ..
             } => (
-                text(key),
-                content.value().map(text),
+                lossy_text(key),
+                content.value().map(lossy_text),
                 Some(op_id.to_string()),
             ),
-            Action::Get { key, .. } | Action::Visit { key, .. } => (text(key), None, None),
-            Action::Scan { shard, from, .. } => (format!("{shard}/{}", text(from)), None, None),
+            Action::Get { key, .. } | Action::Visit { key, .. } => (lossy_text(key), None, None),
+            Action::Scan { shard, from, .. } => {
+                (format!("{shard}/{}", lossy_text(from)), None, None)
+            }
         };
         Self {
             client: operation.client,
             zone: operation.zone,
-            op: name(&operation.action),
+            op: action_name(&operation.action),
             key,
             value,
             op_id,
@@ -241,12 +243,12 @@ impl Line {
             return_ns: operation.return_ns,
             attempts: operation.attempts,
             status: operation.status(),
-            output: output(operation),
+            output: format_output(operation),
         }
     }
 }
 
-fn text(bytes: &Bytes) -> String {
+fn lossy_text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
@@ -264,7 +266,7 @@ pub const fn level_name(level: ReadLevel) -> &'static str {
 }
 
 /// Returns the name of an action, as used in reports, such as `put` or `get`.
-pub const fn name(action: &Action) -> &'static str {
+pub const fn action_name(action: &Action) -> &'static str {
     match action {
         Action::Write {
             content: Content::Tombstone,
@@ -289,7 +291,7 @@ pub const fn name(action: &Action) -> &'static str {
     }
 }
 
-fn output(operation: &Operation) -> Option<String> {
+fn format_output(operation: &Operation) -> Option<String> {
     match &operation.outcome {
         Outcome::Info => None,
         Outcome::Written(receipt) => {
@@ -297,32 +299,32 @@ fn output(operation: &Operation) -> Option<String> {
             Some(format!(
                 "{}{repeated} {}",
                 receipt.dot,
-                show_context(&receipt.context)
+                format_context(&receipt.context)
             ))
         }
         Outcome::Read(
-            Answer::Digest(_)
-            | Answer::Count(_)
-            | Answer::Touched(_)
-            | Answer::Examined { .. }
-            | Answer::Range { .. }
-            | Answer::Holds(_)
-            | Answer::Leases(_)
-            | Answer::Changed(_)
-            | Answer::Returned { .. }
-            | Answer::Mirrored(..),
+            ReadResult::Digest(_)
+            | ReadResult::Count(_)
+            | ReadResult::Invalidation(_)
+            | ReadResult::StampedKey { .. }
+            | ReadResult::Range { .. }
+            | ReadResult::Validated(_)
+            | ReadResult::Leases(_)
+            | ReadResult::BackupDelta(_)
+            | ReadResult::RecoveredWrites { .. }
+            | ReadResult::Mirrored(..),
         ) => None,
-        Outcome::Read(Answer::Shown(shown)) => {
-            let Answer::Key(set) = &shown.answer else {
+        Outcome::Read(ReadResult::Annotated(annotated)) => {
+            let ReadResult::Key(set) = &annotated.result else {
                 return None;
             };
-            Some(format!("{} age {:?} ms", show_set(set), shown.age_ms))
+            Some(format!("{} age {:?} ms", format_set(set), annotated.age_ms))
         }
-        Outcome::Read(Answer::Key(_) | Answer::Page { .. }) => {
-            let sets = operation.found();
+        Outcome::Read(ReadResult::Key(_) | ReadResult::Page { .. }) => {
+            let sets = operation.keys_read();
             Some(
                 sets.iter()
-                    .map(|(key, set)| format!("{}={}", text(key), show_set(set)))
+                    .map(|(key, set)| format!("{}={}", lossy_text(key), format_set(set)))
                     .collect::<Vec<_>>()
                     .join("; "),
             )
@@ -332,29 +334,33 @@ fn output(operation: &Operation) -> Option<String> {
 }
 
 /// Formats a sibling set as one short line.
-pub fn show_set(set: &SiblingSet) -> String {
+pub fn format_set(set: &SiblingSet) -> String {
     let siblings: Vec<String> = set
         .siblings()
         .iter()
-        .map(|sibling| format!("{}:{}", sibling.dot, show_content(&sibling.content)))
+        .map(|sibling| format!("{}:{}", sibling.dot, format_content(&sibling.content)))
         .collect();
-    format!("[{}] {}", siblings.join(", "), show_context(set.context()))
+    format!(
+        "[{}] {}",
+        siblings.join(", "),
+        format_context(set.context())
+    )
 }
 
 /// Formats a value without its padding, or a tombstone as `deleted`.
-pub fn show_content(content: &Content) -> String {
+pub fn format_content(content: &Content) -> String {
     match content {
         Content::Value(value) => String::from_utf8_lossy(value)
             .trim_end_matches('.')
             .to_string(),
         Content::Tombstone => "deleted".to_string(),
-        Content::Count(_)
-        | Content::CountEnded(_)
-        | Content::ValueOver(..)
-        | Content::TombstoneOver(_)
+        Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::ValueWithReset(..)
+        | Content::TombstoneWithReset(_)
         | Content::Add(_)
         | Content::AddAndExpire(_)
-        | Content::Same
+        | Content::SetExpiry
         | Content::Fields(_)
         | Content::Map(_)
         | Content::Nothing => format!("{content:?}"),
@@ -362,7 +368,7 @@ pub fn show_content(content: &Content) -> String {
 }
 
 /// Formats a causal context as one short line.
-pub fn show_context(context: &meridian_causal::CausalContext) -> String {
+pub fn format_context(context: &meridian_causal::CausalContext) -> String {
     let entries = context
         .vector()
         .iter()

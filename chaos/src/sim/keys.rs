@@ -2,20 +2,20 @@
 //! transactions are defined in `transact::program`.
 
 /// The prefix of keys whose versions may expire.
-pub const EXPIRING: &[u8] = b"ttl/";
+pub const TTL_PREFIX: &[u8] = b"ttl/";
 
 /// The prefix of counter keys.
-pub const COUNTED: &[u8] = b"n/";
+pub const COUNTER_PREFIX: &[u8] = b"n/";
 
 /// The prefix of counters with a TTL. Their sums are not checked.
-pub const COUNTED_FOR_A_TIME: &[u8] = b"n/ttl/";
+pub const TTL_COUNTER_PREFIX: &[u8] = b"n/ttl/";
 
 /// The key of the counter that is used as a rate limiter. It must have expired by the end of the
 /// run.
-pub const LIMITED: &[u8] = b"n/ttl/limited";
+pub const RATE_LIMIT_KEY: &[u8] = b"n/ttl/limited";
 
 /// The prefix of map keys. Like counters, maps are not recorded in the client history.
-pub const MAPS: &[u8] = b"n/map/";
+pub const MAP_PREFIX: &[u8] = b"n/map/";
 
 /// The prefix of maps with a TTL. Their fields are not checked.
-pub const MAPS_FOR_A_TIME: &[u8] = b"n/ttl/map/";
+pub const TTL_MAP_PREFIX: &[u8] = b"n/ttl/map/";

@@ -9,12 +9,12 @@ use meridian_core::api::write::WriteIntent;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::keys::{MAPS, MAPS_FOR_A_TIME};
+use super::keys::{MAP_PREFIX, TTL_MAP_PREFIX};
 use super::rng::Draw;
 
 /// One write to a map key.
 #[derive(Debug)]
-pub struct Asked {
+pub struct MapWrite {
     /// The key to write.
     pub key: Bytes,
     /// The content of the write.
@@ -26,21 +26,25 @@ pub struct Asked {
 }
 
 /// Generates a random write to a map key.
-pub fn draw(rng: &mut SmallRng) -> Asked {
-    let for_a_time = rng.chance(0.3);
-    let begins = if for_a_time { MAPS_FOR_A_TIME } else { MAPS };
-    let key = [begins, rng.index(2).to_string().as_bytes()]
+pub fn draw_write(rng: &mut SmallRng) -> MapWrite {
+    let may_expire = rng.chance(0.3);
+    let prefix = if may_expire {
+        TTL_MAP_PREFIX
+    } else {
+        MAP_PREFIX
+    };
+    let key = [prefix, rng.index(2).to_string().as_bytes()]
         .concat()
         .into();
-    let ttl_ms = Some(rng.between(1_500, 6_000)).filter(|_| for_a_time && rng.chance(0.5));
+    let ttl_ms = Some(rng.between(1_500, 6_000)).filter(|_| may_expire && rng.chance(0.5));
     let (content, intent) = match rng.between(0, 100) {
         0..3 => (Content::Tombstone, WriteIntent::Blind),
-        3..4 => (Content::Value(value(rng)), WriteIntent::Blind),
-        4..12 => (change(rng), WriteIntent::Overwrite),
-        12..30 if for_a_time => (Content::Same, WriteIntent::Blind),
-        _ => (change(rng), WriteIntent::Blind),
+        3..4 => (Content::Value(draw_value(rng)), WriteIntent::Blind),
+        4..12 => (draw_change(rng), WriteIntent::Overwrite),
+        12..30 if may_expire => (Content::SetExpiry, WriteIntent::Blind),
+        _ => (draw_change(rng), WriteIntent::Blind),
     };
-    Asked {
+    MapWrite {
         key,
         content,
         intent,
@@ -48,8 +52,8 @@ pub fn draw(rng: &mut SmallRng) -> Asked {
     }
 }
 
-fn change(rng: &mut SmallRng) -> Content {
-    let mut fields: Vec<_> = (0..=rng.index(3)).map(|_| field(rng)).collect();
+fn draw_change(rng: &mut SmallRng) -> Content {
+    let mut fields: Vec<_> = (0..=rng.index(3)).map(|_| draw_field_change(rng)).collect();
     fields.sort();
     fields.dedup_by(|(one, _), (other, _)| one == other);
     let renews = rng.chance(0.2);
@@ -58,18 +62,18 @@ fn change(rng: &mut SmallRng) -> Content {
 
 /// Generates a change to one field. Each field receives either puts or increments, never both. The
 /// counter checker covers concurrent puts and increments, on entire keys.
-fn field(rng: &mut SmallRng) -> (Bytes, FieldChange) {
+fn draw_field_change(rng: &mut SmallRng) -> (Bytes, FieldChange) {
     let (text, number) = (format!("f{}", rng.index(8)), format!("n{}", rng.index(2)));
     let (name, change) = match rng.between(0, 100) {
         0..20 => (text, FieldChange::Delete),
         20..23 => (number, FieldChange::Delete),
         23..50 => (number, FieldChange::Add(1)),
-        50..55 => (text, FieldChange::PutIfAbsent(value(rng))),
-        _ => (text, FieldChange::Put(value(rng))),
+        50..55 => (text, FieldChange::PutIfAbsent(draw_value(rng))),
+        _ => (text, FieldChange::Put(draw_value(rng))),
     };
     (name.into(), change)
 }
 
-fn value(rng: &mut SmallRng) -> Bytes {
+fn draw_value(rng: &mut SmallRng) -> Bytes {
     format!("v{:x}", rng.random::<u64>()).into()
 }

@@ -4,34 +4,34 @@
 //! random stream, so that the fault schedule of a seed stays the same when the workload changes.
 //! Every fault is undone when its duration ends, or at the latest when the safety phase is over.
 
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::fitness::NodeCondition;
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, MS, SEC, Streams};
+use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 use crate::sim::scenario::{FaultProfile, Topology};
 
 /// The maximum error of a wrong clock while the other clocks are correct: two days.
-const WRONG_MS_MAX: u64 = 2 * 24 * 3_600_000;
+const CLOCK_ERROR_MS_MAX: u64 = 2 * 24 * 3_600_000;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     /// Blocks all links between two zones, in both directions.
-    CutZones,
+    PartitionZones,
     /// Blocks all links between two zones, in one direction.
-    CutZonesOneWay,
+    PartitionZonesOneWay,
     /// Blocks all links between one zone and the other zones.
     IsolateZone,
     /// Isolates a zone for so long that outboxes exceed their size limit.
-    LongBlock,
+    LongIsolation,
     /// Blocks all links of one node.
     IsolateNode,
     /// Blocks the link between two nodes of a zone, in both directions.
-    CutNodes,
+    PartitionNodes,
     /// Blocks the link between two nodes of a zone, in one direction.
-    CutNodesOneWay,
+    PartitionNodesOneWay,
     /// Drops and duplicates many messages between two zones, or within one zone.
-    Disturb,
+    LossyLinks,
     /// One node loses power.
     Crash,
     /// All nodes of a zone lose power.
@@ -41,7 +41,7 @@ pub enum FaultKind {
     /// A node's wall clock jumps forward or backward.
     ClockJump,
     /// All clocks skip several hours of idle time.
-    HoursPass,
+    SkipHours,
     /// A disk becomes 10 to 60 times slower.
     SlowDisk,
     /// The next write to a disk stalls for 0.5 to 4 seconds.
@@ -66,33 +66,33 @@ pub enum FaultKind {
     FillDisk,
     /// An operator adds, drains, moves or removes a node. The
     /// [`membership_plan`](crate::sim::membership_plan) module chooses the change.
-    Members,
+    ChangeMembers,
     /// One node loses its disk, and later runs on the original disk again for a while. This takes
     /// the place of [`FaultKind::Wipe`].
-    OldDisk,
+    StaleDisk,
     /// Several wall clocks are set to a wrong time and corrected again, one after the other.
     WrongClocks,
     /// Blocks the links between one node and the other zones, in one or both directions, for so
     /// long that other nodes start to relay its messages.
-    CutOffNode,
+    PartialPartition,
 }
 
 impl FaultKind {
     /// All kinds, in the order in which reports list them.
     pub const ALL: [Self; 26] = [
-        Self::CutZones,
-        Self::CutZonesOneWay,
+        Self::PartitionZones,
+        Self::PartitionZonesOneWay,
         Self::IsolateZone,
-        Self::LongBlock,
+        Self::LongIsolation,
         Self::IsolateNode,
-        Self::CutNodes,
-        Self::CutNodesOneWay,
-        Self::Disturb,
+        Self::PartitionNodes,
+        Self::PartitionNodesOneWay,
+        Self::LossyLinks,
         Self::Crash,
         Self::CrashZone,
         Self::CrashAll,
         Self::ClockJump,
-        Self::HoursPass,
+        Self::SkipHours,
         Self::SlowDisk,
         Self::StallDisk,
         Self::DiskError,
@@ -102,28 +102,28 @@ impl FaultKind {
         Self::CancelAlter,
         Self::Promote,
         Self::FillDisk,
-        Self::Members,
-        Self::OldDisk,
+        Self::ChangeMembers,
+        Self::StaleDisk,
         Self::WrongClocks,
-        Self::CutOffNode,
+        Self::PartialPartition,
     ];
 
     /// Returns the name of the kind in reports.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::CutZones => "cut-zones",
-            Self::CutZonesOneWay => "cut-zones-one-way",
+            Self::PartitionZones => "cut-zones",
+            Self::PartitionZonesOneWay => "cut-zones-one-way",
             Self::IsolateZone => "isolate-zone",
-            Self::LongBlock => "long-block",
+            Self::LongIsolation => "long-block",
             Self::IsolateNode => "isolate-node",
-            Self::CutNodes => "cut-nodes",
-            Self::CutNodesOneWay => "cut-nodes-one-way",
-            Self::Disturb => "disturb",
+            Self::PartitionNodes => "cut-nodes",
+            Self::PartitionNodesOneWay => "cut-nodes-one-way",
+            Self::LossyLinks => "disturb",
             Self::Crash => "crash",
             Self::CrashZone => "crash-zone",
             Self::CrashAll => "crash-all",
             Self::ClockJump => "clock-jump",
-            Self::HoursPass => "hours-pass",
+            Self::SkipHours => "hours-pass",
             Self::SlowDisk => "slow-disk",
             Self::StallDisk => "stall-disk",
             Self::DiskError => "disk-error",
@@ -133,58 +133,58 @@ impl FaultKind {
             Self::CancelAlter => "cancel-alter",
             Self::Promote => "promote",
             Self::FillDisk => "fill-disk",
-            Self::Members => "members",
-            Self::OldDisk => "old-disk",
+            Self::ChangeMembers => "members",
+            Self::StaleDisk => "old-disk",
             Self::WrongClocks => "wrong-clocks",
-            Self::CutOffNode => "cut-off-node",
+            Self::PartialPartition => "cut-off-node",
         }
     }
 
     /// Returns whether the nemesis may inject this kind in any scenario. The other kinds occur only
     /// in scenarios that enable them explicitly.
-    pub fn is_struck(self) -> bool {
+    pub fn is_always_eligible(self) -> bool {
         !matches!(
             self,
-            Self::HoursPass
+            Self::SkipHours
                 | Self::WipeZone
                 | Self::Alter
                 | Self::CancelAlter
                 | Self::Promote
                 | Self::FillDisk
-                | Self::Members
-                | Self::OldDisk
+                | Self::ChangeMembers
+                | Self::StaleDisk
                 | Self::WrongClocks
-                | Self::CutOffNode
+                | Self::PartialPartition
         )
     }
 
     /// Returns whether this kind is meaningful in a cluster with the given topology.
-    pub const fn suits(self, topology: Topology) -> bool {
+    pub const fn applies_to(self, topology: Topology) -> bool {
         match self {
-            Self::CutZones
-            | Self::CutZonesOneWay
+            Self::PartitionZones
+            | Self::PartitionZonesOneWay
             | Self::IsolateZone
-            | Self::LongBlock
+            | Self::LongIsolation
             | Self::WipeZone
             | Self::Promote => topology.zones > 1,
-            Self::CutOffNode => topology.zones > 1 && topology.nodes_per_zone > 1,
+            Self::PartialPartition => topology.zones > 1 && topology.nodes_per_zone > 1,
             Self::IsolateNode
-            | Self::CutNodes
-            | Self::CutNodesOneWay
+            | Self::PartitionNodes
+            | Self::PartitionNodesOneWay
             | Self::Wipe
-            | Self::OldDisk => topology.nodes_per_zone > 1,
-            Self::Disturb
+            | Self::StaleDisk => topology.nodes_per_zone > 1,
+            Self::LossyLinks
             | Self::Crash
             | Self::CrashZone
             | Self::CrashAll
             | Self::ClockJump
-            | Self::HoursPass
+            | Self::SkipHours
             | Self::SlowDisk
             | Self::StallDisk
             | Self::DiskError
             | Self::Alter
             | Self::CancelAlter
-            | Self::Members
+            | Self::ChangeMembers
             | Self::WrongClocks
             | Self::FillDisk => true,
         }
@@ -193,16 +193,16 @@ impl FaultKind {
 
 /// A concrete fault for `world` to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum FaultAction {
     /// Temporarily blocks directed links.
-    Cut {
+    Partition {
         /// The links, as pairs of sender and receiver.
         links: Vec<(usize, usize)>,
         /// The duration of the fault.
         for_ns: u64,
     },
     /// Temporarily makes directed links drop and duplicate messages.
-    Disturb {
+    LossyLinks {
         /// The links, as pairs of sender and receiver.
         links: Vec<(usize, usize)>,
         /// The duration of the fault.
@@ -214,14 +214,14 @@ pub enum Act {
         nodes: Vec<(usize, u64)>,
     },
     /// Moves the wall clock of a node by a random amount.
-    Jump {
+    ClockJump {
         /// The index of the node.
         node: usize,
         /// The maximum amount, in milliseconds.
-        most_ms: u64,
+        max_ms: u64,
     },
     /// Moves the wall clock of a node by an exact amount.
-    SetClock {
+    ShiftClock {
         /// The index of the node.
         node: usize,
         /// The amount, in milliseconds.
@@ -231,7 +231,7 @@ pub enum Act {
     /// moved.
     WrongClocks {
         /// For each step, the node, the offset in milliseconds, and the duration.
-        turns: Vec<(usize, i64, u64)>,
+        steps: Vec<(usize, i64, u64)>,
     },
     /// Suspends nodes. They later resume as if nothing had happened.
     Pause {
@@ -250,12 +250,12 @@ pub enum Act {
         for_ns: u64,
     },
     /// Skips several hours. Only a brief moment of each hour is simulated.
-    Pass {
+    SkipHours {
         /// The number of hours.
         hours: u32,
     },
     /// Temporarily slows down the disk of a node.
-    Slow {
+    SlowDisk {
         /// The index of the node.
         node: usize,
         /// The factor by which writes take longer.
@@ -264,18 +264,18 @@ pub enum Act {
         for_ns: u64,
     },
     /// Stalls the next synced write of a node.
-    Stall {
+    StallDisk {
         /// The index of the node.
         node: usize,
         /// The duration of the stall.
         for_ns: u64,
     },
     /// Temporarily leaves little or no free space on the disk of a node.
-    Fill {
+    FillDisk {
         /// The index of the node.
         node: usize,
         /// The condition of the node during the fault: low on space, or full.
-        fitness: Fitness,
+        condition: NodeCondition,
         /// The duration of the fault.
         for_ns: u64,
     },
@@ -298,7 +298,7 @@ pub enum Act {
     },
     /// Replaces the disk of a node with an empty one, and later reinstalls the original, now stale,
     /// disk.
-    PutBack {
+    StaleDisk {
         /// The index of the node.
         node: usize,
         /// How long the node runs on the replacement disk first.
@@ -318,7 +318,7 @@ pub struct Nemesis {
 
 impl Nemesis {
     /// Creates the nemesis for a scenario.
-    pub fn new(topology: Topology, profile: FaultProfile, streams: Streams) -> Self {
+    pub fn new(topology: Topology, profile: FaultProfile, streams: RngStreams) -> Self {
         Self {
             topology,
             profile,
@@ -327,123 +327,126 @@ impl Nemesis {
     }
 
     /// Returns the time of the first fault.
-    pub const fn first_at(&self) -> u64 {
+    pub const fn first_fault_at(&self) -> u64 {
         self.profile.start_ns
     }
 
     /// Returns the next fault and the delay until the following one. There is no fault if the seed
     /// enables no kind of fault at all.
-    pub fn strike(&mut self) -> (Option<(FaultKind, Act)>, u64) {
+    pub fn next_fault(&mut self) -> (Option<(FaultKind, FaultAction)>, u64) {
         // Each fault has its own random stream, so that an additional draw within one fault does
         // not change the later faults.
         let pause = self.rng.exponential(self.profile.interval_ns) + 100 * MS;
-        let mut rng = Streams::new(self.rng.between(0, u64::MAX)).stream("strike", 0);
-        let act = self
+        let mut rng = RngStreams::new(self.rng.between(0, u64::MAX)).stream("strike", 0);
+        let fault = self
             .draw_kind(&mut rng)
-            .map(|kind| (kind, self.draw_act(kind, &mut rng)));
-        (act, pause)
+            .map(|kind| (kind, self.draw_action(kind, &mut rng)));
+        (fault, pause)
     }
 
     fn draw_kind(&self, rng: &mut SmallRng) -> Option<FaultKind> {
         let total: u64 = self.profile.weights.iter().copied().map(u64::from).sum();
-        let mut drawn = rng.between(0, total);
+        let mut roll = rng.between(0, total);
         for (kind, weight) in FaultKind::ALL.into_iter().zip(self.profile.weights) {
             let weight = u64::from(weight);
-            if drawn < weight && kind.suits(self.topology) {
+            if roll < weight && kind.applies_to(self.topology) {
                 return Some(kind);
             }
-            drawn = drawn.saturating_sub(weight);
+            roll = roll.saturating_sub(weight);
         }
         None
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each kind of fault")]
-    fn draw_act(&self, kind: FaultKind, rng: &mut SmallRng) -> Act {
+    fn draw_action(&self, kind: FaultKind, rng: &mut SmallRng) -> FaultAction {
         let nodes = self.topology.nodes();
         let node = rng.index(nodes);
-        let (a, b) = two_of(rng, usize::from(self.topology.zones));
-        let short = rng.between(300, 12_000) * MS;
+        let (a, b) = draw_distinct_pair(rng, usize::from(self.topology.zones));
+        let short_ns = rng.between(300, 12_000) * MS;
         match kind {
-            FaultKind::CutZones => cut(both_ways(self.between_zones(a, b)), short),
-            FaultKind::CutZonesOneWay => cut(self.between_zones(a, b), short),
-            FaultKind::IsolateZone => cut(both_ways(self.out_of_zone(a)), short),
-            FaultKind::LongBlock => cut(both_ways(self.out_of_zone(a)), rng.between(12, 30) * SEC),
-            FaultKind::IsolateNode => cut(both_ways(self.out_of_node(node)), short),
-            FaultKind::CutNodes => cut(both_ways(self.pair_in_zone(rng)), short),
-            FaultKind::CutNodesOneWay => cut(self.pair_in_zone(rng), short),
-            FaultKind::Disturb => Act::Disturb {
+            FaultKind::PartitionZones => partition(both_ways(self.between_zones(a, b)), short_ns),
+            FaultKind::PartitionZonesOneWay => partition(self.between_zones(a, b), short_ns),
+            FaultKind::IsolateZone => partition(both_ways(self.out_of_zone(a)), short_ns),
+            FaultKind::LongIsolation => {
+                partition(both_ways(self.out_of_zone(a)), rng.between(12, 30) * SEC)
+            }
+            FaultKind::IsolateNode => partition(both_ways(self.out_of_node(node)), short_ns),
+            FaultKind::PartitionNodes => partition(both_ways(self.pair_in_zone(rng)), short_ns),
+            FaultKind::PartitionNodesOneWay => partition(self.pair_in_zone(rng), short_ns),
+            FaultKind::LossyLinks => FaultAction::LossyLinks {
                 links: both_ways(self.between_zones(a, b)),
-                for_ns: short,
+                for_ns: short_ns,
             },
-            FaultKind::Crash => Act::Crash {
-                nodes: vec![(node, down_ns(rng))],
+            FaultKind::Crash => FaultAction::Crash {
+                nodes: vec![(node, draw_down_ns(rng))],
             },
-            FaultKind::CrashZone => Act::Crash {
-                nodes: crash_of(self.topology.nodes_of(a), rng),
+            FaultKind::CrashZone => FaultAction::Crash {
+                nodes: draw_downtimes(self.topology.nodes_of(a), rng),
             },
-            FaultKind::CrashAll => Act::Crash {
-                nodes: crash_of(0..nodes, rng),
+            FaultKind::CrashAll => FaultAction::Crash {
+                nodes: draw_downtimes(0..nodes, rng),
             },
-            FaultKind::ClockJump => Act::Jump {
+            FaultKind::ClockJump => FaultAction::ClockJump {
                 node,
-                most_ms: self.profile.jump_ms_max,
+                max_ms: self.profile.jump_ms_max,
             },
-            FaultKind::HoursPass => Act::Pass {
+            FaultKind::SkipHours => FaultAction::SkipHours {
                 hours: u32::try_from(rng.between(2, 6)).unwrap_or(2),
             },
-            FaultKind::SlowDisk => Act::Slow {
+            FaultKind::SlowDisk => FaultAction::SlowDisk {
                 node,
                 factor: rng.between(10, 60),
-                for_ns: short,
+                for_ns: short_ns,
             },
-            FaultKind::StallDisk => Act::Stall {
+            FaultKind::StallDisk => FaultAction::StallDisk {
                 node,
                 for_ns: rng.between(500, 4000) * MS,
             },
-            FaultKind::DiskError => Act::FailWrite { node },
-            FaultKind::FillDisk => Act::Fill {
+            FaultKind::DiskError => FaultAction::FailWrite { node },
+            FaultKind::FillDisk => FaultAction::FillDisk {
                 node,
-                fitness: if rng.chance(0.5) {
-                    Fitness::Low
+                condition: if rng.chance(0.5) {
+                    NodeCondition::DiskLow
                 } else {
-                    Fitness::Full
+                    NodeCondition::DiskFull
                 },
-                for_ns: short,
+                for_ns: short_ns,
             },
-            FaultKind::Wipe => Act::Wipe {
+            FaultKind::Wipe => FaultAction::Wipe {
                 node,
-                down_ns: down_ns(rng),
+                down_ns: draw_down_ns(rng),
             },
-            FaultKind::OldDisk => Act::PutBack {
+            FaultKind::StaleDisk => FaultAction::StaleDisk {
                 node,
                 after_ns: rng.between(4, 12) * SEC,
                 for_ns: rng.between(2, 8) * SEC,
             },
-            FaultKind::WipeZone => Act::WipeZone {
-                nodes: crash_of(self.topology.nodes_of(a), rng),
+            FaultKind::WipeZone => FaultAction::WipeZone {
+                nodes: draw_downtimes(self.topology.nodes_of(a), rng),
             },
-            FaultKind::CutOffNode => {
+            FaultKind::PartialPartition => {
                 let links = self.to_other_zones(node);
                 let links = if rng.chance(0.5) {
                     both_ways(links)
                 } else {
                     links
                 };
-                cut(links, rng.between(3, 25) * SEC)
+                partition(links, rng.between(3, 25) * SEC)
             }
-            FaultKind::WrongClocks => Act::WrongClocks {
-                turns: wrong_clocks(nodes, rng),
+            FaultKind::WrongClocks => FaultAction::WrongClocks {
+                steps: draw_wrong_clocks(nodes, rng),
             },
             // These are operator actions, which the `operator` module schedules separately.
-            FaultKind::Alter | FaultKind::CancelAlter | FaultKind::Promote | FaultKind::Members => {
-                nothing()
-            }
+            FaultKind::Alter
+            | FaultKind::CancelAlter
+            | FaultKind::Promote
+            | FaultKind::ChangeMembers => no_op_fault(),
         }
     }
 
     /// Returns a fault that blocks all links between `zone` and the other zones for `for_ns`.
-    pub fn isolation(&self, zone: usize, for_ns: u64) -> Act {
-        cut(both_ways(self.out_of_zone(zone)), for_ns)
+    pub fn isolate_zone(&self, zone: usize, for_ns: u64) -> FaultAction {
+        partition(both_ways(self.out_of_zone(zone)), for_ns)
     }
 
     /// Returns the links from every node of zone `a` to every node of zone `b`. If the zones are
@@ -478,7 +481,7 @@ impl Nemesis {
 
     fn pair_in_zone(&self, rng: &mut SmallRng) -> Vec<(usize, usize)> {
         let zone = rng.index(usize::from(self.topology.zones));
-        let (a, b) = two_of(rng, usize::from(self.topology.nodes_per_zone));
+        let (a, b) = draw_distinct_pair(rng, usize::from(self.topology.nodes_per_zone));
         let start = self.topology.nodes_of(zone).start;
         vec![(start + a, start + b)]
     }
@@ -486,25 +489,25 @@ impl Nemesis {
 
 /// Generates two to five wrong clock settings. Most have the same offset, so that any remembered
 /// reading of one wrong clock agrees with the next wrong clock.
-fn wrong_clocks(nodes: usize, rng: &mut SmallRng) -> Vec<(usize, i64, u64)> {
-    let by_ms = rng.between(60_000, WRONG_MS_MAX).cast_signed();
+fn draw_wrong_clocks(nodes: usize, rng: &mut SmallRng) -> Vec<(usize, i64, u64)> {
+    let by_ms = rng.between(60_000, CLOCK_ERROR_MS_MAX).cast_signed();
     let by_ms = if rng.chance(0.3) { -by_ms } else { by_ms };
-    let turns = 0..rng.between(2, 6);
-    let turn = |_| {
+    let steps = 0..rng.between(2, 6);
+    let draw_step = |_| {
         let by_ms = if rng.chance(0.2) { -by_ms } else { by_ms };
         (rng.index(nodes), by_ms, rng.between(200, 9_000) * MS)
     };
-    turns.map(turn).collect()
+    steps.map(draw_step).collect()
 }
 
 /// Returns a fault that does nothing. It is the placeholder for operator actions, which are not
 /// generated here.
-const fn nothing() -> Act {
-    Act::Crash { nodes: Vec::new() }
+const fn no_op_fault() -> FaultAction {
+    FaultAction::Crash { nodes: Vec::new() }
 }
 
 /// Returns two distinct random numbers below `count`, or `(0, 0)` if `count` is less than 2.
-fn two_of(rng: &mut SmallRng, count: usize) -> (usize, usize) {
+fn draw_distinct_pair(rng: &mut SmallRng, count: usize) -> (usize, usize) {
     let a = rng.index(count);
     let b = rng.index(count.saturating_sub(1));
     if count < 2 {
@@ -514,19 +517,19 @@ fn two_of(rng: &mut SmallRng, count: usize) -> (usize, usize) {
     }
 }
 
-fn cut(links: Vec<(usize, usize)>, for_ns: u64) -> Act {
-    Act::Cut { links, for_ns }
+fn partition(links: Vec<(usize, usize)>, for_ns: u64) -> FaultAction {
+    FaultAction::Partition { links, for_ns }
 }
 
 fn both_ways(mut links: Vec<(usize, usize)>) -> Vec<(usize, usize)> {
-    let back: Vec<(usize, usize)> = links.iter().map(|(a, b)| (*b, *a)).collect();
-    links.extend(back);
+    let reverse: Vec<(usize, usize)> = links.iter().map(|(a, b)| (*b, *a)).collect();
+    links.extend(reverse);
     links.sort_unstable();
     links.dedup();
     links
 }
 
-fn crash_of(nodes: std::ops::Range<usize>, rng: &mut SmallRng) -> Vec<(usize, u64)> {
+fn draw_downtimes(nodes: std::ops::Range<usize>, rng: &mut SmallRng) -> Vec<(usize, u64)> {
     nodes
         .map(|node| (node, rng.between(20, 3_000) * MS))
         .collect()
@@ -534,7 +537,7 @@ fn crash_of(nodes: std::ops::Range<usize>, rng: &mut SmallRng) -> Vec<(usize, u6
 
 /// Returns a random downtime. It is often a quick restart, and sometimes long enough for the other
 /// nodes to continue without the node.
-fn down_ns(rng: &mut SmallRng) -> u64 {
+fn draw_down_ns(rng: &mut SmallRng) -> u64 {
     if rng.chance(0.5) {
         rng.between(20, 500) * MS
     } else {
@@ -547,72 +550,72 @@ mod tests {
     use super::*;
     use crate::sim::scenario::{Options, Scenario};
     use meridian_core::catalog::Mode;
-    use meridian_core::config::PlantedBugs;
+    use meridian_core::config::InjectedBugs;
 
     fn nemesis(seed: u64, topology: Topology) -> Nemesis {
-        nemesis_of(seed, topology, Mode::Async)
+        nemesis_in_mode(seed, topology, Mode::Async)
     }
 
-    fn nemesis_of(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
+    fn nemesis_in_mode(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
         let options = Options {
             seed,
             seconds: 60,
             topology: Some(topology),
             mode,
-            alters: crate::sim::scenario::Alters::Never,
-            members: crate::sim::scenario::Alters::Never,
-            backups: crate::sim::scenario::Alters::Never,
-            retires: crate::sim::scenario::Alters::Never,
-            caches: crate::sim::scenario::Alters::Never,
-            corruption: crate::sim::scenario::Alters::Never,
-            planted: PlantedBugs::default(),
+            alters: crate::sim::scenario::Occurrence::Never,
+            members: crate::sim::scenario::Occurrence::Never,
+            backups: crate::sim::scenario::Occurrence::Never,
+            retires: crate::sim::scenario::Occurrence::Never,
+            caches: crate::sim::scenario::Occurrence::Never,
+            corruption: crate::sim::scenario::Occurrence::Never,
+            injected_bugs: InjectedBugs::default(),
         };
         Nemesis::new(
             topology,
             Scenario::draw(&options).faults,
-            Streams::new(seed),
+            RngStreams::new(seed),
         )
     }
 
     #[test]
-    fn a_seed_draws_the_same_strikes_twice() {
+    fn same_seed_generates_the_same_faults() {
         let mut first = nemesis(3, Topology::THREE_BY_THREE);
-        let mut again = nemesis(3, Topology::THREE_BY_THREE);
+        let mut second = nemesis(3, Topology::THREE_BY_THREE);
         for _ in 0..50 {
-            assert_eq!(first.strike(), again.strike());
+            assert_eq!(first.next_fault(), second.next_fault());
         }
     }
 
     #[test]
-    fn every_kind_is_drawn_somewhere() {
+    fn every_nemesis_fault_kind_is_generated_by_some_seed() {
         let mut seen = std::collections::BTreeSet::new();
         for seed in 0..40 {
-            let mut nemesis = nemesis_of(seed, Topology::THREE_BY_THREE, Mode::Sync);
+            let mut nemesis = nemesis_in_mode(seed, Topology::THREE_BY_THREE, Mode::Sync);
             seen.extend(
                 (0..100)
-                    .filter_map(|_| nemesis.strike().0)
+                    .filter_map(|_| nemesis.next_fault().0)
                     .map(|(kind, _)| kind),
             );
         }
-        let struck = FaultKind::ALL.into_iter().filter(|kind| {
-            let drawn_apart = [
+        let expected = FaultKind::ALL.into_iter().filter(|kind| {
+            let opt_in = [
                 FaultKind::WipeZone,
                 FaultKind::FillDisk,
-                FaultKind::HoursPass,
-                FaultKind::OldDisk,
+                FaultKind::SkipHours,
+                FaultKind::StaleDisk,
                 FaultKind::WrongClocks,
-                FaultKind::CutOffNode,
+                FaultKind::PartialPartition,
             ];
-            kind.is_struck() || drawn_apart.contains(kind)
+            kind.is_always_eligible() || opt_in.contains(kind)
         });
-        assert_eq!(seen.len(), struck.count());
+        assert_eq!(seen.len(), expected.count());
     }
 
     #[test]
-    fn no_zone_is_wiped_where_it_may_hold_the_only_copy() {
+    fn zone_is_never_wiped_if_it_may_hold_the_only_copy() {
         for seed in 0..40 {
             let mut nemesis = nemesis(seed, Topology::THREE_BY_THREE);
-            let kinds = (0..100).filter_map(|_| nemesis.strike().0);
+            let kinds = (0..100).filter_map(|_| nemesis.next_fault().0);
             assert!(
                 kinds
                     .into_iter()
@@ -622,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn an_isolated_zone_keeps_its_links_inside() {
+    fn isolated_zone_keeps_its_internal_links() {
         let nemesis = nemesis(1, Topology::THREE_BY_THREE);
         let links = both_ways(nemesis.out_of_zone(1));
         assert!(links.contains(&(3, 0)) && links.contains(&(8, 5)));
@@ -630,10 +633,10 @@ mod tests {
     }
 
     #[test]
-    fn a_world_of_one_zone_knows_no_cut_between_zones() {
+    fn single_zone_cluster_gets_no_partition_between_zones() {
         let mut nemesis = nemesis(2, Topology::ONE_BY_THREE);
-        for (kind, _) in (0..200).filter_map(|_| nemesis.strike().0) {
-            assert!(kind.suits(Topology::ONE_BY_THREE), "{kind:?}");
+        for (kind, _) in (0..200).filter_map(|_| nemesis.next_fault().0) {
+            assert!(kind.applies_to(Topology::ONE_BY_THREE), "{kind:?}");
         }
     }
 }

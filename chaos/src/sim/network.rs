@@ -8,12 +8,12 @@
 
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, Streams};
+use crate::sim::rng::{Draw, RngStreams};
 use crate::sim::scenario::{NetworkProfile, Scenario, Topology};
 
 /// The arrival times of a message and of its duplicate. Both are `None` if the message is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Arrivals {
+pub struct DeliveryTimes {
     /// The arrival time of the message.
     pub first: Option<u64>,
     /// The arrival time of the duplicate, if the message is duplicated.
@@ -23,10 +23,10 @@ pub struct Arrivals {
 /// The state of one directed link, including its active faults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
-    cuts: u32,
+    blocks: u32,
     bursts: u32,
-    slower_ns: u64,
-    arrives_last: u64,
+    extra_delay_ns: u64,
+    last_arrival: u64,
 }
 
 /// All directed links between the nodes.
@@ -40,12 +40,12 @@ pub struct Network {
     delays_ns: Vec<Vec<u64>>,
     /// The additional fraction of messages that a link drops, and that it duplicates, during a loss
     /// burst.
-    burst: f64,
+    burst_rate: f64,
 }
 
 impl Network {
     /// Creates the network for a scenario.
-    pub fn new(scenario: &Scenario, streams: Streams) -> Self {
+    pub fn new(scenario: &Scenario, streams: RngStreams) -> Self {
         let topology = scenario.topology;
         let nodes = topology.nodes();
         Self {
@@ -54,64 +54,68 @@ impl Network {
             rng: streams.stream("network", 0),
             links: vec![Link::default(); nodes * nodes],
             delays_ns: scenario.delays_ns.clone(),
-            burst: 0.25,
+            burst_rate: 0.25,
         }
     }
 
     /// Returns the arrival times of a message that is sent at `now`.
-    pub fn send(&mut self, now: u64, from: usize, to: usize) -> Arrivals {
+    pub fn send(&mut self, now: u64, from: usize, to: usize) -> DeliveryTimes {
         let base = self.base_delay_ns(from, to);
         let index = from * self.topology.nodes() + to;
         let Some(link) = self.links.get_mut(index) else {
-            return Arrivals::default();
+            return DeliveryTimes::default();
         };
-        if link.cuts > 0 {
-            return Arrivals::default();
+        if link.blocks > 0 {
+            return DeliveryTimes::default();
         }
-        let base = base + link.slower_ns;
-        let extra = if link.bursts > 0 { self.burst } else { 0.0 };
+        let base = base + link.extra_delay_ns;
+        let extra = if link.bursts > 0 {
+            self.burst_rate
+        } else {
+            0.0
+        };
         if self.rng.chance(self.profile.loss + extra) {
-            return Arrivals::default();
+            return DeliveryTimes::default();
         }
         let delay = base + base * self.rng.between(0, self.profile.jitter_permille + 1) / 1000;
-        let mut arrives = now + delay;
+        let mut arrival = now + delay;
         if self.rng.chance(self.profile.reordering) {
-            arrives += self.rng.between(0, base * 2);
+            arrival += self.rng.between(0, base * 2);
         } else {
-            arrives = arrives.max(link.arrives_last);
-            link.arrives_last = arrives;
+            arrival = arrival.max(link.last_arrival);
+            link.last_arrival = arrival;
         }
-        let twice = self.rng.chance(self.profile.duplication + extra);
-        let second = twice.then(|| arrives + self.rng.between(0, base * 4));
-        Arrivals {
-            first: Some(arrives),
+        let is_duplicated = self.rng.chance(self.profile.duplication + extra);
+        let second = is_duplicated.then(|| arrival + self.rng.between(0, base * 4));
+        DeliveryTimes {
+            first: Some(arrival),
             second,
         }
     }
 
     /// Adds one block to a directed link. The link drops all messages while it has any block.
-    pub fn cut(&mut self, from: usize, to: usize) {
+    pub fn block(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
-            link.cuts += 1;
+            link.blocks += 1;
         }
     }
 
     /// Removes one block from a directed link.
-    pub fn mend(&mut self, from: usize, to: usize) {
+    pub fn unblock(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
-            link.cuts = link.cuts.saturating_sub(1);
+            link.blocks = link.blocks.saturating_sub(1);
         }
     }
 
     /// Starts a loss burst, during which a directed link drops and duplicates many messages.
-    pub fn disturb(&mut self, from: usize, to: usize) {
+    pub fn start_burst(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.bursts += 1;
         }
     }
 
     /// Ends one loss burst on a directed link.
-    pub fn calm(&mut self, from: usize, to: usize) {
+    pub fn end_burst(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.bursts = link.bursts.saturating_sub(1);
         }
@@ -120,27 +124,29 @@ impl Network {
     /// Sets the added latency of a directed link. A value of 0 restores its normal speed.
     pub fn slow_down(&mut self, from: usize, to: usize, by_ns: u64) {
         if let Some(link) = self.link_mut(from, to) {
-            link.slower_ns = by_ns;
+            link.extra_delay_ns = by_ns;
         }
     }
 
     /// Returns whether the links between two nodes are free of faults in both directions, so that
     /// at most an occasional message is lost.
-    pub fn is_whole(&self, one: usize, other: usize) -> bool {
+    pub fn is_healthy_between(&self, one: usize, other: usize) -> bool {
         let nodes = self.topology.nodes();
         let mut links = [one * nodes + other, other * nodes + one].into_iter();
         links.all(|index| {
             let link = self.links.get(index);
-            link.is_some_and(|link| link.cuts == 0 && link.bursts == 0 && link.slower_ns == 0)
+            link.is_some_and(|link| {
+                link.blocks == 0 && link.bursts == 0 && link.extra_delay_ns == 0
+            })
         })
     }
 
     /// Permanently removes all link faults, and also disables background loss and duplication.
     pub fn heal_all(&mut self) {
         for link in &mut self.links {
-            link.cuts = 0;
+            link.blocks = 0;
             link.bursts = 0;
-            link.slower_ns = 0;
+            link.extra_delay_ns = 0;
         }
         self.profile.loss = 0.0;
         self.profile.duplication = 0.0;
@@ -167,26 +173,26 @@ impl Network {
 mod tests {
     use super::*;
     use crate::sim::rng::MS;
-    use crate::sim::scenario::{Alters, Options};
+    use crate::sim::scenario::{Occurrence, Options};
     use meridian_core::catalog::Mode;
-    use meridian_core::config::PlantedBugs;
+    use meridian_core::config::InjectedBugs;
 
-    fn calm_network() -> Network {
+    fn reliable_network() -> Network {
         let mut scenario = Scenario::draw(&Options {
             seed: 1,
             seconds: 1,
             topology: Some(Topology::THREE_BY_ONE),
             mode: Mode::Async,
-            alters: Alters::Never,
-            members: Alters::Never,
-            backups: Alters::Never,
-            retires: Alters::Never,
-            caches: Alters::Never,
-            corruption: Alters::Never,
-            planted: PlantedBugs::default(),
+            alters: Occurrence::Never,
+            members: Occurrence::Never,
+            backups: Occurrence::Never,
+            retires: Occurrence::Never,
+            caches: Occurrence::Never,
+            corruption: Occurrence::Never,
+            injected_bugs: InjectedBugs::default(),
         });
-        scenario.network = NetworkProfile::CALM;
-        Network::new(&scenario, Streams::new(1))
+        scenario.network = NetworkProfile::RELIABLE;
+        Network::new(&scenario, RngStreams::new(1))
     }
 
     fn delay(network: &mut Network, from: usize, to: usize) -> Option<u64> {
@@ -194,8 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn pairs_of_zones_have_their_delays_both_ways() {
-        let mut network = calm_network();
+    fn zone_pair_delays_apply_in_both_directions() {
+        let mut network = reliable_network();
         assert_eq!(delay(&mut network, 0, 1), Some(30 * MS));
         assert_eq!(delay(&mut network, 1, 0), Some(30 * MS));
         assert_eq!(delay(&mut network, 1, 2), Some(50 * MS));
@@ -203,20 +209,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_one_way_and_counts() {
-        let mut network = calm_network();
-        network.cut(0, 1);
-        network.cut(0, 1);
-        network.mend(0, 1);
+    fn blocks_are_directed_and_reference_counted() {
+        let mut network = reliable_network();
+        network.block(0, 1);
+        network.block(0, 1);
+        network.unblock(0, 1);
         assert_eq!(delay(&mut network, 0, 1), None);
         assert_eq!(delay(&mut network, 1, 0), Some(30 * MS));
-        network.mend(0, 1);
+        network.unblock(0, 1);
         assert_eq!(delay(&mut network, 0, 1), Some(30 * MS));
     }
 
     #[test]
-    fn a_slow_link_takes_longer_one_way_until_it_is_as_before() {
-        let mut network = calm_network();
+    fn added_latency_applies_in_one_direction_until_reset() {
+        let mut network = reliable_network();
         network.slow_down(0, 1, 100 * MS);
         assert_eq!(delay(&mut network, 0, 1), Some(130 * MS));
         assert_eq!(delay(&mut network, 1, 0), Some(30 * MS));
@@ -225,10 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn healing_all_takes_back_every_cut() {
-        let mut network = calm_network();
-        network.cut(0, 1);
-        network.disturb(0, 2);
+    fn heal_all_removes_every_link_fault() {
+        let mut network = reliable_network();
+        network.block(0, 1);
+        network.start_burst(0, 2);
         network.heal_all();
         assert_eq!(delay(&mut network, 0, 1), Some(30 * MS));
         assert_eq!(delay(&mut network, 0, 2), Some(70 * MS));

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::copies::Copies;
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::copies::ReplicaHealth;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::output::{Observation, ReleasedRead};
-use meridian_core::api::request::Answer;
-use meridian_core::catalog::level::{Announcement, Level};
+use meridian_core::api::request::ReadResult;
+use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::users::Users;
 use meridian_core::catalog::{Catalog, NodeRecord};
 use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, Timing, ZoneSeed};
@@ -30,20 +30,20 @@ use rand::rngs::SmallRng;
 
 use crate::sim::clock::NodeClock;
 use crate::sim::disk::SimDisk;
-use crate::sim::rng::{Draw, Streams};
+use crate::sim::rng::{Draw, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
-use crate::sim::times::Times;
+use crate::sim::times::SimClusterClock;
 
 /// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;
 
 /// The next step that the event loop must take for a core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextCoreStep {
     /// The core has no work until its next input.
     Idle,
     /// The core must be driven again immediately.
-    Again,
+    Continue,
     /// The core started a synced write, and must be called when the write completes after this many
     /// nanoseconds.
     Write(u64),
@@ -52,27 +52,27 @@ pub enum Next {
 }
 
 /// One core with its queued inputs and its write in progress.
-struct Slot {
+struct CoreSlot {
     core: Core,
     inbox: Vec<Input>,
-    writing: Option<Writing>,
-    turning: bool,
+    pending_write: Option<PendingWrite>,
+    in_turn: bool,
     /// Whether a wakeup is already scheduled for the time that the core requested.
-    wakes: bool,
+    has_wakeup: bool,
 }
 
 /// A turn whose synced write is in progress.
-struct Writing {
+struct PendingWrite {
     turn: Turn,
     /// The observations of the entries that the core applied in this turn.
     applied: Vec<Observation>,
 }
 
 /// A batch that reached the engine, but whose write was never confirmed to the core.
-struct Unsure {
+struct UnconfirmedBatch {
     /// The one-based position among the unsynced batches. The batch survives a crash that keeps at
     /// least this many batches.
-    place: usize,
+    position: usize,
     applied: Vec<Observation>,
 }
 
@@ -85,27 +85,27 @@ pub struct SimNode {
     /// The node's disk, whose contents survive crashes.
     pub disk: SimDisk,
     /// The source of the time that the node's cores use.
-    pub clock: Times,
+    pub clock: SimClusterClock,
     /// The number of times that the node has started. An event scheduled for an earlier boot is
     /// ignored.
     pub boot: u64,
     /// The factor by which the disk is slower than normal.
-    pub slow: u64,
+    pub disk_slowdown: u64,
     /// The extra delay for the next synced write.
     pub stall_ns: u64,
     /// The node's condition, which reflects how full its disk is.
-    pub fitness: Fitness,
+    pub condition: NodeCondition,
     /// The conditions that the other nodes have reported since this node started, by node index.
-    pub heard: BTreeMap<usize, Fitness>,
+    pub peer_conditions: BTreeMap<usize, NodeCondition>,
     config: CoreConfig,
-    slots: Vec<Slot>,
-    unsure: Vec<Unsure>,
+    slots: Vec<CoreSlot>,
+    unconfirmed: Vec<UnconfirmedBatch>,
     /// The observations of the unconfirmed batches that survived the last power loss.
-    kept: Vec<Observation>,
+    recovered: Vec<Observation>,
     /// If the node has had two disks, the one that is not installed, with that disk's `recovered`
     /// observations.
     spare: Option<(SimDisk, Vec<Observation>)>,
-    has_old_disk: bool,
+    has_stale_disk: bool,
     disk_profile: DiskProfile,
     disk_rng: SmallRng,
     crash_rng: SmallRng,
@@ -119,8 +119,8 @@ pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed
         id: ZoneId(zone),
         name: format!("zone-{zone}"),
     });
-    let there = (0..topology.nodes()).filter(|node| !absent.contains(node));
-    let nodes = there.map(|node| NodeSeed {
+    let present = (0..topology.nodes()).filter(|node| !absent.contains(node));
+    let nodes = present.map(|node| NodeSeed {
         id: node_id(node),
         name: format!("n{}", node + 1),
         zone: zone_id(topology.zone_of(node)),
@@ -141,18 +141,18 @@ pub fn node_id(node: usize) -> NodeId {
 
 /// The difference between successive ids of one machine. A machine gets a new id each time it
 /// rejoins the cluster.
-const IDS_APART: u64 = 1_000;
+const NODE_ID_STRIDE: u64 = 1_000;
 
 /// Returns the index of the machine that has the node id `id`.
 pub fn node_index(id: NodeId) -> usize {
-    usize::try_from(id.0.saturating_sub(1) % IDS_APART).unwrap_or(usize::MAX)
+    usize::try_from(id.0.saturating_sub(1) % NODE_ID_STRIDE).unwrap_or(usize::MAX)
 }
 
 /// Returns the next id for the machine with index `node`. `last` is the greatest id assigned so
 /// far.
-pub fn next_id_at(node: usize, last: NodeId) -> NodeId {
+pub fn next_node_id(node: usize, last: NodeId) -> NodeId {
     let first = node_id(node).0;
-    let ids = (first..).step_by(usize::try_from(IDS_APART).unwrap_or(1));
+    let ids = (first..).step_by(usize::try_from(NODE_ID_STRIDE).unwrap_or(1));
     let next = ids.into_iter().find(|id| *id > last.0);
     NodeId(next.unwrap_or(u64::MAX))
 }
@@ -164,13 +164,13 @@ pub fn zone_id(zone: usize) -> ZoneId {
 
 impl SimNode {
     /// Creates a node with an empty disk. The node is not started yet.
-    pub fn new(node: usize, scenario: &Scenario, streams: Streams) -> Self {
+    pub fn new(node: usize, scenario: &Scenario, streams: RngStreams) -> Self {
         let index = u64::try_from(node).unwrap_or(0);
         let id = node_id(node);
         let config = CoreConfig {
             node: id,
             seed: cluster_seed(scenario.topology, &scenario.absent),
-            joins: false,
+            is_joining: false,
             core_index: 0,
             core_count: scenario.cores,
             entropy: [0; 32],
@@ -181,31 +181,31 @@ impl SimNode {
                 ..Timing::default()
             },
             bounds: scenario.bounds,
-            announcement: Announcement::default(),
+            announcement: VersionAnnouncement::default(),
             observe: true,
-            planted: scenario.planted,
+            injected_bugs: scenario.injected_bugs,
         };
         Self {
             id,
             zone: zone_id(scenario.topology.zone_of(node)),
-            disk: SimDisk::new(scenario.planted),
-            clock: Times::new(
+            disk: SimDisk::new(scenario.injected_bugs),
+            clock: SimClusterClock::new(
                 id,
                 scenario.topology.nodes(),
                 NodeClock::new(&scenario.faults, streams.stream("clock", index)),
-                scenario.planted,
+                scenario.injected_bugs,
             ),
             boot: 0,
-            slow: 1,
+            disk_slowdown: 1,
             stall_ns: 0,
-            fitness: Fitness::default(),
-            heard: BTreeMap::new(),
+            condition: NodeCondition::default(),
+            peer_conditions: BTreeMap::new(),
             config,
             slots: Vec::new(),
-            unsure: Vec::new(),
-            kept: Vec::new(),
+            unconfirmed: Vec::new(),
+            recovered: Vec::new(),
             spare: None,
-            has_old_disk: false,
+            has_stale_disk: false,
             disk_profile: scenario.disk,
             disk_rng: streams.stream("disk", index),
             crash_rng: streams.stream("crash", index),
@@ -215,30 +215,30 @@ impl SimNode {
 
     /// Creates a node that was added to an existing cluster, given its index, its node id and its
     /// number of earlier boots.
-    pub fn joining(
+    pub fn new_joiner(
         node: usize,
         id: NodeId,
         boot: u64,
         scenario: &Scenario,
         catalog: &Catalog,
     ) -> Self {
-        let streams = Streams::new(scenario.seed ^ id.0);
+        let streams = RngStreams::new(scenario.seed ^ id.0);
         let mut machine = Self::new(node, scenario, streams);
         (machine.id, machine.boot) = (id, boot);
-        machine.clock = Times::new(
+        machine.clock = SimClusterClock::new(
             id,
             catalog.nodes.len(),
             NodeClock::new(&scenario.faults, streams.stream("clock", id.0)),
-            scenario.planted,
+            scenario.injected_bugs,
         );
         machine.config.node = id;
-        machine.join(catalog);
+        machine.configure_join(catalog);
         machine
     }
 
     /// Configures the node to join the cluster at its next start, using the members in `catalog`
     /// instead of a cluster file.
-    fn join(&mut self, catalog: &Catalog) {
+    fn configure_join(&mut self, catalog: &Catalog) {
         let seed = |(id, record): (&NodeId, &NodeRecord)| NodeSeed {
             id: *id,
             name: record.name.clone(),
@@ -246,7 +246,7 @@ impl SimNode {
             addr: record.addr.clone(),
             peer_addr: record.peer_addr.clone(),
         };
-        self.config.joins = true;
+        self.config.is_joining = true;
         self.config.seed.nodes = catalog.nodes.iter().map(seed).collect();
     }
 
@@ -258,13 +258,13 @@ impl SimNode {
         self.wipe();
         let is_other = |seed: &NodeSeed| seed.id != self.id && catalog.nodes.contains_key(&seed.id);
         if !self.config.seed.nodes.iter().any(is_other) && catalog.nodes.len() > 1 {
-            self.join(catalog);
+            self.configure_join(catalog);
         }
     }
 
     /// Returns whether the node joins an existing cluster instead of bootstrapping one.
-    pub const fn joins(&self) -> bool {
-        self.config.joins
+    pub const fn is_joiner(&self) -> bool {
+        self.config.is_joining
     }
 
     /// Returns whether the node is running.
@@ -273,29 +273,29 @@ impl SimNode {
     }
 
     /// Returns the newest feature level that the node's release supports.
-    pub const fn level(&self) -> Level {
+    pub const fn feature_level(&self) -> FeatureLevel {
         self.config.announcement.level
     }
 
     /// Makes the node run a release that supports feature level `level` from its next start.
-    pub const fn set_level(&mut self, level: Level) {
+    pub const fn set_feature_level(&mut self, level: FeatureLevel) {
         self.config.announcement.level = level;
     }
 
     /// Returns the number of running cores, which is 0 while the node is down.
-    pub const fn cores(&self) -> usize {
+    pub const fn core_count(&self) -> usize {
         self.slots.len()
     }
 
     /// Serves a read that one of the node's cores has released for execution.
-    pub fn read_released(
+    pub fn serve_read(
         &self,
         core: usize,
         released: &ReleasedRead,
         shards: u16,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ReadResult, Error> {
         match self.slots.get(core) {
-            Some(slot) => slot.core.read_released(released, shards),
+            Some(slot) => slot.core.serve_released_read(released, shards),
             None => released.serve(self.disk.engine().as_ref(), shards),
         }
     }
@@ -303,7 +303,7 @@ impl SimNode {
     /// Returns the leader of a shard, if this node has a replica of the shard and knows the leader.
     pub fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let mut cores = self.slots.iter();
-        cores.find_map(|slot| slot.core.leader_of(keyspace, shard))
+        cores.find_map(|slot| slot.core.shard_leader(keyspace, shard))
     }
 
     /// Returns the node's catalog, or `None` while the node is down.
@@ -318,9 +318,9 @@ impl SimNode {
 
     /// Returns the combined replica health that the node's cores report, or `None` while the node
     /// is down.
-    pub fn copies(&self) -> Option<Copies> {
-        let said = self.slots.iter().map(|slot| slot.core.copies());
-        said.reduce(Copies::and)
+    pub fn replica_health(&self) -> Option<ReplicaHealth> {
+        let reports = self.slots.iter().map(|slot| slot.core.replica_health());
+        reports.reduce(ReplicaHealth::merge)
     }
 
     /// Returns the tick interval of the node's cores, in nanoseconds.
@@ -331,7 +331,7 @@ impl SimNode {
     /// Starts the node from the current contents of its disk.
     pub fn start(&mut self, virtual_ns: u64) -> Result<(), String> {
         self.boot += 1;
-        self.heard.clear();
+        self.peer_conditions.clear();
         self.clock.reboot(virtual_ns);
         let now = self.clock.now(virtual_ns);
         for core_index in 0..self.config.core_count {
@@ -345,13 +345,14 @@ impl SimNode {
                 self.slots.clear();
                 format!("{error:?}")
             })?;
-            self.clock.saw_stamp(virtual_ns, core.stamp_ms());
-            self.slots.push(Slot {
+            self.clock
+                .observe_stamp(virtual_ns, core.max_op_id_stamp_ms());
+            self.slots.push(CoreSlot {
                 core,
                 inbox: Vec::new(),
-                writing: None,
-                turning: false,
-                wakes: false,
+                pending_write: None,
+                in_turn: false,
+                has_wakeup: false,
             });
         }
         Ok(())
@@ -361,14 +362,16 @@ impl SimNode {
     pub fn crash(&mut self) -> usize {
         for slot in std::mem::take(&mut self.slots) {
             let reaches_disk = self.crash_rng.chance(0.5);
-            if let Some(Writing { turn, applied }) = slot.writing.filter(|_| reaches_disk) {
+            if let Some(PendingWrite { turn, applied }) =
+                slot.pending_write.filter(|_| reaches_disk)
+            {
                 // The core never learns the result of this write, so only the disk's contents
                 // matter. A failed write would also be a crash.
                 let before = self.disk.unsynced();
                 // Write to the engine directly, to skip value log garbage collection. A collection
                 // would sync the batch and invalidate the positions among the unsynced batches.
                 drop(self.disk.engine().write(&turn.batch, Durability::Buffered));
-                self.is_unsure(before, applied);
+                self.record_unconfirmed(before, applied);
             }
         }
         let unsynced = self.disk.unsynced();
@@ -379,50 +382,52 @@ impl SimNode {
         };
         let kept = if self.crash_rng.chance(0.2) {
             // The last batch to keep is torn, although some later batches may be intact.
-            self.disk.crash_scattered(|place| place + 1 != keep)
+            self.disk.crash_scattered(|position| position + 1 != keep)
         } else {
             self.disk.crash(keep);
             keep
         };
-        let unsure = std::mem::take(&mut self.unsure).into_iter();
-        let on_disk = unsure.filter(|batch| batch.place <= kept);
-        self.kept.extend(on_disk.flat_map(|batch| batch.applied));
+        let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter();
+        let on_disk = unconfirmed.filter(|batch| batch.position <= kept);
+        self.recovered
+            .extend(on_disk.flat_map(|batch| batch.applied));
         unsynced - keep
     }
 
     /// Records that a batch was passed to the engine and that the core will not learn whether it
     /// was written. `before` is the number of unsynced batches before the write.
-    fn is_unsure(&mut self, before: usize, applied: Vec<Observation>) {
-        let place = self.disk.unsynced();
-        if place > before {
-            self.unsure.push(Unsure { place, applied });
+    fn record_unconfirmed(&mut self, before: usize, applied: Vec<Observation>) {
+        let position = self.disk.unsynced();
+        if position > before {
+            self.unconfirmed
+                .push(UnconfirmedBatch { position, applied });
         }
     }
 
     /// Takes the observations of entries that the cores of the previous boot applied and persisted
     /// without receiving a confirmation.
-    pub fn take_kept(&mut self) -> Vec<Observation> {
-        std::mem::take(&mut self.kept)
+    pub fn take_recovered(&mut self) -> Vec<Observation> {
+        std::mem::take(&mut self.recovered)
     }
 
     /// Replaces the disk with an empty one, and keeps the old disk as the spare.
     pub fn wipe(&mut self) {
-        let disk = std::mem::replace(&mut self.disk, SimDisk::new(self.config.planted));
-        self.spare = Some((disk, std::mem::take(&mut self.kept)));
-        self.has_old_disk = false;
+        let disk = std::mem::replace(&mut self.disk, SimDisk::new(self.config.injected_bugs));
+        self.spare = Some((disk, std::mem::take(&mut self.recovered)));
+        self.has_stale_disk = false;
     }
 
     /// Returns whether the node's original disk is installed instead of the newest one.
-    pub const fn has_old_disk(&self) -> bool {
-        self.has_old_disk
+    pub const fn has_stale_disk(&self) -> bool {
+        self.has_stale_disk
     }
 
     /// Swaps the installed disk with the spare, if there is one.
     pub fn swap_disks(&mut self) {
-        if let Some((disk, kept)) = &mut self.spare {
+        if let Some((disk, recovered)) = &mut self.spare {
             std::mem::swap(&mut self.disk, disk);
-            std::mem::swap(&mut self.kept, kept);
-            self.has_old_disk = !self.has_old_disk;
+            std::mem::swap(&mut self.recovered, recovered);
+            self.has_stale_disk = !self.has_stale_disk;
         }
     }
 
@@ -453,43 +458,43 @@ impl SimNode {
             return false;
         };
         slot.inbox.push(input);
-        slot.writing.is_none()
+        slot.pending_write.is_none()
     }
 
     /// Returns the delay after which an idle core must be driven even if it receives no input. Each
     /// wakeup is returned only once.
     pub fn wake_after_ns(&mut self, core: usize, virtual_ns: u64) -> Option<u64> {
         let now = self.clock.now(virtual_ns);
-        let idle = |slot: &&mut Slot| !slot.wakes && slot.writing.is_none();
-        let slot = self.slots.get_mut(core).filter(idle)?;
-        let at_ns = slot.core.wakes_at_ns()?;
-        slot.wakes = true;
+        let is_idle = |slot: &&mut CoreSlot| !slot.has_wakeup && slot.pending_write.is_none();
+        let slot = self.slots.get_mut(core).filter(is_idle)?;
+        let at_ns = slot.core.next_wakeup_ns()?;
+        slot.has_wakeup = true;
         Some(at_ns.saturating_sub(now.mono_ns).max(1))
     }
 
     /// Records that the wakeup returned by `wake_after_ns` has fired.
-    pub fn wakes(&mut self, core: usize) {
+    pub fn on_wakeup(&mut self, core: usize) {
         if let Some(slot) = self.slots.get_mut(core) {
-            slot.wakes = false;
+            slot.has_wakeup = false;
         }
     }
 
     /// Runs one iteration of a core's event loop, which handles the queued inputs or runs one turn.
-    pub fn advance(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> Next {
+    pub fn advance(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> NextCoreStep {
         let now = self.clock.now(virtual_ns);
         let Some(slot) = self.slots.get_mut(core) else {
-            return Next::Idle;
+            return NextCoreStep::Idle;
         };
-        if slot.writing.is_some() {
-            return Next::Idle;
+        if slot.pending_write.is_some() {
+            return NextCoreStep::Idle;
         }
-        if !slot.turning {
-            slot.core.clock_is_certain(self.clock.is_certain());
-            slot.core.stamps_are(self.clock.stamp_ms(virtual_ns));
+        if !slot.in_turn {
+            slot.core.set_clock_agreed(self.clock.is_certain());
+            slot.core.set_op_id_stamp(self.clock.stamp_ms(virtual_ns));
             for input in slot.inbox.drain(..) {
                 slot.core.step(now, input, out);
             }
-            slot.turning = true;
+            slot.in_turn = true;
         }
         let before = out.observations.len();
         let Some(turn) = slot.core.turn(now, out) else {
@@ -497,35 +502,40 @@ impl SimNode {
                 // Nothing from this turn is written or sent.
                 out.observations.truncate(before);
                 out.messages.clear();
-                return Next::Stop;
+                return NextCoreStep::Stop;
             }
-            slot.turning = false;
+            slot.in_turn = false;
             return if slot.inbox.is_empty() {
-                Next::Idle
+                NextCoreStep::Idle
             } else {
-                Next::Again
+                NextCoreStep::Continue
             };
         };
         match turn.durability {
             Durability::Synced => {
-                let seen = out.observations.split_off(before);
-                let (stages, applied) = seen.into_iter().partition(is_stage);
+                let observed = out.observations.split_off(before);
+                let (stages, applied) = observed.into_iter().partition(is_stage);
                 out.observations.extend::<Vec<_>>(stages);
-                slot.writing = Some(Writing { turn, applied });
-                Next::Write(self.sync_ns())
+                slot.pending_write = Some(PendingWrite { turn, applied });
+                NextCoreStep::Write(self.draw_sync_ns())
             }
             Durability::Buffered => self.write(core, virtual_ns, turn, Vec::new(), out),
         }
     }
 
     /// Completes the synced write that a core has in progress.
-    pub fn written(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> Next {
-        let Some(Writing { turn, applied }) = self
+    pub fn finish_write(
+        &mut self,
+        core: usize,
+        virtual_ns: u64,
+        out: &mut Outputs,
+    ) -> NextCoreStep {
+        let Some(PendingWrite { turn, applied }) = self
             .slots
             .get_mut(core)
-            .and_then(|slot| slot.writing.take())
+            .and_then(|slot| slot.pending_write.take())
         else {
-            return Next::Idle;
+            return NextCoreStep::Idle;
         };
         self.write(core, virtual_ns, turn, applied, out)
     }
@@ -537,30 +547,31 @@ impl SimNode {
         turn: Turn,
         applied: Vec<Observation>,
         out: &mut Outputs,
-    ) -> Next {
+    ) -> NextCoreStep {
         let now = self.clock.now(virtual_ns);
         let before = self.disk.unsynced();
-        let written = self.disk.write(&turn.batch, turn.durability);
+        let result = self.disk.write(&turn.batch, turn.durability);
         let Some(slot) = self.slots.get_mut(core) else {
-            return Next::Idle;
+            return NextCoreStep::Idle;
         };
-        if written.is_err() {
-            slot.core.failed(now, out);
-            self.is_unsure(before, applied);
-            return Next::Stop;
+        if result.is_err() {
+            slot.core.on_write_failed(now, out);
+            self.record_unconfirmed(before, applied);
+            return NextCoreStep::Stop;
         }
         out.observations.extend(applied);
-        slot.core.wrote(now, out);
-        self.clock.saw_stamp(virtual_ns, slot.core.stamp_ms());
-        Next::Again
+        slot.core.on_batch_written(now, out);
+        self.clock
+            .observe_stamp(virtual_ns, slot.core.max_op_id_stamp_ms());
+        NextCoreStep::Continue
     }
 
-    fn sync_ns(&mut self) -> u64 {
+    fn draw_sync_ns(&mut self) -> u64 {
         let mut sync = self
             .disk_rng
             .between(self.disk_profile.sync_ns_min, self.disk_profile.sync_ns_max)
-            * self.slow;
-        if self.disk_rng.chance(self.disk_profile.stall) {
+            * self.disk_slowdown;
+        if self.disk_rng.chance(self.disk_profile.stall_rate) {
             sync += self.disk_rng.between(0, self.disk_profile.stall_ns_max);
         }
         sync + std::mem::take(&mut self.stall_ns)

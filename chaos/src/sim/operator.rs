@@ -12,12 +12,12 @@ use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy, PolicyChange};
 use rand::rngs::SmallRng;
 
 use crate::sim::node::zone_id;
-use crate::sim::rng::{Draw, MS, SEC, Streams};
+use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 use crate::sim::scenario::{Scenario, Topology};
 
 /// An administrative action of the simulated operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum OperatorAction {
     /// Alters the keyspace. The value is the index among the run's alters.
     Alter(u32),
     /// Promotes a mirror. The value is the index among the run's promotions.
@@ -25,7 +25,7 @@ pub enum Errand {
     /// Cancels the alter or promotion in progress, if any.
     Cancel,
     /// Adds, drains, moves or removes a node.
-    Nodes,
+    ChangeMembers,
     /// Replaces the next disk, if that is safe.
     ReplaceDisk,
     /// Retires the zone that was lost.
@@ -35,81 +35,91 @@ pub enum Errand {
 }
 
 /// The earliest time of an operator action. The cluster needs to bootstrap first.
-const FIRST_NS: u64 = 4 * SEC;
+const FIRST_ACTION_NS: u64 = 4 * SEC;
 
 /// Returns the operator actions of a run, each with its time.
-pub fn plan(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
+pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
     if !scenario.script.is_empty() {
         return Vec::new();
     }
     let mut rng = streams.stream("operator.plan", 0);
-    let mut errands = Vec::new();
+    let mut actions = Vec::new();
     for number in 0..scenario.alters {
-        let at = rng.between(FIRST_NS, scenario.duration_ns.max(FIRST_NS));
+        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
         let cancels = rng.chance(0.25);
         let timeout = rng.between(100, 4_000) * MS;
-        errands.push((at, Errand::Alter(number)));
+        actions.push((at, OperatorAction::Alter(number)));
         if cancels {
-            errands.push((at + timeout, Errand::Cancel));
+            actions.push((at + timeout, OperatorAction::Cancel));
         }
     }
-    errands.extend(promotions(scenario, streams));
-    errands.extend(members(scenario, streams));
-    let replaces = scenario
-        .disk_looks_ns
-        .map(|_| (FIRST_NS, Errand::ReplaceDisk));
-    errands.extend(replaces);
-    errands
+    actions.extend(plan_promotions(scenario, streams));
+    actions.extend(plan_member_changes(scenario, streams));
+    let replacement = scenario
+        .disk_poll_ns
+        .map(|_| (FIRST_ACTION_NS, OperatorAction::ReplaceDisk));
+    actions.extend(replacement);
+    actions
 }
 
-fn promotions(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
+fn plan_promotions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
     let mut rng = streams.stream("operator.promotions", 0);
-    let mut errands = Vec::new();
+    let mut actions = Vec::new();
     for number in 0..scenario.promotions {
-        let at = rng.between(FIRST_NS, scenario.duration_ns.max(FIRST_NS));
+        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
         let cancels = rng.chance(0.1);
         let timeout = rng.between(100, 4_000) * MS;
-        errands.push((at, Errand::Promote(number)));
+        actions.push((at, OperatorAction::Promote(number)));
         if cancels {
-            errands.push((at + timeout, Errand::Cancel));
+            actions.push((at + timeout, OperatorAction::Cancel));
         }
     }
-    errands
+    actions
 }
 
 /// The number of membership changes per simulated minute.
-const MEMBERS_PER_MINUTE: u64 = 20;
+const MEMBER_CHANGES_PER_MINUTE: u64 = 20;
 
-fn members(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
-    if !scenario.changes_members || scenario.retires.is_some() {
+fn plan_member_changes(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
+    if !scenario.changes_members || scenario.retirement.is_some() {
         return Vec::new();
     }
     let mut rng = streams.stream("operator.members", 0);
-    let last = scenario.duration_ns.max(FIRST_NS + 1);
-    let count = (scenario.duration_ns * MEMBERS_PER_MINUTE).div_ceil(60 * SEC);
-    let times = (0..count).map(|_| rng.between(FIRST_NS, last));
-    times.map(|at| (at, Errand::Nodes)).collect()
+    let last = scenario.duration_ns.max(FIRST_ACTION_NS + 1);
+    let count = (scenario.duration_ns * MEMBER_CHANGES_PER_MINUTE).div_ceil(60 * SEC);
+    let times = (0..count).map(|_| rng.between(FIRST_ACTION_NS, last));
+    times
+        .map(|at| (at, OperatorAction::ChangeMembers))
+        .collect()
 }
 
 /// Chooses the zone whose mirror is promoted, for a keyspace with the policy `current`. Returns
 /// `None` unless the keyspace is in `snapshot` mode.
-pub fn promoted(topology: Topology, now: &Policy, rng: &mut SmallRng) -> Option<ZoneId> {
-    let is_mirror = |zone: &ZoneId| Some(*zone) != now.home;
+pub fn draw_promotion_zone(
+    topology: Topology,
+    current: &Policy,
+    rng: &mut SmallRng,
+) -> Option<ZoneId> {
+    let is_mirror = |zone: &ZoneId| Some(*zone) != current.home;
     let all = all_zones(topology);
-    let zones = if now.zones.is_empty() {
+    let zones = if current.zones.is_empty() {
         all
     } else {
-        now.zones.clone()
+        current.zones.clone()
     };
     let mirrors: Vec<ZoneId> = zones.into_iter().filter(is_mirror).collect();
-    let drawn = rng.pick(&mirrors).copied();
-    drawn.filter(|_| now.mode == Mode::Snapshot)
+    let picked = rng.pick(&mirrors).copied();
+    picked.filter(|_| current.mode == Mode::Snapshot)
 }
 
 /// Chooses the policy change to request for a keyspace with the policy `current`.
-pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyChange {
-    if now.mode == Mode::Snapshot && topology.zones > 1 && rng.chance(0.4) {
-        return fail_over(topology, now, rng);
+pub fn draw_policy_change(
+    topology: Topology,
+    current: &Policy,
+    rng: &mut SmallRng,
+) -> PolicyChange {
+    if current.mode == Mode::Snapshot && topology.zones > 1 && rng.chance(0.4) {
+        return draw_failover(topology, current, rng);
     }
     let modes: &[Mode] = if topology.zones > 2 {
         &[Mode::Async, Mode::Sync, Mode::Snapshot]
@@ -120,7 +130,7 @@ pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyCha
     let others: Vec<Mode> = modes
         .iter()
         .copied()
-        .filter(|mode| *mode != now.mode)
+        .filter(|mode| *mode != current.mode)
         .collect();
     let modes = if rng.chance(0.85) {
         others.as_slice()
@@ -151,17 +161,17 @@ pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyCha
 }
 
 /// Returns a planned failover, which changes only the home zone.
-fn fail_over(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyChange {
+fn draw_failover(topology: Topology, current: &Policy, rng: &mut SmallRng) -> PolicyChange {
     let all = all_zones(topology);
-    let zones = if now.zones.is_empty() {
+    let zones = if current.zones.is_empty() {
         all.as_slice()
     } else {
-        now.zones.as_slice()
+        current.zones.as_slice()
     };
     let others: Vec<ZoneId> = zones
         .iter()
         .copied()
-        .filter(|zone| Some(*zone) != now.home)
+        .filter(|zone| Some(*zone) != current.home)
         .collect();
     PolicyChange {
         home: rng.pick(&others).or(zones.first()).copied(),
@@ -186,15 +196,17 @@ fn draw_zones(topology: Topology, mode: Mode, rng: &mut SmallRng) -> Vec<ZoneId>
 mod tests {
     use super::*;
 
-    fn changes(topology: Topology, now: &Policy) -> Vec<PolicyChange> {
-        let mut rng = Streams::new(9).stream("test", 0);
-        (0..200).map(|_| change(topology, now, &mut rng)).collect()
+    fn draw_changes(topology: Topology, current: &Policy) -> Vec<PolicyChange> {
+        let mut rng = RngStreams::new(9).stream("test", 0);
+        (0..200)
+            .map(|_| draw_policy_change(topology, current, &mut rng))
+            .collect()
     }
 
     #[test]
-    fn every_mode_is_asked_for_where_there_are_three_zones_and_sync_is_not_in_one() {
+    fn all_modes_are_requested_with_three_zones_but_sync_is_not_with_one() {
         let modes = |topology| -> std::collections::BTreeSet<&str> {
-            let changes = changes(topology, &Policy::default());
+            let changes = draw_changes(topology, &Policy::default());
             let modes = changes.iter().filter_map(|change| change.mode);
             modes.map(Mode::name).collect()
         };
@@ -204,22 +216,22 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_keyspace_is_failed_over_to_another_of_its_zones() {
-        let now = Policy {
+    fn snapshot_keyspace_fails_over_to_another_of_its_zones() {
+        let current = Policy {
             mode: Mode::Snapshot,
             home: Some(ZoneId(1)),
             zones: vec![ZoneId(1), ZoneId(3)],
             ..Policy::default()
         };
-        let changes = changes(Topology::THREE_BY_ONE, &now);
+        let changes = draw_changes(Topology::THREE_BY_ONE, &current);
         let mut planned = changes.iter().filter(|change| change.mode.is_none());
         assert!(planned.clone().count() > 20);
         assert!(planned.all(|change| change.home == Some(ZoneId(3))));
     }
 
     #[test]
-    fn a_home_is_one_of_the_zones_asked_for() {
-        for change in changes(Topology::THREE_BY_THREE, &Policy::default()) {
+    fn requested_home_is_one_of_the_requested_zones() {
+        for change in draw_changes(Topology::THREE_BY_THREE, &Policy::default()) {
             let zones = change.zones.unwrap_or_default();
             assert!(change.home.is_none_or(|home| zones.contains(&home)));
         }

@@ -1,11 +1,11 @@
 //! Bugs that `--plant` injects on purpose, to verify that a checker detects them.
 
 use clap::ValueEnum;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
-/// A planted bug.
+/// A deliberate bug that a simulation can turn on, to show that a checker detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Plant {
+pub enum InjectedBug {
     /// Merging concurrent writes keeps only the newest value instead of all of them.
     LoseSibling,
     /// Writes are acknowledged before they are durable.
@@ -102,10 +102,10 @@ pub enum Plant {
     CompareInSilence,
 }
 
-impl Plant {
+impl InjectedBug {
     /// Returns the core's bug switches with only this bug enabled.
-    pub fn bugs(self) -> PlantedBugs {
-        let mut bugs = PlantedBugs::default();
+    pub fn switches(self) -> InjectedBugs {
+        let mut bugs = InjectedBugs::default();
         let bug = match self {
             Self::LoseSibling => &mut bugs.lose_sibling_in_merge,
             Self::AckBeforeDurable => &mut bugs.reply_before_durable,
@@ -115,7 +115,7 @@ impl Plant {
             Self::ForgetLocks => &mut bugs.forget_locks_at_restart,
             Self::ReadThroughPrepared => &mut bugs.read_through_prepared,
             Self::SessionIgnoresAShard => &mut bugs.session_ignores_a_shard,
-            Self::AgeIgnoresAZone => &mut bugs.age_ignores_a_zone,
+            Self::AgeIgnoresAZone => &mut bugs.staleness_ignores_a_zone,
             Self::CommitInOneZone => &mut bugs.commit_in_one_zone,
             Self::MirrorSwapEarly => &mut bugs.mirror_swap_early,
             Self::DeposedHomeServes => &mut bugs.deposed_home_serves,
@@ -123,46 +123,46 @@ impl Plant {
             Self::UnsealInRound => &mut bugs.unseal_in_round,
             Self::ReadyBeforeHandover => &mut bugs.ready_before_handover,
             Self::AdoptStaleRound => &mut bugs.adopt_stale_round,
-            Self::RiseWithoutAll => &mut bugs.rise_without_all,
-            Self::AlikeByLength => &mut bugs.alike_by_length,
+            Self::RiseWithoutAll => &mut bugs.raise_level_early,
+            Self::AlikeByLength => &mut bugs.dedup_by_length,
             Self::StampsByWallClock => &mut bugs.stamps_by_wall_clock,
-            Self::OldReadingsCount => &mut bugs.old_readings_count,
-            Self::EraseBeforeLeft => &mut bugs.erase_before_left,
+            Self::OldReadingsCount => &mut bugs.keep_old_clock_samples,
+            Self::EraseBeforeLeft => &mut bugs.erase_before_removal,
             Self::ReuseReplicaIds => &mut bugs.reuse_replica_ids,
             Self::CountLearners => &mut bugs.count_learners,
             Self::MirrorMovesEmpty => &mut bugs.mirror_moves_empty,
-            Self::FoundAnewEarly => &mut bugs.found_anew_early,
-            Self::CopiesByPlan => &mut bugs.copies_by_plan,
-            Self::NoDetours => &mut bugs.no_detours,
+            Self::FoundAnewEarly => &mut bugs.recreate_group_early,
+            Self::CopiesByPlan => &mut bugs.report_planned_replicas,
+            Self::NoDetours => &mut bugs.no_relays,
             Self::OldDiskServes => &mut bugs.old_disk_serves,
-            Self::ForgetGoneKeys => &mut bugs.forget_gone_keys,
+            Self::ForgetGoneKeys => &mut bugs.skip_deletion_log,
             Self::ForgetUsers => &mut bugs.forget_users,
             Self::ForgetExpiredEarly => &mut bugs.forget_expired_early,
-            Self::CountsByMaximum => &mut bugs.counts_by_maximum,
+            Self::CountsByMaximum => &mut bugs.counters_use_maximum,
             Self::RecountRetries => &mut bugs.recount_retries,
             Self::ResetsForget => &mut bugs.resets_forget,
-            Self::EndedLivesOn => &mut bugs.ended_lives_on,
-            Self::LosersByAge => &mut bugs.losers_by_age,
-            Self::LendForgotten => &mut bugs.lend_forgotten,
-            Self::RedoForgotten => &mut bugs.redo_forgotten,
-            Self::EndsStayHere => &mut bugs.ends_stay_here,
-            Self::HeedRetired => &mut bugs.heed_retired,
-            Self::RetireWithoutComparing => &mut bugs.retire_without_comparing,
+            Self::EndedLivesOn => &mut bugs.writes_see_expired,
+            Self::LosersByAge => &mut bugs.retain_losers_by_write_time,
+            Self::LendForgotten => &mut bugs.regrant_lost_leases,
+            Self::RedoForgotten => &mut bugs.reapply_lost_ops,
+            Self::EndsStayHere => &mut bugs.counter_ttl_stays_local,
+            Self::HeedRetired => &mut bugs.accept_retired_zone,
+            Self::RetireWithoutComparing => &mut bugs.retire_skips_anti_entropy,
             Self::RecordBeforeValue => &mut bugs.record_before_value,
-            Self::CollectWhatIsNamed => &mut bugs.collect_what_is_named,
+            Self::CollectWhatIsNamed => &mut bugs.collect_referenced_values,
             Self::StoreStandIns => &mut bugs.store_stand_ins,
-            Self::JoinDropsParts => &mut bugs.join_drops_parts,
-            Self::DeletesUnseen => &mut bugs.deletes_unseen,
-            Self::CompareInSilence => &mut bugs.compare_in_silence,
+            Self::JoinDropsParts => &mut bugs.anti_entropy_drops_subkeys,
+            Self::DeletesUnseen => &mut bugs.delete_concurrent_fields,
+            Self::CompareInSilence => &mut bugs.anti_entropy_skips_invalidation,
         };
         *bug = BugSwitch::ON;
         bugs
     }
 
     /// Returns the bug that `switches` enables, if any.
-    pub fn of(planted: PlantedBugs) -> Option<Self> {
+    pub fn from_switches(switches: InjectedBugs) -> Option<Self> {
         let all = Self::value_variants().iter().copied();
-        all.into_iter().find(|plant| plant.bugs() == planted)
+        all.into_iter().find(|bug| bug.switches() == switches)
     }
 
     /// Returns the name of the bug on the command line.
@@ -177,10 +177,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_told_from_the_switches_of_the_core() {
-        for plant in Plant::value_variants() {
-            assert_eq!(Plant::of(plant.bugs()), Some(*plant));
+    fn every_bug_is_identified_from_its_core_switches() {
+        for bug in InjectedBug::value_variants() {
+            assert_eq!(InjectedBug::from_switches(bug.switches()), Some(*bug));
         }
-        assert_eq!(Plant::of(PlantedBugs::default()), None);
+        assert_eq!(InjectedBug::from_switches(InjectedBugs::default()), None);
     }
 }

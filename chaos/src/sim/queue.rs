@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 /// A priority queue of events, ordered by virtual time. It also holds the current time.
 #[derive(Debug)]
-pub struct Queue<E> {
+pub struct EventQueue<E> {
     heap: BinaryHeap<Entry<E>>,
     now: u64,
     sequence: u64,
@@ -22,7 +22,7 @@ struct Entry<E> {
     event: E,
 }
 
-impl<E> Default for Queue<E> {
+impl<E> Default for EventQueue<E> {
     fn default() -> Self {
         Self {
             heap: BinaryHeap::new(),
@@ -32,7 +32,7 @@ impl<E> Default for Queue<E> {
     }
 }
 
-impl<E> Queue<E> {
+impl<E> EventQueue<E> {
     /// Returns the current virtual time, in nanoseconds since the start of the run.
     pub const fn now(&self) -> u64 {
         self.now
@@ -88,8 +88,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_in_the_order_of_time_and_then_of_scheduling() {
-        let mut queue = Queue::default();
+    fn events_are_ordered_by_time_and_then_by_scheduling_order() {
+        let mut queue = EventQueue::default();
         queue.at(20, "late");
         queue.at(10, "first");
         queue.at(10, "second");
@@ -100,8 +100,8 @@ mod tests {
     }
 
     #[test]
-    fn an_event_scheduled_for_the_past_happens_now() {
-        let mut queue = Queue::default();
+    fn event_scheduled_in_the_past_happens_now() {
+        let mut queue = EventQueue::default();
         queue.at(20, "a");
         queue.pop();
         queue.at(5, "b");

@@ -17,11 +17,11 @@ pub const SEC: u64 = 1_000_000_000;
 
 /// Derives independent random streams from one seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Streams {
+pub struct RngStreams {
     seed: u64,
 }
 
-impl Streams {
+impl RngStreams {
     /// Creates the streams for `seed`.
     pub const fn new(seed: u64) -> Self {
         Self { seed }
@@ -30,10 +30,10 @@ impl Streams {
     /// Returns the random stream for one concern. `index` distinguishes clients, nodes or links.
     pub fn stream(self, concern: &str, index: u64) -> SmallRng {
         let mut hash = Hash64::default();
-        hash.bytes(concern.as_bytes());
-        hash.number(index);
-        hash.number(self.seed);
-        SmallRng::seed_from_u64(hash.value())
+        hash.write_bytes(concern.as_bytes());
+        hash.write_u64(index);
+        hash.write_u64(self.seed);
+        SmallRng::seed_from_u64(hash.finish())
     }
 }
 
@@ -70,9 +70,9 @@ impl Draw for SmallRng {
         // gives the integer part, and the remaining bits give the fraction. Integer arithmetic
         // makes the result identical on every machine.
         let bits = self.random::<u64>();
-        let whole = u64::from(bits.trailing_zeros().min(11));
+        let integer = u64::from(bits.trailing_zeros().min(11));
         let fraction = (bits >> 54) & 1023;
-        let ratio = (whole * 1024 + fraction) * 693 / 1000;
+        let ratio = (integer * 1024 + fraction) * 693 / 1000;
         mean.saturating_mul(ratio) / 1024
     }
 
@@ -102,26 +102,26 @@ impl Default for Hash64 {
 
 impl Hash64 {
     /// Adds bytes to the hash.
-    pub fn bytes(&mut self, bytes: &[u8]) {
+    pub fn write_bytes(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }
 
     /// Adds a number to the hash.
-    pub const fn number(&mut self, number: u64) {
+    pub const fn write_u64(&mut self, number: u64) {
         self.0 = (self.0 ^ mix(number)).wrapping_mul(0x0000_0100_0000_01b3);
     }
 
     /// Returns the hash of all input so far.
-    pub const fn value(self) -> u64 {
+    pub const fn finish(self) -> u64 {
         mix(self.0)
     }
 }
 
 impl std::fmt::Write for Hash64 {
     fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        self.bytes(text.as_bytes());
+        self.write_bytes(text.as_bytes());
         Ok(())
     }
 }
@@ -139,27 +139,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_depends_on_its_concern_and_index_and_on_nothing_else() {
-        let streams = Streams::new(7);
+    fn stream_depends_only_on_its_concern_and_index() {
+        let streams = RngStreams::new(7);
         let mut first = streams.stream("network", 0);
-        let mut again = streams.stream("network", 0);
+        let mut same = streams.stream("network", 0);
         let mut other = streams.stream("network", 1);
         let drawn: Vec<u64> = (0..8).map(|_| first.random()).collect();
-        assert_eq!(drawn, (0..8).map(|_| again.random()).collect::<Vec<u64>>());
+        assert_eq!(drawn, (0..8).map(|_| same.random()).collect::<Vec<u64>>());
         assert_ne!(drawn, (0..8).map(|_| other.random()).collect::<Vec<u64>>());
     }
 
     #[test]
-    fn exponential_delays_have_about_the_mean_asked_for() {
-        let mut rng = Streams::new(1).stream("test", 0);
+    fn exponential_delays_approximate_the_requested_mean() {
+        let mut rng = RngStreams::new(1).stream("test", 0);
         let sum: u64 = (0..10_000).map(|_| rng.exponential(1000)).sum();
         let mean = sum / 10_000;
         assert!((800..1200).contains(&mean), "mean {mean}");
     }
 
     #[test]
-    fn an_empty_range_gives_its_lower_end() {
-        let mut rng = Streams::new(1).stream("test", 0);
+    fn empty_range_returns_its_lower_bound() {
+        let mut rng = RngStreams::new(1).stream("test", 0);
         assert_eq!(rng.between(5, 5), 5);
         assert_eq!(rng.index(0), 0);
     }

@@ -10,7 +10,7 @@ use crate::sim::rng::Draw;
 
 /// A requested change for the machine with the given index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum MembershipChange {
     /// Adds the node to the cluster.
     Add(usize),
     /// Moves all replicas off the node.
@@ -25,51 +25,67 @@ pub enum Wish {
 
 /// The indexes of all machines, grouped by their membership status.
 #[derive(Clone, Debug, Default)]
-pub struct Standing {
+pub struct MembershipState {
     /// The members that are draining.
     pub draining: Vec<usize>,
     /// The members that are not draining.
-    pub staying: Vec<usize>,
+    pub active: Vec<usize>,
     /// The machines that are not members and can be added.
     pub absent: Vec<usize>,
 }
 
 /// Chooses the next membership change.
-pub fn wish(nodes: &Standing, rng: &mut SmallRng) -> Option<Wish> {
-    let mut of = |nodes: &[usize], wish: fn(usize) -> Wish| rng.pick(nodes).copied().map(wish);
-    let removed = of(&nodes.draining, Wish::Remove);
-    let resumed = of(&nodes.draining, Wish::Resume);
-    let added = of(&nodes.absent, Wish::Add);
-    let drained = of(&nodes.staying, Wish::Drain);
-    let moved = of(&nodes.staying, Wish::Move);
-    let drawn = rng.between(0, 20);
-    let first = match drawn {
+pub fn draw_membership_change(
+    nodes: &MembershipState,
+    rng: &mut SmallRng,
+) -> Option<MembershipChange> {
+    let mut pick = |nodes: &[usize], change: fn(usize) -> MembershipChange| {
+        rng.pick(nodes).copied().map(change)
+    };
+    let removed = pick(&nodes.draining, MembershipChange::Remove);
+    let resumed = pick(&nodes.draining, MembershipChange::Resume);
+    let added = pick(&nodes.absent, MembershipChange::Add);
+    let drained = pick(&nodes.active, MembershipChange::Drain);
+    let moved = pick(&nodes.active, MembershipChange::Move);
+    let roll = rng.between(0, 20);
+    let preferred = match roll {
         0..10 => removed.or(added),
         10..15 => added,
         15..18 => drained,
         18 => resumed,
         _ => moved,
     };
-    first.or(drained)
+    preferred.or(drained)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Streams;
+    use crate::sim::rng::RngStreams;
 
     #[test]
-    fn what_drains_is_mostly_removed_and_nobody_comes_twice() {
-        let nodes = Standing {
+    fn draining_nodes_are_usually_removed_and_members_are_not_added_again() {
+        let nodes = MembershipState {
             draining: vec![1],
-            staying: vec![0, 2],
+            active: vec![0, 2],
             absent: vec![3],
         };
-        let mut rng = Streams::new(3).stream("test", 0);
-        let wishes: Vec<Wish> = (0..200).filter_map(|_| wish(&nodes, &mut rng)).collect();
-        let removed = wishes.iter().filter(|one| **one == Wish::Remove(1)).count();
+        let mut rng = RngStreams::new(3).stream("test", 0);
+        let changes: Vec<MembershipChange> = (0..200)
+            .filter_map(|_| draw_membership_change(&nodes, &mut rng))
+            .collect();
+        let removed = changes
+            .iter()
+            .filter(|change| **change == MembershipChange::Remove(1))
+            .count();
         assert!(removed > 60, "{removed}");
-        assert!(!wishes.contains(&Wish::Add(0)) && wishes.contains(&Wish::Add(3)));
-        assert_eq!(wish(&Standing::default(), &mut rng), None);
+        assert!(
+            !changes.contains(&MembershipChange::Add(0))
+                && changes.contains(&MembershipChange::Add(3))
+        );
+        assert_eq!(
+            draw_membership_change(&MembershipState::default(), &mut rng),
+            None
+        );
     }
 }

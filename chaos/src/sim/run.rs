@@ -4,10 +4,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use meridian_core::ids::KeyspaceId;
 
-use crate::sim::arrivals::Arrivals;
+use crate::sim::arrivals::EffectArrivals;
 use crate::sim::history::History;
-use crate::sim::plant::Plant;
-use crate::sim::scenario::{Alters, Options, Scenario, Topology};
+use crate::sim::plant::InjectedBug;
+use crate::sim::scenario::{Occurrence, Options, Scenario, Topology};
 use crate::sim::trace::Trace;
 use crate::sim::violation::Violation;
 use crate::sim::world::{Stats, World};
@@ -24,36 +24,37 @@ pub struct Report {
     /// The client requests and their responses. Empty after a panic.
     pub history: History,
     /// The transactions of the run. Empty after a panic.
-    pub records: Vec<crate::sim::transact::judge::Record>,
+    pub records: Vec<crate::sim::transact::judge::TxnRecord>,
     /// The first keyspace that was created by promoting a mirror, if any.
-    pub promoted: Option<KeyspaceId>,
+    pub first_promoted: Option<KeyspaceId>,
     /// The violated guarantee, if the run failed.
     pub violation: Option<Box<Violation>>,
     /// The time at which each effect arrived in each zone. It is recorded only in experiments.
-    pub arrivals: Option<Arrivals>,
+    pub arrivals: Option<EffectArrivals>,
 }
 
 /// Runs the scenario that `options` and their seed determine.
 pub fn run(options: Options, trace: Trace) -> Report {
-    play(options, Scenario::draw(&options), trace)
+    run_scenario(options, Scenario::draw(&options), trace)
 }
 
 /// Runs the given scenario. A panic in the core is reported as a violation like any other.
-pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
+pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Report {
     let topology = scenario.topology;
     let result = catch_unwind(AssertUnwindSafe(|| World::new(scenario, trace).run()));
     match result {
         Ok(finished) => {
-            let lost = finished.trace.finish().err();
-            let untraced = lost.map(|error| Violation::new("trace", 0, error.to_string()));
-            let violation = finished.violation.or(untraced);
+            let trace_error = finished.trace.finish().err();
+            let trace_violation =
+                trace_error.map(|error| Violation::new("trace", 0, error.to_string()));
+            let violation = finished.violation.or(trace_violation);
             Report {
                 options,
                 topology,
                 stats: finished.stats,
                 history: finished.history,
                 records: finished.records,
-                promoted: finished.promoted,
+                first_promoted: finished.promoted,
                 violation,
                 arrivals: finished.arrivals,
             }
@@ -70,7 +71,7 @@ pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
                 stats: Stats::default(),
                 history: History::default(),
                 records: Vec::new(),
-                promoted: None,
+                first_promoted: None,
                 violation,
                 arrivals: None,
             }
@@ -81,46 +82,46 @@ pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
 impl Report {
     /// Returns the line that describes the failure and contains the command to reproduce it, or
     /// `None` if the run passed.
-    pub fn line(&self) -> Option<String> {
+    pub fn failure_line(&self) -> Option<String> {
         let violation = self.violation.as_ref()?;
-        let planted = Plant::of(self.options.planted)
-            .map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
+        let plant_flag = InjectedBug::from_switches(self.options.injected_bugs)
+            .map_or_else(String::new, |bug| format!(" --plant {}", bug.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{planted}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}",
             seed = self.options.seed,
             topology = self.topology,
             check = violation.check,
             at = violation.at_ns / crate::sim::rng::MS,
-            commit = commit(),
+            commit = build_commit(),
             seconds = self.options.seconds,
             mode = self.options.mode.name(),
-            alters = flag("alters", self.options.alters),
-            members = flag("members", self.options.members),
-            backups = flag("backups", self.options.backups),
-            retires = flag("retires", self.options.retires),
-            caches = flag("caches", self.options.caches),
-            corruption = flag("corruption", self.options.corruption),
+            alters = format_flag("alters", self.options.alters),
+            members = format_flag("members", self.options.members),
+            backups = format_flag("backups", self.options.backups),
+            retires = format_flag("retires", self.options.retires),
+            caches = format_flag("caches", self.options.caches),
+            corruption = format_flag("corruption", self.options.corruption),
         ))
     }
 }
 
 /// Formats an option as a command-line flag. Returns an empty string if the option has its default
 /// value.
-fn flag(name: &str, whether: Alters) -> String {
-    match whether {
-        Alters::BySeed => String::new(),
-        Alters::Always | Alters::Never => format!(" --{name} {}", whether.name()),
+fn format_flag(name: &str, occurrence: Occurrence) -> String {
+    match occurrence {
+        Occurrence::BySeed => String::new(),
+        Occurrence::Always | Occurrence::Never => format!(" --{name} {}", occurrence.name()),
     }
 }
 
 /// Returns the commit that this binary was built from. It is taken from `KV_COMMIT` at build time,
 /// or else by running `git` in the source directory.
-pub fn commit() -> String {
+pub fn build_commit() -> String {
     if let Some(commit) = option_env!("KV_COMMIT").filter(|commit| !commit.is_empty()) {
         return commit.to_string();
     }
-    let asked = std::process::Command::new("git")
+    let git_output = std::process::Command::new("git")
         .args([
             "-C",
             env!("CARGO_MANIFEST_DIR"),
@@ -129,7 +130,7 @@ pub fn commit() -> String {
             "HEAD",
         ])
         .output();
-    let text = asked
+    let text = git_output
         .ok()
         .filter(|output| output.status.success())
         .and_then(|output| String::from_utf8(output.stdout).ok());

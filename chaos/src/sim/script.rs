@@ -3,34 +3,36 @@
 //! A script involves no randomness. In a scenario with a script, the nemesis injects no additional
 //! faults.
 
-use meridian_core::api::request::AlterAsk;
+use meridian_core::api::request::AlterRequest;
 
-use crate::sim::nemesis::Act;
+use crate::sim::nemesis::FaultAction;
 
 /// The scripted faults of a run, each with its time since the start.
-pub type Script = Vec<(u64, Stroke)>;
+pub type Script = Vec<(u64, ScriptedFault)>;
 
 /// One step of a script: a fault or an operator request.
 #[derive(Clone, Debug)]
-pub enum Stroke {
+pub enum ScriptedFault {
     /// A fault, of the same type that the nemesis generates.
-    Act(Act),
+    Fault(FaultAction),
     /// A fault on the node that leads the first shard at that time. The function builds the fault
     /// from the node's index and the given duration.
-    OnLeader(fn(usize, u64) -> Act, u64),
+    OnLeader(fn(usize, u64) -> FaultAction, u64),
     /// An operator request to alter the keyspace or promote a mirror.
-    Ask(AlterAsk),
+    Request(AlterRequest),
 }
 
 /// Returns the number of steps that request a policy change, and the number that request a
 /// promotion.
-pub fn alters(script: &Script) -> (u32, u32) {
+pub fn count_alters(script: &Script) -> (u32, u32) {
     let count = |promotes: bool| {
-        let asked = script.iter().filter(|(_, stroke)| match stroke {
-            Stroke::Ask(ask) => matches!(ask, AlterAsk::Promote { .. }) == promotes,
-            Stroke::Act(_) | Stroke::OnLeader(..) => false,
+        let requests = script.iter().filter(|(_, step)| match step {
+            ScriptedFault::Request(request) => {
+                matches!(request, AlterRequest::Promote { .. }) == promotes
+            }
+            ScriptedFault::Fault(_) | ScriptedFault::OnLeader(..) => false,
         });
-        u32::try_from(asked.count()).unwrap_or(u32::MAX)
+        u32::try_from(requests.count()).unwrap_or(u32::MAX)
     };
     (count(false), count(true))
 }

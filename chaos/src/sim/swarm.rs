@@ -20,7 +20,7 @@ use crate::sim::world::Stats;
 
 /// The stop conditions and the parallelism of a swarm.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct SwarmLimits {
     /// No new seed is started after this much wall-clock time.
     pub time: Option<Duration>,
     /// The maximum number of seeds to run.
@@ -28,12 +28,12 @@ pub struct Bounds {
     /// The number of concurrent runs.
     pub jobs: usize,
     /// If true, no new seed is started after a failure.
-    pub stop_at_failure: bool,
+    pub stop_on_failure: bool,
 }
 
 /// The combined results of all runs of a swarm.
 #[derive(Debug, Default)]
-pub struct Totals {
+pub struct SwarmTotals {
     /// The number of seeds run.
     pub seeds: u64,
     /// The number of seeds per topology.
@@ -42,28 +42,32 @@ pub struct Totals {
     pub stats: Stats,
     /// The CPU time spent on runs, summed over all threads. Wall-clock time is used if the system
     /// does not report CPU time.
-    pub busy: Duration,
+    pub cpu_time: Duration,
     /// The lowest throughput of any seed, in successful operations per simulated second of load,
     /// and that seed.
-    pub slowest_ops: Option<(u64, u64)>,
+    pub lowest_throughput: Option<(u64, u64)>,
     /// For each failed run, the line that reproduces it and the violation message.
     pub failures: Vec<(String, String)>,
 }
 
 /// Runs consecutive seeds starting at `first.seed`, and calls `progress` after each run.
-pub fn swarm(first: Options, bounds: Bounds, progress: &(dyn Fn(&Totals) + Sync)) -> Totals {
-    let begun = Instant::now();
+pub fn run_seeds(
+    first: Options,
+    limits: SwarmLimits,
+    progress: &(dyn Fn(&SwarmTotals) + Sync),
+) -> SwarmTotals {
+    let swarm_start = Instant::now();
     let next = AtomicU64::new(0);
     let stopped = AtomicBool::new(false);
-    let totals = Mutex::new(Totals::default());
+    let totals = Mutex::new(SwarmTotals::default());
     thread::scope(|scope| {
-        for _ in 0..bounds.jobs.max(1) {
+        for _ in 0..limits.jobs.max(1) {
             scope.spawn(|| {
-                while bounds.time.is_none_or(|time| begun.elapsed() < time)
+                while limits.time.is_none_or(|time| swarm_start.elapsed() < time)
                     && !stopped.load(Ordering::Relaxed)
                 {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    if bounds.seeds.is_some_and(|seeds| number >= seeds) {
+                    if limits.seeds.is_some_and(|seeds| number >= seeds) {
                         break;
                     }
                     let options = Options {
@@ -73,16 +77,16 @@ pub fn swarm(first: Options, bounds: Bounds, progress: &(dyn Fn(&Totals) + Sync)
                     let started = (Instant::now(), cpu_time());
                     let report = run(options, Trace::default());
                     let wall = started.0.elapsed();
-                    let took = cpu_time()
+                    let elapsed = cpu_time()
                         .zip(started.1)
                         .map_or(wall, |(now, then)| now.saturating_sub(then));
-                    if bounds.stop_at_failure && report.violation.is_some() {
+                    if limits.stop_on_failure && report.violation.is_some() {
                         stopped.store(true, Ordering::Relaxed);
                     }
                     let mut totals = totals
                         .lock()
                         .unwrap_or_else(std::sync::PoisonError::into_inner);
-                    totals.add(&report, took);
+                    totals.add(&report, elapsed);
                     progress(&totals);
                 }
             });
@@ -101,10 +105,10 @@ fn cpu_time() -> Option<Duration> {
     Some(Duration::from_nanos(nanos))
 }
 
-impl Totals {
-    fn add(&mut self, report: &Report, took: Duration) {
+impl SwarmTotals {
+    fn add(&mut self, report: &Report, elapsed: Duration) {
         self.seeds += 1;
-        self.busy += took;
+        self.cpu_time += elapsed;
         *self
             .topologies
             .entry(report.topology.to_string())
@@ -116,10 +120,10 @@ impl Totals {
             .checked_div(report.options.seconds)
             .unwrap_or(0);
         if report.violation.is_none() {
-            let slowest = self.slowest_ops.unwrap_or((u64::MAX, 0));
-            self.slowest_ops = Some(slowest.min((rate, report.options.seed)));
+            let slowest = self.lowest_throughput.unwrap_or((u64::MAX, 0));
+            self.lowest_throughput = Some(slowest.min((rate, report.options.seed)));
         }
-        if let (Some(line), Some(violation)) = (report.line(), &report.violation) {
+        if let (Some(line), Some(violation)) = (report.failure_line(), &report.violation) {
             self.failures.push((line, violation.message.clone()));
         }
     }
@@ -127,7 +131,7 @@ impl Totals {
     /// Returns the simulated seconds per second of CPU time.
     pub fn speed(&self) -> f64 {
         let simulated = Duration::from_nanos(self.stats.simulated_ns).as_secs_f64();
-        simulated / self.busy.as_secs_f64().max(1e-9)
+        simulated / self.cpu_time.as_secs_f64().max(1e-9)
     }
 }
 
@@ -140,21 +144,21 @@ impl Stats {
         self.fail += other.fail;
         self.info += other.info;
         self.batches_lost += other.batches_lost;
-        self.comparisons += other.comparisons;
+        self.anti_entropy_rounds += other.anti_entropy_rounds;
         self.snapshots += other.snapshots;
         self.values_damaged += other.values_damaged;
         self.damage_found += other.damage_found;
-        self.mirrored += other.mirrored;
+        self.mirror_reads += other.mirror_reads;
         self.generations += other.generations;
         self.leaders += other.leaders;
-        self.alters.begun += other.alters.begun;
-        self.alters.moved += other.alters.moved;
+        self.alters.started += other.alters.started;
+        self.alters.completed += other.alters.completed;
         self.alters.promoted += other.alters.promoted;
         self.alters.cancelled += other.alters.cancelled;
-        self.alters.given_up += other.alters.given_up;
-        self.backups.whole += other.backups.whole;
-        self.backups.full += other.backups.full;
-        self.backups.increments += other.backups.increments;
+        self.alters.sealing_timeouts += other.alters.sealing_timeouts;
+        self.backups.completed += other.backups.completed;
+        self.backups.full_reads += other.backups.full_reads;
+        self.backups.incremental_reads += other.backups.incremental_reads;
         self.backups.views_lost += other.backups.views_lost;
         self.backups.restored += other.backups.restored;
         self.simulated_ns += other.simulated_ns;
@@ -162,15 +166,15 @@ impl Stats {
         for (name, count) in &other.transactions {
             *self.transactions.entry(name).or_default() += count;
         }
-        for (level, (answered, not)) in &other.levels {
+        for (level, (ok, failed)) in &other.levels {
             let sum = self.levels.entry(level).or_default();
-            sum.0 += answered;
-            sum.1 += not;
+            sum.0 += ok;
+            sum.1 += failed;
         }
-        for (stage, (seen, died)) in &other.stages {
+        for (stage, (reached, crashed)) in &other.stages {
             let sum = self.stages.entry(*stage).or_default();
-            sum.0 += seen;
-            sum.1 += died;
+            sum.0 += reached;
+            sum.1 += crashed;
         }
         for (kind, count) in &other.faults {
             *self.faults.entry(*kind).or_default() += count;
@@ -189,7 +193,7 @@ impl Stats {
     /// unsuccessful ones in parentheses.
     fn levels_line(&self) -> String {
         let levels = self.levels.iter();
-        let levels = levels.map(|(name, (answered, not))| format!("{name}={answered}({not})"));
+        let levels = levels.map(|(name, (ok, failed))| format!("{name}={ok}({failed})"));
         format!("levels: {}", levels.collect::<Vec<_>>().join(" "))
     }
 
@@ -197,8 +201,8 @@ impl Stats {
     /// node was crashed there.
     fn stages_line(&self) -> String {
         let stages = Stage::ALL.iter().map(|stage| {
-            let (seen, died) = self.stages.get(stage).copied().unwrap_or_default();
-            format!("{stage:?}={seen}({died})")
+            let (reached, crashed) = self.stages.get(stage).copied().unwrap_or_default();
+            format!("{stage:?}={reached}({crashed})")
         });
         format!("stages: {}", stages.collect::<Vec<_>>().join(" "))
     }
@@ -207,7 +211,11 @@ impl Stats {
         let alters = &self.alters;
         format!(
             "replication mode changes: started={} completed={} completed-by-failover={} canceled={} switchover-timeouts={}",
-            alters.begun, alters.moved, alters.promoted, alters.cancelled, alters.given_up
+            alters.started,
+            alters.completed,
+            alters.promoted,
+            alters.cancelled,
+            alters.sealing_timeouts
         )
     }
 
@@ -215,12 +223,16 @@ impl Stats {
         let backups = &self.backups;
         format!(
             "backups: completed={} full-shard-copies={} incremental-shard-copies={} snapshots-lost-while-copying={} restored={}",
-            backups.whole, backups.full, backups.increments, backups.views_lost, backups.restored
+            backups.completed,
+            backups.full_reads,
+            backups.incremental_reads,
+            backups.views_lost,
+            backups.restored
         )
     }
 
     /// Formats the statistics as a few lines of text.
-    pub fn lines(&self) -> Vec<String> {
+    pub fn summary_lines(&self) -> Vec<String> {
         let seconds = self.simulated_ns / SEC;
         let per_second = self.ok.checked_div(seconds).unwrap_or(0);
         let faults = FaultKind::ALL
@@ -244,11 +256,11 @@ impl Stats {
                 self.events,
                 self.messages,
                 self.leaders,
-                self.comparisons,
+                self.anti_entropy_rounds,
                 self.snapshots,
                 self.values_damaged,
                 self.damage_found,
-                self.mirrored,
+                self.mirror_reads,
                 self.generations,
                 self.batches_lost,
                 self.settled_ns / crate::sim::rng::MS

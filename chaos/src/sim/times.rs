@@ -2,90 +2,95 @@
 //! of its peers, in the same way as the real server.
 
 use meridian_core::Now;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 use meridian_core::ids::NodeId;
-use meridian_core::time::clocks::{Agreed, Clocks};
-use meridian_core::time::reading::Telling;
-use meridian_core::time::stamps::Stamps;
+use meridian_core::time::clocks::{AgreedClock, ClusterClock};
+use meridian_core::time::reading::ClockReport;
+use meridian_core::time::stamps::OpIdClock;
 
 use crate::sim::clock::NodeClock;
 
 /// The message with clock readings that nodes send to each other once a second.
 #[derive(Clone, Copy, Debug)]
-pub struct Said {
-    clocks: Telling,
+pub struct ClockMessage {
+    report: ClockReport,
     stamp_ms: u64,
 }
 
 /// The clock state of one node: its hardware clocks, the cluster's agreed time, and the clock for
 /// op id timestamps.
 #[derive(Debug)]
-pub struct Times {
+pub struct SimClusterClock {
     node: NodeId,
-    nodes: usize,
-    machine: NodeClock,
-    clocks: Clocks,
-    agreed: Agreed,
-    stamps: Stamps,
-    planted: PlantedBugs,
+    node_count: usize,
+    hardware: NodeClock,
+    cluster: ClusterClock,
+    agreed: AgreedClock,
+    stamps: OpIdClock,
+    injected_bugs: InjectedBugs,
 }
 
-impl Times {
+impl SimClusterClock {
     /// Creates the clock of `node` in a cluster of `nodes` nodes. The node is not started yet.
-    pub fn new(node: NodeId, nodes: usize, machine: NodeClock, planted: PlantedBugs) -> Self {
+    pub fn new(
+        node: NodeId,
+        nodes: usize,
+        hardware: NodeClock,
+        injected_bugs: InjectedBugs,
+    ) -> Self {
         Self {
             node,
-            nodes,
-            machine,
-            clocks: Clocks::new(node, nodes),
-            agreed: Agreed::default(),
-            stamps: Stamps::default(),
-            planted,
+            node_count: nodes,
+            hardware,
+            cluster: ClusterClock::new(node, nodes),
+            agreed: AgreedClock::default(),
+            stamps: OpIdClock::default(),
+            injected_bugs,
         }
     }
 
     /// Sets the current members of the cluster.
-    pub fn follow(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+    pub fn set_members(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes: Vec<NodeId> = nodes.into_iter().collect();
-        self.nodes = nodes.len();
-        self.clocks.follow(nodes);
+        self.node_count = nodes.len();
+        self.cluster.set_nodes(nodes);
     }
 
     /// Simulates a reboot, which discards all readings received from peers.
     pub fn reboot(&mut self, virtual_ns: u64) {
-        self.machine.reboot(virtual_ns);
-        self.clocks = Clocks::new(self.node, self.nodes);
-        self.stamps = Stamps::default();
-        self.look(virtual_ns);
+        self.hardware.reboot(virtual_ns);
+        self.cluster = ClusterClock::new(self.node, self.node_count);
+        self.stamps = OpIdClock::default();
+        self.refresh(virtual_ns);
     }
 
     /// Moves the node's wall clock forward or backward by a random amount of up to `max_ms`. The
     /// node notices the change promptly.
-    pub fn jump(&mut self, virtual_ns: u64, most_ms: u64) {
-        self.machine.jump(most_ms);
-        self.look(virtual_ns);
+    pub fn jump(&mut self, virtual_ns: u64, max_ms: u64) {
+        self.hardware.jump(max_ms);
+        self.refresh(virtual_ns);
     }
 
     /// Moves the node's wall clock by exactly `by_ms`.
-    pub fn set_by(&mut self, virtual_ns: u64, by_ms: i64) {
-        self.machine.set_by(by_ms);
-        self.look(virtual_ns);
+    pub fn shift_by(&mut self, virtual_ns: u64, by_ms: i64) {
+        self.hardware.shift_by(by_ms);
+        self.refresh(virtual_ns);
     }
 
     /// Resets the node's wall clock to the true time.
-    pub fn mend(&mut self, virtual_ns: u64, passed_ms: u64) {
-        self.machine.mend(passed_ms);
-        self.look(virtual_ns);
+    pub fn correct(&mut self, virtual_ns: u64, skipped_ms: u64) {
+        self.hardware.correct(skipped_ms);
+        self.refresh(virtual_ns);
     }
 
     /// Advances the clocks by `ms` during which the entire cluster is idle.
     pub fn skip(&mut self, ms: u64) {
-        self.machine.skip(ms);
+        self.hardware.skip(ms);
     }
 
     /// Returns the time that is passed to a core at the given virtual time.
     pub fn now(&self, virtual_ns: u64) -> Now {
-        let mono_ns = self.machine.now(virtual_ns).mono_ns;
+        let mono_ns = self.hardware.now(virtual_ns).mono_ns;
         Now {
             mono_ns,
             wall_ms: self.agreed.wall_ms(mono_ns),
@@ -99,43 +104,43 @@ impl Times {
 
     /// Returns the timestamp for an op id that is generated now.
     pub fn stamp_ms(&self, virtual_ns: u64) -> u64 {
-        if self.planted.stamps_by_wall_clock.is_on() {
-            self.machine.now(virtual_ns).wall_ms
+        if self.injected_bugs.stamps_by_wall_clock.is_on() {
+            self.hardware.now(virtual_ns).wall_ms
         } else {
             self.stamps.issue_ms(self.now(virtual_ns))
         }
     }
 
     /// Records an op id timestamp that this node applied or that another node has seen.
-    pub fn saw_stamp(&mut self, virtual_ns: u64, stamp_ms: u64) {
-        let after = self.stamps.after(self.now(virtual_ns), stamp_ms);
-        self.stamps = after.unwrap_or(self.stamps);
+    pub fn observe_stamp(&mut self, virtual_ns: u64, stamp_ms: u64) {
+        let updated = self.stamps.advanced_to(self.now(virtual_ns), stamp_ms);
+        self.stamps = updated.unwrap_or(self.stamps);
     }
 
     /// Recomputes the agreed time from the current clock readings.
-    pub fn look(&mut self, virtual_ns: u64) {
-        self.agreed = self.clocks.agree(self.machine.now(virtual_ns));
+    pub fn refresh(&mut self, virtual_ns: u64) {
+        self.agreed = self.cluster.update(self.hardware.now(virtual_ns));
     }
 
     /// Builds the clock message that this node sends to its peers.
-    pub fn say(&mut self, virtual_ns: u64) -> Said {
-        let mut clocks = self.clocks.tell(self.machine.now(virtual_ns));
-        if self.planted.old_readings_count.is_on() {
+    pub fn build_message(&mut self, virtual_ns: u64) -> ClockMessage {
+        let mut report = self.cluster.report(self.hardware.now(virtual_ns));
+        if self.injected_bugs.keep_old_clock_samples.is_on() {
             // Pretend that the clock has always run steadily and was never adjusted.
-            (clocks.since_ms, clocks.was_set) = (1, false);
+            (report.since_ms, report.was_set) = (1, false);
         }
-        Said {
-            clocks,
+        ClockMessage {
+            report,
             stamp_ms: self.stamps.seen_ms(self.now(virtual_ns)),
         }
     }
 
     /// Handles a clock message from the node `from`.
-    pub fn hear(&mut self, virtual_ns: u64, from: NodeId, said: Said) {
-        self.saw_stamp(virtual_ns, said.stamp_ms);
+    pub fn receive(&mut self, virtual_ns: u64, from: NodeId, message: ClockMessage) {
+        self.observe_stamp(virtual_ns, message.stamp_ms);
         let mono_ns = self.now(virtual_ns).mono_ns;
-        if self.clocks.hear(mono_ns, from, said.clocks) {
-            self.look(virtual_ns);
+        if self.cluster.record_report(mono_ns, from, message.report) {
+            self.refresh(virtual_ns);
         }
     }
 }

@@ -15,27 +15,27 @@ use crate::sim::rng::{Hash64, MS};
 pub struct Trace {
     out: Option<Box<dyn Write + Send>>,
     failed: bool,
-    whole: bool,
+    full_messages: bool,
 }
 
 impl Trace {
     /// Creates a trace that is written to `out`. If `full_messages` is true, every message is
     /// written in full instead of as a hash.
-    pub fn to(out: Box<dyn Write + Send>, whole: bool) -> Self {
+    pub fn with_writer(out: Box<dyn Write + Send>, full_messages: bool) -> Self {
         Self {
             out: Some(out),
             failed: false,
-            whole,
+            full_messages,
         }
     }
 
     /// Returns whether tracing is enabled. Check this before formatting an event.
-    pub const fn on(&self) -> bool {
+    pub const fn is_enabled(&self) -> bool {
         self.out.is_some()
     }
 
     /// Writes one event as a line.
-    pub fn line(&mut self, now_ns: u64, event: fmt::Arguments<'_>) {
+    pub fn record(&mut self, now_ns: u64, event: fmt::Arguments<'_>) {
         if let Some(out) = &mut self.out {
             let written = writeln!(out, "{:>10}.{:06} {event}", now_ns / MS, now_ns % MS);
             self.failed |= written.is_err();
@@ -44,11 +44,11 @@ impl Trace {
 
     /// Formats a message as a short summary with a hash of its entire contents, or in full if
     /// `full_messages` is set.
-    pub fn show(&self, message: &PeerMessage) -> String {
-        if self.whole {
+    pub fn format_message(&self, message: &PeerMessage) -> String {
+        if self.full_messages {
             return format!("{message:?}");
         }
-        format!("{} #{:016x}", summary(message), hash_of(message))
+        format!("{} #{:016x}", summarize(message), debug_hash(message))
     }
 
     /// Flushes the trace. Returns an error if any line could not be written.
@@ -68,21 +68,23 @@ impl Trace {
 
 impl fmt::Debug for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Trace").field("on", &self.on()).finish()
+        f.debug_struct("Trace")
+            .field("on", &self.is_enabled())
+            .finish()
     }
 }
 
 /// Returns a hash of the value's entire `Debug` output.
-pub fn hash_of(value: &impl fmt::Debug) -> u64 {
+pub fn debug_hash(value: &impl fmt::Debug) -> u64 {
     let mut hash = Hash64::default();
     // Writing into a hash never fails.
     if write!(hash, "{value:?}").is_err() {
-        hash.number(1);
+        hash.write_u64(1);
     }
-    hash.value()
+    hash.finish()
 }
 
-fn summary(message: &PeerMessage) -> String {
+fn summarize(message: &PeerMessage) -> String {
     match message {
         PeerMessage::Raft { group, message } => format!(
             "raft {group} {:?} term={} index={} entries={} commit={} reject={}",
@@ -94,14 +96,14 @@ fn summary(message: &PeerMessage) -> String {
             message.reject
         ),
         PeerMessage::Forward { id, .. } => format!("forward {}", id.0),
-        PeerMessage::Forwarded { id, result } => {
+        PeerMessage::ForwardResponse { id, result } => {
             format!("forwarded {} ok={}", id.0, result.is_ok())
         }
         PeerMessage::Replication {
             shard,
             from,
             to,
-            passed,
+            forwarded: passed,
             body,
             ..
         } => {
@@ -112,20 +114,22 @@ fn summary(message: &PeerMessage) -> String {
                 from.zone,
                 to.keyspace,
                 to.zone,
-                replication(body)
+                summarize_replication(body)
             )
         }
-        PeerMessage::RaftSnapshot { group, body } => format!("snapshot {group} {}", snapshot(body)),
+        PeerMessage::RaftSnapshot { group, body } => {
+            format!("snapshot {group} {}", summarize_snapshot(body))
+        }
         PeerMessage::Admission(Admission::Hello { .. }) => "hello".to_string(),
-        PeerMessage::Admission(Admission::Known { .. }) => "known".to_string(),
-        PeerMessage::Detour(detour) => {
-            let (from, to) = (detour.from, detour.to);
-            format!("detour {from}->{to} {}", summary(&detour.message))
+        PeerMessage::Admission(Admission::HelloResponse { .. }) => "known".to_string(),
+        PeerMessage::Relayed(relayed) => {
+            let (from, to) = (relayed.from, relayed.to);
+            format!("detour {from}->{to} {}", summarize(&relayed.message))
         }
     }
 }
 
-fn replication(body: &Replication) -> String {
+fn summarize_replication(body: &Replication) -> String {
     match body {
         Replication::Subscribe {
             received, rewind, ..
@@ -138,28 +142,28 @@ fn replication(body: &Replication) -> String {
         } => {
             format!("effects {incarnation}:{first}+{}", effects.len())
         }
-        Replication::MustCompare => "must-compare".to_string(),
-        Replication::CompareOpen { session } => format!("compare-open {session}"),
-        Replication::CompareOpened { session, .. } => format!("compare-opened {session}"),
-        Replication::CompareHashes { session, .. } => format!("compare-hashes {session}"),
-        Replication::CompareRanges {
+        Replication::NeedsAntiEntropy => "must-compare".to_string(),
+        Replication::AntiEntropyOpen { session } => format!("compare-open {session}"),
+        Replication::AntiEntropyOpened { session, .. } => format!("compare-opened {session}"),
+        Replication::AntiEntropyHashes { session, .. } => format!("compare-hashes {session}"),
+        Replication::AntiEntropyRanges {
             session, ranges, ..
         } => format!("compare-ranges {session} {}", ranges.len()),
-        Replication::CompareFetch { session, .. } => format!("compare-fetch {session}"),
-        Replication::CompareStates {
+        Replication::AntiEntropyFetch { session, .. } => format!("compare-fetch {session}"),
+        Replication::AntiEntropyStates {
             session, states, ..
         } => format!("compare-states {session} {}", states.len()),
-        Replication::CompareRecall { session, .. } => format!("compare-recall {session}"),
-        Replication::CompareRecalled {
+        Replication::AntiEntropyFetchOpIds { session, .. } => format!("compare-recall {session}"),
+        Replication::AntiEntropyOpIds {
             session,
             operations,
             ..
         } => format!("compare-recalled {session} {}", operations.len()),
-        Replication::CompareLost { session } => format!("compare-lost {session}"),
+        Replication::AntiEntropyLost { session } => format!("compare-lost {session}"),
     }
 }
 
-fn snapshot(body: &RaftSnapshot) -> String {
+fn summarize_snapshot(body: &RaftSnapshot) -> String {
     match body {
         RaftSnapshot::Fetch { snapshot, .. } => format!("fetch {snapshot}"),
         RaftSnapshot::Page {

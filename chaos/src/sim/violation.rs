@@ -14,7 +14,7 @@ pub struct Violation {
 }
 
 /// The return type of every checker.
-pub type Checked = Result<(), Box<Violation>>;
+pub type CheckerResult = Result<(), Box<Violation>>;
 
 impl Violation {
     /// Creates a violation without details.
@@ -28,7 +28,7 @@ impl Violation {
     }
 
     /// Returns the violation with `details` appended.
-    pub fn with(mut self: Box<Self>, details: Vec<String>) -> Box<Self> {
+    pub fn with_details(mut self: Box<Self>, details: Vec<String>) -> Box<Self> {
         self.details.extend(details);
         self
     }

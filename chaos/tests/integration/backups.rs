@@ -7,43 +7,47 @@
 //! `kv-chaos swarm --backups always` runs hundreds.
 
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;
 
-fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
+fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 30,
         topology: Some(topology),
         mode,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Always,
-        retires: Alters::Never,
-        caches: Alters::Never,
-        corruption: Alters::Never,
-        planted,
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Always,
+        retires: Occurrence::Never,
+        caches: Occurrence::Never,
+        corruption: Occurrence::Never,
+        injected_bugs,
     };
     run(options, Trace::default())
 }
 
 /// Runs `seeds` and asserts that none violates a guarantee. Also asserts that the runs took
 /// incremental backups and restored them, so that the checks were not vacuous.
-fn expect_kept(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
+fn assert_guarantees_hold(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
     let (mut increments, mut restored) = (0, 0);
     let count = seeds.end - seeds.start;
     for seed in seeds {
-        let report = report(seed, mode, topology, PlantedBugs::default());
+        let report = run_seed(seed, mode, topology, InjectedBugs::default());
         let details = report.violation.as_ref();
-        let details = details.map(|found| found.details.join("\n"));
+        let details = details.map(|failure| failure.details.join("\n"));
         let details = details.unwrap_or_default();
-        assert!(report.violation.is_none(), "{:?}\n{details}", report.line());
-        increments += report.stats.backups.increments;
+        assert!(
+            report.violation.is_none(),
+            "{:?}\n{details}",
+            report.failure_line()
+        );
+        increments += report.stats.backups.incremental_reads;
         restored += report.stats.backups.restored;
     }
     assert_eq!(restored, count);
@@ -51,48 +55,52 @@ fn expect_kept(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
 }
 
 #[test]
-fn backups_of_an_async_keyspace_are_one_cut_and_restored_in_every_zone() {
-    expect_kept(4..7, Mode::Async, Topology::THREE_BY_ONE);
-    expect_kept(4..6, Mode::Async, Topology::THREE_BY_THREE);
+fn async_keyspace_backups_are_consistent_and_restore_in_every_zone() {
+    assert_guarantees_hold(4..7, Mode::Async, Topology::THREE_BY_ONE);
+    assert_guarantees_hold(4..6, Mode::Async, Topology::THREE_BY_THREE);
 }
 
 #[test]
-fn backups_of_a_sync_keyspace_are_one_cut_and_restored_in_every_zone() {
-    expect_kept(11..14, Mode::Sync, Topology::THREE_BY_ONE);
+fn sync_keyspace_backups_are_consistent_and_restore_in_every_zone() {
+    assert_guarantees_hold(11..14, Mode::Sync, Topology::THREE_BY_ONE);
 }
 
 #[test]
-fn backups_of_a_snapshot_keyspace_are_one_cut_and_restored_in_every_zone() {
-    expect_kept(21..24, Mode::Snapshot, Topology::THREE_BY_ONE);
+fn snapshot_keyspace_backups_are_consistent_and_restore_in_every_zone() {
+    assert_guarantees_hold(21..24, Mode::Snapshot, Topology::THREE_BY_ONE);
 }
 
 /// Returns the report of the first seed in which `injected_bugs` causes a violation.
-fn first_found(planted: PlantedBugs) -> Option<Report> {
+fn first_failure(injected_bugs: InjectedBugs) -> Option<Report> {
     (1..=SEEDS_MAX)
-        .map(|seed| report(seed, Mode::Async, Topology::THREE_BY_ONE, planted))
+        .map(|seed| run_seed(seed, Mode::Async, Topology::THREE_BY_ONE, injected_bugs))
         .find(|report| report.violation.is_some())
 }
 
 #[test]
-fn an_increment_that_forgets_deletions_is_found() {
-    let found = first_found(PlantedBugs {
-        forget_gone_keys: BugSwitch::ON,
-        ..PlantedBugs::default()
+fn incremental_backup_that_omits_deletions_is_detected() {
+    let failure = first_failure(InjectedBugs {
+        skip_deletion_log: BugSwitch::ON,
+        ..InjectedBugs::default()
     });
-    let line = found.as_ref().and_then(Report::line).unwrap_or_default();
+    let line = failure
+        .as_ref()
+        .and_then(Report::failure_line)
+        .unwrap_or_default();
     assert!(line.contains("check=backups"), "not found: {line:?}");
 }
 
 #[test]
-fn a_node_that_forgets_whose_rights_were_taken_away_is_found() {
-    let found = first_found(PlantedBugs {
+fn node_that_forgets_revoked_permissions_is_detected() {
+    let failure = first_failure(InjectedBugs {
         forget_users: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     });
-    let message = found
-        .and_then(|found| found.violation)
-        .map(|found| found.message);
+    let message = failure
+        .and_then(|failure| failure.violation)
+        .map(|failure| failure.message);
     let message = message.unwrap_or_default();
-    let says_so = message.contains("of the user list") || message.contains("change to user user-");
-    assert!(says_so, "{message:?}");
+    let mentions_users =
+        message.contains("of the user list") || message.contains("change to user user-");
+    assert!(mentions_users, "{message:?}");
 }

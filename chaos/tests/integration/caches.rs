@@ -6,50 +6,54 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --caches always` runs hundreds.
 
-use meridian_chaos::sim::plant::Plant;
+use meridian_chaos::sim::plant::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options};
+use meridian_chaos::sim::scenario::{Occurrence, Options};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 
 /// The seeds to try until the injected bug is detected. One seed in 10 to 20 detects it, including
 /// the first seed of this range.
 const SEEDS: std::ops::Range<u64> = 19..80;
 
-fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {
+fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 20,
         topology: None,
         mode,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Never,
-        retires: Alters::Never,
-        caches: Alters::Always,
-        corruption: Alters::Never,
-        planted,
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Never,
+        retires: Occurrence::Never,
+        caches: Occurrence::Always,
+        corruption: Occurrence::Never,
+        injected_bugs,
     };
     run(options, Trace::default())
 }
 
 #[test]
-fn caches_are_told_of_every_change_in_each_mode() {
+fn caches_are_invalidated_for_every_change_in_each_mode() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
-        let mut touched = 0;
+        let mut invalidated = 0;
         for seed in 1..=3 {
-            let report = report(seed, mode, PlantedBugs::default());
-            assert!(report.violation.is_none(), "{:?}", report.line());
-            touched += report.stats.keys_touched;
+            let report = run_seed(seed, mode, InjectedBugs::default());
+            assert!(report.violation.is_none(), "{:?}", report.failure_line());
+            invalidated += report.stats.keys_invalidated;
         }
-        assert!(touched > 20, "{mode:?}: {touched} keys have changed");
+        assert!(
+            invalidated > 20,
+            "{mode:?}: {invalidated} keys have changed"
+        );
     }
 }
 
 #[test]
-fn keys_that_change_in_silence_are_found() {
-    let mut reports = SEEDS.map(|seed| report(seed, Mode::Async, Plant::CompareInSilence.bugs()));
-    let found = reports.find_map(|report| report.violation).unwrap();
-    assert_eq!(found.check, "caches", "{}", found.message);
+fn change_without_an_invalidation_is_detected() {
+    let mut reports =
+        SEEDS.map(|seed| run_seed(seed, Mode::Async, InjectedBug::CompareInSilence.switches()));
+    let violation = reports.find_map(|report| report.violation).unwrap();
+    assert_eq!(violation.check, "caches", "{}", violation.message);
 }

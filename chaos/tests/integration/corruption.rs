@@ -3,57 +3,63 @@
 //! They check that all guarantees hold, and that the checkers detect a replica that stores the
 //! stand-in (the placeholder for a damaged value) as if it were the value.
 
-use meridian_chaos::sim::plant::Plant;
+use meridian_chaos::sim::plant::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 
-fn report(seed: u64, mode: Mode, corruption: Alters, planted: PlantedBugs) -> Report {
+fn run_seed(seed: u64, mode: Mode, corruption: Occurrence, injected_bugs: InjectedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),
         mode,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Never,
-        retires: Alters::Never,
-        caches: Alters::Never,
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Never,
+        retires: Occurrence::Never,
+        caches: Occurrence::Never,
         corruption,
-        planted,
+        injected_bugs,
     };
     run(options, Trace::default())
 }
 
 #[test]
 fn guarantees_hold_with_damaged_values_in_each_mode() {
-    let mut found = 0;
+    let mut detected = 0;
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut damaged = 0;
         for seed in 1..=2 {
-            let report = report(seed, mode, Alters::Always, PlantedBugs::default());
-            assert!(report.violation.is_none(), "{:?}", report.line());
+            let report = run_seed(seed, mode, Occurrence::Always, InjectedBugs::default());
+            assert!(report.violation.is_none(), "{:?}", report.failure_line());
             damaged += report.stats.values_damaged;
-            found += report.stats.damage_found;
+            detected += report.stats.damage_found;
         }
         assert!(damaged > 0, "{mode:?}: no value was damaged");
     }
-    assert!(found > 0, "no node read a damaged value");
+    assert!(detected > 0, "no node read a damaged value");
 }
 
 #[test]
-fn a_stand_in_that_is_stored_as_a_value_is_found() {
-    let planted = Plant::StoreStandIns.bugs();
-    let mut reports = (1..40).map(|seed| report(seed, Mode::Async, Alters::Always, planted));
-    let found = reports.find_map(|report| report.violation).unwrap();
-    assert_eq!(found.check, "apply", "{}", found.message);
+fn stand_in_stored_as_a_value_is_detected() {
+    let injected_bugs = InjectedBug::StoreStandIns.switches();
+    let mut reports =
+        (1..40).map(|seed| run_seed(seed, Mode::Async, Occurrence::Always, injected_bugs));
+    let violation = reports.find_map(|report| report.violation).unwrap();
+    assert_eq!(violation.check, "apply", "{}", violation.message);
 }
 
 #[test]
 fn nothing_is_damaged_when_corruption_is_off() {
-    let report = report(1, Mode::Async, Alters::Never, Plant::StoreStandIns.bugs());
-    assert!(report.violation.is_none(), "{:?}", report.line());
+    let report = run_seed(
+        1,
+        Mode::Async,
+        Occurrence::Never,
+        InjectedBug::StoreStandIns.switches(),
+    );
+    assert!(report.violation.is_none(), "{:?}", report.failure_line());
     assert_eq!(report.stats.values_damaged, 0);
 }

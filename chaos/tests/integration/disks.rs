@@ -5,25 +5,25 @@
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::rng::MS;
-use meridian_chaos::sim::run::play;
-use meridian_chaos::sim::scenario::{Alters, Options, Scenario, Topology};
+use meridian_chaos::sim::run::run_scenario;
+use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
-fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
+fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Options {
     Options {
         seed,
         seconds: 30,
         topology: Some(Topology::THREE_BY_THREE),
         mode,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Never,
-        retires: Alters::Never,
-        caches: Alters::Never,
-        corruption: Alters::Never,
-        planted,
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Never,
+        retires: Occurrence::Never,
+        caches: Occurrence::Never,
+        corruption: Occurrence::Never,
+        injected_bugs,
     }
 }
 
@@ -31,22 +31,22 @@ fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
 fn scenarios(
     count: usize,
     mode: Mode,
-    planted: PlantedBugs,
+    injected_bugs: InjectedBugs,
 ) -> impl Iterator<Item = (Options, Scenario)> {
-    let all = (1..).map(move |seed| options(seed, mode, planted));
-    let drawn = all.map(|options| (options, Scenario::draw(&options)));
-    drawn
-        .filter(|(_, scenario)| scenario.disk_looks_ns.is_some())
+    let all = (1..).map(move |seed| options(seed, mode, injected_bugs));
+    let generated = all.map(|options| (options, Scenario::draw(&options)));
+    generated
+        .filter(|(_, scenario)| scenario.disk_poll_ns.is_some())
         .take(count)
 }
 
 #[test]
-fn disks_that_are_replaced_one_after_the_other_take_nothing_with_them() {
+fn rolling_disk_replacement_loses_no_data() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut replaced = 0;
-        for (options, scenario) in scenarios(3, mode, PlantedBugs::default()) {
-            let report = play(options, scenario, Trace::default());
-            assert_eq!(report.line(), None);
+        for (options, scenario) in scenarios(3, mode, InjectedBugs::default()) {
+            let report = run_scenario(options, scenario, Trace::default());
+            assert_eq!(report.failure_line(), None);
             replaced += report.stats.faults.get(&FaultKind::Wipe).unwrap_or(&0);
         }
         assert!(replaced >= 3, "{mode:?}: {replaced} disks");
@@ -54,16 +54,16 @@ fn disks_that_are_replaced_one_after_the_other_take_nothing_with_them() {
 }
 
 #[test]
-fn copies_that_are_only_planned_and_said_to_be_there_are_found() {
-    let planted = PlantedBugs {
-        copies_by_plan: BugSwitch::ON,
-        ..PlantedBugs::default()
+fn planned_replicas_reported_as_complete_are_detected() {
+    let injected_bugs = InjectedBugs {
+        report_planned_replicas: BugSwitch::ON,
+        ..InjectedBugs::default()
     };
-    let mut found = scenarios(10, Mode::Async, planted).map(|(options, mut scenario)| {
+    let mut reports = scenarios(10, Mode::Async, injected_bugs).map(|(options, mut scenario)| {
         // The simulated operator checks almost immediately, before the lost replicas have been
         // rebuilt.
-        scenario.disk_looks_ns = Some(5 * MS);
-        play(options, scenario, Trace::default())
+        scenario.disk_poll_ns = Some(5 * MS);
+        run_scenario(options, scenario, Trace::default())
     });
-    assert!(found.any(|report| report.violation.is_some()));
+    assert!(reports.any(|report| report.violation.is_some()));
 }

@@ -7,11 +7,11 @@
 use std::ops::Range;
 
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
-const NO_BUGS: PlantedBugs = PlantedBugs {
+const NO_BUGS: InjectedBugs = InjectedBugs {
     lose_sibling_in_merge: BugSwitch::OFF,
     reply_before_durable: BugSwitch::OFF,
     forget_op_ids_at_restart: BugSwitch::OFF,
@@ -20,7 +20,7 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     forget_locks_at_restart: BugSwitch::OFF,
     read_through_prepared: BugSwitch::OFF,
     session_ignores_a_shard: BugSwitch::OFF,
-    age_ignores_a_zone: BugSwitch::OFF,
+    staleness_ignores_a_zone: BugSwitch::OFF,
     commit_in_one_zone: BugSwitch::OFF,
     mirror_swap_early: BugSwitch::OFF,
     deposed_home_serves: BugSwitch::OFF,
@@ -28,36 +28,36 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     unseal_in_round: BugSwitch::OFF,
     ready_before_handover: BugSwitch::OFF,
     adopt_stale_round: BugSwitch::OFF,
-    rise_without_all: BugSwitch::OFF,
-    alike_by_length: BugSwitch::OFF,
+    raise_level_early: BugSwitch::OFF,
+    dedup_by_length: BugSwitch::OFF,
     stamps_by_wall_clock: BugSwitch::OFF,
-    old_readings_count: BugSwitch::OFF,
-    erase_before_left: BugSwitch::OFF,
+    keep_old_clock_samples: BugSwitch::OFF,
+    erase_before_removal: BugSwitch::OFF,
     reuse_replica_ids: BugSwitch::OFF,
     count_learners: BugSwitch::OFF,
     mirror_moves_empty: BugSwitch::OFF,
-    found_anew_early: BugSwitch::OFF,
-    join_drops_parts: BugSwitch::OFF,
-    deletes_unseen: BugSwitch::OFF,
-    compare_in_silence: BugSwitch::OFF,
-    heed_retired: BugSwitch::OFF,
-    retire_without_comparing: BugSwitch::OFF,
-    copies_by_plan: BugSwitch::OFF,
-    no_detours: BugSwitch::OFF,
+    recreate_group_early: BugSwitch::OFF,
+    anti_entropy_drops_subkeys: BugSwitch::OFF,
+    delete_concurrent_fields: BugSwitch::OFF,
+    anti_entropy_skips_invalidation: BugSwitch::OFF,
+    accept_retired_zone: BugSwitch::OFF,
+    retire_skips_anti_entropy: BugSwitch::OFF,
+    report_planned_replicas: BugSwitch::OFF,
+    no_relays: BugSwitch::OFF,
     old_disk_serves: BugSwitch::OFF,
-    forget_gone_keys: BugSwitch::OFF,
+    skip_deletion_log: BugSwitch::OFF,
     forget_users: BugSwitch::OFF,
     forget_expired_early: BugSwitch::OFF,
-    counts_by_maximum: BugSwitch::OFF,
+    counters_use_maximum: BugSwitch::OFF,
     recount_retries: BugSwitch::OFF,
     resets_forget: BugSwitch::OFF,
-    ended_lives_on: BugSwitch::OFF,
-    losers_by_age: BugSwitch::OFF,
-    lend_forgotten: BugSwitch::OFF,
-    redo_forgotten: BugSwitch::OFF,
-    ends_stay_here: BugSwitch::OFF,
+    writes_see_expired: BugSwitch::OFF,
+    retain_losers_by_write_time: BugSwitch::OFF,
+    regrant_lost_leases: BugSwitch::OFF,
+    reapply_lost_ops: BugSwitch::OFF,
+    counter_ttl_stays_local: BugSwitch::OFF,
     record_before_value: BugSwitch::OFF,
-    collect_what_is_named: BugSwitch::OFF,
+    collect_referenced_values: BugSwitch::OFF,
     store_stand_ins: BugSwitch::OFF,
 };
 
@@ -65,20 +65,20 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
 /// if a node crashes at the right stage of a transaction.
 const TRANSACTION_SECONDS: u64 = 60;
 
-fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) -> Report {
+fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
     run(
         Options {
             seed,
             seconds,
             topology: Some(topology),
             mode: meridian_core::catalog::Mode::Async,
-            alters: Alters::Never,
-            members: Alters::Never,
-            backups: Alters::Never,
-            retires: Alters::Never,
-            caches: Alters::Never,
-            corruption: Alters::Never,
-            planted,
+            alters: Occurrence::Never,
+            members: Occurrence::Never,
+            backups: Occurrence::Never,
+            retires: Occurrence::Never,
+            caches: Occurrence::Never,
+            corruption: Occurrence::Never,
+            injected_bugs,
         },
         Trace::default(),
     )
@@ -89,7 +89,7 @@ const OPERATIONS_MIN: u64 = 400;
 
 /// Runs a seed, expects no violation, and returns the number of completed operations.
 fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u64 {
-    let report = report_of(seed, seconds, topology, NO_BUGS);
+    let report = run_seed(seed, seconds, topology, NO_BUGS);
     let details = report
         .violation
         .as_ref()
@@ -97,7 +97,7 @@ fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u
     assert!(
         report.violation.is_none(),
         "{:?}\n{}",
-        report.line(),
+        report.failure_line(),
         details.unwrap_or_default()
     );
     let committed = report.stats.transactions.get("ok").copied();
@@ -108,7 +108,7 @@ fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u
 ///
 /// In one seed out of six, the faults keep a single-zone cluster down for most of the 20 s run.
 /// Such a seed is run again for 60 s.
-fn expect_kept(seeds: Range<u64>, topology: Topology) {
+fn assert_guarantees_hold(seeds: Range<u64>, topology: Topology) {
     let mut total = 0;
     for seed in seeds.clone() {
         let mut completed = completed_without_violation(seed, 20, topology);
@@ -130,17 +130,20 @@ fn expect_kept(seeds: Range<u64>, topology: Topology) {
 const SEEDS_MAX: u64 = 60;
 
 /// Asserts that one of the first `SEEDS_MAX` seeds detects `injected_bugs` in a 20 s run.
-fn expect_found(topology: Topology, planted: PlantedBugs) {
-    expect_found_in(20, topology, planted);
+fn assert_detected(topology: Topology, injected_bugs: InjectedBugs) {
+    assert_detected_in(20, topology, injected_bugs);
 }
 
 /// Asserts that one of the first `SEEDS_MAX` seeds detects `injected_bugs` in a run of `seconds`
 /// seconds.
-fn expect_found_in(seconds: u64, topology: Topology, planted: PlantedBugs) {
-    let found = (1..=SEEDS_MAX)
-        .map(|seed| report_of(seed, seconds, topology, planted))
+fn assert_detected_in(seconds: u64, topology: Topology, injected_bugs: InjectedBugs) {
+    let failure = (1..=SEEDS_MAX)
+        .map(|seed| run_seed(seed, seconds, topology, injected_bugs))
         .find(|report| report.violation.is_some());
-    let line = found.as_ref().and_then(Report::line).unwrap_or_default();
+    let line = failure
+        .as_ref()
+        .and_then(Report::failure_line)
+        .unwrap_or_default();
     assert!(
         line.starts_with("FAIL seed=") && line.contains("reproduce: kv-chaos sim --seed"),
         "not found: {line:?}"
@@ -148,42 +151,42 @@ fn expect_found_in(seconds: u64, topology: Topology, planted: PlantedBugs) {
 }
 
 #[test]
-fn zones_of_one_node_keep_every_promise_through_faults() {
-    expect_kept(101..104, Topology::THREE_BY_ONE);
+fn guarantees_hold_under_faults_with_single_node_zones() {
+    assert_guarantees_hold(101..104, Topology::THREE_BY_ONE);
 }
 
 #[test]
-fn zones_of_three_nodes_keep_every_promise_through_faults() {
-    expect_kept(201..203, Topology::THREE_BY_THREE);
+fn guarantees_hold_under_faults_with_three_node_zones() {
+    assert_guarantees_hold(201..203, Topology::THREE_BY_THREE);
 }
 
 #[test]
-fn one_zone_keeps_every_promise_through_faults() {
-    expect_kept(306..309, Topology::ONE_BY_THREE);
+fn guarantees_hold_under_faults_in_a_single_zone() {
+    assert_guarantees_hold(306..309, Topology::ONE_BY_THREE);
 }
 
 /// A tombstone was garbage-collected in all zones. The context of a later write then covers the
 /// versions that the delete had replaced, because their dots are folded into its version vector.
 /// This is not a violation.
 #[test]
-fn a_context_folded_over_a_dropped_delete_is_no_fault() {
-    let report = report_of(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
-    assert_eq!(report.line(), None);
+fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
+    let report = run_seed(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
+    assert_eq!(report.failure_line(), None);
 }
 
 /// After a tombstone was garbage-collected in all zones, a bounded read returns a version that was
 /// written after the delete but has a smaller context. This is not a stale read.
 #[test]
-fn a_version_that_came_after_a_dropped_delete_is_not_stale() {
-    let report = report_of(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
-    assert_eq!(report.line(), None);
+fn version_written_after_a_collected_tombstone_is_not_stale() {
+    let report = run_seed(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
+    assert_eq!(report.failure_line(), None);
 }
 
 #[test]
-fn a_sibling_lost_in_a_merge_is_found() {
-    expect_found(
+fn sibling_lost_in_a_merge_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             lose_sibling_in_merge: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -191,43 +194,43 @@ fn a_sibling_lost_in_a_merge_is_found() {
 }
 
 #[test]
-fn a_join_that_drops_a_part_is_found() {
-    expect_found(
+fn anti_entropy_that_drops_a_subkey_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            join_drops_parts: BugSwitch::ON,
+        InjectedBugs {
+            anti_entropy_drops_subkeys: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn a_delete_of_a_field_that_takes_what_it_had_not_seen_is_found() {
-    expect_found(
+fn field_delete_that_removes_concurrent_writes_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            deletes_unseen: BugSwitch::ON,
+        InjectedBugs {
+            delete_concurrent_fields: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn a_sum_that_is_a_maximum_is_found() {
-    expect_found(
+fn counter_that_uses_the_maximum_instead_of_the_sum_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            counts_by_maximum: BugSwitch::ON,
+        InjectedBugs {
+            counters_use_maximum: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn an_add_that_counts_twice_when_it_is_sent_again_is_found() {
-    expect_found(
+fn retried_increment_that_is_applied_twice_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             recount_retries: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -235,32 +238,32 @@ fn an_add_that_counts_twice_when_it_is_sent_again_is_found() {
 }
 
 #[test]
-fn a_lock_given_to_two_after_a_disk_was_lost_is_found() {
-    expect_found(
+fn lock_granted_to_two_holders_after_a_disk_loss_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            lend_forgotten: BugSwitch::ON,
+        InjectedBugs {
+            regrant_lost_leases: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn an_operation_done_again_after_a_disk_was_lost_is_found() {
-    expect_found(
+fn operation_applied_again_after_a_disk_loss_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            redo_forgotten: BugSwitch::ON,
+        InjectedBugs {
+            reapply_lost_ops: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn a_reset_that_does_not_remember_what_it_saw_is_found() {
-    expect_found(
+fn counter_reset_that_forgets_the_observed_increments_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             resets_forget: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -268,32 +271,32 @@ fn a_reset_that_does_not_remember_what_it_saw_is_found() {
 }
 
 #[test]
-fn a_write_that_finds_what_is_over_is_found() {
-    expect_found(
+fn write_that_sees_an_expired_value_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            ended_lives_on: BugSwitch::ON,
+        InjectedBugs {
+            writes_see_expired: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn different_siblings_taken_for_alike_are_found() {
-    expect_found(
+fn different_siblings_treated_as_equal_are_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            alike_by_length: BugSwitch::ON,
+        InjectedBugs {
+            dedup_by_length: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn an_acknowledgement_before_durability_is_found() {
-    expect_found(
+fn acknowledgement_before_durability_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             reply_before_durable: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -301,10 +304,10 @@ fn an_acknowledgement_before_durability_is_found() {
 }
 
 #[test]
-fn op_ids_forgotten_at_a_restart_are_found() {
-    expect_found(
+fn op_ids_lost_in_a_restart_are_detected() {
+    assert_detected(
         Topology::ONE_BY_THREE,
-        PlantedBugs {
+        InjectedBugs {
             forget_op_ids_at_restart: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -312,10 +315,10 @@ fn op_ids_forgotten_at_a_restart_are_found() {
 }
 
 #[test]
-fn stamps_by_a_wall_clock_are_found() {
-    expect_found(
+fn op_ids_stamped_by_the_wall_clock_are_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             stamps_by_wall_clock: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -324,23 +327,23 @@ fn stamps_by_a_wall_clock_are_found() {
 
 /// The injected bug makes versions expire early, although at most one clock is wrong at any time.
 #[test]
-fn readings_of_clocks_that_count_after_they_were_set_are_found() {
-    expect_found_in(
+fn use_of_clock_samples_from_before_a_clock_jump_is_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            old_readings_count: BugSwitch::ON,
+        InjectedBugs {
+            keep_old_clock_samples: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn a_range_that_is_not_compared_is_found() {
-    expect_found_in(
+fn skipped_range_validation_is_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::ONE_BY_THREE,
-        PlantedBugs {
+        InjectedBugs {
             skip_range_validation: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -348,11 +351,11 @@ fn a_range_that_is_not_compared_is_found() {
 }
 
 #[test]
-fn a_decision_that_is_told_before_it_is_durable_is_found() {
-    expect_found_in(
+fn transaction_decision_sent_before_it_is_durable_is_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             decide_before_durable: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -360,11 +363,11 @@ fn a_decision_that_is_told_before_it_is_durable_is_found() {
 }
 
 #[test]
-fn locks_forgotten_at_a_restart_are_found() {
-    expect_found_in(
+fn transaction_locks_lost_in_a_restart_are_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             forget_locks_at_restart: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -372,11 +375,11 @@ fn locks_forgotten_at_a_restart_are_found() {
 }
 
 #[test]
-fn a_reader_that_takes_no_notice_of_a_prepared_key_is_found() {
-    expect_found_in(
+fn read_that_ignores_a_prepared_transaction_is_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::ONE_BY_THREE,
-        PlantedBugs {
+        InjectedBugs {
             read_through_prepared: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -384,10 +387,10 @@ fn a_reader_that_takes_no_notice_of_a_prepared_key_is_found() {
 }
 
 #[test]
-fn a_session_that_does_not_heed_its_token_in_one_shard_is_found() {
-    expect_found(
+fn session_token_ignored_in_one_shard_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
+        InjectedBugs {
             session_ignores_a_shard: BugSwitch::ON,
             ..NO_BUGS
         },
@@ -395,23 +398,23 @@ fn a_session_that_does_not_heed_its_token_in_one_shard_is_found() {
 }
 
 #[test]
-fn an_age_that_does_not_count_a_zone_is_found() {
-    expect_found_in(
+fn staleness_that_ignores_a_zone_is_detected() {
+    assert_detected_in(
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            age_ignores_a_zone: BugSwitch::ON,
+        InjectedBugs {
+            staleness_ignores_a_zone: BugSwitch::ON,
             ..NO_BUGS
         },
     );
 }
 
 #[test]
-fn a_cluster_that_rises_to_a_level_which_not_every_node_knows_is_found() {
-    expect_found(
+fn feature_level_raised_before_all_nodes_support_it_is_detected() {
+    assert_detected(
         Topology::THREE_BY_ONE,
-        PlantedBugs {
-            rise_without_all: BugSwitch::ON,
+        InjectedBugs {
+            raise_level_early: BugSwitch::ON,
             ..NO_BUGS
         },
     );

@@ -7,66 +7,69 @@
 //! `kv-chaos swarm --retires always` runs hundreds.
 
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;
 
-fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 20,
         topology: Some(topology),
         mode: Mode::Async,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Never,
-        retires: Alters::Always,
-        caches: Alters::Never,
-        corruption: Alters::Never,
-        planted,
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Never,
+        retires: Occurrence::Always,
+        caches: Occurrence::Never,
+        corruption: Occurrence::Never,
+        injected_bugs,
     };
     run(options, Trace::default())
 }
 
 /// Asserts that one of the `SEEDS_MAX` seeds starting at `first_seed` detects `injected_bugs`.
-fn expect_found(planted: PlantedBugs, from: u64) {
-    let mut seeds = (from..).take(SEEDS_MAX);
-    let is_found = |seed| {
-        let report = report(seed, Topology::THREE_BY_ONE, planted);
+fn assert_bug_detected(injected_bugs: InjectedBugs, first_seed: u64) {
+    let mut seeds = (first_seed..).take(SEEDS_MAX);
+    let detects_bug = |seed| {
+        let report = run_seed(seed, Topology::THREE_BY_ONE, injected_bugs);
         report.violation.is_some()
     };
-    assert!(seeds.any(is_found), "{SEEDS_MAX} seeds did not find it");
+    assert!(seeds.any(detects_bug), "{SEEDS_MAX} seeds did not find it");
 }
 
 #[test]
-fn the_others_go_on_and_end_up_with_the_same() {
+fn remaining_zones_keep_serving_and_converge() {
     for (seed, topology) in [
         (1, Topology::THREE_BY_ONE),
         (2, Topology::THREE_BY_ONE),
         (3, Topology::THREE_BY_THREE),
     ] {
-        assert_eq!(report(seed, topology, PlantedBugs::default()).line(), None);
+        assert_eq!(
+            run_seed(seed, topology, InjectedBugs::default()).failure_line(),
+            None
+        );
     }
 }
 
 #[test]
-fn late_writes_that_are_taken_are_found() {
-    let planted = PlantedBugs {
-        heed_retired: BugSwitch::ON,
-        ..PlantedBugs::default()
+fn accepting_late_writes_from_a_retired_zone_is_detected() {
+    let injected_bugs = InjectedBugs {
+        accept_retired_zone: BugSwitch::ON,
+        ..InjectedBugs::default()
     };
-    expect_found(planted, 4);
+    assert_bug_detected(injected_bugs, 4);
 }
 
 #[test]
-fn zones_that_do_not_compare_are_found() {
-    let planted = PlantedBugs {
-        retire_without_comparing: BugSwitch::ON,
-        ..PlantedBugs::default()
+fn retirement_without_anti_entropy_is_detected() {
+    let injected_bugs = InjectedBugs {
+        retire_skips_anti_entropy: BugSwitch::ON,
+        ..InjectedBugs::default()
     };
-    expect_found(planted, 4);
+    assert_bug_detected(injected_bugs, 4);
 }

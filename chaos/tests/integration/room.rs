@@ -2,30 +2,30 @@
 //! nodes has no free disk space.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::scenario::{Alters, Options, Scenario, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
 use meridian_chaos::sim::trace::Trace;
-use meridian_chaos::sim::world::{Finished, World};
+use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 
 /// Runs a scenario in which the only fault is that disks fill up temporarily.
-fn run(seed: u64, topology: Topology, mode: Mode) -> Finished {
+fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
     let mut scenario = Scenario::draw(&Options {
         seed,
         seconds: 40,
         topology: Some(topology),
         mode,
-        alters: Alters::Never,
-        members: Alters::Never,
-        backups: Alters::Never,
-        retires: Alters::Never,
-        caches: Alters::Never,
-        corruption: Alters::Never,
-        planted: PlantedBugs::default(),
+        alters: Occurrence::Never,
+        members: Occurrence::Never,
+        backups: Occurrence::Never,
+        retires: Occurrence::Never,
+        caches: Occurrence::Never,
+        corruption: Occurrence::Never,
+        injected_bugs: InjectedBugs::default(),
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
-    scenario.faults.weigh(FaultKind::FillDisk, 1);
-    scenario.faults.stage_crash = 0.0;
+    scenario.faults.set_weight(FaultKind::FillDisk, 1);
+    scenario.faults.stage_crash_rate = 0.0;
     scenario.network.loss = 0.0;
     let finished = World::new(scenario, Trace::default()).run();
     let stats = &finished.stats;
@@ -38,23 +38,23 @@ fn run(seed: u64, topology: Topology, mode: Mode) -> Finished {
 }
 
 #[test]
-fn a_zone_of_three_nodes_refuses_nobody_while_one_disk_is_full() {
+fn three_node_zone_rejects_no_write_while_one_disk_is_full() {
     for seed in 1..4 {
-        let stats = run(seed, Topology::ONE_BY_THREE, Mode::Async).stats;
-        assert_eq!(stats.refused_for_room, 0, "seed {seed}: {stats:?}");
+        let stats = run_seed(seed, Topology::ONE_BY_THREE, Mode::Async).stats;
+        assert_eq!(stats.disk_full_errors, 0, "seed {seed}: {stats:?}");
     }
 }
 
 #[test]
-fn groups_that_span_zones_refuse_nobody_while_one_disk_in_three_is_full() {
+fn multi_zone_groups_keep_serving_while_one_of_three_disks_is_full() {
     // A second zone's disk may fill up at the same time, which leaves a majority of the replicas
     // without free space. Some seeds therefore have rejected writes, but this seed has none.
-    let stats = run(1, Topology::THREE_BY_ONE, Mode::Sync).stats;
+    let stats = run_seed(1, Topology::THREE_BY_ONE, Mode::Sync).stats;
     assert!(stats.ok > 100, "{stats:?}");
 }
 
 #[test]
-fn a_zone_of_one_node_refuses_puts_while_its_disk_is_full_and_loses_nothing() {
-    let stats = run(1, Topology::THREE_BY_ONE, Mode::Async).stats;
-    assert!(stats.refused_for_room > 0 && stats.ok > 100, "{stats:?}");
+fn single_node_zone_rejects_puts_while_its_disk_is_full_and_loses_no_data() {
+    let stats = run_seed(1, Topology::THREE_BY_ONE, Mode::Async).stats;
+    assert!(stats.disk_full_errors > 0 && stats.ok > 100, "{stats:?}");
 }

@@ -7,15 +7,15 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_chaos::sim::run::run;
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 
 /// An in-memory trace output that remains readable after the `Trace` that wrote to it is dropped.
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<Vec<u8>>>);
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Shared {
+impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0
             .lock()
@@ -29,24 +29,24 @@ impl Write for Shared {
     }
 }
 
-fn trace_of(seed: u64, alters: Alters, topology: Topology) -> Vec<u8> {
-    let shared = Shared::default();
+fn record_trace(seed: u64, alters: Occurrence, topology: Topology) -> Vec<u8> {
+    let buffer = SharedBuffer::default();
     let options = Options {
         seed,
         seconds: 12,
         topology: Some(topology),
         mode: meridian_core::catalog::Mode::Async,
         alters,
-        members: meridian_chaos::sim::scenario::Alters::BySeed,
-        backups: meridian_chaos::sim::scenario::Alters::Always,
-        retires: meridian_chaos::sim::scenario::Alters::BySeed,
-        caches: meridian_chaos::sim::scenario::Alters::BySeed,
-        corruption: meridian_chaos::sim::scenario::Alters::BySeed,
-        planted: PlantedBugs::default(),
+        members: meridian_chaos::sim::scenario::Occurrence::BySeed,
+        backups: meridian_chaos::sim::scenario::Occurrence::Always,
+        retires: meridian_chaos::sim::scenario::Occurrence::BySeed,
+        caches: meridian_chaos::sim::scenario::Occurrence::BySeed,
+        corruption: meridian_chaos::sim::scenario::Occurrence::BySeed,
+        injected_bugs: InjectedBugs::default(),
     };
-    let report = run(options, Trace::to(Box::new(shared.clone()), false));
+    let report = run(options, Trace::with_writer(Box::new(buffer.clone()), false));
     assert!(report.violation.is_none(), "{:?}", report.violation);
-    let bytes = shared
+    let bytes = buffer
         .0
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -55,53 +55,53 @@ fn trace_of(seed: u64, alters: Alters, topology: Topology) -> Vec<u8> {
     bytes
 }
 
-fn check(seed: u64, topology: Topology) {
-    check_of(seed, Alters::Never, topology);
+fn assert_deterministic(seed: u64, topology: Topology) {
+    assert_deterministic_with_alters(seed, Occurrence::Never, topology);
 }
 
-fn check_of(seed: u64, alters: Alters, topology: Topology) {
-    let (first, again) = (
-        trace_of(seed, alters, topology),
-        trace_of(seed, alters, topology),
+fn assert_deterministic_with_alters(seed: u64, alters: Occurrence, topology: Topology) {
+    let (first, second) = (
+        record_trace(seed, alters, topology),
+        record_trace(seed, alters, topology),
     );
     let lines = first
         .split(|byte| *byte == b'\n')
-        .zip(again.split(|byte| *byte == b'\n'));
-    for (number, (one, two)) in lines.enumerate() {
+        .zip(second.split(|byte| *byte == b'\n'));
+    for (number, (first_line, second_line)) in lines.enumerate() {
         assert_eq!(
-            String::from_utf8_lossy(one),
-            String::from_utf8_lossy(two),
+            String::from_utf8_lossy(first_line),
+            String::from_utf8_lossy(second_line),
             "line {}",
             number + 1
         );
     }
-    assert_eq!(first.len(), again.len());
+    assert_eq!(first.len(), second.len());
 }
 
 #[test]
-fn a_seed_gives_the_same_trace_twice_with_zones_of_one_node() {
-    check(11, Topology::THREE_BY_ONE);
+fn same_seed_produces_the_same_trace_with_single_node_zones() {
+    assert_deterministic(11, Topology::THREE_BY_ONE);
 }
 
 #[test]
-fn a_seed_gives_the_same_trace_twice_with_zones_of_three_nodes() {
-    check(12, Topology::THREE_BY_THREE);
+fn same_seed_produces_the_same_trace_with_three_node_zones() {
+    assert_deterministic(12, Topology::THREE_BY_THREE);
 }
 
 #[test]
-fn a_seed_gives_the_same_trace_twice_in_one_zone() {
-    check(13, Topology::ONE_BY_THREE);
+fn same_seed_produces_the_same_trace_in_a_single_zone() {
+    assert_deterministic(13, Topology::ONE_BY_THREE);
 }
 
 #[test]
-fn a_seed_gives_the_same_trace_twice_while_the_keyspace_is_altered() {
-    check_of(16, Alters::Always, Topology::THREE_BY_ONE);
+fn same_seed_produces_the_same_trace_when_the_keyspace_is_altered() {
+    assert_deterministic_with_alters(16, Occurrence::Always, Topology::THREE_BY_ONE);
 }
 
 #[test]
-fn two_seeds_give_different_traces() {
+fn different_seeds_produce_different_traces() {
     assert_ne!(
-        trace_of(14, Alters::Never, Topology::ONE_BY_THREE),
-        trace_of(15, Alters::Never, Topology::ONE_BY_THREE)
+        record_trace(14, Occurrence::Never, Topology::ONE_BY_THREE),
+        record_trace(15, Occurrence::Never, Topology::ONE_BY_THREE)
     );
 }

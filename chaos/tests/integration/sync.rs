@@ -9,32 +9,37 @@
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Alters, Options, Topology};
+use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;
 
-fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
-    report_of(seed, SECONDS, topology, planted)
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
+    run_seed_for(seed, SECONDS, topology, injected_bugs)
 }
 
-fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) -> Report {
+fn run_seed_for(
+    seed: u64,
+    seconds: u64,
+    topology: Topology,
+    injected_bugs: InjectedBugs,
+) -> Report {
     run(
         Options {
             seed,
             seconds,
             topology: Some(topology),
             mode: Mode::Sync,
-            alters: Alters::Never,
-            members: Alters::Never,
-            backups: Alters::Never,
-            retires: Alters::Never,
-            caches: Alters::Never,
-            corruption: Alters::Never,
-            planted,
+            alters: Occurrence::Never,
+            members: Occurrence::Never,
+            backups: Occurrence::Never,
+            retires: Occurrence::Never,
+            caches: Occurrence::Never,
+            corruption: Occurrence::Never,
+            injected_bugs,
         },
         Trace::default(),
     )
@@ -42,14 +47,14 @@ fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) 
 
 /// Runs a seed, asserts that it violates no guarantee and completes enough operations, and returns
 /// its report.
-fn kept(seed: u64, topology: Topology) -> Report {
-    let report = report(seed, topology, PlantedBugs::default());
+fn run_and_check(seed: u64, topology: Topology) -> Report {
+    let report = run_seed(seed, topology, InjectedBugs::default());
     let details = report.violation.as_ref();
     let details = details.map(|violation| violation.details.join("\n"));
     assert!(
         report.violation.is_none(),
         "{:?}\n{}",
-        report.line(),
+        report.failure_line(),
         details.unwrap_or_default()
     );
     assert!(
@@ -61,17 +66,17 @@ fn kept(seed: u64, topology: Topology) -> Report {
 }
 
 #[test]
-fn zones_that_are_one_store_keep_every_promise_through_faults() {
-    (401..403).for_each(|seed| drop(kept(seed, Topology::THREE_BY_ONE)));
-    drop(kept(411, Topology::THREE_BY_THREE));
+fn guarantees_hold_across_zones_under_faults() {
+    (401..403).for_each(|seed| drop(run_and_check(seed, Topology::THREE_BY_ONE)));
+    drop(run_and_check(411, Topology::THREE_BY_THREE));
 }
 
 #[test]
-fn a_zone_whose_disks_are_lost_takes_nothing_acknowledged_with_it() {
-    let wipes = |report: &Report| report.stats.faults.contains_key(&FaultKind::WipeZone);
+fn loss_of_all_disks_in_one_zone_loses_no_acknowledged_write() {
+    let has_zone_wipe = |report: &Report| report.stats.faults.contains_key(&FaultKind::WipeZone);
     let reports: Vec<Report> = (421..433)
-        .map(|seed| kept(seed, Topology::THREE_BY_ONE))
-        .filter(wipes)
+        .map(|seed| run_and_check(seed, Topology::THREE_BY_ONE))
+        .filter(has_zone_wipe)
         .take(2)
         .collect();
     assert_eq!(reports.len(), 2, "a zone is wiped in two of the seeds");
@@ -80,37 +85,42 @@ fn a_zone_whose_disks_are_lost_takes_nothing_acknowledged_with_it() {
 /// Regression test: a replica installed a Raft snapshot, but its response was lost. The leader then
 /// offered snapshots forever.
 #[test]
-fn a_raft_snapshot_that_is_offered_again_is_answered() {
-    let report = report_of(1638, 60, Topology::THREE_BY_THREE, PlantedBugs::default());
-    assert_eq!(report.line(), None);
+fn repeated_raft_snapshot_offer_gets_a_response() {
+    let report = run_seed_for(1638, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
+    assert_eq!(report.failure_line(), None);
 }
 
 /// Regression test: a disk write with an unknown outcome turned out to be in the log after the
 /// restart, and was acknowledged.
 #[test]
-fn what_a_failed_write_left_in_the_log_counts_as_durable() {
-    let report = report_of(26, 60, Topology::THREE_BY_ONE, PlantedBugs::default());
-    assert_eq!(report.line(), None);
+fn log_entries_left_by_a_failed_disk_write_count_as_durable() {
+    let report = run_seed_for(26, 60, Topology::THREE_BY_ONE, InjectedBugs::default());
+    assert_eq!(report.failure_line(), None);
 }
 
 /// Regression test: a node that had lost its disk rejoined its group while no Raft snapshot could
 /// reach it. It then reported that it had no version of a key.
 #[test]
-fn a_replica_without_its_first_raft_snapshot_is_not_asked_what_it_holds() {
-    let report = report_of(40_668, 60, Topology::THREE_BY_THREE, PlantedBugs::default());
-    assert_eq!(report.line(), None);
+fn replica_is_not_queried_before_its_first_raft_snapshot() {
+    let report = run_seed_for(
+        40_668,
+        60,
+        Topology::THREE_BY_THREE,
+        InjectedBugs::default(),
+    );
+    assert_eq!(report.failure_line(), None);
 }
 
 #[test]
-fn a_commit_counted_in_one_zone_is_found() {
-    let planted = PlantedBugs {
+fn commit_that_is_durable_in_only_one_zone_is_detected() {
+    let injected_bugs = InjectedBugs {
         commit_in_one_zone: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     };
-    let found = report(1, Topology::THREE_BY_ONE, planted);
-    let violation = found.violation.as_ref().map(|violation| violation.check);
-    assert_eq!(violation, Some("zones"), "{:?}", found.line());
-    let line = found.line().unwrap_or_default();
+    let failure = run_seed(1, Topology::THREE_BY_ONE, injected_bugs);
+    let violation = failure.violation.as_ref().map(|violation| violation.check);
+    assert_eq!(violation, Some("zones"), "{:?}", failure.failure_line());
+    let line = failure.failure_line().unwrap_or_default();
     assert!(
         line.contains(
             "--mode sync --alters never --members never --backups never --retires never --caches never --corruption never --plant commit-in-one-zone"

@@ -4,7 +4,7 @@
 use clap::Args;
 
 #[derive(Clone, Copy, Debug, Default, Args)]
-pub(crate) struct AskArgs {
+pub(crate) struct ConfirmArgs {
     /// Skip the confirmation prompt, which only appears at a terminal
     #[arg(long)]
     pub(crate) yes: bool,

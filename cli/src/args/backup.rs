@@ -6,7 +6,7 @@ use meridian_backup::Id;
 use super::{PolicyArgs, examples};
 use crate::parse;
 
-/// What to do with backups.
+/// The subcommands of `kv backup`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Back up all keyspaces, or those selected with -k. After the first backup, only changes are copied
@@ -30,7 +30,7 @@ pub(crate) struct BackupShowArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
     #[command(flatten)]
-    pub(crate) at: AtArgs,
+    pub(crate) at: BackupIdArgs,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -54,11 +54,11 @@ pub(crate) struct BackupRehearseArgs {
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("omit --keyspace to test all keyspaces")
+        value_parser = parse::non_empty("omit --keyspace to test all keyspaces")
     )]
     pub(crate) keyspace: Option<String>,
     #[command(flatten)]
-    pub(crate) at: AtArgs,
+    pub(crate) at: BackupIdArgs,
     #[command(flatten)]
     pub(crate) policy: PolicyArgs,
 }
@@ -73,7 +73,7 @@ pub(crate) struct BackupCreateArgs {
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("omit --keyspace to back up all keyspaces")
+        value_parser = parse::non_empty("omit --keyspace to back up all keyspaces")
     )]
     pub(crate) keyspaces: Vec<String>,
     /// Make a full backup instead of an incremental one
@@ -88,7 +88,7 @@ pub(crate) struct BackupCreateArgs {
     pub(crate) anew: bool,
 }
 
-/// A place of backups.
+/// The destination in which backups are stored.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DestArgs {
     /// Backup destination: a directory, or s3://BUCKET/PREFIX
@@ -96,9 +96,9 @@ pub(crate) struct DestArgs {
     pub(crate) place: String,
 }
 
-/// One backup of a place.
+/// Selects one backup in a destination.
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct AtArgs {
+pub(crate) struct BackupIdArgs {
     /// Backup ID, as printed by `kv backup list` [default: the newest backup]
     #[arg(long, value_name = "ID")]
     pub(crate) at: Option<Id>,
@@ -124,11 +124,11 @@ pub(crate) struct RestoreArgs {
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("omit --keyspace if the backup contains only one keyspace")
+        value_parser = parse::non_empty("omit --keyspace if the backup contains only one keyspace")
     )]
     pub(crate) keyspace: Option<String>,
     #[command(flatten)]
-    pub(crate) at: AtArgs,
+    pub(crate) at: BackupIdArgs,
     /// Also restore keys that have expired since the backup. They are restored without a TTL
     #[arg(long)]
     pub(crate) keep_expired: bool,

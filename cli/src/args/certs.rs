@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meridian_tls::authority::host;
+use meridian_tls::authority::parse_host;
 
 use crate::parse;
 
-/// What to make.
+/// The subcommands of `kv certs`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CertsCommand {
     /// Create the cluster's CA. Distribute ca.crt to all nodes and clients, and keep ca.key private
@@ -16,7 +16,7 @@ pub(crate) enum CertsCommand {
         /// Cluster name, as set in the cluster file
         cluster: String,
         #[command(flatten)]
-        made: MadeArgs,
+        issue: IssueArgs,
     },
     /// Create or renew a node certificate
     Node {
@@ -24,10 +24,10 @@ pub(crate) enum CertsCommand {
         name: String,
         /// DNS names and IP addresses to put in the certificate. Clients that verify the host name, such as Prometheus, need them
         /// [default: a renewed certificate keeps its current hosts]
-        #[arg(long, value_delimiter = ',', value_name = "HOST,...", value_parser = host)]
+        #[arg(long, value_delimiter = ',', value_name = "HOST,...", value_parser = parse_host)]
         host: Vec<String>,
         #[command(flatten)]
-        made: MadeArgs,
+        issue: IssueArgs,
     },
     /// Create or renew a user's client certificate. By default, it can read and write all keys. If the user is created with `kv user
     /// create`, the user's roles determine the permissions instead
@@ -43,26 +43,26 @@ pub(crate) enum CertsCommand {
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]
-        made: MadeArgs,
+        issue: IssueArgs,
     },
     /// List the certificates in a directory with their owners and expiry times
     Show {
         #[command(flatten)]
-        folder: FolderArgs,
+        location: CertDirArgs,
     },
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct FolderArgs {
+pub(crate) struct CertDirArgs {
     /// Directory that holds the CA and the certificates
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub(crate) dir: PathBuf,
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct MadeArgs {
+pub(crate) struct IssueArgs {
     #[command(flatten)]
-    pub(crate) folder: FolderArgs,
+    pub(crate) location: CertDirArgs,
     /// Validity period, such as 90d. A certificate never outlives its CA [default: 1 year; 10 years for a CA]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) valid: Option<Duration>,

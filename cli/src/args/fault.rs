@@ -6,15 +6,15 @@ use clap::{Args, Subcommand};
 
 use crate::parse;
 
-/// What to do to links between zones.
+/// The subcommands of `kv fault`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum FaultCommand {
     /// Drop all traffic between two zones (a network partition)
     Block {
         #[command(flatten)]
-        pair: PairArgs,
+        pair: ZonePairArgs,
         #[command(flatten)]
-        how: FaultArgs,
+        options: FaultArgs,
     },
     /// Undo `kv fault block` and `kv fault loss` between two zones, or between all zones. Latency added with `kv fault delay` remains
     Heal {
@@ -28,22 +28,22 @@ pub(crate) enum FaultCommand {
     /// Add latency to all traffic between two zones
     Delay {
         #[command(flatten)]
-        pair: PairArgs,
+        pair: ZonePairArgs,
         /// Delay in each direction, such as 50ms; 0ms removes the delay
         #[arg(value_parser = parse::duration)]
         delay: Duration,
         #[command(flatten)]
-        how: FaultArgs,
+        options: FaultArgs,
     },
     /// Drop a random fraction of the messages between two zones
     Loss {
         #[command(flatten)]
-        pair: PairArgs,
+        pair: ZonePairArgs,
         /// Probability that a message is dropped, from 0 to 1
         #[arg(value_parser = parse::probability)]
         probability: f64,
         #[command(flatten)]
-        how: FaultArgs,
+        options: FaultArgs,
     },
     /// List the active faults
     List,
@@ -60,7 +60,7 @@ pub(crate) struct FaultArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct PairArgs {
+pub(crate) struct ZonePairArgs {
     /// First zone
     #[arg(value_parser = parse::name)]
     pub(crate) a: String,

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use clap::builder::{StyledStr, Styles};
 
 /// The heading and command names of each section. The commands that new users need most come first.
-const GROUPS: [(&str, &[&str]); 7] = [
+const SECTIONS: [(&str, &[&str]); 7] = [
     (
         "Data",
         &[
@@ -47,36 +47,40 @@ const GROUPS: [(&str, &[&str]); 7] = [
 ];
 
 /// A heading and the commands under it.
-type Group<'a> = (&'static str, Vec<&'a clap::Command>);
+type Section<'a> = (&'static str, Vec<&'a clap::Command>);
 
 /// Returns the subcommands of `kv`, grouped into sections. Empty sections are omitted.
-pub(crate) fn groups(kv: &clap::Command) -> Vec<Group<'_>> {
-    let found = |names: &[&str]| {
+pub(crate) fn command_sections(kv: &clap::Command) -> Vec<Section<'_>> {
+    let find_commands = |names: &[&str]| {
         let commands = names.iter().filter_map(|name| kv.find_subcommand(name));
         commands.collect::<Vec<_>>()
     };
-    let all = GROUPS
+    let all = SECTIONS
         .iter()
-        .map(|(heading, names)| (*heading, found(names)));
+        .map(|(heading, names)| (*heading, find_commands(names)));
     all.filter(|(_, commands)| !commands.is_empty()).collect()
 }
 
 /// Formats the commands of `T` by section, one command per line.
-pub(crate) fn list<T: Subcommand>() -> StyledStr {
+pub(crate) fn command_list<T: Subcommand>() -> StyledStr {
     let kv = T::augment_subcommands(clap::Command::new("kv"));
     let names = kv.get_subcommands().map(clap::Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
-    let parts = groups(&kv).into_iter().map(|(heading, commands)| {
-        let lines = commands.into_iter().map(|command| line(command, width));
-        let lines: String = lines.collect();
-        format!("{}\n{lines}", styled_heading(heading))
-    });
-    StyledStr::from(parts.collect::<Vec<_>>().join("\n"))
+    let sections = command_sections(&kv)
+        .into_iter()
+        .map(|(heading, commands)| {
+            let lines = commands
+                .into_iter()
+                .map(|command| command_line(command, width));
+            let lines: String = lines.collect();
+            format!("{}\n{lines}", styled_heading(heading))
+        });
+    StyledStr::from(sections.collect::<Vec<_>>().join("\n"))
 }
 
 /// Returns the clap template for `kv --help`.
-pub(super) fn help() -> StyledStr {
-    let (commands, options) = (list::<super::Command>(), styled_heading("Options"));
+pub(super) fn help_template() -> StyledStr {
+    let (commands, options) = (command_list::<super::Command>(), styled_heading("Options"));
     let commands = commands.ansi();
     StyledStr::from(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{commands}\n{options}\n{{options}}{{after-help}}"
@@ -89,7 +93,7 @@ fn styled_heading(heading: &str) -> String {
     format!("{style}{heading}:{style:#}")
 }
 
-fn line(command: &clap::Command, width: usize) -> String {
+fn command_line(command: &clap::Command, width: usize) -> String {
     let styles = Styles::styled();
     let (style, name) = (styles.get_literal(), command.get_name());
     let gap = " ".repeat(width.saturating_sub(name.len()) + 2);
@@ -114,21 +118,21 @@ mod tests {
     const COLUMNS: usize = 80;
 
     #[test]
-    fn every_command_stands_in_one_group() {
+    fn every_command_is_in_exactly_one_section() {
         let kv = Cli::command();
-        let shown = kv
+        let visible = kv
             .get_subcommands()
             .filter(|command| !command.is_hide_set());
-        let mut shown: Vec<&str> = shown.map(clap::Command::get_name).collect();
-        let mut grouped = GROUPS.map(|(_, names)| names).concat();
-        shown.sort_unstable();
+        let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
+        let mut grouped = SECTIONS.map(|(_, names)| names).concat();
+        visible.sort_unstable();
         grouped.sort_unstable();
-        assert_eq!(grouped, shown);
+        assert_eq!(grouped, visible);
     }
 
     #[test]
     fn help_has_a_line_for_each_command_that_fits_a_terminal() {
-        let list = list::<Command>().to_string();
+        let list = command_list::<Command>().to_string();
         let help = Cli::command().render_help().to_string();
         assert!(help.contains(&list), "{help}");
         for line in list.lines() {
@@ -152,15 +156,15 @@ mod tests {
     }
 
     #[test]
-    fn the_help_of_a_command_keeps_its_whole_text() {
-        let asked = clap::Parser::try_parse_from(["kv", "lock", "--help"]);
-        let help = asked.map(|_: Cli| ()).unwrap_err().to_string();
+    fn help_of_a_command_keeps_its_full_text() {
+        let parsed = clap::Parser::try_parse_from(["kv", "lock", "--help"]);
+        let help = parsed.map(|_: Cli| ()).unwrap_err().to_string();
         assert!(help.contains("use a sync keyspace"), "{help}");
     }
 
     #[test]
-    fn what_a_shell_cannot_run_is_not_among_its_commands() {
-        let list = list::<ClusterCommand>().to_string();
+    fn shell_help_omits_commands_that_the_shell_cannot_run() {
+        let list = command_list::<ClusterCommand>().to_string();
         assert!(list.contains("\n  status "), "{list}");
         assert!(
             !list.contains("Local tools") && !list.contains("demo"),

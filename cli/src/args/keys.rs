@@ -10,7 +10,7 @@ use meridian_client::{Context, LeaseRef, OnBehind, OpId, ReadLevel, WriteLevel};
 use super::examples;
 use crate::parse;
 
-/// A key.
+/// A key, given as text or as base64.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct KeyArgs {
     /// Key name
@@ -20,7 +20,7 @@ pub(crate) struct KeyArgs {
     pub(crate) key_base64: bool,
 }
 
-/// What a write replaces, and how safe it must be.
+/// Options that select which values a write replaces, and how many zones must store it.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct WriteArgs {
     /// Replace only the values that an earlier read returned, and keep any written since. TOKEN is the `context` field in the output of
@@ -106,7 +106,7 @@ pub(crate) struct DeleteArgs {
     #[arg(
         long,
         conflicts_with_all = ["intent", "op_id"],
-        value_parser = parse::given_bytes("use --all to delete every key in the keyspace")
+        value_parser = parse::non_empty_bytes("use --all to delete every key in the keyspace")
     )]
     pub(crate) prefix: Option<OsString>,
     /// Delete every key in the keyspace
@@ -119,7 +119,7 @@ pub(crate) struct DeleteArgs {
     pub(crate) write: WriteArgs,
 }
 
-/// Which keys.
+/// A range of keys, and the level at which to read it.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RangeArgs {
     /// Include only keys with this prefix

@@ -2,10 +2,10 @@
 
 use clap::Subcommand;
 
-use super::{AlterArgs, AskArgs, PolicyArgs, examples};
+use super::{AlterArgs, ConfirmArgs, PolicyArgs, examples};
 use crate::parse;
 
-/// What to do with keyspaces.
+/// The subcommands of `kv keyspace`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
     /// Create a keyspace
@@ -42,7 +42,7 @@ pub(crate) enum KeyspaceCommand {
         #[arg(long, value_name = "ZONE", value_parser = parse::name)]
         zone: Option<String>,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
     /// Delete a keyspace and all of its data
     Delete {
@@ -50,6 +50,6 @@ pub(crate) enum KeyspaceCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
 }

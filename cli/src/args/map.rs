@@ -30,7 +30,7 @@ pub(crate) enum MapCommand {
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
-        write: FieldsArgs,
+        write: MapWriteArgs,
     },
     /// Print all fields of a map, or the value of one field
     Get {
@@ -54,7 +54,7 @@ pub(crate) enum MapCommand {
         #[arg(required = true, value_name = "FIELD")]
         fields: Vec<OsString>,
         #[command(flatten)]
-        write: FieldsArgs,
+        write: MapWriteArgs,
     },
     /// Add to a numeric field and print its new value. Concurrent increments from different zones are summed
     Add {
@@ -66,13 +66,13 @@ pub(crate) enum MapCommand {
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
         #[command(flatten)]
-        write: FieldsArgs,
+        write: MapWriteArgs,
     },
 }
 
-/// What all changes of fields have.
+/// Options that all writes to a map accept.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct FieldsArgs {
+pub(crate) struct MapWriteArgs {
     /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,

@@ -5,7 +5,7 @@ use clap::Subcommand;
 use super::PromoteArgs;
 use crate::parse;
 
-/// What to do with the mirrors of a keyspace.
+/// The subcommands of `kv mirror`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
     /// Show which snapshot each mirror (read-only copy in another zone) serves, and how old that snapshot is

@@ -32,34 +32,35 @@ mod txn;
 mod users;
 mod waiting;
 
-pub(crate) use ask::AskArgs;
+pub(crate) use ask::ConfirmArgs;
 pub(crate) use backup::{
     BackupCommand, BackupCreateArgs, BackupPruneArgs, BackupRehearseArgs, BackupShowArgs, DestArgs,
     RestoreArgs,
 };
-pub(crate) use certs::{CertsCommand, MadeArgs};
+pub(crate) use certs::{CertsCommand, IssueArgs};
 pub(crate) use counter::CounterCommand;
-pub(crate) use fault::{FaultArgs, FaultCommand, PairArgs};
-pub(crate) use groups::{groups, list};
+pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
+pub(crate) use groups::{command_list, command_sections};
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs, ScanArgs,
     WriteArgs,
 };
 pub(crate) use keyspace::KeyspaceCommand;
 pub(crate) use local::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
-pub(crate) use map::{FieldsArgs, MapCommand};
+pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
 pub(crate) use node::{DrainArgs, NodeCommand, RetireArgs, ZoneCommand};
 pub(crate) use policy::{AlterArgs, PolicyArgs};
 #[cfg(test)]
-pub(crate) use policy::{Conflicts, Mode};
+pub(crate) use policy::{ConflictPolicy, Mode};
 pub(crate) use promote::{DivergenceArgs, PromoteArgs};
 pub(crate) use transfer::{
-    ExportArgs, Form, Format, ImportArgs, InBase64, Nulls, ReadingArgs, SavedIn, TtlUnit,
+    Base64Fields, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding, Nulls,
+    ParseArgs, TtlUnit,
 };
 pub(crate) use txn::TxnArgs;
-pub(crate) use users::{OnArgs, RightsArgs, RoleCommand, UserCommand};
-pub(crate) use waiting::{HoldArgs, LeaseCommand, LockArgs, WatchArgs};
+pub(crate) use users::{GrantArgs, RoleCommand, ScopeArgs, UserCommand};
+pub(crate) use waiting::{AcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 
 /// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -76,20 +77,20 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     name = "kv",
     version = VERSION.as_str(),
     max_term_width = 100,
-    help_template = groups::help(),
+    help_template = groups::help_template(),
     after_help = examples::KV
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub(crate) global: Global,
+    pub(crate) global: GlobalArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Flags that every command takes. They win over the environment, the environment over a profile.
+/// Flags that every command accepts. They override environment variables, which override the profile.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct Global {
+pub(crate) struct GlobalArgs {
     /// Addresses of one or more nodes. kv discovers the rest of the cluster from them. To reach a node at an address other than the one
     /// it advertises, write NODE=HOST:PORT [default: 127.0.0.1:7400] [env: KV_ENDPOINTS]
     #[arg(
@@ -97,11 +98,11 @@ pub(crate) struct Global {
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT,...",
-        value_parser = parse::given("omit --endpoints to use KV_ENDPOINTS or the profile")
+        value_parser = parse::non_empty("omit --endpoints to use KV_ENDPOINTS or the profile")
     )]
     pub(crate) endpoints: Vec<String>,
     /// Zone to send requests to [default: the zone of the nearest reachable endpoint] [env: KV_ZONE]
-    #[arg(long, global = true, value_parser = parse::given("omit --zone to use the nearest zone"))]
+    #[arg(long, global = true, value_parser = parse::non_empty("omit --zone to use the nearest zone"))]
     pub(crate) zone: Option<String>,
     /// Keyspace to operate on [default: the keyspace named `default`] [env: KV_KEYSPACE]
     #[arg(
@@ -109,7 +110,7 @@ pub(crate) struct Global {
         short,
         global = true,
         value_name = "NAME",
-        value_parser = parse::given("omit --keyspace to use KV_KEYSPACE if set, else the profile's keyspace, else `default`")
+        value_parser = parse::non_empty("omit --keyspace to use KV_KEYSPACE if set, else the profile's keyspace, else `default`")
     )]
     pub(crate) keyspace: Option<String>,
     /// Timeout of each operation, including retries, such as 500ms or 10s [default: 5s] [env: KV_TIMEOUT]
@@ -124,7 +125,7 @@ pub(crate) struct Global {
         long,
         global = true,
         value_name = "FILE|TOKEN",
-        value_parser = parse::given("omit --session to run without a session")
+        value_parser = parse::non_empty("omit --session to run without a session")
     )]
     pub(crate) session: Option<String>,
     /// If this zone only has a read-only mirror of the keyspace, forward requests to the keyspace's home zone
@@ -137,7 +138,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
     /// Log in as this user with a password [env: KV_USER]
-    #[arg(long, global = true, value_name = "NAME", value_parser = parse::given("omit --user to connect without a password"))]
+    #[arg(long, global = true, value_name = "NAME", value_parser = parse::non_empty("omit --user to connect without a password"))]
     pub(crate) user: Option<String>,
     /// Read the password for --user from the first line of this file instead of prompting [env: KV_PASSWORD_FILE]
     #[arg(long, global = true, value_name = "FILE")]
@@ -147,12 +148,12 @@ pub(crate) struct Global {
         long,
         global = true,
         value_name = "NAME",
-        value_parser = parse::given("omit --profile to use the current profile")
+        value_parser = parse::non_empty("omit --profile to use the current profile")
     )]
     pub(crate) profile: Option<String>,
 }
 
-/// What to do.
+/// The top-level commands of `kv`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(flatten)]
@@ -177,7 +178,7 @@ pub(crate) enum Command {
     },
 }
 
-/// What needs a running cluster.
+/// The commands that run through `commands::run`. Most of them need a running cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Write a value to a key
@@ -281,11 +282,11 @@ pub(crate) enum ClusterCommand {
     Lease(LeaseCommand),
 }
 
-/// The end of an upgrade.
+/// The subcommands of `kv upgrade`.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
     /// Enable the new release's features once every node runs it. After this, nodes cannot be downgraded
-    Finish(AskArgs),
+    Finish(ConfirmArgs),
 }
 
 #[derive(Clone, Debug, Args)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::AskArgs;
+use super::ConfirmArgs;
 use crate::parse;
 
-/// What to do with nodes.
+/// The subcommands of `kv node`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List the nodes and the shard replicas that they hold
@@ -53,7 +53,7 @@ pub(crate) enum NodeCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
     /// Wait until every shard is fully replicated and rebalancing has finished
     Settle {
@@ -63,7 +63,7 @@ pub(crate) enum NodeCommand {
     },
 }
 
-/// A node to be drained.
+/// Arguments of `kv node drain`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DrainArgs {
     /// Node name
@@ -80,7 +80,7 @@ pub(crate) struct DrainArgs {
     pub(crate) no_wait: bool,
 }
 
-/// What to do with zones.
+/// The subcommands of `kv zone`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ZoneCommand {
     /// Add an empty zone. Then add nodes to it, and add it to keyspaces with `kv keyspace alter --zones`
@@ -101,11 +101,11 @@ pub(crate) enum ZoneCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
 }
 
-/// A zone to be given up.
+/// Arguments of `kv zone retire`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RetireArgs {
     /// Zone to retire
@@ -121,5 +121,5 @@ pub(crate) struct RetireArgs {
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]
-    pub(crate) ask: AskArgs,
+    pub(crate) confirm: ConfirmArgs,
 }

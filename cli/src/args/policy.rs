@@ -9,7 +9,7 @@ use meridian_client::proto::admin::v1 as wire;
 use super::examples;
 use crate::parse;
 
-/// The mode of a keyspace.
+/// The replication mode of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
     /// A write is acknowledged once a Raft quorum that spans at least two zones has it. Needs three zones
@@ -29,7 +29,7 @@ pub(crate) enum Ack {
     All,
 }
 
-/// What becomes of writes that wait for all zones while one is missing.
+/// How a keyspace with `--ack all` handles writes while a zone is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnZoneLoss {
     /// Reject writes until every zone of the keyspace is reachable again
@@ -38,7 +38,7 @@ pub(crate) enum OnZoneLoss {
     Degrade,
 }
 
-/// What becomes of writes while another zone is too far behind.
+/// How a keyspace handles writes while the replication lag exceeds its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnBreach {
     /// Slow down new writes
@@ -47,9 +47,9 @@ pub(crate) enum OnBreach {
     Reject,
 }
 
-/// What is shown of versions that were written without knowledge of one another.
+/// Which of several concurrently written values a read returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Conflicts {
+pub(crate) enum ConflictPolicy {
     /// Return all concurrently written values (siblings) until a client resolves the conflict
     Siblings,
     /// Return only the newest value (last writer wins). The others are kept for the time set by --keep-losers
@@ -89,7 +89,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) read_level: Option<ReadLevel>,
     /// What a read returns after concurrent writes to the same key: all conflicting values, or only the newest [default: siblings]
     #[arg(long, value_enum)]
-    pub(crate) conflicts: Option<Conflicts>,
+    pub(crate) conflicts: Option<ConflictPolicy>,
     /// With --conflicts newest, how long to keep the values that lose a conflict. During this time, `kv conflicts` lists them and `kv
     /// resolve` can restore them [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -125,21 +125,21 @@ impl PolicyArgs {
     /// Converts the options to a protobuf policy. Options that were not given stay unset, so that
     /// the node chooses their values.
     pub(crate) fn to_wire(&self) -> wire::Policy {
-        let (read_level, read_max_age_ms, read_zones) = read_level(self.read_level);
+        let (read_level, read_max_age_ms, read_zones) = read_level_fields(self.read_level);
         wire::Policy {
-            mode: word(self.mode),
+            mode: value_name(self.mode),
             zones: self.zones.clone(),
-            ack: word(self.ack),
-            on_zone_loss: word(self.on_zone_loss),
+            ack: value_name(self.ack),
+            on_zone_loss: value_name(self.on_zone_loss),
             home: self.home.clone().unwrap_or_default(),
             interval_ms: millis(self.interval),
             max_lag_ms: millis(self.max_lag),
-            on_breach: word(self.on_breach),
+            on_breach: value_name(self.on_breach),
             epoch: 0,
             read_level: read_level.to_owned(),
             read_max_age_ms,
             read_zones,
-            conflicts: word(self.conflicts),
+            conflicts: value_name(self.conflicts),
             keep_losers_ms: self.keep_losers.map(|keep| millis(Some(keep))),
         }
     }
@@ -147,7 +147,7 @@ impl PolicyArgs {
 
 /// Returns the protobuf fields of a read level: its name, its maximum age in milliseconds and its
 /// number of zones.
-fn read_level(level: Option<ReadLevel>) -> (&'static str, u64, u32) {
+fn read_level_fields(level: Option<ReadLevel>) -> (&'static str, u64, u32) {
     match level {
         None | Some(ReadLevel::OfKeyspace) => ("", 0, 0),
         Some(ReadLevel::Linearizable) => ("linearizable", 0, 0),
@@ -158,7 +158,7 @@ fn read_level(level: Option<ReadLevel>) -> (&'static str, u64, u32) {
     }
 }
 
-fn word<T: ValueEnum>(choice: Option<T>) -> String {
+fn value_name<T: ValueEnum>(choice: Option<T>) -> String {
     choice
         .and_then(|choice| choice.to_possible_value())
         .map(|value| value.get_name().to_owned())
@@ -180,8 +180,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_said_is_sent_and_nothing_else() {
-        let said = PolicyArgs {
+    fn only_specified_options_are_sent() {
+        let args = PolicyArgs {
             mode: Some(Mode::Sync),
             ack: Some(Ack::All),
             on_zone_loss: Some(OnZoneLoss::Degrade),
@@ -193,12 +193,12 @@ mod tests {
             on_zone_loss: "degrade".to_owned(),
             ..wire::Policy::default()
         };
-        assert_eq!(said.to_wire(), wire);
+        assert_eq!(args.to_wire(), wire);
         assert_eq!(PolicyArgs::default().to_wire(), wire::Policy::default());
     }
 
     #[test]
-    fn a_read_level_is_sent_with_its_age_or_its_zones() {
+    fn read_level_is_sent_with_its_age_or_zone_count() {
         let sent = |level| {
             let args = PolicyArgs {
                 read_level: Some(level),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_become_milliseconds_and_never_nothing() {
+    fn durations_are_sent_as_milliseconds_and_never_round_to_zero() {
         let interval = |interval| {
             let args = PolicyArgs {
                 interval,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{AskArgs, examples};
+use super::{ConfirmArgs, examples};
 use crate::parse;
 
-/// What a promotion takes.
+/// Arguments of `kv promote`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = examples::PROMOTE)]
 pub(crate) struct PromoteArgs {
@@ -31,10 +31,10 @@ pub(crate) struct PromoteArgs {
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
     #[command(flatten)]
-    pub(crate) ask: AskArgs,
+    pub(crate) confirm: ConfirmArgs,
 }
 
-/// What the report of a divergence takes.
+/// Arguments of `kv divergence`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DivergenceArgs {
     /// Name of a keyspace that was recovered with `kv promote`
@@ -48,5 +48,5 @@ pub(crate) struct DivergenceArgs {
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]
-    pub(crate) ask: AskArgs,
+    pub(crate) confirm: ConfirmArgs,
 }

@@ -7,20 +7,20 @@ use super::{ClusterCommand, ExportArgs, RangeArgs};
 
 impl ClusterCommand {
     /// Returns whether the command consumes standard input.
-    pub(crate) fn reads_input(&self) -> bool {
-        let is_input = |file: &Path| file == Path::new("-");
+    pub(crate) fn reads_stdin(&self) -> bool {
+        let is_stdin = |file: &Path| file == Path::new("-");
         if let Self::Put(put) = self {
             return put.value.as_deref().is_some_and(|value| value == "-");
         }
         if let Self::Import(import) = self {
-            return is_input(&import.file);
+            return is_stdin(&import.file);
         }
-        matches!(self, Self::Txn(txn) if txn.file.as_deref().is_none_or(is_input))
+        matches!(self, Self::Txn(txn) if txn.file.as_deref().is_none_or(is_stdin))
     }
 
     /// Returns whether the command handles signals itself, because it must clean up before it
     /// exits.
-    pub(crate) fn heeds_signals(&self) -> bool {
+    pub(crate) fn handles_signals(&self) -> bool {
         matches!(
             self,
             Self::Lock(_) | Self::Watch(_) | Self::Backup(_) | Self::Restore(_)
@@ -36,9 +36,9 @@ impl ClusterCommand {
     /// Returns whether the command's only effect is its output, so that it can stop as soon as the
     /// reader closes the pipe.
     pub(crate) fn only_prints(&self) -> bool {
-        let is_output = |export: &ExportArgs| export.file == Path::new("-");
+        let is_stdout = |export: &ExportArgs| export.file == Path::new("-");
         matches!(self, Self::Scan(_) | Self::Conflicts(_))
-            || matches!(self, Self::Export(export) if is_output(export))
+            || matches!(self, Self::Export(export) if is_stdout(export))
     }
 
     /// Returns the key range that the command reads, if it reads one.

@@ -9,7 +9,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn the_definition_is_sound() {
+fn clap_definition_is_consistent() {
     Cli::command().debug_assert();
 }
 
@@ -103,14 +103,14 @@ const ACCEPTED: &[&str] = &[
 ];
 
 #[test]
-fn the_forms_of_the_contract_are_accepted() {
+fn stable_command_lines_are_accepted() {
     for line in ACCEPTED {
         assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());
     }
 }
 
 #[test]
-fn contradictions_and_malformed_arguments_are_refused() {
+fn conflicting_and_malformed_arguments_are_rejected() {
     for line in [
         "",
         "frobnicate",
@@ -173,16 +173,16 @@ fn contradictions_and_malformed_arguments_are_refused() {
     ] {
         let error = parse(line).unwrap_err();
         assert!(error.use_stderr(), "{line}");
-        let usage = matches!(
+        let is_help = matches!(
             error.kind(),
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
         );
-        assert!(!usage, "{line}");
+        assert!(!is_help, "{line}");
     }
 }
 
 #[test]
-fn what_a_variable_that_is_not_set_leaves_empty_is_refused_and_said() {
+fn empty_arguments_are_rejected_with_a_hint_about_unset_variables() {
     for line in [
         "-k '' get k",
         "--zone '' status",
@@ -211,16 +211,16 @@ fn what_a_variable_that_is_not_set_leaves_empty_is_refused_and_said() {
         "fault heal '' ''",
         "profile use ''",
     ] {
-        let refused = parse(line).unwrap_err().to_string();
+        let message = parse(line).unwrap_err().to_string();
         assert!(
-            refused.contains("check for an unset shell variable"),
-            "{line}: {refused}"
+            message.contains("check for an unset shell variable"),
+            "{line}: {message}"
         );
     }
 }
 
 #[test]
-fn what_only_reads_takes_an_empty_bound_for_none() {
+fn empty_read_bounds_values_and_contexts_are_accepted() {
     for line in [
         "scan --prefix '' --from '' --to ''",
         "scan --after ''",
@@ -235,10 +235,10 @@ fn what_only_reads_takes_an_empty_bound_for_none() {
 }
 
 #[test]
-fn commands_that_read_standard_input_are_known() {
+fn commands_that_read_standard_input_are_identified() {
     let reads = |line: &str| {
         let command = parse(line).unwrap().command;
-        matches!(command, Command::OnCluster(command) if command.reads_input())
+        matches!(command, Command::OnCluster(command) if command.reads_stdin())
     };
     assert!(
         ["put k -", "import -", "txn", "txn -"]

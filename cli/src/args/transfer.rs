@@ -16,7 +16,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     pub(crate) preview: bool,
     #[command(flatten)]
-    pub(crate) reading: ReadingArgs,
+    pub(crate) parsing: ParseArgs,
     /// Import only keys that do not exist yet
     #[arg(long)]
     pub(crate) if_absent: bool,
@@ -41,7 +41,7 @@ pub(crate) struct ExportArgs {
     pub(crate) file: PathBuf,
     /// Output format [default: chosen by the file extension, otherwise jsonl]
     #[arg(long, value_enum)]
-    pub(crate) format: Option<Format>,
+    pub(crate) format: Option<ExportFormat>,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
     /// Resume an interrupted export
@@ -55,12 +55,12 @@ pub(crate) struct ExportArgs {
     pub(crate) restart: bool,
 }
 
-/// How a file is read, where its content leaves a choice.
+/// Options that control how an imported file is parsed, if its content is ambiguous.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct ReadingArgs {
+pub(crate) struct ParseArgs {
     /// Input format [default: detected from the file's content and name]
     #[arg(long, value_enum)]
-    pub(crate) format: Option<Form>,
+    pub(crate) format: Option<ImportFormat>,
     /// Column (name or number) or JSON field that contains the keys
     #[arg(long, value_name = "FIELD")]
     pub(crate) key: Option<String>,
@@ -106,11 +106,11 @@ pub(crate) struct ReadingArgs {
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) trim: Option<bool>,
     /// Character encoding, such as windows-1252, or `bytes` for no decoding [default: UTF-8 or UTF-16, detected]
-    #[arg(long, value_name = "NAME", value_parser = saved_in)]
-    pub(crate) encoding: Option<SavedIn>,
+    #[arg(long, value_name = "NAME", value_parser = parse_input_encoding)]
+    pub(crate) encoding: Option<InputEncoding>,
     /// Whether to decode keys, values or both from base64. Detected automatically for etcd and Consul exports
     #[arg(long, value_enum)]
-    pub(crate) base64: Option<InBase64>,
+    pub(crate) base64: Option<Base64Fields>,
     /// Unit of the `ttl` field. Detected automatically for Redis dumps
     #[arg(long, value_enum)]
     pub(crate) ttl_unit: Option<TtlUnit>,
@@ -128,9 +128,9 @@ pub(crate) struct ReadingArgs {
     pub(crate) json_values: bool,
 }
 
-/// The form that an export is written in.
+/// The file format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum ExportFormat {
     /// One JSON object per line, with `key` and `value` (`key_base64` and `value_base64` for binary data)
     Jsonl,
     /// One JSON array of objects with `key` and `value` (`key_base64` and `value_base64` for binary data)
@@ -141,9 +141,9 @@ pub(crate) enum Format {
     Csv,
 }
 
-/// The form of a file that is imported.
+/// The file format of an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Form {
+pub(crate) enum ImportFormat {
     /// One JSON object per line
     Jsonl,
     /// JSON objects, in an array or concatenated, or the output of `etcdctl get -w json`
@@ -160,22 +160,22 @@ pub(crate) enum Form {
 
 /// The character encoding with which an input file is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SavedIn {
+pub(crate) enum InputEncoding {
     /// No decoding: keys and values may contain any bytes.
     Bytes,
     Encoding(&'static Encoding),
 }
 
-/// Which fields are in base64.
+/// Which fields of an imported record are encoded as base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum InBase64 {
+pub(crate) enum Base64Fields {
     None,
     Key,
     Value,
     Both,
 }
 
-/// What a time to live counts.
+/// The unit of an imported `ttl` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TtlUnit {
     /// Seconds from now
@@ -186,7 +186,7 @@ pub(crate) enum TtlUnit {
     Moment,
 }
 
-/// What becomes of a record without a value.
+/// How to import a record whose value is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Nulls {
     /// Skip the record
@@ -197,9 +197,9 @@ pub(crate) enum Nulls {
     Text,
 }
 
-fn saved_in(text: &str) -> Result<SavedIn, String> {
+fn parse_input_encoding(text: &str) -> Result<InputEncoding, String> {
     if text.eq_ignore_ascii_case("bytes") {
-        return Ok(SavedIn::Bytes);
+        return Ok(InputEncoding::Bytes);
     }
-    parse::encoding(text).map(SavedIn::Encoding)
+    parse::encoding(text).map(InputEncoding::Encoding)
 }

@@ -10,9 +10,9 @@ use crate::parse;
 
 /// Default time limit of an interactive transaction. It can be long enough for a person to think,
 /// because nothing is locked before the commit.
-const TYPED_DURATION: Duration = Duration::from_mins(10);
+const INTERACTIVE_DURATION: Duration = Duration::from_mins(10);
 
-const FORMS: &str = r#"The input is either a JSON object (if it starts with "{") or a script.
+const SYNTAX_HELP: &str = r#"The input is either a JSON object (if it starts with "{") or a script.
 
 A JSON object is a compare-and-swap transaction, as in etcd. If all comparisons succeed, the "then"
 operations run. Otherwise the "else" operations run. If a comparison fails and there is no "else",
@@ -45,7 +45,7 @@ Exit code 6 means that the transaction may or may not have committed. The error 
 transaction's op id (idempotency key)."#;
 
 #[derive(Clone, Debug, Default, Args)]
-#[command(after_long_help = FORMS)]
+#[command(after_long_help = SYNTAX_HELP)]
 pub(crate) struct TxnArgs {
     /// File that contains the transaction, or `-` for standard input. See --help for the syntax [default: standard input]
     pub(crate) file: Option<PathBuf>,
@@ -76,9 +76,9 @@ impl TxnArgs {
         }
     }
 
-    pub(crate) fn typed_options(&self) -> TxnOptions {
+    pub(crate) fn interactive_options(&self) -> TxnOptions {
         TxnOptions {
-            duration_max: self.max_duration.unwrap_or(TYPED_DURATION),
+            duration_max: self.max_duration.unwrap_or(INTERACTIVE_DURATION),
             ..self.options()
         }
     }

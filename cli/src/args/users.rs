@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::AskArgs;
+use super::ConfirmArgs;
 use crate::parse;
 
-/// What to do with roles.
+/// The subcommands of `kv role`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// Create a role with no permissions
@@ -18,10 +18,10 @@ pub(crate) enum RoleCommand {
         name: String,
     },
     /// Grant permissions to a role, for example `kv role grant shop read,write -k orders --prefix eu/`
-    Grant(RightsArgs),
+    Grant(GrantArgs),
     /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. Grants within that scope are revoked too, such
     /// as a grant on a prefix in the keyspace
-    Revoke(RightsArgs),
+    Revoke(GrantArgs),
     /// List the roles and their permissions
     List,
     /// Delete a role and remove it from all users
@@ -30,13 +30,13 @@ pub(crate) enum RoleCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
 }
 
-/// Rights of a role.
+/// The permissions to grant to a role or revoke from it.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct RightsArgs {
+pub(crate) struct GrantArgs {
     /// Role name
     #[arg(value_parser = parse::name)]
     pub(crate) role: String,
@@ -45,12 +45,12 @@ pub(crate) struct RightsArgs {
     #[arg(required = true, value_delimiter = ',', value_name = "PERMISSION,...")]
     pub(crate) rights: Vec<String>,
     #[command(flatten)]
-    pub(crate) on: OnArgs,
+    pub(crate) scope: ScopeArgs,
 }
 
-/// What rights are on: the keyspace that --keyspace names, or more, or less.
+/// The scope of a grant: the keyspace given with `--keyspace`, a prefix in it, or the entire cluster.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct OnArgs {
+pub(crate) struct ScopeArgs {
     /// Apply to the cluster and to all current and future keyspaces, instead of the keyspace given with -k
     #[arg(long, conflicts_with_all = ["prefix", "keyspace"])]
     pub(crate) all: bool,
@@ -58,12 +58,12 @@ pub(crate) struct OnArgs {
     #[arg(
         long,
         value_name = "PREFIX",
-        value_parser = parse::given_bytes("omit --prefix to select the entire keyspace")
+        value_parser = parse::non_empty_bytes("omit --prefix to select the entire keyspace")
     )]
     pub(crate) prefix: Option<OsString>,
 }
 
-/// What to do with users.
+/// The subcommands of `kv user`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Create a user whose permissions come only from roles. The roles replace the default permissions of the user's certificate,
@@ -129,7 +129,7 @@ pub(crate) enum UserCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        ask: AskArgs,
+        confirm: ConfirmArgs,
     },
     /// Check whether a user has a permission and show the grant that gives it, for example `kv user check alice write orders eu/17`
     Check {

@@ -5,7 +5,7 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client};
 
 use crate::app::App;
-use crate::commands::topology::topology;
+use crate::commands::topology::fetch_topology;
 use crate::exit::Failure;
 use crate::settings::Settings;
 
@@ -16,8 +16,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn learn(admin: &Admin) -> Result<Self, Failure> {
-        let topology = topology(admin).await?;
+    pub(super) async fn fetch(admin: &Admin) -> Result<Self, Failure> {
+        let topology = fetch_topology(admin).await?;
         let zones = topology.zones.into_iter().map(|zone| zone.name);
         Ok(Self {
             name: topology.cluster,
@@ -32,11 +32,14 @@ impl Cluster {
 
     /// Returns the keyspaces called `names`, or all keyspaces if `names` is empty. Fails if one of
     /// them does not exist.
-    pub(super) fn wanted(&self, names: &[String]) -> Result<Vec<wire::Keyspace>, Failure> {
+    pub(super) fn select_keyspaces(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<wire::Keyspace>, Failure> {
         if names.is_empty() {
             return Ok(self.keyspaces.clone());
         }
-        let mut wanted: Vec<wire::Keyspace> = Vec::new();
+        let mut selected: Vec<wire::Keyspace> = Vec::new();
         for name in names {
             let found = self.keyspace(name).cloned();
             let found = found.ok_or_else(|| {
@@ -47,11 +50,11 @@ impl Cluster {
                     known.join(", ")
                 ))
             })?;
-            if !wanted.iter().any(|known| known.name == found.name) {
-                wanted.push(found);
+            if !selected.iter().any(|known| known.name == found.name) {
+                selected.push(found);
             }
         }
-        Ok(wanted)
+        Ok(selected)
     }
 }
 
@@ -59,7 +62,7 @@ impl Cluster {
 ///
 /// This is the home zone of a `snapshot` keyspace. For other modes it is `nearest` if the keyspace
 /// is in that zone, or else the keyspace's first zone.
-pub(super) fn zone_of(policy: &wire::Policy, nearest: &str) -> String {
+pub(super) fn preferred_zone(policy: &wire::Policy, nearest: &str) -> String {
     if policy.mode == "snapshot" {
         return policy.home.clone();
     }
@@ -72,22 +75,25 @@ pub(super) fn zone_of(policy: &wire::Policy, nearest: &str) -> String {
 /// zones.
 ///
 /// If no other zone can be used, returns the name of the preferred zone as the error.
-pub(super) fn zone_that_answers(
+pub(super) fn reachable_zone(
     policy: &wire::Policy,
     nearest: &str,
-    silent: &[String],
+    unreachable: &[String],
 ) -> Result<String, String> {
-    let best = zone_of(policy, nearest);
-    if !silent.contains(&best) {
-        return Ok(best);
+    let preferred = preferred_zone(policy, nearest);
+    if !unreachable.contains(&preferred) {
+        return Ok(preferred);
     }
-    let mut others = policy.zones.iter().filter(|zone| !silent.contains(zone));
+    let mut others = policy
+        .zones
+        .iter()
+        .filter(|zone| !unreachable.contains(zone));
     let other = others.next().filter(|_| policy.mode != "snapshot");
-    other.cloned().ok_or(best)
+    other.cloned().ok_or(preferred)
 }
 
 /// Returns a client for `keyspace` that sends requests only to `zone`.
-pub(super) async fn client_in(
+pub(super) async fn zone_client(
     app: &mut App<'_>,
     zone: &str,
     keyspace: &str,
@@ -114,23 +120,26 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_is_read_near_by_unless_only_its_home_has_all() {
-        assert_eq!(zone_of(&policy("async", &["a", "b", "c"]), "c"), "c");
-        assert_eq!(zone_of(&policy("async", &["a", "b"]), "c"), "a");
-        assert_eq!(zone_of(&policy("snapshot", &["a", "b", "c"]), "c"), "b");
+    fn nearest_zone_is_preferred_except_in_snapshot_mode() {
+        assert_eq!(preferred_zone(&policy("async", &["a", "b", "c"]), "c"), "c");
+        assert_eq!(preferred_zone(&policy("async", &["a", "b"]), "c"), "a");
+        assert_eq!(
+            preferred_zone(&policy("snapshot", &["a", "b", "c"]), "c"),
+            "b"
+        );
     }
 
     #[test]
-    fn a_keyspace_is_read_in_another_zone_while_the_nearest_is_down_unless_that_is_its_home() {
+    fn unreachable_zone_is_replaced_unless_it_is_the_home_zone() {
         let zones = ["a", "b"];
-        let silent = ["b".to_owned()];
-        let read_in = |mode| zone_that_answers(&policy(mode, &zones), "b", &silent);
+        let unreachable = ["b".to_owned()];
+        let read_in = |mode| reachable_zone(&policy(mode, &zones), "b", &unreachable);
         assert_eq!(read_in("async"), Ok("a".to_owned()));
         assert_eq!(read_in("snapshot"), Err("b".to_owned()));
     }
 
     #[test]
-    fn a_keyspace_that_is_not_there_is_named_with_those_that_are() {
+    fn unknown_keyspace_error_lists_the_existing_keyspaces() {
         let keyspace = |name: &str| wire::Keyspace {
             name: name.to_owned(),
             ..wire::Keyspace::default()
@@ -140,13 +149,13 @@ mod tests {
             zones: Vec::new(),
             keyspaces: vec![keyspace("carts"), keyspace("orders")],
         };
-        let wanted = |names: &[&str]| {
+        let select = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-            cluster.wanted(&names).map(|found| found.len())
+            cluster.select_keyspaces(&names).map(|found| found.len())
         };
-        assert_eq!(wanted(&[]).unwrap(), 2);
-        assert_eq!(wanted(&["orders", "orders"]).unwrap(), 1);
-        let failure = wanted(&["orders", "order"]).unwrap_err();
+        assert_eq!(select(&[]).unwrap(), 2);
+        assert_eq!(select(&["orders", "orders"]).unwrap(), 1);
+        let failure = select(&["orders", "order"]).unwrap_err();
         assert!(format!("{failure:?}").contains("carts, orders"));
     }
 }

@@ -6,9 +6,9 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, reason};
 
 use super::cluster::{self, Cluster};
-use super::nodes::Nodes;
-use super::restore::{Filled, Site, found};
-use super::viewed::Viewed;
+use super::nodes::ZoneNodes;
+use super::restore::{LoadStats, TargetCluster, visible_digest};
+use super::viewed::ViewReader;
 use crate::app::App;
 use crate::exit::Failure;
 
@@ -20,27 +20,29 @@ const VIEWS_MAX: u32 = 5;
 /// those computed during the load.
 pub(super) async fn run(
     app: &mut App<'_>,
-    site: &Site,
+    target: &TargetCluster,
     name: &str,
-    filled: &Filled,
+    stats: &LoadStats,
 ) -> Result<(), Failure> {
-    let now = Cluster::learn(&site.client.admin()).await?;
-    let keyspace = now.keyspace(name);
+    let current = Cluster::fetch(&target.client.admin()).await?;
+    let keyspace = current.keyspace(name);
     let keyspace = keyspace.ok_or_else(|| {
         Failure::other(format!(
             "restored keyspace {name} was deleted before it could be compared with the backup"
         ))
     })?;
     let policy = keyspace.policy.clone().unwrap_or_default();
-    let zone = cluster::zone_of(&policy, &site.client.zone());
-    let client = cluster::client_in(app, &zone, name).await?;
-    let written = filled.digest;
+    let zone = cluster::preferred_zone(&policy, &target.client.zone());
+    let client = cluster::zone_client(app, &zone, name).await?;
+    let written = stats.digest;
     for _ in 0..VIEWS_MAX {
-        match digest(&client, keyspace).await {
-            Ok(held) if held == written => return read(&client, filled.shown).await,
-            Ok(held) => {
+        match stored_digest(&client, keyspace).await {
+            Ok(stored) if stored == written => {
+                return check_scan(&client, stats.visible_digest).await;
+            }
+            Ok(stored) => {
                 return Err(Failure::other(format!(
-                    "restored keyspace {name} does not match the backup: the checksum of the restored data is {held}, expected {written}"
+                    "restored keyspace {name} does not match the backup: the checksum of the restored data is {stored}, expected {written}"
                 )));
             }
             Err(error) if error.reason() == reason::VIEW_LOST => {}
@@ -55,12 +57,12 @@ pub(super) async fn run(
 
 /// Scans the entire keyspace like an ordinary client, and checks that the digest of the result
 /// equals `expected`.
-async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
+async fn check_scan(client: &Client, expected: Digest) -> Result<(), Failure> {
     let mut scan = client.scan(ScanQuery {
         read: ReadOptions::level(ReadLevel::Linearizable),
         ..ScanQuery::default()
     });
-    let mut all = Digest::default();
+    let mut total = Digest::default();
     while let Some(page) = scan.next_page().await? {
         for entry in page.entries {
             let versions = entry.siblings.into_iter();
@@ -69,34 +71,34 @@ async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
                 deleted: sibling.deleted,
                 ..wire::BackupVersion::default()
             });
-            all = all.and(found(&entry.key, &versions.collect::<Vec<_>>()));
+            total = total.combine(visible_digest(&entry.key, &versions.collect::<Vec<_>>()));
         }
     }
-    if all == shown {
+    if total == expected {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "the restored keyspace does not match the backup: the values read by a scan of the keyspace have checksum {all}, expected {shown}"
+        "the restored keyspace does not match the backup: the values read by a scan of the keyspace have checksum {total}, expected {expected}"
     )))
 }
 
-async fn digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Digest, Error> {
-    let nodes = Nodes::of(&client.admin(), &client.zone());
+async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Digest, Error> {
+    let nodes = ZoneNodes::new(&client.admin(), &client.zone());
     let view = client.view().await?;
-    let viewed = Viewed {
+    let reader = ViewReader {
         nodes: &nodes,
         keyspace: &keyspace.name,
         view: view.token(),
     };
     let digests = async {
-        let mut all = Digest::default();
+        let mut total = Digest::default();
         for shard in 0..keyspace.shards {
-            all = all.and(viewed.digest(shard).await?);
+            total = total.combine(reader.digest(shard).await?);
         }
-        Ok(all)
+        Ok(total)
     };
     tokio::select! {
         digest = digests => digest,
-        () = viewed.keep_open(keyspace.shards) => unreachable!("the snapshot keep-alive loop never returns"),
+        () = reader.keep_open(keyspace.shards) => unreachable!("the snapshot keep-alive loop never returns"),
     }
 }

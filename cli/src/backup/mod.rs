@@ -35,18 +35,18 @@ pub(crate) use restore::run as restore;
 pub(crate) use show::{list, show, verify};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use meridian_backup::Damage;
+use meridian_backup::ReadError;
 
 use crate::exit::Failure;
 use crate::out::Out;
 
 /// Number of shards that are copied concurrently, so that the others make progress while one waits
 /// for its next page or object.
-const SHARDS_AT_ONCE: usize = 4;
+const SHARD_CONCURRENCY: usize = 4;
 
 /// Returns the error for a backup file that is damaged or cannot be decoded.
-fn damaged(what: &str, damage: &Damage) -> Failure {
-    Failure::other(format!("{what}: {damage}"))
+fn file_error(path: &str, error: &ReadError) -> Failure {
+    Failure::other(format!("{path}: {error}"))
 }
 
 /// Creates a progress bar that counts keys. The bar is hidden if progress output is disabled.

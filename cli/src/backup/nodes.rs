@@ -8,14 +8,14 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Admin, Error, NodeAdmin, reason};
 
 /// How long a request is retried. A failed leader is replaced in much less time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a reachability probe is retried. This is shorter than `RETRY_TIMEOUT`, because the
 /// command can continue without the zone.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Delay between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Status codes, as defined by `google.rpc.Code`.
 const UNAVAILABLE: i32 = 14;
@@ -23,13 +23,13 @@ const INTERNAL: i32 = 13;
 
 /// An admin client for the nodes of one zone, which retries a failed request on the next node.
 #[derive(Clone)]
-pub(super) struct Nodes {
+pub(super) struct ZoneNodes {
     admin: Admin,
     zone: String,
 }
 
-impl Nodes {
-    pub(super) fn of(admin: &Admin, zone: &str) -> Self {
+impl ZoneNodes {
+    pub(super) fn new(admin: &Admin, zone: &str) -> Self {
         Self {
             admin: admin.clone(),
             zone: zone.to_owned(),
@@ -41,11 +41,11 @@ impl Nodes {
     }
 
     /// Returns whether any node of the zone responds within a few seconds.
-    async fn answer(&self) -> bool {
+    async fn is_reachable(&self) -> bool {
         let call = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
-        let asked = self.ask_for(ANSWER_PATIENCE, 0, call);
-        let answer = tokio::time::timeout(2 * ANSWER_PATIENCE, asked).await;
-        answer.is_ok_and(|answer| answer.is_ok())
+        let probe = self.call_with_timeout(PROBE_TIMEOUT, 0, call);
+        let response = tokio::time::timeout(2 * PROBE_TIMEOUT, probe).await;
+        response.is_ok_and(|response| response.is_ok())
     }
 
     /// Runs `call` on one node after another, until it succeeds, fails with a non-retryable error,
@@ -53,58 +53,59 @@ impl Nodes {
     ///
     /// The call must be idempotent. `node_index` selects the first node to try, so that callers can
     /// spread their requests over the nodes.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn call_any<T, F>(
         &self,
-        turn: usize,
+        node_index: usize,
         call: impl Fn(NodeAdmin) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.ask_for(PATIENCE, turn, call).await
+        self.call_with_timeout(RETRY_TIMEOUT, node_index, call)
+            .await
     }
 
-    async fn ask_for<T, F>(
+    async fn call_with_timeout<T, F>(
         &self,
-        patience: Duration,
-        mut turn: usize,
+        timeout: Duration,
+        mut node_index: usize,
         call: impl Fn(NodeAdmin) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let until = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
             let mut nodes = self.admin.nodes();
             nodes.retain(|node| node.zone == self.zone);
-            let Some(at) = turn.checked_rem(nodes.len()) else {
-                return Err(nobody(&self.zone));
+            let Some(index) = node_index.checked_rem(nodes.len()) else {
+                return Err(no_nodes_error(&self.zone));
             };
-            let error = match call(nodes.swap_remove(at)).await {
-                Ok(answer) => return Ok(answer),
+            let error = match call(nodes.swap_remove(index)).await {
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if !error.is_retryable() || Instant::now() >= until {
+            if !error.is_retryable() || Instant::now() >= deadline {
                 return Err(error);
             }
-            turn += 1;
-            tokio::time::sleep(PAUSE).await;
+            node_index += 1;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Returns the zones among `zones` in which no node responds.
-pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
-    let asked = zones.iter().map(|zone| {
-        let nodes = Nodes::of(admin, zone);
-        async move { (!nodes.answer().await).then_some(nodes.zone) }
+pub(super) async fn unreachable_zones(admin: &Admin, zones: &[String]) -> Vec<String> {
+    let probes = zones.iter().map(|zone| {
+        let nodes = ZoneNodes::new(admin, zone);
+        async move { (!nodes.is_reachable().await).then_some(nodes.zone) }
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// Returns the error for a keyspace that can be accessed only in `zone`, which is unreachable.
-pub(super) fn silence(zone: &str) -> Error {
-    error(
+pub(super) fn unreachable_error(zone: &str) -> Error {
+    new_error(
         UNAVAILABLE,
         reason::UNREACHABLE,
         format!("the keyspace is assigned to zone {zone}, but no node in that zone is reachable"),
@@ -112,8 +113,8 @@ pub(super) fn silence(zone: &str) -> Error {
 }
 
 /// Returns the error for a zone that has no nodes.
-fn nobody(zone: &str) -> Error {
-    error(
+fn no_nodes_error(zone: &str) -> Error {
+    new_error(
         UNAVAILABLE,
         reason::UNREACHABLE,
         format!("zone {zone} has no nodes"),
@@ -121,15 +122,15 @@ fn nobody(zone: &str) -> Error {
 }
 
 /// Returns the error for a response whose `field` violates the protocol.
-pub(super) fn bad_answer(what: &str) -> Error {
-    error(
+pub(super) fn invalid_response(field: &str) -> Error {
+    new_error(
         INTERNAL,
         reason::BAD_ANSWER,
-        format!("a node returned an invalid {what}"),
+        format!("a node returned an invalid {field}"),
     )
 }
 
-fn error(code: i32, reason: &str, message: String) -> Error {
+fn new_error(code: i32, reason: &str, message: String) -> Error {
     Error::from(kv::Error {
         code,
         reason: reason.to_owned(),

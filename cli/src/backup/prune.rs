@@ -3,96 +3,96 @@
 
 use std::collections::BTreeSet;
 
-use meridian_backup::{Contents, Id, paths};
+use meridian_backup::{BackupInventory, Id, paths};
 use serde_json::json;
 
 use super::dest::Dest;
 use super::{now_ms, shelf};
 use crate::app::App;
 use crate::args::BackupPruneArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
-    let dest = Dest::to_read(&args.dest.place).await?;
-    let mut contents = shelf::contents(&dest).await?;
+    let dest = Dest::open_for_read(&args.dest.place).await?;
+    let mut inventory = shelf::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
     // that is ahead could make a running backup look abandoned.
-    let written_ms = contents.written_ms.values().max().copied();
+    let written_ms = inventory.written_ms.values().max().copied();
     let now_ms = now_ms().min(written_ms.unwrap_or(u64::MAX));
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
-    let outdated = contents.outdated(keep, now_ms);
+    let outdated = inventory.outdated(keep, now_ms);
     // Delete the running markers before the manifests. A marker without a manifest looks like a
     // running backup, and would prevent its bases from being pruned.
-    delete_notes(&dest, &contents, outdated.iter()).await?;
+    delete_markers(&dest, &inventory, outdated.iter()).await?;
     let manifests = outdated.iter().map(|id| paths::manifest(*id));
     dest.delete(manifests.collect()).await?;
-    let gone = revive(&dest, &mut contents, outdated, now_ms).await?;
-    let objects = contents.unneeded(&gone, now_ms);
+    let deleted = restore_needed_manifests(&dest, &mut inventory, outdated, now_ms).await?;
+    let objects = inventory.unneeded_objects(&deleted, now_ms);
     let objects: Vec<String> = objects.into_iter().map(str::to_owned).collect();
-    let deleted = objects.len();
+    let object_count = objects.len();
     dest.delete(objects).await?;
-    clear(&dest, &contents, &gone, now_ms).await?;
-    let left = contents.manifests.len() - gone.len();
+    remove_leftovers(&dest, &inventory, &deleted, now_ms).await?;
+    let remaining = inventory.manifests.len() - deleted.len();
     if app.out.json {
-        let ids: Vec<String> = gone.iter().map(ToString::to_string).collect();
+        let ids: Vec<String> = deleted.iter().map(ToString::to_string).collect();
         app.out
-            .object(&json!({ "deleted": ids, "objects": deleted, "left": left }))?;
+            .object(&json!({ "deleted": ids, "objects": object_count, "left": remaining }))?;
     } else {
-        let gone = gone.len();
+        let deleted = deleted.len();
         app.out.line(&format!(
-            "backups deleted: {gone}, data files deleted: {deleted}, backups remaining: {left}"
+            "backups deleted: {deleted}, data files deleted: {object_count}, backups remaining: {remaining}"
         ))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Deletes the running markers of the backups `ids`, where they exist.
-async fn delete_notes(
+async fn delete_markers(
     dest: &Dest,
-    contents: &Contents,
+    inventory: &BackupInventory,
     ids: impl Iterator<Item = &Id>,
 ) -> Result<(), Failure> {
-    let left = ids.filter(|id| contents.running.contains_key(id));
-    dest.delete(left.map(|id| paths::running(*id)).collect())
+    let running = ids.filter(|id| inventory.running.contains_key(id));
+    dest.delete(running.map(|id| paths::running(*id)).collect())
         .await
 }
 
 /// Restores the deleted manifests that have become the base of a backup which started during this
 /// prune. Returns the backups that remain deleted.
-async fn revive(
+async fn restore_needed_manifests(
     dest: &Dest,
-    contents: &mut Contents,
-    mut gone: BTreeSet<Id>,
+    inventory: &mut BackupInventory,
+    mut deleted: BTreeSet<Id>,
     now_ms: u64,
 ) -> Result<BTreeSet<Id>, Failure> {
-    let known = contents.manifests.keys().copied().collect();
-    contents.running = shelf::running(dest, &dest.list().await?, &known).await?;
-    for id in contents.built_on(now_ms) {
-        if let Some(manifest) = contents.manifests.get(&id)
-            && gone.remove(&id)
+    let known = inventory.manifests.keys().copied().collect();
+    inventory.running = shelf::read_markers(dest, &dest.list().await?, &known).await?;
+    for id in inventory.active_bases(now_ms) {
+        if let Some(manifest) = inventory.manifests.get(&id)
+            && deleted.remove(&id)
         {
             dest.put(&paths::manifest(id), manifest.to_bytes().into())
                 .await?;
         }
     }
-    Ok(gone)
+    Ok(deleted)
 }
 
 /// Removes the leftovers of deleted and abandoned backups: running markers, and directories that
 /// contain no listed files.
-async fn clear(
+async fn remove_leftovers(
     dest: &Dest,
-    contents: &Contents,
-    gone: &BTreeSet<Id>,
+    inventory: &BackupInventory,
+    deleted: &BTreeSet<Id>,
     now_ms: u64,
 ) -> Result<(), Failure> {
-    let abandoned = contents.abandoned(now_ms);
-    delete_notes(dest, contents, abandoned.iter()).await?;
-    let listed = dest.list().await?;
-    for id in gone.union(&abandoned) {
-        let folder = format!("{}/", paths::folder(*id));
-        if !listed.keys().any(|path| path.starts_with(&folder)) {
-            dest.sweep(*id);
+    let abandoned = inventory.abandoned(now_ms);
+    delete_markers(dest, inventory, abandoned.iter()).await?;
+    let listing = dest.list().await?;
+    for id in deleted.union(&abandoned) {
+        let dir = format!("{}/", paths::backup_dir(*id));
+        if !listing.keys().any(|path| path.starts_with(&dir)) {
+            dest.remove_backup_dir(*id);
         }
     }
     Ok(())

@@ -4,35 +4,37 @@ use std::collections::VecDeque;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
-use meridian_backup::{Counts, Frames, Keyspace, Merge, Object, Shard, Step, Tally};
+use meridian_backup::{
+    Counts, EntryStats, FrameReader, Keyspace, LayerMerger, MergeStep, Object, Shard,
+};
 use meridian_client::proto::admin::v1::BackupEntry;
 
 use super::dest::Dest;
-use super::{SHARDS_AT_ONCE, damaged};
+use super::{SHARD_CONCURRENCY, file_error};
 use crate::exit::Failure;
 
 /// Reads the entries of one shard of a backup in key order, merging its layers. Keeps one object
 /// per layer in memory.
-pub(super) struct Reading<'a> {
+pub(super) struct ShardReader<'a> {
     dest: &'a Dest,
-    merge: Merge,
-    layers: Vec<Layer>,
+    merger: LayerMerger,
+    layers: Vec<LayerReader>,
 }
 
-struct Layer {
+struct LayerReader {
     objects: VecDeque<Object>,
-    open: Option<(Frames, String)>,
+    current: Option<(FrameReader, String)>,
 }
 
-impl<'a> Reading<'a> {
-    pub(super) fn of(dest: &'a Dest, shard: &Shard) -> Self {
-        let layers = shard.layers.iter().map(|layer| Layer {
+impl<'a> ShardReader<'a> {
+    pub(super) fn new(dest: &'a Dest, shard: &Shard) -> Self {
+        let layers = shard.layers.iter().map(|layer| LayerReader {
             objects: layer.objects.clone().into(),
-            open: None,
+            current: None,
         });
         Self {
             dest,
-            merge: Merge::new(shard.layers.len()),
+            merger: LayerMerger::new(shard.layers.len()),
             layers: layers.collect(),
         }
     }
@@ -40,28 +42,28 @@ impl<'a> Reading<'a> {
     /// Returns the entry of the next key, or `None` after the last key.
     pub(super) async fn next(&mut self) -> Result<Option<BackupEntry>, Failure> {
         loop {
-            let wanted = match self.merge.step() {
-                Step::Entry(entry) => return Ok(Some(entry)),
-                Step::Done => return Ok(None),
-                Step::Wants(layer) => layer,
+            let layer_index = match self.merger.step() {
+                MergeStep::Entry(entry) => return Ok(Some(entry)),
+                MergeStep::Done => return Ok(None),
+                MergeStep::NeedsEntries(layer) => layer,
             };
-            let layer = self.layers.get_mut(wanted);
+            let layer = self.layers.get_mut(layer_index);
             let (path, entries) = match layer {
-                Some(layer) => layer.next(self.dest).await?,
+                Some(layer) => layer.next_frame(self.dest).await?,
                 None => (String::new(), None),
             };
-            let fed = self.merge.feed(wanted, entries);
-            fed.map_err(|damage| damaged(&path, &damage))?;
+            let fed = self.merger.feed(layer_index, entries);
+            fed.map_err(|error| file_error(&path, &error))?;
         }
     }
 
     /// Reads all remaining entries, and returns their counts and digest.
-    pub(super) async fn tally(mut self) -> Result<Tally, Failure> {
-        let mut tally = Tally::default();
+    pub(super) async fn read_stats(mut self) -> Result<EntryStats, Failure> {
+        let mut stats = EntryStats::default();
         while let Some(entry) = self.next().await? {
-            tally.add(&entry);
+            stats.add(&entry);
         }
-        Ok(tally)
+        Ok(stats)
     }
 }
 
@@ -75,35 +77,38 @@ pub(super) async fn verify(
     let shards = (0..)
         .zip(&keyspace.shards)
         .map(|(number, shard)| async move {
-            let tally = Reading::of(dest, shard).tally().await?;
-            bar.inc(tally.counts.keys);
-            if shard.digest.is_some_and(|digest| digest != tally.digest) {
-                return Err(differs(&keyspace.name, number));
+            let stats = ShardReader::new(dest, shard).read_stats().await?;
+            bar.inc(stats.counts.keys);
+            if shard.digest.is_some_and(|digest| digest != stats.digest) {
+                return Err(digest_mismatch(&keyspace.name, number));
             }
-            Ok(tally.counts)
+            Ok(stats.counts)
         });
-    let shards = stream::iter(shards).buffer_unordered(SHARDS_AT_ONCE);
-    let sum = |all: Counts, one| async move { Ok(all.and(one)) };
+    let shards = stream::iter(shards).buffer_unordered(SHARD_CONCURRENCY);
+    let sum = |total: Counts, counts| async move { Ok(total.combine(counts)) };
     shards.try_fold(Counts::default(), sum).await
 }
 
 /// Returns the error for a shard whose objects are all intact, but whose merged contents do not
 /// match the digest in the manifest.
-pub(super) fn differs(keyspace: &str, shard: u32) -> Failure {
+pub(super) fn digest_mismatch(keyspace: &str, shard: u32) -> Failure {
     Failure::other(format!(
         "the backup data of shard {shard} of keyspace {keyspace} does not match the checksum in the backup's manifest; select \
          another backup with --at ID"
     ))
 }
 
-impl Layer {
+impl LayerReader {
     /// Returns the path of the current object and the entries of its next frame. The entries are
     /// `None` at the end of the layer.
-    async fn next(&mut self, dest: &Dest) -> Result<(String, Option<Vec<BackupEntry>>), Failure> {
+    async fn next_frame(
+        &mut self,
+        dest: &Dest,
+    ) -> Result<(String, Option<Vec<BackupEntry>>), Failure> {
         loop {
-            if let Some((frames, path)) = &mut self.open {
+            if let Some((frames, path)) = &mut self.current {
                 let entries = frames.next_frame();
-                let entries = entries.map_err(|damage| damaged(path, &damage))?;
+                let entries = entries.map_err(|error| file_error(path, &error))?;
                 if entries.is_some() {
                     return Ok((path.clone(), entries));
                 }
@@ -112,9 +117,9 @@ impl Layer {
                 return Ok((String::new(), None));
             };
             let bytes = dest.get(&object.path).await?;
-            let frames = Frames::open(&object, bytes);
-            let frames = frames.map_err(|damage| damaged(&object.path, &damage))?;
-            self.open = Some((frames, object.path));
+            let frames = FrameReader::open(&object, bytes);
+            let frames = frames.map_err(|error| file_error(&object.path, &error))?;
+            self.current = Some((frames, object.path));
         }
     }
 }

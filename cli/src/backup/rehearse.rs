@@ -11,14 +11,16 @@ use serde_json::json;
 
 use super::compare;
 use super::dest::Dest;
-use super::restore::{Ends, Filled, Plan, Site, fill, of_several, settled};
+use super::restore::{
+    LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
+};
 use super::shelf;
-use super::show::whole;
+use super::show::require_complete;
 use crate::app::App;
 use crate::args::BackupRehearseArgs;
-use crate::commands::keyspace::wait_until_known;
+use crate::commands::keyspace::await_keyspace;
 use crate::commands::signals::Signals;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
 /// Maximum length of a keyspace name.
@@ -29,64 +31,65 @@ const NAME_CHARS_MAX: usize = 63;
 const REHEARSAL_MAX_MS: u64 = 86_400_000;
 
 /// The result of the rehearsal of one keyspace.
-struct Rehearsed {
+struct RehearsalResult {
     name: String,
     keys: u64,
-    served_after: Duration,
+    restore_time: Duration,
 }
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome {
     let mut signals = Signals::listen()?;
-    let dest = Dest::to_read(&args.dest.place).await?;
-    let wanted = args.keyspace.as_deref();
-    let has_it = |manifest: &Manifest| wanted.is_none_or(|name| manifest.keyspace(name).is_some());
-    let manifest = shelf::find(&dest, args.at.at, has_it).await?;
-    let manifest = manifest.ok_or_else(|| shelf::empty(&dest))?;
-    let site = Site::learn(app).await?;
-    let now_ms = site.client.time_ms().await?;
+    let dest = Dest::open_for_read(&args.dest.place).await?;
+    let requested = args.keyspace.as_deref();
+    let is_match =
+        |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
+    let manifest = shelf::find(&dest, args.at.at, is_match).await?;
+    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
+    let target = TargetCluster::connect(app).await?;
+    let now_ms = target.client.time_ms().await?;
     let chosen = manifest.keyspaces.iter();
-    let chosen = chosen.filter(|one| wanted.is_none_or(|name| one.name == name));
-    let mut rehearsed = Vec::new();
+    let chosen = chosen.filter(|keyspace| requested.is_none_or(|name| keyspace.name == name));
+    let mut results = Vec::new();
     let mut oldest_ms = now_ms;
     for from in chosen {
         oldest_ms = oldest_ms.min(from.cut_time_ms);
-        let was: Policy = from.settings.clone().into();
-        let said = match wanted {
+        let original: Policy = from.settings.clone().into();
+        let overrides = match requested {
             Some(_) => args.policy.clone(),
-            None => of_several(&args.policy, &was.mode),
+            None => applicable_args(&args.policy, &original.mode),
         };
-        let mut policy = settled(&from.name, was, &said, &site.cluster.zones)?;
-        site.refuse_unfit(&from.name, &policy)?;
-        let is_free = args.policy.zones.is_empty();
-        let without = is_free.then(|| site.leave_out_silent(&mut policy));
-        if let Some(without) = without.filter(|without| !without.is_empty()) {
-            let (name, without) = (&from.name, without.join(", "));
+        let mut policy = resolve_policy(&from.name, original, &overrides, &target.cluster.zones)?;
+        target.validate_policy(&from.name, &policy)?;
+        let may_exclude = args.policy.zones.is_empty();
+        let excluded = may_exclude.then(|| target.exclude_unreachable(&mut policy));
+        if let Some(excluded) = excluded.filter(|excluded| !excluded.is_empty()) {
+            let (name, excluded) = (&from.name, excluded.join(", "));
             app.out.hint(&format!(
-                "note: the restore test of keyspace {name} excludes unreachable zones: {without}"
+                "note: the restore test of keyspace {name} excludes unreachable zones: {excluded}"
             ));
         }
-        let plan = Plan {
+        let plan = RestorePlan {
             from,
-            name: name_of(&from.name),
-            policy: lasting(policy),
-            without: Vec::new(),
+            name: temporary_name(&from.name),
+            policy: retain_losers(policy),
+            excluded_zones: Vec::new(),
         };
-        rehearsed.push(Box::pin(one(app, &dest, &site, plan, &mut signals)).await?);
+        results.push(Box::pin(rehearse_keyspace(app, &dest, &target, plan, &mut signals)).await?);
     }
     let age = Duration::from_millis(now_ms.saturating_sub(oldest_ms));
-    tell(app, &manifest, &rehearsed, age)?;
-    match wanted {
-        Some(_) => Ok(Done::AsAsked),
-        None => whole(app, &manifest),
+    print_report(app, &manifest, &results, age)?;
+    match requested {
+        Some(_) => Ok(CommandStatus::Success),
+        None => require_complete(app, &manifest),
     }
 }
 
 /// Returns `policy` with LWW losers retained for `REHEARSAL_MAX_MS`, because they could otherwise
 /// be dropped before the comparison.
-fn lasting(policy: Policy) -> Policy {
-    let is_kept = policy.conflicts == "newest";
+fn retain_losers(policy: Policy) -> Policy {
+    let is_lww = policy.conflicts == "newest";
     Policy {
-        keep_losers_ms: is_kept.then_some(REHEARSAL_MAX_MS),
+        keep_losers_ms: is_lww.then_some(REHEARSAL_MAX_MS),
         ..policy
     }
 }
@@ -95,7 +98,7 @@ fn lasting(policy: Policy) -> Policy {
 ///
 /// The name is the same in every rehearsal, so that a rehearsal drops the partial restore left by
 /// one that was killed.
-fn name_of(keyspace: &str) -> String {
+fn temporary_name(keyspace: &str) -> String {
     format!("rehearsal-{keyspace}")
         .chars()
         .take(NAME_CHARS_MAX)
@@ -104,14 +107,14 @@ fn name_of(keyspace: &str) -> String {
 
 /// Restores one keyspace and compares it with the backup. Deletes the keyspace afterwards, whatever
 /// the outcome.
-async fn one(
+async fn rehearse_keyspace(
     app: &mut App<'_>,
     dest: &Dest,
-    site: &Site,
-    plan: Plan<'_>,
+    target: &TargetCluster,
+    plan: RestorePlan<'_>,
     signals: &mut Signals,
-) -> Result<Rehearsed, Failure> {
-    if site.cluster.keyspace(&plan.name).is_some() {
+) -> Result<RehearsalResult, Failure> {
+    if target.cluster.keyspace(&plan.name).is_some() {
         let name = plan.name;
         return Err(Failure::other(format!(
             "the restore test needs the temporary keyspace {name}, which already exists; if an interrupted restore test left it \
@@ -120,72 +123,72 @@ async fn one(
     }
     let (name, from) = (plan.name.clone(), plan.from.name.clone());
     let bar = super::progress_bar(app.out);
-    let mut begun = Vec::new();
+    let mut started = Vec::new();
     let plans = [plan];
-    let begun_at = Instant::now();
-    let rehearsing = async {
-        let ends = Ends::LiftedWithin(REHEARSAL_MAX_MS);
-        let restored = Box::pin(fill(dest, site, &bar, &plans, ends, &mut begun)).await?;
-        let mut filled = Filled::default();
-        for one in restored {
-            Box::pin(site.end(&one)).await?;
-            filled = one.filled;
+    let started_at = Instant::now();
+    let rehearsal = async {
+        let ttl_policy = TtlPolicy::KeepExpiringWithin(REHEARSAL_MAX_MS);
+        let restored = Box::pin(load(dest, target, &bar, &plans, ttl_policy, &mut started)).await?;
+        let mut stats = LoadStats::default();
+        for loaded in restored {
+            Box::pin(target.publish(&loaded)).await?;
+            stats = loaded.stats;
         }
-        let served_after = begun_at.elapsed();
-        wait_until_known(app, &site.client.admin(), &name).await;
-        Box::pin(compare::run(app, site, &name, &filled)).await?;
-        Ok(Rehearsed {
+        let restore_time = started_at.elapsed();
+        await_keyspace(app, &target.client.admin(), &name).await;
+        Box::pin(compare::run(app, target, &name, &stats)).await?;
+        Ok(RehearsalResult {
             name: from,
-            keys: filled.keys,
-            served_after,
+            keys: stats.keys,
+            restore_time,
         })
     };
-    let rehearsed = tokio::select! {
-        rehearsed = rehearsing => rehearsed,
+    let result = tokio::select! {
+        result = rehearsal => result,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
-    for keyspace in begun {
-        site.give_up(app, keyspace).await;
+    for keyspace in started {
+        target.abort_restore(app, keyspace).await;
     }
-    site.delete(&name).await?;
-    rehearsed
+    target.delete_keyspace(&name).await?;
+    result
 }
 
-fn tell(
+fn print_report(
     app: &mut App<'_>,
     manifest: &Manifest,
-    rehearsed: &[Rehearsed],
+    results: &[RehearsalResult],
     age: Duration,
 ) -> Result<(), Failure> {
-    let served_after: Duration = rehearsed.iter().map(|one| one.served_after).sum();
+    let restore_time: Duration = results.iter().map(|result| result.restore_time).sum();
     if app.out.json {
-        let keyspaces = rehearsed.iter().map(|one| {
-            let seconds = one.served_after.as_secs_f64();
-            json!({ "keyspace": one.name, "keys": one.keys, "served_after_seconds": seconds })
+        let keyspaces = results.iter().map(|result| {
+            let seconds = result.restore_time.as_secs_f64();
+            json!({ "keyspace": result.name, "keys": result.keys, "served_after_seconds": seconds })
         });
         app.out.object(&json!({
             "id": manifest.id.to_string(),
             "age_seconds": age.as_secs_f64(),
-            "served_after_seconds": served_after.as_secs_f64(),
+            "served_after_seconds": restore_time.as_secs_f64(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
         }))?;
         return Ok(());
     }
-    let rows = rehearsed.iter();
-    let rows = rows.map(|one| {
+    let rows = results.iter();
+    let rows = rows.map(|result| {
         [
-            one.name.clone(),
-            one.keys.to_string(),
-            human::age(one.served_after),
+            result.name.clone(),
+            result.keys.to_string(),
+            human::age(result.restore_time),
         ]
     });
     let rows: Vec<_> = rows.collect();
     app.out
         .line(&human::table(["keyspace", "keys", "restore time"], &rows))?;
-    let (age, served_after) = (human::age(age), human::age(served_after));
+    let (age, restore_time) = (human::age(age), human::age(restore_time));
     app.out.line(&format!(
-        "restore test of backup {} finished: the restore took {served_after}; the data was backed up {age} ago",
+        "restore test of backup {} finished: the restore took {restore_time}; the data was backed up {age} ago",
         manifest.id
     ))?;
     Ok(())
@@ -196,8 +199,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rehearsal_has_a_name_that_a_keyspace_may_have() {
-        assert_eq!(name_of("orders"), "rehearsal-orders");
-        assert_eq!(name_of(&"k".repeat(63)).len(), NAME_CHARS_MAX);
+    fn temporary_name_is_a_valid_keyspace_name() {
+        assert_eq!(temporary_name("orders"), "rehearsal-orders");
+        assert_eq!(temporary_name(&"k".repeat(63)).len(), NAME_CHARS_MAX);
     }
 }

@@ -7,32 +7,34 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use meridian_backup::{Contents, Id, Manifest, Running, paths};
+use meridian_backup::{BackupInventory, Id, Manifest, RunningMarker, paths};
 
-use super::damaged;
-use super::dest::{Dest, Listed};
+use super::dest::{Dest, FileInfo};
+use super::file_error;
 use crate::exit::Failure;
 use crate::human;
 
 /// Number of manifests that are read concurrently.
-const READ_AT_ONCE: usize = 8;
+const READ_CONCURRENCY: usize = 8;
 
 /// All files under `backups/`, by path.
-pub(super) type Listing = BTreeMap<String, Listed>;
+pub(super) type Listing = BTreeMap<String, FileInfo>;
 
 /// Returns the ids of the backups that have a manifest, in id order.
-pub(super) fn ids(listed: &Listing) -> impl DoubleEndedIterator<Item = Id> {
-    listed.keys().filter_map(|path| match paths::part(path) {
-        Some(paths::Part::Manifest(id)) => Some(id),
-        Some(paths::Part::Running(_) | paths::Part::Object(_)) | None => None,
-    })
+pub(super) fn backup_ids(listing: &Listing) -> impl DoubleEndedIterator<Item = Id> {
+    listing
+        .keys()
+        .filter_map(|path| match paths::classify(path) {
+            Some(paths::FileKind::Manifest(id)) => Some(id),
+            Some(paths::FileKind::Running(_) | paths::FileKind::Object(_)) | None => None,
+        })
 }
 
 /// Reads and parses the manifest of backup `id`.
-pub(super) async fn manifest(dest: &Dest, id: Id) -> Result<Manifest, Failure> {
+pub(super) async fn read_manifest(dest: &Dest, id: Id) -> Result<Manifest, Failure> {
     let path = paths::manifest(id);
     let bytes = dest.get(&path).await?;
-    Manifest::from_bytes(&bytes).map_err(|damage| damaged(&path, &damage))
+    Manifest::from_bytes(&bytes).map_err(|error| file_error(&path, &error))
 }
 
 /// Reads all manifests and returns them newest first.
@@ -41,16 +43,17 @@ pub(super) async fn manifest(dest: &Dest, id: Id) -> Result<Manifest, Failure> {
 /// therefore affects only callers that iterate that far.
 pub(super) async fn newest_first(
     dest: &Dest,
-    listed: &Listing,
+    listing: &Listing,
 ) -> Vec<(Id, Result<Manifest, Failure>)> {
-    let read = ids(listed).map(|id| async move { (id, manifest(dest, id).await) });
-    let read = stream::iter(read).buffered(READ_AT_ONCE);
-    let mut read: Vec<(Id, Result<Manifest, Failure>)> = read.collect().await;
-    read.sort_by_key(|(id, manifest)| {
+    let manifests =
+        backup_ids(listing).map(|id| async move { (id, read_manifest(dest, id).await) });
+    let manifests = stream::iter(manifests).buffered(READ_CONCURRENCY);
+    let mut manifests: Vec<(Id, Result<Manifest, Failure>)> = manifests.collect().await;
+    manifests.sort_by_key(|(id, manifest)| {
         let taken_ms = manifest.as_ref().map(Manifest::taken_ms);
-        Reverse((taken_ms.unwrap_or_else(|_damage| id.begun_ms()), *id))
+        Reverse((taken_ms.unwrap_or_else(|_error| id.started_ms()), *id))
     });
-    read
+    manifests
 }
 
 /// Returns the manifest of backup `at` or, if `at` is `None`, the newest manifest that satisfies
@@ -58,12 +61,12 @@ pub(super) async fn newest_first(
 pub(super) async fn find(
     dest: &Dest,
     at: Option<Id>,
-    mut fits: impl FnMut(&Manifest) -> bool,
+    mut is_match: impl FnMut(&Manifest) -> bool,
 ) -> Result<Option<Manifest>, Failure> {
-    let listed = dest.list().await?;
+    let listing = dest.list().await?;
     if let Some(id) = at {
-        if ids(&listed).any(|known| known == id) {
-            return manifest(dest, id).await.map(Some);
+        if backup_ids(&listing).any(|known| known == id) {
+            return read_manifest(dest, id).await.map(Some);
         }
         return Err(Failure::other(format!(
             "{} has no backup {id}; to list the backups, run `kv backup list {}`",
@@ -71,9 +74,9 @@ pub(super) async fn find(
             dest.name()
         )));
     }
-    for (id, manifest) in newest_first(dest, &listed).await {
-        let manifest = manifest.map_err(|failure| passed_over(dest, id, &failure))?;
-        if fits(&manifest) {
+    for (id, manifest) in newest_first(dest, &listing).await {
+        let manifest = manifest.map_err(|failure| unreadable_error(dest, id, &failure))?;
+        if is_match(&manifest) {
             return Ok(Some(manifest));
         }
     }
@@ -82,15 +85,15 @@ pub(super) async fn find(
 
 /// Returns the error for an unreadable manifest found while searching for the newest backup. An
 /// older backup is used instead only if the user selects it explicitly.
-fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
-    let (place, why) = (dest.name(), human::reason(failure));
+fn unreadable_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
+    let (location, reason) = (dest.name(), human::failure_reason(failure));
     Failure::other(format!(
-        "backup {id} cannot be read ({why}); run `kv backup list {place}` and select another backup with --at ID"
+        "backup {id} cannot be read ({reason}); run `kv backup list {location}` and select another backup with --at ID"
     ))
 }
 
 /// Returns the error for a destination that has no complete backup which the command can use.
-pub(super) fn empty(dest: &Dest) -> Failure {
+pub(super) fn no_backup_error(dest: &Dest) -> Failure {
     Failure::other(format!(
         "{0} has no completed backup that this command can use; to list the backups, run `kv backup list {0}`",
         dest.name()
@@ -98,67 +101,69 @@ pub(super) fn empty(dest: &Dest) -> Failure {
 }
 
 /// Builds the inventory of all files in a destination. Fails if any manifest cannot be read.
-pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
+pub(super) async fn read_inventory(dest: &Dest) -> Result<BackupInventory, Failure> {
     let listed = dest.list().await?;
-    let mut contents = Contents {
-        running: running(dest, &listed, &ids(&listed).collect()).await?,
-        ..Contents::default()
+    let mut inventory = BackupInventory {
+        running: read_markers(dest, &listed, &backup_ids(&listed).collect()).await?,
+        ..BackupInventory::default()
     };
     for (id, manifest) in newest_first(dest, &listed).await {
-        let manifest = manifest.map_err(|failure| unpruned(id, &failure))?;
-        contents.manifests.insert(id, manifest);
+        let manifest = manifest.map_err(|failure| prune_error(id, &failure))?;
+        inventory.manifests.insert(id, manifest);
     }
     for (path, listed) in listed {
-        let Some(part) = paths::part(&path) else {
+        let Some(kind) = paths::classify(&path) else {
             continue;
         };
-        let (paths::Part::Manifest(id) | paths::Part::Running(id) | paths::Part::Object(id)) = part;
-        let written_ms = contents.written_ms.entry(id).or_default();
+        let (paths::FileKind::Manifest(id)
+        | paths::FileKind::Running(id)
+        | paths::FileKind::Object(id)) = kind;
+        let written_ms = inventory.written_ms.entry(id).or_default();
         *written_ms = listed.written_ms.max(*written_ms);
-        if part == paths::Part::Object(id) {
-            contents.objects.entry(id).or_default().push(path);
+        if kind == paths::FileKind::Object(id) {
+            inventory.objects.entry(id).or_default().push(path);
         }
     }
-    Ok(contents)
+    Ok(inventory)
 }
 
 /// Returns the error that stops a prune when a manifest cannot be read.
 ///
 /// The objects that the manifest lists are unknown and may still be needed: it may have been
 /// written by a later release, or may yet be replaced from an intact copy.
-fn unpruned(id: Id, failure: &Failure) -> Failure {
+fn prune_error(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
         "nothing was deleted because the manifest of backup {id} cannot be read ({}), and pruning could delete files that this \
          backup needs; replace {} with an intact copy or delete it, then run `kv backup prune` again",
-        human::reason(failure),
+        human::failure_reason(failure),
         paths::manifest(id)
     ))
 }
 
 /// Reads the running markers in `listing`. A backup whose marker is damaged is assumed to build on
 /// all `known` backups.
-pub(super) async fn running(
+pub(super) async fn read_markers(
     dest: &Dest,
-    listed: &Listing,
+    listing: &Listing,
     known: &BTreeSet<Id>,
-) -> Result<BTreeMap<Id, Running>, Failure> {
-    let mut running = BTreeMap::new();
-    for path in listed.keys() {
-        let Some(paths::Part::Running(id)) = paths::part(path) else {
+) -> Result<BTreeMap<Id, RunningMarker>, Failure> {
+    let mut markers = BTreeMap::new();
+    for path in listing.keys() {
+        let Some(paths::FileKind::Running(id)) = paths::classify(path) else {
             continue;
         };
         // A backup that has just finished may have removed its marker since the listing.
         if let Some(bytes) = dest.find(path).await? {
-            let read = serde_json::from_slice(&bytes);
-            running.insert(id, read.unwrap_or_else(|_damage| of_any(known)));
+            let marker = serde_json::from_slice(&bytes);
+            markers.insert(id, marker.unwrap_or_else(|_error| marker_for_all(known)));
         }
     }
-    Ok(running)
+    Ok(markers)
 }
 
-fn of_any(known: &BTreeSet<Id>) -> Running {
-    Running {
+fn marker_for_all(known: &BTreeSet<Id>) -> RunningMarker {
+    RunningMarker {
         builds_on: known.clone(),
-        ..Running::default()
+        ..RunningMarker::default()
     }
 }

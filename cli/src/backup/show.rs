@@ -2,60 +2,64 @@
 
 use std::collections::BTreeMap;
 
-use meridian_backup::{Keyspace, Manifest, Missing, Object, paths};
+use meridian_backup::{Keyspace, Manifest, MissingKeyspace, Object, paths};
 use serde_json::json;
 
 use super::dest::Dest;
 use super::shelf;
 use crate::app::App;
 use crate::args::{BackupShowArgs, DestArgs};
-use crate::exit::{Done, Failure, Outcome};
-use crate::{human, json as shapes};
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::{human, json};
 
 pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> Outcome {
-    let dest = Dest::to_read(&args.place).await?;
-    let listed = dest.list().await?;
-    let (mut rows, mut unread) = (Vec::new(), Vec::new());
-    for (id, manifest) in shelf::newest_first(&dest, &listed).await.into_iter().rev() {
+    let dest = Dest::open_for_read(&args.place).await?;
+    let listing = dest.list().await?;
+    let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
+    for (id, manifest) in shelf::newest_first(&dest, &listing).await.into_iter().rev() {
         let manifest = match manifest {
             Ok(manifest) => manifest,
             Err(failure) => {
-                unread.push((id, failure));
+                unreadable.push((id, failure));
                 continue;
             }
         };
         if app.out.json {
-            app.out.object(&summary(&manifest))?;
+            app.out.object(&summary_json(&manifest))?;
         } else {
-            rows.push(row(&manifest));
+            rows.push(table_row(&manifest));
         }
     }
     if !rows.is_empty() {
-        let head = ["backup", "keyspaces", "cluster", "size", "restore size"];
-        app.out.line(&human::table(head, &rows))?;
+        let header = ["backup", "keyspaces", "cluster", "size", "restore size"];
+        app.out.line(&human::table(header, &rows))?;
     }
-    for path in listed.keys() {
-        if let Some(paths::Part::Running(id)) = paths::part(path)
-            && !listed.contains_key(&paths::manifest(id))
+    for path in listing.keys() {
+        if let Some(paths::FileKind::Running(id)) = paths::classify(path)
+            && !listing.contains_key(&paths::manifest(id))
         {
             app.out.hint(&format!(
                 "backup {id} is unfinished: it is still running or was interrupted"
             ));
         }
     }
-    for (id, failure) in &unread {
-        let why = human::reason(failure);
-        app.out.note(&format!("backup {id} cannot be read: {why}"));
+    for (id, failure) in &unreadable {
+        let reason = human::failure_reason(failure);
+        app.out
+            .note(&format!("backup {id} cannot be read: {reason}"));
     }
-    if unread.is_empty() {
-        Ok(Done::AsAsked)
+    if unreadable.is_empty() {
+        Ok(CommandStatus::Success)
     } else {
         Err(Failure::some_failed())
     }
 }
 
-fn row(manifest: &Manifest) -> [String; 5] {
-    let names = manifest.keyspaces.iter().map(|one| one.name.as_str());
+fn table_row(manifest: &Manifest) -> [String; 5] {
+    let names = manifest
+        .keyspaces
+        .iter()
+        .map(|keyspace| keyspace.name.as_str());
     let mut names = names.collect::<Vec<_>>().join(", ");
     if !manifest.missing.is_empty() {
         names = format!("{names} (missing: {})", manifest.missing_names().join(", "));
@@ -64,49 +68,51 @@ fn row(manifest: &Manifest) -> [String; 5] {
         manifest.id.to_string(),
         names,
         manifest.cluster.clone(),
-        human::bytes(own(manifest)),
-        human::bytes(length(manifest.objects())),
+        human::bytes(written_bytes(manifest)),
+        human::bytes(total_bytes(manifest.objects())),
     ]
 }
 
-fn summary(manifest: &Manifest) -> serde_json::Value {
+fn summary_json(manifest: &Manifest) -> serde_json::Value {
     json!({
         "id": manifest.id.to_string(),
         "cluster": manifest.cluster,
         "all": manifest.all,
-        "keyspaces": manifest.keyspaces.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(),
+        "keyspaces": manifest.keyspaces.iter().map(|keyspace| keyspace.name.as_str()).collect::<Vec<_>>(),
         "missing": manifest.missing_names(),
-        "taken_at": shapes::time(manifest.taken_ms()),
-        "bytes": own(manifest),
-        "needs_bytes": length(manifest.objects()),
+        "taken_at": json::time(manifest.taken_ms()),
+        "bytes": written_bytes(manifest),
+        "needs_bytes": total_bytes(manifest.objects()),
     })
 }
 
 /// Returns the number of bytes that this backup wrote, excluding the objects of earlier backups.
-fn own(manifest: &Manifest) -> u64 {
-    let folder = paths::folder(manifest.id);
-    length(
+fn written_bytes(manifest: &Manifest) -> u64 {
+    let dir = paths::backup_dir(manifest.id);
+    total_bytes(
         manifest
             .objects()
-            .filter(|object| object.path.starts_with(&folder)),
+            .filter(|object| object.path.starts_with(&dir)),
     )
 }
 
-fn length<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
+fn total_bytes<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
     // Each object belongs to exactly one layer of one shard.
-    let by_path: BTreeMap<&str, u64> = objects.map(|one| (one.path.as_str(), one.bytes)).collect();
+    let by_path: BTreeMap<&str, u64> = objects
+        .map(|object| (object.path.as_str(), object.bytes))
+        .collect();
     by_path.values().sum()
 }
 
 pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
-    let dest = Dest::to_read(&args.dest.place).await?;
+    let dest = Dest::open_for_read(&args.dest.place).await?;
     let manifest = shelf::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| shelf::empty(&dest))?;
+    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
     if app.out.json {
         for keyspace in &manifest.keyspaces {
-            app.out.object(&details(&manifest, keyspace))?;
+            app.out.object(&keyspace_json(&manifest, keyspace))?;
         }
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let (id, cluster, release) = (manifest.id, &manifest.cluster, &manifest.release);
     app.out.line(&format!(
@@ -116,15 +122,15 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
         let layers = keyspace.shards.iter().map(|shard| shard.layers.len());
         [
             keyspace.name.clone(),
-            shapes::time(keyspace.cut_time_ms),
+            json::time(keyspace.cut_time_ms),
             keyspace.zone.clone(),
             policy(keyspace).mode,
             keyspace.shards.len().to_string(),
             layers.max().unwrap_or(0).to_string(),
-            human::bytes(length(keyspace.objects())),
+            human::bytes(total_bytes(keyspace.objects())),
         ]
     });
-    let head = [
+    let header = [
         "keyspace",
         "snapshot time",
         "source zone",
@@ -134,7 +140,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
         "restore size",
     ];
     app.out
-        .line(&human::table(head, &rows.collect::<Vec<_>>()))?;
+        .line(&human::table(header, &rows.collect::<Vec<_>>()))?;
     for keyspace in manifest
         .keyspaces
         .iter()
@@ -145,18 +151,18 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
         app.out
             .line(&format!("the backup of keyspace {name} may be missing the latest writes from these zones: {zones}"))?;
     }
-    for Missing { name, why } in &manifest.missing {
+    for MissingKeyspace { name, why } in &manifest.missing {
         app.out
             .line(&format!("keyspace {name} could not be backed up: {why}"))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 fn policy(keyspace: &Keyspace) -> meridian_client::proto::admin::v1::Policy {
     keyspace.settings.clone().into()
 }
 
-fn details(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value {
+fn keyspace_json(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value {
     let policy = policy(keyspace);
     json!({
         "id": manifest.id.to_string(),
@@ -164,21 +170,21 @@ fn details(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value {
         "release": manifest.release,
         "keyspace": keyspace.name,
         "missing": manifest.missing_names(),
-        "cut_at": shapes::time(keyspace.cut_time_ms),
+        "cut_at": json::time(keyspace.cut_time_ms),
         "zone": keyspace.zone,
         "zones_not_heard": keyspace.zones_not_heard,
         "mode": policy.mode,
         "zones": policy.zones,
         "shards": keyspace.shards.len(),
-        "needs_bytes": length(keyspace.objects()),
+        "needs_bytes": total_bytes(keyspace.objects()),
     })
 }
 
 /// Runs `kv backup verify`, which reads and verifies every object that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
-    let dest = Dest::to_read(&args.dest.place).await?;
+    let dest = Dest::open_for_read(&args.dest.place).await?;
     let manifest = shelf::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| shelf::empty(&dest))?;
+    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
     let bar = super::progress_bar(app.out);
     let mut rows = Vec::new();
     for keyspace in &manifest.keyspaces {
@@ -205,27 +211,27 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     }
     bar.finish_and_clear();
     if !app.out.json {
-        let head = [
+        let header = [
             "keyspace",
             "keys",
             "in conflict",
             "expiring",
             "leased (excluded)",
         ];
-        app.out.line(&human::table(head, &rows))?;
+        app.out.line(&human::table(header, &rows))?;
         let id = manifest.id;
         app.out.line(&format!(
             "backup {id} verified: all files match their checksums"
         ))?;
     }
-    whole(app, &manifest)
+    require_complete(app, &manifest)
 }
 
 /// Returns the outcome of a command that has processed an entire backup. If the backup is partial,
 /// prints the missing keyspaces and fails.
-pub(super) fn whole(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
+pub(super) fn require_complete(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
     if manifest.missing.is_empty() {
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let missing = manifest.missing_names().join(", ");
     app.out.note(&format!(

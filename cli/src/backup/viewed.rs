@@ -8,21 +8,21 @@ use meridian_backup::Digest;
 use meridian_client::Error;
 use meridian_client::proto::admin::v1 as wire;
 
-use super::nodes::{self, Nodes};
+use super::nodes::{self, ZoneNodes};
 
 /// Interval between keep-alive requests. Nodes close a view that has not been used for 30 s.
-const KEEP_INTERVAL: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
-pub(super) struct Viewed<'a> {
-    pub(super) nodes: &'a Nodes,
+pub(super) struct ViewReader<'a> {
+    pub(super) nodes: &'a ZoneNodes,
     pub(super) keyspace: &'a str,
     pub(super) view: &'a Bytes,
 }
 
-impl Viewed<'_> {
+impl ViewReader<'_> {
     /// Requests one page of a shard. The request also keeps the view open for that shard.
-    pub(super) async fn page(
+    pub(super) async fn read_page(
         &self,
         shard: u32,
         want: wire::Want,
@@ -37,21 +37,23 @@ impl Viewed<'_> {
             from,
             want: want.into(),
         };
-        let turn = usize::try_from(shard).unwrap_or(0);
+        let node_index = usize::try_from(shard).unwrap_or(0);
         let call = |node: meridian_client::NodeAdmin| {
             let request = request.clone();
             async move { node.backup_changed(request).await }
         };
-        self.nodes.ask(turn, call).await
+        self.nodes.call_any(node_index, call).await
     }
 
     /// Returns the digest of the shard's entire contents, as computed by its nodes.
     pub(super) async fn digest(&self, shard: u32) -> Result<Digest, Error> {
         let (mut digest, mut from) = (Digest::default(), Bytes::new());
         loop {
-            let page = self.page(shard, wire::Want::Digest, None, from).await?;
+            let page = self
+                .read_page(shard, wire::Want::Digest, None, from)
+                .await?;
             let range = Digest::from_wire(&page.digest);
-            digest = digest.and(range.ok_or_else(|| nodes::bad_answer("digest"))?);
+            digest = digest.combine(range.ok_or_else(|| nodes::invalid_response("digest"))?);
             if page.next.is_empty() {
                 return Ok(digest);
             }
@@ -64,12 +66,12 @@ impl Viewed<'_> {
     /// Errors are ignored: if the view is lost, the next read reports that.
     pub(super) async fn keep_open(&self, shards: u32) {
         loop {
-            tokio::time::sleep(KEEP_INTERVAL).await;
-            let asked = (0..shards).map(|shard| async move {
-                let page = self.page(shard, wire::Want::Nothing, None, Bytes::new());
+            tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
+            let requests = (0..shards).map(|shard| async move {
+                let page = self.read_page(shard, wire::Want::Nothing, None, Bytes::new());
                 page.await.map(|_page| ())
             });
-            let _answers: Vec<Result<(), Error>> = join_all(asked).await;
+            let _results: Vec<Result<(), Error>> = join_all(requests).await;
         }
     }
 }

@@ -7,12 +7,12 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error};
 
-use super::control::{self, Lagging, Progress, Resend};
+use super::control::{self, CatalogPoller, LaggingNodes, Resend};
 use super::survey::Survey;
 use super::weaker;
 use crate::app::App;
 use crate::args::AlterArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::json;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,25 +28,25 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);
     let survey = Survey::take(admin).await;
-    let before = keyspace_by(&survey, admin, &alter.name).await?;
+    let before = fetch_keyspace(&survey, admin, &alter.name).await?;
     let before = before.policy.unwrap_or_default();
-    let begun = Box::pin(begin(admin, request)).await?;
-    let altering = begun.altering.as_ref();
-    let after = altering.map_or(&begun.policy, |altering| &altering.to);
-    let mut warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
+    let accepted = Box::pin(submit(admin, request)).await?;
+    let altering = accepted.altering.as_ref();
+    let after = altering.map_or(&accepted.policy, |altering| &altering.to);
+    let mut warnings = weaker::weakened_guarantees(&before, &after.clone().unwrap_or_default());
     // Print the warnings before the wait: the alter can still be cancelled now, and it continues
     // even if the wait fails.
     for line in &warnings {
         app.out.hint(&format!("warning: after this change, {line}"));
     }
     let is_moving = altering.is_some() && !alter.cancel;
-    if let Some(line) = weaker::without_handover(survey.level()).filter(|_| is_moving) {
+    if let Some(line) = weaker::handover_warning(survey.feature_level()).filter(|_| is_moving) {
         app.out.hint(&format!("warning: {line}"));
         warnings.push(line);
     }
-    let (keyspace, lagging) = Box::pin(finish(app, admin, begun, wait)).await?;
+    let (keyspace, lagging) = Box::pin(finish(app, admin, accepted, wait)).await?;
     show(app, &keyspace, &lagging, &warnings)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Prints the keyspace after an alter. The JSON object also contains the warnings and the lagging
@@ -54,7 +54,7 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
 pub(super) fn show(
     app: &mut App<'_>,
     keyspace: &wire::Keyspace,
-    lagging: &Lagging,
+    lagging: &LaggingNodes,
     warnings: &[String],
 ) -> std::io::Result<()> {
     if !app.out.json {
@@ -68,27 +68,27 @@ pub(super) fn show(
     app.out.object(&result)
 }
 
-pub(super) async fn policy_of(admin: &Admin, name: &str) -> Result<wire::Policy, Failure> {
-    let keyspace = keyspace_by(&Survey::take(admin).await, admin, name).await?;
+pub(super) async fn fetch_policy(admin: &Admin, name: &str) -> Result<wire::Policy, Failure> {
+    let keyspace = fetch_keyspace(&Survey::take(admin).await, admin, name).await?;
     Ok(keyspace.policy.unwrap_or_default())
 }
 
 /// Fetches a keyspace from the node that has the newest catalog according to `survey`.
-pub(super) async fn keyspace_by(
+pub(super) async fn fetch_keyspace(
     survey: &Survey,
     admin: &Admin,
     name: &str,
 ) -> Result<wire::Keyspace, Error> {
-    let shown = control::read_by(survey, admin, |node| {
+    let response = control::read_with_survey(survey, admin, |node| {
         let name = name.to_owned();
         async move { node.keyspace_show(wire::KeyspaceShowRequest { name }).await }
     });
-    Ok(shown.await?.keyspace.unwrap_or_default())
+    Ok(response.await?.keyspace.unwrap_or_default())
 }
 
 /// Submits an alter. Returns the state of the keyspace after the control group has accepted the
 /// request.
-pub(super) async fn begin(
+pub(super) async fn submit(
     admin: &Admin,
     request: wire::KeyspaceAlterRequest,
 ) -> Result<wire::Keyspace, Failure> {
@@ -107,7 +107,7 @@ pub(super) async fn begin(
     }
     // A follower may respond before it has applied a change that moves no groups, so read the
     // keyspace again. The change is committed even if this read fails.
-    let newest = keyspace_by(&Survey::take(admin).await, admin, &request.name).await;
+    let newest = fetch_keyspace(&Survey::take(admin).await, admin, &request.name).await;
     Ok(newest.unwrap_or(keyspace))
 }
 
@@ -118,10 +118,10 @@ pub(super) async fn finish(
     admin: &Admin,
     mut keyspace: wire::Keyspace,
     wait: Option<Duration>,
-) -> Result<(wire::Keyspace, Lagging), Failure> {
+) -> Result<(wire::Keyspace, LaggingNodes), Failure> {
     if let Some(wait) = wait.filter(|_| keyspace.altering.is_some()) {
         let bar = progress_bar(app, &keyspace);
-        let completed = completed(app, admin, keyspace, wait, &bar).await;
+        let completed = await_completion(app, admin, keyspace, wait, &bar).await;
         bar.finish_and_clear();
         keyspace = completed?;
     }
@@ -131,44 +131,46 @@ pub(super) async fn finish(
 /// Number of polls that must find no alter in progress before the alter is considered abandoned.
 /// Nodes of the oldest release report no catalog revision, so a poll may read from a node that has
 /// not applied the alter yet.
-const GONE_POLLS: u32 = 3;
+const ABANDONED_POLLS: u32 = 3;
 
 /// Waits until the keyspace has reached the alter's target epoch in the majority's catalog.
-async fn completed(
+async fn await_completion(
     app: &mut App<'_>,
     admin: &Admin,
-    mut seen: wire::Keyspace,
+    mut latest: wire::Keyspace,
     wait: Duration,
     bar: &ProgressBar,
 ) -> Result<wire::Keyspace, Failure> {
-    let (name, epoch) = (seen.name.clone(), epoch_to_come(&seen));
-    let until = Instant::now() + wait;
-    let mut progress = Progress::default();
-    let mut gone = 0;
+    let (name, epoch) = (latest.name.clone(), target_epoch(&latest));
+    let deadline = Instant::now() + wait;
+    let mut progress = CatalogPoller::default();
+    let mut absent_polls = 0;
     loop {
         if let Some(survey) = progress.poll(app, admin).await {
-            match keyspace_by(&survey, admin, &name).await {
-                Ok(keyspace) if epoch_of(&keyspace) >= epoch => return Ok(keyspace),
-                Ok(keyspace) if keyspace.altering.is_some() => (seen, gone) = (keyspace, 0),
+            match fetch_keyspace(&survey, admin, &name).await {
+                Ok(keyspace) if current_epoch(&keyspace) >= epoch => return Ok(keyspace),
+                Ok(keyspace) if keyspace.altering.is_some() => {
+                    (latest, absent_polls) = (keyspace, 0)
+                }
                 // Without a quorum, the response may come from a node that has not received the
                 // alter.
-                Ok(_) => gone += u32::from(survey.has_quorum()),
+                Ok(_) => absent_polls += u32::from(survey.has_quorum()),
                 Err(error) if error.is_retryable() || survey.missing_quorum().is_some() => {}
                 Err(error) => return Err(error.into()),
             }
-            advance(bar, &seen);
+            update_progress(bar, &latest);
         }
-        if gone >= GONE_POLLS {
-            return Err(given_up(&name));
+        if absent_polls >= ABANDONED_POLLS {
+            return Err(abandoned_error(&name));
         }
-        if Instant::now() >= until {
-            return Err(progress.timed_out(not_done(&name, &seen)));
+        if Instant::now() >= deadline {
+            return Err(progress.timed_out(timeout_message(&name, &latest)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn given_up(name: &str) -> Failure {
+fn abandoned_error(name: &str) -> Failure {
     Failure::Other(format!(
         "keyspace {name} was not changed. Unless the change was canceled, the cause is that the new home (primary) zone \
          has no snapshot of the keyspace to start from yet. To see which zones have a \
@@ -176,8 +178,8 @@ fn given_up(name: &str) -> Failure {
     ))
 }
 
-fn not_done(name: &str, keyspace: &wire::Keyspace) -> String {
-    let waits = keyspace.altering.as_ref().map(|altering| {
+fn timeout_message(name: &str, keyspace: &wire::Keyspace) -> String {
+    let detail = keyspace.altering.as_ref().map(|altering| {
         let stage = if altering.sealing {
             "switching over"
         } else {
@@ -188,28 +190,28 @@ fn not_done(name: &str, keyspace: &wire::Keyspace) -> String {
     format!(
         "timed out waiting for the change to keyspace {name}{}. The change continues in the background. Follow it with `kv keyspace \
          show {name}`, or cancel it with `kv keyspace alter {name} --cancel`",
-        waits.unwrap_or_default()
+        detail.unwrap_or_default()
     )
 }
 
-fn epoch_of(keyspace: &wire::Keyspace) -> u64 {
+fn current_epoch(keyspace: &wire::Keyspace) -> u64 {
     keyspace.policy.as_ref().map_or(0, |policy| policy.epoch)
 }
 
-fn epoch_to_come(keyspace: &wire::Keyspace) -> u64 {
+fn target_epoch(keyspace: &wire::Keyspace) -> u64 {
     let to = keyspace
         .altering
         .as_ref()
         .and_then(|altering| altering.to.as_ref());
-    to.map_or_else(|| epoch_of(keyspace), |to| to.epoch)
+    to.map_or_else(|| current_epoch(keyspace), |to| to.epoch)
 }
 
 /// Returns the alter's progress: the number of groups that have completed a stage, summed over all
 /// stages.
-fn stage_of(keyspace: &wire::Keyspace) -> u64 {
+fn completed_steps(keyspace: &wire::Keyspace) -> u64 {
     let altering = keyspace.altering.as_ref();
-    altering.map_or(0, |at| {
-        u64::from(at.filled) + u64::from(at.sealed) + u64::from(at.ready)
+    altering.map_or(0, |state| {
+        u64::from(state.filled) + u64::from(state.sealed) + u64::from(state.ready)
     })
 }
 
@@ -226,9 +228,9 @@ fn progress_bar(app: &App<'_>, keyspace: &wire::Keyspace) -> ProgressBar {
     bar
 }
 
-fn advance(bar: &ProgressBar, keyspace: &wire::Keyspace) {
+fn update_progress(bar: &ProgressBar, keyspace: &wire::Keyspace) {
     if let Some(altering) = &keyspace.altering {
-        bar.set_position(stage_of(keyspace));
+        bar.set_position(completed_steps(keyspace));
         bar.set_message(if altering.sealing {
             "switching over"
         } else {

@@ -13,18 +13,18 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{getpgrp, getpid};
 
 use crate::app::App;
-use crate::args::AskArgs;
+use crate::args::ConfirmArgs;
 use crate::exit::Failure;
 use crate::human;
 
 /// Maximum number of keys to count for a prompt.
-const COUNTED_MAX: u32 = 1000;
+const COUNT_KEYS_MAX: u32 = 1000;
 
 /// Maximum time to delay a prompt in order to count keys.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// How long to wait for input before checking whether the prompt has been cancelled.
-const LOOK: Timespec = Timespec {
+const INPUT_POLL_TIMEOUT: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
@@ -34,19 +34,19 @@ const LOOK: Timespec = Timespec {
 ///
 /// A shell runs each typed command line in its own process group, whereas a command that a script
 /// runs belongs to the script's group.
-pub(crate) fn is_somebody_there() -> bool {
+pub(crate) fn is_interactive() -> bool {
     stdin().is_terminal() && stderr().is_terminal() && getpgrp() == getpid()
 }
 
 /// Returns whether the command should prompt for confirmation.
-pub(super) fn is_due(app: &App<'_>, args: AskArgs) -> bool {
-    !args.yes && !app.is_scripted && is_somebody_there()
+pub(super) fn should_prompt(app: &App<'_>, args: ConfirmArgs) -> bool {
+    !args.yes && !app.is_scripted && is_interactive()
 }
 
 /// Prints `warning` and prompts for confirmation. Returns an error unless the user confirms.
-pub(super) async fn agree(app: &mut App<'_>, what: &str) -> Result<(), Failure> {
-    app.out.note(&format!("{what}. Continue? [y/N]"));
-    if matches!(answer().await?.trim(), "y" | "Y" | "yes") {
+pub(super) async fn prompt(app: &mut App<'_>, warning: &str) -> Result<(), Failure> {
+    app.out.note(&format!("{warning}. Continue? [y/N]"));
+    if matches!(read_reply().await?.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
     Err(Failure::other(
@@ -58,7 +58,7 @@ pub(super) async fn agree(app: &mut App<'_>, what: &str) -> Result<(), Failure> 
 ///
 /// If the prompt is interrupted, which drops this future, the read stops too. Input typed
 /// afterwards is then left for the next prompt.
-async fn answer() -> Result<String, Failure> {
+async fn read_reply() -> Result<String, Failure> {
     let waiting = Arc::new(());
     let is_awaited = Arc::downgrade(&waiting);
     let reading = tokio::task::spawn_blocking(move || {
@@ -66,7 +66,7 @@ async fn answer() -> Result<String, Failure> {
         while is_awaited.strong_count() > 0 {
             let input = stdin();
             let mut ready = [PollFd::new(&input, PollFlags::IN)];
-            if poll(&mut ready, Some(&LOOK)).is_ok_and(|ready| ready > 0) {
+            if poll(&mut ready, Some(&INPUT_POLL_TIMEOUT)).is_ok_and(|ready| ready > 0) {
                 input.lock().read_line(&mut line)?;
                 break;
             }
@@ -80,11 +80,11 @@ async fn answer() -> Result<String, Failure> {
 
 /// Returns the number of keys with `prefix` as text for a prompt. The text gives a lower bound or
 /// "unknown" if the keys cannot be counted quickly.
-pub(super) async fn count(client: &Client, prefix: Bytes) -> String {
+pub(super) async fn describe_key_count(client: &Client, prefix: Bytes) -> String {
     let mut scan = client.scan(ScanQuery {
         prefix,
         keys_only: true,
-        page_size: COUNTED_MAX,
+        page_size: COUNT_KEYS_MAX,
         read: ReadOptions {
             level: ReadLevel::Eventual,
             ..ReadOptions::default()
@@ -95,8 +95,8 @@ pub(super) async fn count(client: &Client, prefix: Bytes) -> String {
         let mut found = 0;
         while let Some(page) = scan.next_page().await.ok()? {
             found += page.entries.len();
-            if found > usize::try_from(COUNTED_MAX).unwrap_or(usize::MAX) {
-                return Some(format!("more than {COUNTED_MAX} keys"));
+            if found > usize::try_from(COUNT_KEYS_MAX).unwrap_or(usize::MAX) {
+                return Some(format!("more than {COUNT_KEYS_MAX} keys"));
             }
         }
         Some(human::keys(found))

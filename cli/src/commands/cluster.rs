@@ -8,23 +8,23 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, Health, NodeAdmin};
-use meridian_headline::Headline;
+use meridian_headline::HealthSummary;
 use serde_json::{Value, json};
 
 use super::amiss::{
-    breaches, clocks_apart, degraded, disk_lost, locks_wait, refusals, refused, unconnected,
-    warnings, wrong_clocks,
+    breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
+    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, unconnected_peers,
 };
-use super::copies::{self, Copies};
-use super::cut_off::{self, Seen};
+use super::copies::{self, ReplicaHealth};
+use super::cut_off::{self, Connectivity};
 use super::{control, headline, only_here, retire, tls, upgrade};
 use crate::app::App;
-use crate::exit::{Done, Failure, Outcome};
-use crate::{human, json as shapes};
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::{human, json};
 
-type Answered = (NodeAdmin, Result<wire::StatusResponse, Error>);
+type NodeResponse = (NodeAdmin, Result<wire::StatusResponse, Error>);
 
-pub(crate) async fn status(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
     let status = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
     let topology = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
     let mut admin = app.client().await?.admin();
@@ -37,11 +37,11 @@ pub(crate) async fn status(app: &mut App<'_>) -> Outcome {
         admin.any_node(topology).await?
     };
     if app.out.json {
-        app.out.object(&as_json(&topology, &nodes))?;
+        app.out.object(&status_json(&topology, &nodes))?;
     } else {
-        app.out.line(&as_text(&topology, &nodes))?;
+        app.out.line(&status_text(&topology, &nodes))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Returns whether some nodes have an older catalog than others. In that case the first endpoint's
@@ -52,52 +52,58 @@ fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>
     revisions.any(|revision| Some(revision) != first)
 }
 
-fn as_json(topology: &wire::TopologyResponse, nodes: &[Answered]) -> Value {
-    let copies = copies_of(nodes);
+fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> Value {
+    let replicas = check_replicas(nodes);
     let zones: Vec<_> = topology
         .zones
         .iter()
         .map(|zone| {
-            let of_zone = nodes.iter().filter(|(node, _)| node.zone == zone.name);
-            let listed: Vec<_> = of_zone.map(|node| node_json(node, &copies)).collect();
+            let zone_nodes = nodes.iter().filter(|(node, _)| node.zone == zone.name);
+            let listed: Vec<_> = zone_nodes.map(|node| node_json(node, &replicas)).collect();
             let retiring = zone.retiring.as_ref();
             let retiring = retiring.map(|one| json!({"stage": one.stage, "waits_for": one.waits_for}));
             json!({"zone": zone.name, "nodes": listed, "witness": zone.witness, "retiring": retiring})
         })
         .collect();
-    let keyspaces: Vec<_> = topology.keyspaces.iter().map(shapes::keyspace).collect();
+    let keyspaces: Vec<_> = topology.keyspaces.iter().map(json::keyspace).collect();
     json!({
         "cluster": topology.cluster,
         "cluster_id": topology.cluster_id,
-        "headline": headline_of(topology, nodes),
-        "level": level(nodes),
+        "headline": health_summary(topology, nodes),
+        "level": feature_level(nodes),
         "zones": zones,
         "keyspaces": keyspaces,
     })
 }
 
-fn headline_of(topology: &wire::TopologyResponse, nodes: &[Answered]) -> Headline {
+fn health_summary(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> HealthSummary {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let answers = nodes.iter().flat_map(|(_, answer)| answer);
-    Headline::of(topology, answers, u64::try_from(now_ms).unwrap_or_default())
+    let responses = nodes.iter().flat_map(|(_, response)| response);
+    HealthSummary::new(
+        topology,
+        responses,
+        u64::try_from(now_ms).unwrap_or_default(),
+    )
 }
 
-fn copies_of(nodes: &[Answered]) -> Copies {
-    let answers = nodes.iter();
-    Copies::of(answers.map(|(node, answer)| (node.node.as_str(), answer.as_ref().ok())))
+fn check_replicas(nodes: &[NodeResponse]) -> ReplicaHealth {
+    let responses = nodes.iter();
+    ReplicaHealth::from_responses(
+        responses.map(|(node, response)| (node.node.as_str(), response.as_ref().ok())),
+    )
 }
 
 /// Returns the cluster's feature level, which is the highest level that any node reports.
-fn level(nodes: &[Answered]) -> Option<u32> {
-    let answers = nodes.iter().flat_map(|(_, answer)| answer);
-    answers.map(|status| status.level).max()
+fn feature_level(nodes: &[NodeResponse]) -> Option<u32> {
+    let responses = nodes.iter().flat_map(|(_, response)| response);
+    responses.map(|status| status.level).max()
 }
 
-fn node_json((node, answer): &Answered, copies: &Copies) -> Value {
-    let missing = copies.missing_on(&node.node);
+fn node_json((node, response): &NodeResponse, replicas: &ReplicaHealth) -> Value {
+    let missing = replicas.missing_on(&node.node);
     let mut object =
-        json!({"node": node.node, "addr": node.addr, "up": answer.is_ok(), "missing": missing});
-    let rest = match answer {
+        json!({"node": node.node, "addr": node.addr, "up": response.is_ok(), "missing": missing});
+    let rest = match response {
         Ok(status) => json!({
             "serving": status.serving,
             "reason": status.reason,
@@ -106,23 +112,23 @@ fn node_json((node, answer): &Answered, copies: &Copies) -> Value {
             "uptime_ms": status.uptime_ms,
             "control_leader": status.control_leader,
             "store_bytes": status.store_bytes,
-            "groups": groups(status).0,
-            "groups_led": groups(status).1,
-            "groups_without_leader": groups(status).2,
+            "groups": group_counts(status).0,
+            "groups_led": group_counts(status).1,
+            "groups_without_leader": group_counts(status).2,
             "cores_silent": status.cores_silent,
-            "degraded": degraded(status),
-            "breach": breaches(status),
-            "disk_lost": disk_lost(status),
-            "locks_wait": locks_wait(status),
-            "unconnected_peers": unconnected(status),
-            "unheard": cut_off::unheard(status),
-            "waiting": cut_off::waits(status),
+            "degraded": degraded_json(status),
+            "breach": breaches_json(status),
+            "disk_lost": disk_loss_json(status),
+            "locks_wait": lock_waits_json(status),
+            "unconnected_peers": unconnected_peers(status),
+            "unheard": cut_off::unreachable_json(status),
+            "waiting": cut_off::backlog_json(status),
             "differences": status.differences,
-            "refused": refused(status),
+            "refused": rejections_json(status),
             "disk": status.disk,
             "damaged_records": status.damaged_records,
-            "clocks_apart": clocks_apart(status),
-            "only_here": only_here::objects(status),
+            "clocks_apart": clock_skew_json(status),
+            "only_here": only_here::to_json(status),
             "tls": status.tls,
             "certificate_ends_ms": status.certificate_ends_ms,
             "certificate_trouble": status.certificate_trouble,
@@ -137,7 +143,7 @@ fn node_json((node, answer): &Answered, copies: &Copies) -> Value {
 
 /// Counts a node's Raft groups. Returns the total, the number that the node leads, and the number
 /// without a known leader.
-fn groups(status: &wire::StatusResponse) -> (u32, u32, u32) {
+fn group_counts(status: &wire::StatusResponse) -> (u32, u32, u32) {
     let mut sums = (0, 0, 0);
     for keyspace in &status.keyspaces {
         sums.0 += keyspace.groups;
@@ -147,10 +153,10 @@ fn groups(status: &wire::StatusResponse) -> (u32, u32, u32) {
     sums
 }
 
-fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
-    let seen = seen(nodes);
-    let rows: Vec<_> = nodes.iter().map(|node| row(node, &seen)).collect();
-    let head = [
+fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> String {
+    let contacts = connectivity(nodes);
+    let rows: Vec<_> = nodes.iter().map(|node| node_row(node, &contacts)).collect();
+    let header = [
         "zone",
         "node",
         "address",
@@ -169,76 +175,79 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
                 level if level == "linearizable" => String::new(),
                 level => format!(", read level {level}"),
             };
-            let shards = human::counted(shards, "shard", "shards");
+            let shards = human::pluralize(shards, "shard", "shards");
             format!("  {name} ({mode}, {shards}{read_level})")
         })
         .collect();
-    let level = level(nodes).map_or_else(String::new, |level| format!(", feature level {level}"));
+    let level =
+        feature_level(nodes).map_or_else(String::new, |level| format!(", feature level {level}"));
     let mut text = format!(
         "{}\n\ncluster {}{level}\n{}\nkeyspaces\n{}",
-        headline::text(&headline_of(topology, nodes)),
+        headline::format_summary(&health_summary(topology, nodes)),
         topology.cluster,
-        human::table(head, &rows),
+        human::table(header, &rows),
         keyspaces.join("\n"),
     );
-    let answers = nodes
+    let responses = nodes
         .iter()
-        .map(|(node, answer)| (node.node.as_str(), answer.as_ref().ok()));
-    let progress = upgrade::progress(answers);
+        .map(|(node, response)| (node.node.as_str(), response.as_ref().ok()));
+    let progress = upgrade::progress_line(responses);
     text.extend(progress.iter().flat_map(|progress| ["\n", progress]));
-    let retiring = topology.zones.iter().filter_map(retire::progress);
+    let retiring = topology.zones.iter().filter_map(retire::progress_line);
     text.extend(retiring.flat_map(|line| ["\n".to_owned(), line]));
-    text.extend(cut_off::lines(&seen));
-    let statuses: Vec<_> = seen.iter().filter_map(|node| node.status).collect();
-    for (node, answer) in nodes {
-        if let Ok(status) = answer {
-            text.extend(refusals(&node.node, status));
-            text.extend(only_here::lines(&node.node, status));
+    text.extend(cut_off::report_lines(&contacts));
+    let statuses: Vec<_> = contacts.iter().filter_map(|node| node.status).collect();
+    for (node, response) in nodes {
+        if let Ok(status) = response {
+            text.extend(rejection_lines(&node.node, status));
+            text.extend(only_here::warnings(&node.node, status));
         }
         text.extend(
-            answer
+            response
                 .iter()
                 .flat_map(|status| tls::warnings(&node.node, status, SystemTime::now())),
         );
-        for keyspace in answer.iter().flat_map(|status| &status.keyspaces) {
-            text.extend(warnings(
+        for keyspace in response.iter().flat_map(|status| &status.keyspaces) {
+            text.extend(keyspace_warnings(
                 &node.node, &node.zone, keyspace, topology, &statuses,
             ));
         }
-        for difference in answer.iter().flat_map(|status| &status.differences) {
+        for difference in response.iter().flat_map(|status| &status.differences) {
             text.extend(["\n", &node.node, ": ", difference]);
         }
     }
-    text.extend(wrong_clocks(nodes.iter().flat_map(|(_, answer)| answer)));
-    let lacking = copies_of(nodes).lacking();
-    text.extend(lacking.iter().flat_map(|line| ["\n", line]));
+    text.extend(clock_skew_lines(
+        nodes.iter().flat_map(|(_, response)| response),
+    ));
+    let missing_lines = check_replicas(nodes).missing_lines();
+    text.extend(missing_lines.iter().flat_map(|line| ["\n", line]));
     text
 }
 
-fn seen(nodes: &[Answered]) -> Vec<Seen<'_>> {
-    let seen = nodes.iter().map(|(node, answer)| Seen {
+fn connectivity(nodes: &[NodeResponse]) -> Vec<Connectivity<'_>> {
+    let contacts = nodes.iter().map(|(node, response)| Connectivity {
         zone: &node.zone,
         node: &node.node,
-        status: answer.as_ref().ok(),
+        status: response.as_ref().ok(),
     });
-    seen.collect()
+    contacts.collect()
 }
 
 /// Table cell for a value that the node did not report.
 const UNKNOWN: &str = "unknown";
 
-fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
-    let place = [node.zone.clone(), node.node.clone(), node.addr.clone()];
-    let rest = match answer {
+fn node_row((node, response): &NodeResponse, contacts: &[Connectivity<'_>]) -> [String; 7] {
+    let identity = [node.zone.clone(), node.node.clone(), node.addr.clone()];
+    let rest = match response {
         Ok(status) => {
-            let (all, led, without) = groups(status);
-            let state = match (status.serving, without) {
+            let (all, led, leaderless) = group_counts(status);
+            let state = match (status.serving, leaderless) {
                 (false, _) => format!("not serving: {}", status.reason),
-                (true, 0) if cut_off::is_cut_off(status) => {
+                (true, 0) if cut_off::is_partitioned(status) => {
                     "serving, partitioned from all other zones".to_owned()
                 }
                 (true, 0) => "serving".to_owned(),
-                (true, without) => format!("Raft groups without a leader: {without}"),
+                (true, leaderless) => format!("Raft groups without a leader: {leaderless}"),
             };
             let uptime = std::time::Duration::from_millis(status.uptime_ms);
             let store = match status.store_bytes {
@@ -253,15 +262,15 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
             [state, leads, store, human::age(uptime)]
         }
         Err(_error) => {
-            let heard_by = cut_off::heard_by(seen, &node.node);
-            let state = heard_by.map_or_else(
+            let reached_by = cut_off::node_in_contact_with(contacts, &node.node);
+            let state = reached_by.map_or_else(
                 || "unreachable (down or partitioned)".to_owned(),
                 |other| format!("unreachable from this client, but node {other} can reach it"),
             );
             [state, String::new(), String::new(), String::new()]
         }
     };
-    let [zone, name, addr] = place;
+    let [zone, name, addr] = identity;
     let [state, leads, store, uptime] = rest;
     [zone, name, addr, state, leads, store, uptime]
 }
@@ -287,7 +296,7 @@ pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
     } else {
         app.out.line(&format!("{addr} is alive"))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Checks that every node serves its clients. A partitioned zone may still serve them; the
@@ -298,28 +307,31 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
         Ok((health, node.status(wire::StatusRequest {}).await.ok()))
     };
     let mut admin = app.client().await?.admin();
-    let mut answers = admin.each_node(check).await;
-    let responses = answers.iter().flat_map(|(_, answer)| answer);
+    let mut results = admin.each_node(check).await;
+    let responses = results.iter().flat_map(|(_, response)| response);
     if revisions_differ(responses.flat_map(|(_, status)| status)) {
         admin = control::connect(app).await?;
-        answers = admin.each_node(check).await;
+        results = admin.each_node(check).await;
     }
-    let copies = copies::look(&admin).await?;
-    let mut all_serve = copies.are_there();
-    for (node, answer) in &answers {
-        let (health, reason) = judged(answer.as_ref().ok());
-        all_serve &= health == SERVING;
+    let replicas = copies::fetch_with_retries(&admin).await?;
+    let mut all_serving = replicas.is_complete();
+    for (node, response) in &results {
+        let (health, reason) = classify_health(response.as_ref().ok());
+        all_serving &= health == SERVING;
         if app.out.json {
-            let status = answer.as_ref().ok().and_then(|(_, status)| status.as_ref());
+            let status = response
+                .as_ref()
+                .ok()
+                .and_then(|(_, status)| status.as_ref());
             app.out.object(&json!({
                 "zone": node.zone,
                 "node": node.node,
                 "addr": node.addr,
                 "health": health.replace(' ', "_"),
                 "reason": reason,
-                "missing": copies.missing_on(&node.node),
-                "unheard": status.map(cut_off::unheard),
-                "only_here": status.map(only_here::objects),
+                "missing": replicas.missing_on(&node.node),
+                "unheard": status.map(cut_off::unreachable_json),
+                "only_here": status.map(only_here::to_json),
             }))?;
         } else {
             let (zone, name, addr) = (&node.zone, &node.node, &node.addr);
@@ -328,28 +340,38 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
                 .line(&format!("{zone} {name} {addr} {health}{colon}{reason}"))?;
         }
     }
-    for line in copies.lacking().into_iter().chain(copies.untold()) {
+    for line in replicas
+        .missing_lines()
+        .into_iter()
+        .chain(replicas.unreported_note())
+    {
         app.out.hint(&line);
     }
-    let seen = answers.iter().map(|(node, answer)| Seen {
+    let contacts = results.iter().map(|(node, response)| Connectivity {
         zone: &node.zone,
         node: &node.node,
-        status: answer.as_ref().ok().and_then(|(_, status)| status.as_ref()),
+        status: response
+            .as_ref()
+            .ok()
+            .and_then(|(_, status)| status.as_ref()),
     });
-    for line in cut_off::lines(&seen.collect::<Vec<_>>()) {
+    for line in cut_off::report_lines(&contacts.collect::<Vec<_>>()) {
         app.out.hint(line.trim_start());
     }
-    for (node, answer) in &answers {
-        let status = answer.as_ref().ok().and_then(|(_, status)| status.as_ref());
+    for (node, response) in &results {
+        let status = response
+            .as_ref()
+            .ok()
+            .and_then(|(_, status)| status.as_ref());
         for line in status
             .iter()
-            .flat_map(|status| only_here::lines(&node.node, status))
+            .flat_map(|status| only_here::warnings(&node.node, status))
         {
             app.out.hint(line.trim_start());
         }
     }
-    if all_serve {
-        Ok(Done::AsAsked)
+    if all_serving {
+        Ok(CommandStatus::Success)
     } else {
         Err(Failure::incomplete())
     }
@@ -365,14 +387,16 @@ const DAMAGED: &str = "the node has damaged values on disk, and its log lists th
 ///
 /// A node that rejects some client requests counts as not serving, even if its health service
 /// reports it as serving to load balancers.
-fn judged(answer: Option<&(Health, Option<wire::StatusResponse>)>) -> (&'static str, &str) {
-    let Some((health, status)) = answer else {
+fn classify_health(
+    response: Option<&(Health, Option<wire::StatusResponse>)>,
+) -> (&'static str, &str) {
+    let Some((health, status)) = response else {
         return ("unreachable", "");
     };
-    let refuses = status
+    let is_rejecting = status
         .as_ref()
         .is_some_and(|status| !status.refused.is_empty());
-    if *health == Health::Serving && !refuses {
+    if *health == Health::Serving && !is_rejecting {
         let is_damaged = status
             .as_ref()
             .is_some_and(|status| status.damaged_records > 0);

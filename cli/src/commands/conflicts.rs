@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::app::{App, Session};
 use crate::args::ConflictsArgs;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> Outcome {
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let query = ScanQuery {
         keys_only: true,
@@ -41,18 +41,18 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> Outcome {
         );
         app.out.hint(&line);
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 fn show(app: &mut App<'_>, versions: &Versions) -> std::io::Result<()> {
-    let zones = zones_of(versions);
-    let age = youngest(versions);
+    let zones = sibling_zones(versions);
+    let age = newest_sibling_age(versions);
     if app.out.json {
         return app.out.object(&json::conflict(versions, &zones, age));
     }
     let line = format!(
         "{}\t{} siblings\t{}\t{} ago",
-        human::line(&versions.key),
+        human::escaped(&versions.key),
         versions.siblings.len(),
         zones.join(", "),
         human::age(age),
@@ -61,7 +61,7 @@ fn show(app: &mut App<'_>, versions: &Versions) -> std::io::Result<()> {
 }
 
 /// Returns the zones that wrote the siblings, sorted and without duplicates.
-fn zones_of(versions: &Versions) -> Vec<&str> {
+fn sibling_zones(versions: &Versions) -> Vec<&str> {
     let mut zones: Vec<_> = versions
         .siblings
         .iter()
@@ -73,7 +73,7 @@ fn zones_of(versions: &Versions) -> Vec<&str> {
 }
 
 /// Returns the age of the newest sibling, which is how long the conflict has been unchanged.
-fn youngest(versions: &Versions) -> Duration {
+fn newest_sibling_age(versions: &Versions) -> Duration {
     let ages = versions.siblings.iter().map(|sibling| sibling.age);
     ages.min().unwrap_or_default()
 }

@@ -4,25 +4,25 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use crate::app::App;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
     let admin = app.client().await?.admin();
-    let opened = admin
+    let response = admin
         .any_node(|node| async move { node.console_open(wire::ConsoleOpenRequest {}).await })
         .await?;
-    if opened.link.is_empty() {
+    if response.link.is_empty() {
         let message = "the web console is disabled on this node: set console_addr in its node.toml and restart the node";
         return Err(Failure::other(message));
     }
     if app.out.json {
-        app.out.object(&json!({ "link": opened.link }))?;
+        app.out.object(&json!({ "link": response.link }))?;
     } else {
-        app.out.line(&opened.link)?;
+        app.out.line(&response.link)?;
         app.out.hint(
             "open this link within 10 minutes in a browser on the node's machine. It works once and logs you in to the console with \
              your current identity",
         );
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

@@ -10,7 +10,7 @@ use meridian_client::{Admin, Effect, Error, NodeAdmin, reason};
 use serde_json::Value;
 
 use super::survey::Survey;
-use super::topology::topology_by;
+use super::topology::fetch_topology_with;
 use crate::app::App;
 use crate::exit::Failure;
 use crate::settings::Settings;
@@ -37,7 +37,7 @@ pub(super) enum Resend {
     Never,
 }
 
-fn node_named(admin: &Admin, name: &str) -> Option<NodeAdmin> {
+fn find_node(admin: &Admin, name: &str) -> Option<NodeAdmin> {
     admin.nodes().into_iter().find(|node| node.node == name)
 }
 
@@ -58,7 +58,10 @@ pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     if behind.is_empty() {
         return Ok(admin);
     }
-    let (known, members) = (admin.nodes(), topology_by(&survey, &admin).await?.nodes);
+    let (known, members) = (
+        admin.nodes(),
+        fetch_topology_with(&survey, &admin).await?.nodes,
+    );
     let is_member = |node: &NodeAdmin| members.iter().any(|member| member.name == node.node);
     if known.len() == members.len() && known.iter().all(is_member) {
         return Ok(admin);
@@ -81,12 +84,12 @@ pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> 
 where
     F: Future<Output = Result<T, Error>>,
 {
-    read_by(&Survey::take(admin).await, admin, call).await
+    read_with_survey(&Survey::take(admin).await, admin, call).await
 }
 
 /// Sends a read request to the node that has the newest catalog according to `survey`. After a
 /// transient failure, tries the node with the next newest catalog.
-pub(super) async fn read_by<T, F>(
+pub(super) async fn read_with_survey<T, F>(
     survey: &Survey,
     admin: &Admin,
     call: impl Fn(NodeAdmin) -> F,
@@ -96,7 +99,7 @@ where
 {
     let mut first_error = None;
     let names = survey.newest_first().into_iter();
-    for node in names.filter_map(|name| node_named(admin, name)) {
+    for node in names.filter_map(|name| find_node(admin, name)) {
         match Box::pin(call(node)).await {
             Err(error) if is_transient(&error) => first_error = first_error.or(Some(error)),
             result => return result,
@@ -143,10 +146,10 @@ pub(super) async fn change<T, F>(
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut survey = Survey::take(admin).await;
     let first = survey.first_choice();
-    let Some(mut node) = first.and_then(|name| node_named(admin, name)) else {
+    let Some(mut node) = first.and_then(|name| find_node(admin, name)) else {
         return Ok(Box::pin(admin.any_node(call)).await?);
     };
     let mut attempts = Attempts {
@@ -168,17 +171,17 @@ where
         let leaderless_since = if survey.has_quorum() {
             Instant::now()
         } else {
-            began
+            started
         };
         survey = await_quorum(admin, leaderless_since + ELECTION_WAIT).await;
         let is_untried = |name: &&str| may_continue && !tried.iter().any(|tried| tried == name);
         let next = survey.connected().find(is_untried);
         node = match (
-            next.and_then(|name| node_named(admin, name)),
+            next.and_then(|name| find_node(admin, name)),
             survey.missing_quorum(),
         ) {
             (Some(next), _) => next,
-            (None, Some(advice)) => return Err(Failure::Unreached { error, advice }),
+            (None, Some(advice)) => return Err(Failure::WithAdvice { error, advice }),
             (None, None) => return Err(error.into()),
         };
     }
@@ -186,10 +189,10 @@ where
 
 /// Surveys the nodes repeatedly, and returns the first survey that finds a quorum or that ends
 /// after `deadline`.
-async fn await_quorum(admin: &Admin, until: Instant) -> Survey {
+async fn await_quorum(admin: &Admin, deadline: Instant) -> Survey {
     loop {
         let survey = Survey::take(admin).await;
-        if survey.missing_quorum().is_none() || Instant::now() >= until {
+        if survey.missing_quorum().is_none() || Instant::now() >= deadline {
             return survey;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -199,7 +202,7 @@ async fn await_quorum(admin: &Admin, until: Instant) -> Survey {
 /// Tracks the catalog revision and the quorum while a command waits for the cluster to finish a
 /// change.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct CatalogPoller {
     /// The highest revision seen so far.
     revision: Option<u64>,
     quorum_lost_at: Option<Instant>,
@@ -208,7 +211,7 @@ pub(super) struct Progress {
     missing_quorum: Option<String>,
 }
 
-impl Progress {
+impl CatalogPoller {
     /// Takes a survey, and prints a note when the quorum is first found to be lost. Returns `None`
     /// if all responding nodes have a catalog older than one that an earlier poll found.
     pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
@@ -238,12 +241,12 @@ impl Progress {
 
 /// The cluster members that are not known to have applied a committed change.
 #[derive(Debug, Default)]
-pub(super) struct Lagging {
+pub(super) struct LaggingNodes {
     behind: Vec<String>,
     unresponsive: Vec<String>,
 }
 
-impl Lagging {
+impl LaggingNodes {
     /// Adds both lists to a command's JSON result.
     pub(super) fn add_to(&self, result: &mut Value) {
         result["lagging_nodes"] = self.behind.clone().into();
@@ -269,13 +272,13 @@ impl Lagging {
 
 /// Waits until the nodes have the majority's catalog, so that the next command can be sent to any
 /// of them. Reports and returns the nodes that do not catch up in time.
-pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Lagging {
-    let began = Instant::now();
+pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> LaggingNodes {
+    let started = Instant::now();
     let mut survey = Survey::take(admin).await;
     let Some(revision) = survey.revision() else {
-        return Lagging::default();
+        return LaggingNodes::default();
     };
-    let topology = topology_by(&survey, admin).await;
+    let topology = fetch_topology_with(&survey, admin).await;
     // Ignore removed nodes, which never catch up. If the topology is unavailable, treat every known
     // node as a member instead of failing, because the change has already succeeded.
     let is_member = |name: &&str| {
@@ -292,9 +295,9 @@ pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Laggi
         } else {
             RELAY_WAIT
         };
-        if behind.is_empty() || began.elapsed() >= wait {
+        if behind.is_empty() || started.elapsed() >= wait {
             let unresponsive = survey.unresponsive().filter(is_member);
-            let lagging = Lagging {
+            let lagging = LaggingNodes {
                 behind: behind.into_iter().map(str::to_owned).collect(),
                 unresponsive: unresponsive.map(str::to_owned).collect(),
             };
@@ -340,21 +343,21 @@ mod tests {
     }
 
     #[test]
-    fn an_idempotent_change_is_resent_once_and_its_unknown_outcome_is_never_hidden() {
+    fn idempotent_change_is_resent_once_and_reports_its_unknown_outcome() {
         let reasons = ["DEADLINE_EXCEEDED", "NO_QUORUM", "DEADLINE_EXCEEDED"];
         let expected = [true, true, false].map(|again| (reasons[0].to_owned(), again));
         assert_eq!(decisions(Resend::Safe, &reasons), expected);
     }
 
     #[test]
-    fn any_other_change_is_resent_only_after_an_error_without_effect() {
-        let made = decisions(Resend::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
-        assert_eq!((made[0].1, made[1].1), (true, false));
+    fn non_idempotent_change_is_resent_only_after_an_error_without_effect() {
+        let outcomes = decisions(Resend::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
+        assert_eq!((outcomes[0].1, outcomes[1].1), (true, false));
     }
 
     #[test]
-    fn a_rejection_is_final() {
-        let made = decisions(Resend::Safe, &["INVALID_ARGUMENT"]);
-        assert_eq!(made, [("INVALID_ARGUMENT".to_owned(), false)]);
+    fn rejected_change_is_not_resent() {
+        let outcomes = decisions(Resend::Safe, &["INVALID_ARGUMENT"]);
+        assert_eq!(outcomes, [("INVALID_ARGUMENT".to_owned(), false)]);
     }
 }

@@ -5,11 +5,11 @@ use serde_json::Value;
 
 use crate::app::{App, Session};
 use crate::args::CounterCommand;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::json;
 
 pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> Outcome {
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     match command {
         CounterCommand::Add {
             key,
@@ -26,28 +26,28 @@ pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> Outcome {
                 ..WriteOptions::default()
             };
             let added = app.client().await?.add(key.bytes()?, by, &options).await?;
-            session.go_on_with(&added.written.session)?;
-            let mut shown = json::written(&added.written);
-            if let Some(object) = shown.as_object_mut() {
+            session.save_token(&added.written.session)?;
+            let mut as_json = json::written(&added.written);
+            if let Some(object) = as_json.as_object_mut() {
                 object.insert("number".to_owned(), added.sum.into());
             }
-            show(app, added.sum, &shown)
+            show(app, added.sum, &as_json)
         }
         CounterCommand::Get { key, level } => {
             let options = app.read_options(level, &session)?;
             let key = key.bytes()?;
             let keyspace = app.client().await?.open_here().reading(options);
             let number = keyspace.count(&key).await?;
-            show(app, number, &json::number(&key, number))
+            show(app, number, &json::counter(&key, number))
         }
     }
 }
 
-fn show(app: &mut App<'_>, number: i64, shown: &Value) -> Outcome {
+fn show(app: &mut App<'_>, number: i64, as_json: &Value) -> Outcome {
     if app.out.json {
-        app.out.object(shown)?;
+        app.out.object(as_json)?;
     } else {
         app.out.line(&number.to_string())?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

@@ -9,35 +9,35 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
-use meridian_headline::{RETIRE_NEEDS_QUORUM, lacks_quorum};
+use meridian_headline::{RETIRE_NEEDS_QUORUM, is_quorum_lost};
 use serde_json::{Value, json};
 
 use crate::human;
 
 /// Losses of contact that began within this many milliseconds of each other are reported in one
 /// line.
-const TOGETHER_MS: u64 = 5_000;
+const MERGE_WINDOW_MS: u64 = 5_000;
 
 /// A replication backlog older than this many milliseconds is reported even if there is no
 /// partition.
-const LONG_MS: u64 = 5_000;
+const LONG_LAG_MS: u64 = 5_000;
 
 /// A zone from which no message has arrived for this many milliseconds is reported as possibly lost
 /// permanently.
-const LOST_MS: u64 = 10_000;
+const ZONE_LOST_MS: u64 = 10_000;
 
 /// A node and, if it responded, its status, which shows the peers that it can reach.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen<'a> {
+pub(super) struct Connectivity<'a> {
     pub(super) zone: &'a str,
     pub(super) node: &'a str,
     pub(super) status: Option<&'a wire::StatusResponse>,
 }
 
-impl Seen<'_> {
+impl Connectivity<'_> {
     /// Returns the milliseconds since this node last received a message from `other`. Returns
     /// `None` if `other` is reachable or this node has not reported on it.
-    fn silence(&self, other: &Seen<'_>) -> Option<u64> {
+    fn ms_since_contact(&self, other: &Connectivity<'_>) -> Option<u64> {
         let mut peers = self.status?.peers.iter();
         let peer = peers.find(|peer| peer.node == other.node)?;
         (peer.silent_ms > 0).then_some(peer.silent_ms)
@@ -45,7 +45,7 @@ impl Seen<'_> {
 
     /// Returns whether `other` has an established connection to this node and messages are arriving
     /// on it.
-    fn hears(&self, other: &Seen<'_>) -> bool {
+    fn is_in_contact(&self, other: &Connectivity<'_>) -> bool {
         let mut peers = self.status.iter().flat_map(|status| &status.peers);
         let peer = peers.find(|peer| peer.node == other.node);
         peer.is_some_and(|peer| peer.connected && peer.level.is_some() && peer.silent_ms == 0)
@@ -54,62 +54,69 @@ impl Seen<'_> {
 
 /// A directed link without traffic: the observing node or zone, the peer from which it receives
 /// nothing, and the duration in milliseconds.
-type Pair<'a> = (&'a str, &'a str, u64);
+type BrokenLink<'a> = (&'a str, &'a str, u64);
 
 /// A set of nodes or zones that all lost contact with the same peers at about the same time.
 #[derive(Debug)]
-struct Silence<'a> {
-    listeners: Vec<&'a str>,
-    silent: Vec<&'a str>,
-    ms: u64,
+struct LostContact<'a> {
+    observers: Vec<&'a str>,
+    peers: Vec<&'a str>,
+    duration_ms: u64,
 }
 
 /// Returns the lines of the report: lost contact between zones and between nodes, replication
 /// backlogs, and advice for zones that may be lost.
-pub(super) fn lines(nodes: &[Seen<'_>]) -> Vec<String> {
+pub(super) fn report_lines(nodes: &[Connectivity<'_>]) -> Vec<String> {
     // A node that did not respond, and that no peer reports as unreachable, has not joined yet.
-    let is_there = |node: &&Seen<'_>| {
-        let is_missed = |other: &Seen<'_>| other.silence(node).is_some();
-        node.status.is_some() || nodes.iter().any(is_missed)
+    let has_joined = |node: &&Connectivity<'_>| {
+        let lost_contact = |other: &Connectivity<'_>| other.ms_since_contact(node).is_some();
+        node.status.is_some() || nodes.iter().any(lost_contact)
     };
-    let nodes: Vec<Seen<'_>> = nodes.iter().filter(is_there).copied().collect();
-    let cuts = between_zones(&nodes);
-    let is_cut = |from: &str, to: &str| cuts.iter().any(|cut| (cut.0, cut.1) == (from, to));
-    let alone = between_nodes(&nodes, is_cut);
-    let zones = gathered(&cuts)
+    let nodes: Vec<Connectivity<'_>> = nodes.iter().filter(has_joined).copied().collect();
+    let zone_links = broken_zone_links(&nodes);
+    let is_broken =
+        |from: &str, to: &str| zone_links.iter().any(|link| (link.0, link.1) == (from, to));
+    let by_node = broken_node_links(&nodes, is_broken);
+    let zones = group_links(&zone_links)
         .into_iter()
-        .map(|silence| silence.line("zone"));
-    let alone = gathered(&alone)
+        .map(|group| group.line("zone"));
+    let by_node = group_links(&by_node)
         .into_iter()
-        .map(|silence| silence.line("node"));
-    let waits = waiting(&nodes, |from, to| is_cut(from, to) || is_cut(to, from));
-    let answers: Vec<_> = nodes.iter().filter_map(|node| node.status).collect();
-    let is_leaderless = lacks_quorum(&answers);
-    let lost = lost_zones(&nodes, &cuts).map(|zone| way_out(zone, is_leaderless));
-    zones.chain(alone).chain(waits).chain(lost).collect()
+        .map(|group| group.line("node"));
+    let backlogs = backlog_lines(&nodes, |from, to| {
+        is_broken(from, to) || is_broken(to, from)
+    });
+    let statuses: Vec<_> = nodes.iter().filter_map(|node| node.status).collect();
+    let is_leaderless = is_quorum_lost(&statuses);
+    let lost = lost_zones(&nodes, &zone_links).map(|zone| lost_zone_advice(zone, is_leaderless));
+    zones.chain(by_node).chain(backlogs).chain(lost).collect()
 }
 
 /// Returns the zones in which no node responded, and with which every responding zone has been out
 /// of contact for at least `ZONE_LOST_MS`.
-fn lost_zones<'a>(nodes: &[Seen<'a>], cuts: &[Pair<'a>]) -> impl Iterator<Item = &'a str> {
-    let answers = |zone: &str| {
-        let mut of_zone = nodes.iter().filter(|node| node.zone == zone);
-        of_zone.any(|node| node.status.is_some())
+fn lost_zones<'a>(
+    nodes: &[Connectivity<'a>],
+    zone_links: &[BrokenLink<'a>],
+) -> impl Iterator<Item = &'a str> {
+    let responds = |zone: &str| {
+        let mut zone_nodes = nodes.iter().filter(|node| node.zone == zone);
+        zone_nodes.any(|node| node.status.is_some())
     };
     let all: BTreeSet<&str> = nodes.iter().map(|node| node.zone).collect();
-    let (there, silent): (Vec<&str>, Vec<&str>) = all.into_iter().partition(|zone| answers(zone));
-    let is_missed = |zone: &&str| {
-        let missed = |from: &&str| {
-            let mut cuts = cuts.iter();
-            cuts.any(|(one, other, ms)| (one, other) == (from, zone) && *ms >= LOST_MS)
+    let (responding, unresponsive): (Vec<&str>, Vec<&str>) =
+        all.into_iter().partition(|zone| responds(zone));
+    let lost_contact = |zone: &&str| {
+        let is_lost_to = |from: &&str| {
+            let mut zone_links = zone_links.iter();
+            zone_links.any(|(one, other, ms)| (one, other) == (from, zone) && *ms >= ZONE_LOST_MS)
         };
-        !there.is_empty() && there.iter().all(missed)
+        !responding.is_empty() && responding.iter().all(is_lost_to)
     };
-    let lost: Vec<&str> = silent.into_iter().filter(is_missed).collect();
+    let lost: Vec<&str> = unresponsive.into_iter().filter(lost_contact).collect();
     lost.into_iter()
 }
 
-fn way_out(zone: &str, is_leaderless: bool) -> String {
+fn lost_zone_advice(zone: &str, is_leaderless: bool) -> String {
     if is_leaderless {
         return format!("\nzone {zone} is unreachable and may be lost. {RETIRE_NEEDS_QUORUM}");
     }
@@ -119,114 +126,123 @@ fn way_out(zone: &str, is_leaderless: bool) -> String {
     )
 }
 
-fn zone_pairs<'a>(nodes: &[Seen<'a>]) -> Vec<(&'a str, &'a str)> {
+fn zone_pairs<'a>(nodes: &[Connectivity<'a>]) -> Vec<(&'a str, &'a str)> {
     let zones: BTreeSet<&str> = nodes.iter().map(|node| node.zone).collect();
     let with_others = |from| zones.iter().map(move |to| (from, *to));
     let pairs = zones.iter().copied().flat_map(with_others);
     pairs.filter(|(from, to)| from != to).collect()
 }
 
-fn between_zones<'a>(nodes: &[Seen<'a>]) -> Vec<Pair<'a>> {
+fn broken_zone_links<'a>(nodes: &[Connectivity<'a>]) -> Vec<BrokenLink<'a>> {
     let pairs = zone_pairs(nodes).into_iter();
     pairs
-        .filter_map(|(from, to)| Some((from, to, cut(nodes, from, to)?)))
+        .filter_map(|(from, to)| Some((from, to, partition_ms(nodes, from, to)?)))
         .collect()
 }
 
 /// Returns the milliseconds for which no responding node in zone `from` has received a message from
 /// any node in zone `to`, or `None` if the zones are not known to be partitioned.
-fn cut(nodes: &[Seen<'_>], from: &str, to: &str) -> Option<u64> {
-    let listeners = nodes.iter().filter(|node| node.zone == from);
-    let mut least = None;
-    for listener in listeners.filter(|node| node.status.is_some()) {
+fn partition_ms(nodes: &[Connectivity<'_>], from: &str, to: &str) -> Option<u64> {
+    let observers = nodes.iter().filter(|node| node.zone == from);
+    let mut min_ms = None;
+    for observer in observers.filter(|node| node.status.is_some()) {
         for other in nodes.iter().filter(|node| node.zone == to) {
-            let ms = listener.silence(other)?;
-            least = Some(least.map_or(ms, |least: u64| least.min(ms)));
+            let ms = observer.ms_since_contact(other)?;
+            min_ms = Some(min_ms.map_or(ms, |min_ms: u64| min_ms.min(ms)));
         }
     }
-    least
+    min_ms
 }
 
-fn between_nodes<'a>(nodes: &[Seen<'a>], is_cut: impl Fn(&str, &str) -> bool) -> Vec<Pair<'a>> {
-    let mut pairs = Vec::new();
-    for listener in nodes {
+fn broken_node_links<'a>(
+    nodes: &[Connectivity<'a>],
+    is_broken: impl Fn(&str, &str) -> bool,
+) -> Vec<BrokenLink<'a>> {
+    let mut links = Vec::new();
+    for observer in nodes {
         let others = nodes
             .iter()
-            .filter(|other| !is_cut(listener.zone, other.zone));
-        let silent = others.filter_map(|other| Some((other.node, listener.silence(other)?)));
-        pairs.extend(silent.map(|(other, ms)| (listener.node, other, ms)));
+            .filter(|other| !is_broken(observer.zone, other.zone));
+        let unreachable =
+            others.filter_map(|other| Some((other.node, observer.ms_since_contact(other)?)));
+        links.extend(unreachable.map(|(other, ms)| (observer.node, other, ms)));
     }
-    pairs
+    links
 }
 
 /// Groups the broken links for display. First collects the peers that each observer cannot reach,
 /// then merges the observers that cannot reach the same peers.
-fn gathered<'a>(pairs: &[Pair<'a>]) -> Vec<Silence<'a>> {
-    let at_once = |known: u64, ms: u64| known.abs_diff(ms) <= TOGETHER_MS;
-    let mut by_listener: Vec<Silence<'a>> = Vec::new();
-    for &(listener, silent, ms) in pairs {
-        let same =
-            |known: &&mut Silence<'_>| known.listeners == [listener] && at_once(known.ms, ms);
-        match by_listener.iter_mut().find(same) {
-            Some(known) => known.silent.push(silent),
-            None => by_listener.push(Silence {
-                listeners: vec![listener],
-                silent: vec![silent],
-                ms,
+fn group_links<'a>(links: &[BrokenLink<'a>]) -> Vec<LostContact<'a>> {
+    let is_same_time = |group: u64, ms: u64| group.abs_diff(ms) <= MERGE_WINDOW_MS;
+    let mut by_observer: Vec<LostContact<'a>> = Vec::new();
+    for &(observer, peer, ms) in links {
+        let same = |group: &&mut LostContact<'_>| {
+            group.observers == [observer] && is_same_time(group.duration_ms, ms)
+        };
+        match by_observer.iter_mut().find(same) {
+            Some(group) => group.peers.push(peer),
+            None => by_observer.push(LostContact {
+                observers: vec![observer],
+                peers: vec![peer],
+                duration_ms: ms,
             }),
         }
     }
-    let mut all: Vec<Silence<'a>> = Vec::new();
-    for one in by_listener {
-        let same =
-            |known: &&mut Silence<'_>| known.silent == one.silent && at_once(known.ms, one.ms);
-        match all.iter_mut().find(same) {
-            Some(known) => known.listeners.extend(one.listeners),
-            None => all.push(one),
+    let mut merged: Vec<LostContact<'a>> = Vec::new();
+    for single in by_observer {
+        let same = |group: &&mut LostContact<'_>| {
+            group.peers == single.peers && is_same_time(group.duration_ms, single.duration_ms)
+        };
+        match merged.iter_mut().find(same) {
+            Some(group) => group.observers.extend(single.observers),
+            None => merged.push(single),
         }
     }
-    all
+    merged
 }
 
-impl Silence<'_> {
-    fn line(&self, what: &str) -> String {
-        let (ending, has) = match self.listeners.len() {
+impl LostContact<'_> {
+    fn line(&self, noun: &str) -> String {
+        let (suffix, has) = match self.observers.len() {
             1 => ("", "has"),
             _ => ("s", "have"),
         };
-        let (listeners, silent) = (self.listeners.join(", "), self.silent.join(", "));
-        let age = human::age(Duration::from_millis(self.ms));
+        let (observers, peers) = (self.observers.join(", "), self.peers.join(", "));
+        let age = human::age(Duration::from_millis(self.duration_ms));
         format!(
-            "\nlost contact: {what}{ending} {listeners} {has} received no messages from {silent} for {age}"
+            "\nlost contact: {noun}{suffix} {observers} {has} received no messages from {peers} for {age}"
         )
     }
 }
 
 /// Returns a line for each replication backlog between two zones that are partitioned or whose lag
 /// exceeds `LONG_LAG_MS`, and a line for each backlog of unknown size.
-fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<String> {
+fn backlog_lines(
+    nodes: &[Connectivity<'_>],
+    are_partitioned: impl Fn(&str, &str) -> bool,
+) -> Vec<String> {
     let mut lines = Vec::new();
     for (from, to) in zone_pairs(nodes) {
-        let of_zone = nodes.iter().filter(|node| node.zone == from);
-        let told = of_zone.filter_map(|node| node.status);
-        let waits = told.flat_map(|status| &status.waiting);
-        let waits: Vec<_> = waits.filter(|waiting| waiting.zone == to).collect();
-        let entries: u64 = waits.iter().map(|waiting| waiting.entries).sum();
-        let bytes: u64 = waits.iter().map(|waiting| waiting.bytes).sum();
-        let lag_ms = waits.iter().map(|waiting| waiting.lag_ms).max();
+        let zone_nodes = nodes.iter().filter(|node| node.zone == from);
+        let statuses = zone_nodes.filter_map(|node| node.status);
+        let backlogs = statuses.flat_map(|status| &status.waiting);
+        let backlogs: Vec<_> = backlogs.filter(|backlog| backlog.zone == to).collect();
+        let entries: u64 = backlogs.iter().map(|backlog| backlog.entries).sum();
+        let bytes: u64 = backlogs.iter().map(|backlog| backlog.bytes).sum();
+        let lag_ms = backlogs.iter().map(|backlog| backlog.lag_ms).max();
         let lag_ms = lag_ms.unwrap_or_default();
-        let untold: u32 = waits.iter().map(|waiting| waiting.untold_shards).sum();
-        if untold > 0 {
+        let unreported: u32 = backlogs.iter().map(|backlog| backlog.untold_shards).sum();
+        if unreported > 0 {
             lines.push(format!(
-                "\nzone {to} has not yet reported its replication progress for {untold} of the shards, so their backlog \
+                "\nzone {to} has not yet reported its replication progress for {unreported} of the shards, so their backlog \
                  from zone {from} is unknown"
             ));
         }
-        if entries > 0 && (are_cut(from, to) || lag_ms > LONG_MS) {
+        if entries > 0 && (are_partitioned(from, to) || lag_ms > LONG_LAG_MS) {
             let age = human::age(Duration::from_millis(lag_ms));
-            let ending = if entries == 1 { "y" } else { "ies" };
+            let suffix = if entries == 1 { "y" } else { "ies" };
             lines.push(format!(
-                "\nreplication backlog from {from} to {to}: {entries} entr{ending} ({bytes} bytes), oldest written {age} ago"
+                "\nreplication backlog from {from} to {to}: {entries} entr{suffix} ({bytes} bytes), oldest written {age} ago"
             ));
         }
     }
@@ -234,29 +250,29 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
 }
 
 /// Returns, as JSON, the peers from which a node receives no messages.
-pub(super) fn unheard(status: &wire::StatusResponse) -> Vec<Value> {
-    let silent = status.peers.iter().filter(|peer| peer.silent_ms > 0);
-    silent
+pub(super) fn unreachable_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let unreachable = status.peers.iter().filter(|peer| peer.silent_ms > 0);
+    unreachable
         .map(|peer| json!({"zone": peer.zone, "node": peer.node, "silent_ms": peer.silent_ms}))
         .collect()
 }
 
 /// Returns, as JSON, the replication backlog from a node's groups to each other zone.
-pub(super) fn waits(status: &wire::StatusResponse) -> Vec<Value> {
-    let waits = status.waiting.iter().map(|waiting| {
+pub(super) fn backlog_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let backlogs = status.waiting.iter().map(|backlog| {
         json!({
-            "zone": waiting.zone,
-            "entries": waiting.entries,
-            "bytes": waiting.bytes,
-            "lag_ms": waiting.lag_ms,
-            "untold_shards": waiting.untold_shards,
+            "zone": backlog.zone,
+            "entries": backlog.entries,
+            "bytes": backlog.bytes,
+            "lag_ms": backlog.lag_ms,
+            "untold_shards": backlog.untold_shards,
         })
     });
-    waits.collect()
+    backlogs.collect()
 }
 
 /// Returns whether a node has lost contact with all nodes of all other zones.
-pub(super) fn is_cut_off(status: &wire::StatusResponse) -> bool {
+pub(super) fn is_partitioned(status: &wire::StatusResponse) -> bool {
     let mut others = status.peers.iter().filter(|peer| peer.zone != status.zone);
     let first = others.next();
     first.is_some_and(|first| first.silent_ms > 0) && others.all(|peer| peer.silent_ms > 0)
@@ -264,28 +280,32 @@ pub(super) fn is_cut_off(status: &wire::StatusResponse) -> bool {
 
 /// Returns the name of a node that is in contact with `node`. Used for a node that did not respond
 /// to `kv`.
-pub(super) fn heard_by<'a>(nodes: &[Seen<'a>], node: &str) -> Option<&'a str> {
-    let gone = nodes.iter().find(|seen| seen.node == node)?;
-    let hears = |seen: &&Seen<'_>| seen.hears(gone);
-    nodes.iter().find(hears).map(|seen| seen.node)
+pub(super) fn node_in_contact_with<'a>(nodes: &[Connectivity<'a>], node: &str) -> Option<&'a str> {
+    let target = nodes.iter().find(|other| other.node == node)?;
+    let has_contact = |other: &&Connectivity<'_>| other.is_in_contact(target);
+    nodes.iter().find(has_contact).map(|other| other.node)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LONG: u64 = 120_000;
+    const OUTAGE_MS: u64 = 120_000;
 
     /// Builds the status of a node in `zone` that cannot reach the nodes in `unreachable` but
     /// reaches all others.
-    fn status(zone: &str, silent: &[&str], waits: &[(&str, u64)]) -> wire::StatusResponse {
+    fn status(zone: &str, unreachable: &[&str], backlogs: &[(&str, u64)]) -> wire::StatusResponse {
         let peer = |(zone, node): &(&str, &str)| wire::PeerStatus {
             overdue: false,
             zone: (*zone).to_owned(),
             node: (*node).to_owned(),
             connected: true,
             level: Some(1),
-            silent_ms: if silent.contains(node) { LONG } else { 0 },
+            silent_ms: if unreachable.contains(node) {
+                OUTAGE_MS
+            } else {
+                0
+            },
         };
         let waiting = |(zone, entries): &(&str, u64)| wire::ZoneWaiting {
             zone: (*zone).to_owned(),
@@ -298,29 +318,29 @@ mod tests {
             zone: zone.to_owned(),
             control_leader: "n1".to_owned(),
             peers: NODES.iter().map(peer).collect(),
-            waiting: waits.iter().map(waiting).collect(),
+            waiting: backlogs.iter().map(waiting).collect(),
             ..wire::StatusResponse::default()
         }
     }
 
     const NODES: [(&str, &str); 4] = [("a", "n1"), ("a", "n2"), ("b", "n3"), ("c", "n4")];
 
-    fn told(statuses: &[Option<wire::StatusResponse>]) -> String {
-        let seen = NODES
+    fn report(statuses: &[Option<wire::StatusResponse>]) -> String {
+        let nodes = NODES
             .iter()
             .zip(statuses)
-            .map(|((zone, node), status)| Seen {
+            .map(|((zone, node), status)| Connectivity {
                 zone,
                 node,
                 status: status.as_ref(),
             });
-        lines(&seen.collect::<Vec<_>>()).concat()
+        report_lines(&nodes.collect::<Vec<_>>()).concat()
     }
 
     #[test]
-    fn a_zone_that_nobody_hears_is_told_with_both_ways_out() {
-        let misses = |zone| Some(status(zone, &["n4"], &[]));
-        let lost = told(&[misses("a"), misses("a"), misses("b"), None]);
+    fn zone_unreachable_from_all_others_gets_recovery_advice() {
+        let without_n4 = |zone| Some(status(zone, &["n4"], &[]));
+        let lost = report(&[without_n4("a"), without_n4("a"), without_n4("b"), None]);
         assert!(
             lost.ends_with(
                 "If the zone is permanently lost, remove it from the cluster with: kv zone retire c"
@@ -331,19 +351,24 @@ mod tests {
             control_leader: String::new(),
             ..status("a", &["n3", "n4"], &[])
         };
-        let stuck = told(&[Some(leaderless.clone()), Some(leaderless), None, None]);
+        let stuck = report(&[Some(leaderless.clone()), Some(leaderless), None, None]);
         assert!(
             stuck.contains("has no quorum") && !stuck.contains("kv zone retire"),
             "{stuck}"
         );
         // A zone that is still in contact with zone `c` will relay its writes, so `c` is not lost.
-        let heard = told(&[misses("a"), misses("a"), Some(status("b", &[], &[])), None]);
-        assert!(!heard.contains("retire"), "{heard}");
+        let relayed = report(&[
+            without_n4("a"),
+            without_n4("a"),
+            Some(status("b", &[], &[])),
+            None,
+        ]);
+        assert!(!relayed.contains("retire"), "{relayed}");
     }
 
     #[test]
-    fn a_zone_that_is_cut_off_is_named_from_both_sides_with_what_waits() {
-        let said = told(&[
+    fn partition_is_reported_from_both_sides_with_its_backlog() {
+        let output = report(&[
             Some(status("a", &["n4"], &[("b", 1), ("c", 3)])),
             Some(status("a", &["n4"], &[("c", 4)])),
             Some(status("b", &["n4"], &[])),
@@ -356,73 +381,74 @@ mod tests {
             "replication backlog from a to c: 7 entries (200 bytes), oldest written 0 ms ago",
             "replication backlog from c to a: 1 entry (100 bytes), oldest written 0 ms ago",
         ];
-        assert_eq!(said, expected.join("\n"));
+        assert_eq!(output, expected.join("\n"));
     }
 
     #[test]
-    fn a_zone_that_has_not_told_its_new_leaders_what_it_has_is_not_said_to_lack_it() {
+    fn backlog_is_unknown_until_a_zone_reports_its_progress_to_new_leaders() {
         let mut first = status("a", &[], &[("b", 0)]);
         first.waiting[0].untold_shards = 4;
         let all = [Some(first), None, Some(status("b", &[], &[])), None];
-        let said = told(&all);
+        let output = report(&all);
         assert_eq!(
-            said,
+            output,
             "\nzone b has not yet reported its replication progress for 4 of the shards, so their backlog from zone a is unknown"
         );
     }
 
     #[test]
-    fn a_cut_in_one_direction_is_told_of_that_one_alone() {
-        let said = told(&[
+    fn one_way_partition_is_reported_in_that_direction_only() {
+        let output = report(&[
             Some(status("a", &[], &[])),
             Some(status("a", &[], &[])),
             Some(status("b", &["n1", "n2"], &[])),
             Some(status("c", &[], &[])),
         ]);
         assert_eq!(
-            said,
+            output,
             "\nlost contact: zone b has received no messages from a for 2 min"
         );
     }
 
     #[test]
-    fn a_node_that_is_down_or_cut_off_while_its_zone_is_not_is_named_itself() {
-        let deaf = ["n1", "n3", "n4"];
+    fn unreachable_node_in_a_reachable_zone_is_reported_by_name() {
+        let peers_of_n2 = ["n1", "n3", "n4"];
         let others = [("a", 0), ("b", 2), ("c", 3)];
         let mut all = [const { None }; 4];
-        for (zone, place) in others {
-            all[place] = Some(status(zone, &["n2"], &[]));
+        for (zone, index) in others {
+            all[index] = Some(status(zone, &["n2"], &[]));
         }
-        let missed = "\nlost contact: nodes n1, n3, n4 have received no messages from n2 for 2 min";
-        assert_eq!(told(&all), missed);
-        all[1] = Some(status("a", &deaf, &[]));
-        let said = told(&all);
-        assert!(said.contains(missed), "{said}");
+        let expected =
+            "\nlost contact: nodes n1, n3, n4 have received no messages from n2 for 2 min";
+        assert_eq!(report(&all), expected);
+        all[1] = Some(status("a", &peers_of_n2, &[]));
+        let output = report(&all);
+        assert!(output.contains(expected), "{output}");
         assert!(
-            said.contains("node n2 has received no messages from n1, n3, n4 for"),
-            "{said}"
+            output.contains("node n2 has received no messages from n1, n3, n4 for"),
+            "{output}"
         );
     }
 
     #[test]
-    fn nothing_is_told_of_a_cluster_that_is_well_nor_of_a_node_that_has_not_come() {
+    fn healthy_cluster_with_a_node_yet_to_join_has_an_empty_report() {
         let all =
             [("a", 0), ("a", 1), ("b", 2)].map(|(zone, _)| Some(status(zone, &[], &[("c", 1)])));
         let [first, second, third] = all;
-        assert_eq!(told(&[first, second, third, None]), "");
+        assert_eq!(report(&[first, second, third, None]), "");
     }
 
     #[test]
-    fn a_node_that_does_not_answer_here_may_be_heard_elsewhere() {
-        let well = status("a", &["n4"], &[]);
-        let seen = NODES.map(|(zone, node)| Seen {
+    fn node_unreachable_from_the_client_may_be_reachable_from_a_peer() {
+        let healthy = status("a", &["n4"], &[]);
+        let nodes = NODES.map(|(zone, node)| Connectivity {
             zone,
             node,
-            status: (node == "n1").then_some(&well),
+            status: (node == "n1").then_some(&healthy),
         });
-        assert_eq!(heard_by(&seen, "n3"), Some("n1"));
-        assert_eq!(heard_by(&seen, "n4"), None);
-        assert!(!is_cut_off(&well));
-        assert!(is_cut_off(&status("a", &["n3", "n4"], &[])));
+        assert_eq!(node_in_contact_with(&nodes, "n3"), Some("n1"));
+        assert_eq!(node_in_contact_with(&nodes, "n4"), None);
+        assert!(!is_partitioned(&healthy));
+        assert!(is_partitioned(&status("a", &["n3", "n4"], &[])));
     }
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::ask;
 use crate::app::{App, Session, optional_bytes};
 use crate::args::DeleteArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 use crate::out::Out;
 
@@ -18,26 +18,26 @@ const PAGE_KEYS: u32 = 1000;
 const IN_FLIGHT: usize = 256;
 
 pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
-    if !args.yes && !ask::is_somebody_there() {
+    if !args.yes && !ask::is_interactive() {
         return Err(Failure::usage(
             "deleting multiple keys needs confirmation, and there is no terminal to prompt on: add --yes",
         ));
     }
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let read = app.read_options(None, &session)?;
     let client = app.client().await?;
     let prefix = optional_bytes(args.prefix.as_ref());
     if !args.yes {
-        let count = ask::count(&client, prefix.clone()).await;
-        let begin = match &args.prefix {
+        let count = ask::describe_key_count(&client, prefix.clone()).await;
+        let scope = match &args.prefix {
             Some(_) => format!(" with the prefix {:?}", human::text(&prefix)),
             None => String::new(),
         };
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-        let what = format!(
-            "This deletes all keys{begin} from keyspace {keyspace} (to be deleted: {count})"
+        let warning = format!(
+            "This deletes all keys{scope} from keyspace {keyspace} (to be deleted: {count})"
         );
-        ask::agree(app, &what).await?;
+        ask::prompt(app, &warning).await?;
     }
     let scan = client.scan(ScanQuery {
         prefix,
@@ -47,20 +47,20 @@ pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
         ..ScanQuery::default()
     });
     let level = args.write.write_level.unwrap_or_default();
-    let mut deleted = Deleted::default();
-    let read = deleted.all(app.out, &client, scan, level).await;
-    deleted.report(app.out, read)
+    let mut stats = DeleteStats::default();
+    let read = stats.delete_all(app.out, &client, scan, level).await;
+    stats.report(app.out, read)
 }
 
 /// The number of keys that were deleted, and the number whose delete failed.
 #[derive(Default)]
-struct Deleted {
-    done: u64,
+struct DeleteStats {
+    deleted: u64,
     failed: u64,
 }
 
-impl Deleted {
-    async fn all(
+impl DeleteStats {
+    async fn delete_all(
         &mut self,
         out: &mut Out,
         client: &Client,
@@ -71,9 +71,9 @@ impl Deleted {
             let keys = page.entries.into_iter();
             let deleting = keys.map(|key| delete(client, key, level));
             let mut deleting = stream::iter(deleting).buffer_unordered(IN_FLIGHT);
-            while let Some(done) = deleting.next().await {
-                match done {
-                    Ok(()) => self.done += 1,
+            while let Some(result) = deleting.next().await {
+                match result {
+                    Ok(()) => self.deleted += 1,
                     Err(error) => {
                         self.failed += 1;
                         out.failure(&error.into());
@@ -88,10 +88,10 @@ impl Deleted {
     ///
     /// A scan error is returned as a failure without effect only if no delete was attempted.
     /// Otherwise it is a partial failure.
-    fn report(&self, out: &mut Out, read: Result<(), Error>) -> Outcome {
-        let (deleted, failed) = (self.done, self.failed);
-        let is_whole = read.is_ok();
-        if let Err(error) = read {
+    fn report(&self, out: &mut Out, scan_result: Result<(), Error>) -> Outcome {
+        let (deleted, failed) = (self.deleted, self.failed);
+        let is_complete = scan_result.is_ok();
+        if let Err(error) = scan_result {
             if deleted + failed == 0 {
                 return Err(error.into());
             }
@@ -102,19 +102,19 @@ impl Deleted {
         } else {
             out.line(&format!("deleted {}", human::keys(deleted)))?;
         }
-        if failed > 0 || !is_whole {
+        if failed > 0 || !is_complete {
             return Err(Failure::some_failed());
         }
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     }
 }
 
 /// Deletes exactly the versions that were read. A write that has arrived since the read survives.
-async fn delete(client: &Client, read: Versions, level: WriteLevel) -> Result<(), Error> {
+async fn delete(client: &Client, versions: Versions, level: WriteLevel) -> Result<(), Error> {
     let options = WriteOptions {
-        intent: Intent::Context(read.context),
+        intent: Intent::Context(versions.context),
         level,
         ..WriteOptions::default()
     };
-    client.delete(read.key, &options).await.map(drop)
+    client.delete(versions.key, &options).await.map(drop)
 }

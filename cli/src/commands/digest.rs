@@ -10,16 +10,16 @@ use meridian_client::NodeAdmin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-use super::measure::{self, POLL_INTERVAL, Told, Untold};
+use super::measure::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
 use crate::app::App;
 use crate::args::WaitArgs;
 use crate::exit::Outcome;
 use crate::{human, json};
 
-pub(crate) async fn digest(app: &mut App<'_>, args: WaitArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
     let admin = app.client().await?.admin();
     let keyspace = app.settings.keyspace.clone().unwrap_or_default();
-    let until = Instant::now() + args.wait.unwrap_or_default();
+    let deadline = Instant::now() + args.wait.unwrap_or_default();
     let call = |node: NodeAdmin, keyspace: String| async move {
         let request = wire::DigestRequest {
             keyspace: keyspace.clone(),
@@ -27,20 +27,21 @@ pub(crate) async fn digest(app: &mut App<'_>, args: WaitArgs) -> Outcome {
         let rows = node.digest(request).await?.rows;
         // A zone returns no rows if it has just been removed from the keyspace, or has not yet
         // learned that it was added.
-        let has_part = !rows.is_empty();
-        has_part
+        let stores_keyspace = !rows.is_empty();
+        stores_keyspace
             .then_some(rows)
-            .ok_or_else(|| measure::unknown(&keyspace))
+            .ok_or_else(|| measure::keyspace_not_found(&keyspace))
     };
     loop {
-        let told = measure::each(&admin, &keyspace, call).await;
-        let compared = Compared::of(&told);
-        let equal = compared.missing.is_empty() && compared.differing().is_empty();
-        if equal || Instant::now() >= until {
-            show(app, &told, &compared)?;
-            let untold: Vec<Untold<'_>> = told.iter().filter_map(Told::untold).collect();
-            let whole = compared.missing.is_empty();
-            return measure::finish(app, &untold, whole && (equal || args.wait.is_none()));
+        let reports = measure::query_zones(&admin, &keyspace, call).await;
+        let comparison = DigestComparison::from_reports(&reports);
+        let equal = comparison.missing.is_empty() && comparison.differing().is_empty();
+        if equal || Instant::now() >= deadline {
+            show(app, &reports, &comparison)?;
+            let errors: Vec<ZoneQueryError<'_>> =
+                reports.iter().filter_map(ZoneReport::error).collect();
+            let is_complete = comparison.missing.is_empty();
+            return measure::finish(app, &errors, is_complete && (equal || args.wait.is_none()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -48,27 +49,27 @@ pub(crate) async fn digest(app: &mut App<'_>, args: WaitArgs) -> Outcome {
 
 /// The digests that the zones returned, and the zones that returned none, by keyspace.
 #[derive(Debug, Default)]
-struct Compared<'a> {
+struct DigestComparison<'a> {
     /// For each keyspace, the digests of the zones that responded.
     digests: BTreeMap<&'a str, Vec<&'a str>>,
     /// For each keyspace, the zones that store it but returned no digest.
     missing: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
-impl<'a> Compared<'a> {
-    fn of(told: &'a [Told<wire::DigestRow>]) -> Self {
-        let mut all = Self::default();
-        for told in told {
-            let row = told.rows.as_ref().ok().and_then(|rows| rows.first());
+impl<'a> DigestComparison<'a> {
+    fn from_reports(reports: &'a [ZoneReport<wire::DigestRow>]) -> Self {
+        let mut comparison = Self::default();
+        for reports in reports {
+            let row = reports.rows.as_ref().ok().and_then(|rows| rows.first());
             if let Some(row) = row {
-                let digests = all.digests.entry(&told.keyspace).or_default();
+                let digests = comparison.digests.entry(&reports.keyspace).or_default();
                 digests.push(&row.digest);
             } else {
-                let missing = all.missing.entry(&told.keyspace).or_default();
-                missing.insert(&told.zone);
+                let missing = comparison.missing.entry(&reports.keyspace).or_default();
+                missing.insert(&reports.zone);
             }
         }
-        all
+        comparison
     }
 
     /// Returns whether all digests of `keyspace` are equal, or `None` if there are fewer than two.
@@ -78,19 +79,19 @@ impl<'a> Compared<'a> {
         (!others.is_empty()).then(|| others.iter().all(|other| other == first))
     }
 
-    fn where_same(&self, wanted: Option<bool>) -> Vec<&'a str> {
+    fn keyspaces_with_result(&self, expected: Option<bool>) -> Vec<&'a str> {
         let all = self.digests.keys().copied();
-        all.filter(|keyspace| self.is_same(keyspace) == wanted)
+        all.filter(|keyspace| self.is_same(keyspace) == expected)
             .collect()
     }
 
     fn differing(&self) -> Vec<&'a str> {
-        self.where_same(Some(false))
+        self.keyspaces_with_result(Some(false))
     }
 
     /// Returns the result of the comparison as text, one finding per line.
     fn verdict(&self) -> Vec<String> {
-        let (same, different) = (self.where_same(Some(true)), self.differing());
+        let (same, different) = (self.keyspaces_with_result(Some(true)), self.differing());
         let mut lines = Vec::new();
         if !different.is_empty() {
             lines.push(format!(
@@ -102,15 +103,15 @@ impl<'a> Compared<'a> {
         } else if !same.is_empty() {
             lines.push("the zones that were compared hold the same data".to_owned());
         }
-        let alone = self.where_same(None);
-        let alone: Vec<_> = alone
+        let single_zone = self.keyspaces_with_result(None);
+        let single_zone: Vec<_> = single_zone
             .into_iter()
             .filter(|keyspace| !self.missing.contains_key(keyspace))
             .collect();
-        if !alone.is_empty() {
+        if !single_zone.is_empty() {
             lines.push(format!(
                 "keyspaces that are stored in only one zone and were not compared: {}",
-                alone.join(", ")
+                single_zone.join(", ")
             ));
         }
         for (zone, keyspaces) in self.missing_by_zone() {
@@ -135,13 +136,13 @@ impl<'a> Compared<'a> {
 
 fn show(
     app: &mut App<'_>,
-    told: &[Told<wire::DigestRow>],
-    compared: &Compared<'_>,
+    reports: &[ZoneReport<wire::DigestRow>],
+    comparison: &DigestComparison<'_>,
 ) -> std::io::Result<()> {
-    let rows = told.iter().flat_map(|told| &told.rows).flatten();
+    let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
     if app.out.json {
         for row in rows {
-            app.out.object(&as_json(row, compared))?;
+            app.out.object(&as_json(row, comparison))?;
         }
         return Ok(());
     }
@@ -154,10 +155,10 @@ fn show(
             row.digest.clone(),
         ]
     });
-    let head = ["zone", "keyspace", "keys", "conflicts", "digest"];
-    let table = human::table(head, &cells.collect::<Vec<_>>());
+    let header = ["zone", "keyspace", "keys", "conflicts", "digest"];
+    let table = human::table(header, &cells.collect::<Vec<_>>());
     app.out.line(&table)?;
-    for line in compared.verdict() {
+    for line in comparison.verdict() {
         app.out.hint(&line);
     }
     Ok(())
@@ -165,11 +166,11 @@ fn show(
 
 /// Returns a row as JSON, with the comparison result for its keyspace: whether the responding zones
 /// hold the same data, and which zones were not compared.
-fn as_json(row: &wire::DigestRow, compared: &Compared<'_>) -> Value {
+fn as_json(row: &wire::DigestRow, comparison: &DigestComparison<'_>) -> Value {
     let mut object = json::digest(row);
-    let missing = compared.missing.get(row.keyspace.as_str());
+    let missing = comparison.missing.get(row.keyspace.as_str());
     if let Some(object) = object.as_object_mut() {
-        let same = json!(compared.is_same(&row.keyspace));
+        let same = json!(comparison.is_same(&row.keyspace));
         object.insert("same".to_owned(), same);
         let missing = json!(missing.cloned().unwrap_or_default());
         object.insert("not_compared".to_owned(), missing);
@@ -183,20 +184,20 @@ mod tests {
 
     /// Returns the verdict for the given reports. Each has a zone, a keyspace and, if the zone
     /// responded, a digest.
-    fn verdict(told: &[(&str, &str, Option<&str>)]) -> Vec<String> {
+    fn verdict(reports: &[(&str, &str, Option<&str>)]) -> Vec<String> {
         let row = |(zone, keyspace, digest): &(&str, &str, Option<&str>)| {
             let row = |digest: &str| wire::DigestRow {
                 digest: digest.to_owned(),
                 ..wire::DigestRow::default()
             };
-            Told::of(zone, keyspace, digest.map(|digest| vec![row(digest)]))
+            ZoneReport::for_test(zone, keyspace, digest.map(|digest| vec![row(digest)]))
         };
-        let told: Vec<_> = told.iter().map(row).collect();
-        Compared::of(&told).verdict()
+        let reports: Vec<_> = reports.iter().map(row).collect();
+        DigestComparison::from_reports(&reports).verdict()
     }
 
     #[test]
-    fn zones_are_the_same_where_all_of_them_told_the_same() {
+    fn zones_match_if_all_return_the_same_digest() {
         let (one, two) = (Some("1"), Some("2"));
         let all = [
             ("a", "k", one),
@@ -218,14 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_has_not_told_is_named_and_never_the_same() {
+    fn zone_without_a_digest_is_listed_as_not_compared() {
         let one = Some("1");
-        let told = [("a", "k", one), ("b", "k", one), ("c", "k", None)];
-        let said = [
+        let reports = [("a", "k", one), ("b", "k", one), ("c", "k", None)];
+        let expected = [
             "the zones that were compared hold the same data",
             "zone c was not compared for these keyspaces, because it returned no hash of their data: k",
         ];
-        assert_eq!(verdict(&told), said);
+        assert_eq!(verdict(&reports), expected);
         let left = [("a", "k", one), ("b", "k", None), ("b", "l", None)];
         assert_eq!(
             verdict(&left),
@@ -236,16 +237,16 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_that_one_zone_alone_has_differs_from_nothing() {
-        let told = [
+    fn single_zone_keyspace_is_not_reported_as_different() {
+        let reports = [
             ("a", "k", Some("1")),
             ("b", "k", Some("1")),
             ("a", "own", Some("2")),
         ];
-        let said = [
+        let expected = [
             "all zones hold the same data",
             "keyspaces that are stored in only one zone and were not compared: own",
         ];
-        assert_eq!(verdict(&told), said);
+        assert_eq!(verdict(&reports), expected);
     }
 }

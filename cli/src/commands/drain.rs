@@ -9,13 +9,13 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use super::control::{self, Resend};
-use super::copies::{self, Copies};
-use super::elsewhere::NODES_FOR_THREE;
-use super::node::told;
-use super::topology::topology;
+use super::copies::{self, ReplicaHealth};
+use super::elsewhere::NODES_FOR_THREE_REPLICAS;
+use super::node::print_node_result;
+use super::topology::fetch_topology;
 use crate::app::App;
 use crate::args::DrainArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,15 +26,15 @@ const SETTLED_POLLS: u32 = 3;
 
 /// Maximum time to wait for leadership transfers. A group whose leadership has not moved by then
 /// has no other replica that can lead.
-const REST_MAX: Duration = Duration::from_secs(15);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a wait may make no progress before the reasons are printed.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// The result of one poll: the number of replicas or nodes that are not ready, and the reasons.
-type Look = (u32, Vec<String>);
+type Remaining = (u32, Vec<String>);
 
-pub(super) async fn ask(
+pub(super) async fn request_drain(
     app: &mut App<'_>,
     admin: &Admin,
     name: &str,
@@ -44,11 +44,11 @@ pub(super) async fn ask(
         name: name.to_owned(),
         undo,
     };
-    let done = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_drain(request).await }
     });
-    done.await?;
+    response.await?;
     control::await_propagation(app, admin).await;
     Ok(())
 }
@@ -56,37 +56,38 @@ pub(super) async fn ask(
 pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Outcome {
     let name = args.name;
     if args.for_restart {
-        return Box::pin(rest(app, admin, &name, args.wait)).await;
+        return Box::pin(prepare_restart(app, admin, &name, args.wait)).await;
     }
-    let shrinks = fewer_copies(&topology(admin).await?, &name);
-    ask(app, admin, &name, false).await?;
-    if let Some(shrinks) = shrinks {
-        app.out.note(&shrinks);
+    let warning = replica_loss_warning(&fetch_topology(admin).await?, &name);
+    request_drain(app, admin, &name, false).await?;
+    if let Some(warning) = warning {
+        app.out.note(&warning);
     }
     if !args.no_wait {
-        let held = |topology: &wire::TopologyResponse, copies: &Copies| {
+        let remaining = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
             let node = topology.nodes.iter().find(|node| node.name == name);
-            (node.map_or(0, |node| node.replicas), copies.reasons())
+            (node.map_or(0, |node| node.replicas), health.problem_lines())
         };
-        wait_for(app, admin, args.wait, held).await?;
+        wait_for(app, admin, args.wait, remaining).await?;
     }
-    let done = if args.no_wait {
+    let state = if args.no_wait {
         "is draining. Follow the progress with: kv node list"
     } else {
         "is drained and holds no replicas"
     };
-    told(app, &name, &format!("node {name} {done}"))
+    print_node_result(app, &name, &format!("node {name} {state}"))
 }
 
 /// Returns a warning if draining the node `name` reduces its zone from three replicas per shard to
 /// one.
-fn fewer_copies(topology: &wire::TopologyResponse, name: &str) -> Option<String> {
+fn replica_loss_warning(topology: &wire::TopologyResponse, name: &str) -> Option<String> {
     let node = topology.nodes.iter().find(|node| node.name == name)?;
-    let takes = |other: &&wire::Node| other.zone == node.zone && !other.draining && !other.awaited;
-    let before = topology.nodes.iter().filter(takes).count();
-    let goes = takes(&node) && before == NODES_FOR_THREE;
+    let can_host =
+        |other: &&wire::Node| other.zone == node.zone && !other.draining && !other.awaited;
+    let before = topology.nodes.iter().filter(can_host).count();
+    let loses_replicas = can_host(&node) && before == NODES_FOR_THREE_REPLICAS;
     let zone = &node.zone;
-    goes.then(|| {
+    loses_replicas.then(|| {
         format!(
             "after node {name} is drained, zone {zone} has only {} nodes left, so it will keep one replica of each shard instead \
              of three. To keep three, add a node first. To cancel the drain: kv node resume {name}",
@@ -101,37 +102,37 @@ pub(super) async fn settle(
     admin: &Admin,
     wait: Duration,
 ) -> Result<(), Failure> {
-    let left = |topology: &wire::TopologyResponse, copies: &Copies| {
-        let left = topology.moving.saturating_add(copies.left());
-        let mut reasons = copies.reasons();
-        reasons.extend(copies.fragility());
-        (left.saturating_add(copies.fragile()), reasons)
+    let remaining = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
+        let remaining = topology.moving.saturating_add(health.problem_count());
+        let mut reasons = health.problem_lines();
+        reasons.extend(health.fragility_warning());
+        (remaining.saturating_add(health.fragile()), reasons)
     };
-    wait_for(app, admin, wait, left).await
+    wait_for(app, admin, wait, remaining).await
 }
 
 /// Prepares a node for a restart. Waits until the other replicas of its shards are complete, then
 /// has the node transfer the leadership of every group that another node can lead.
-async fn rest(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
+async fn prepare_restart(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
     let node = node.ok_or_else(|| {
         Failure::usage(format!(
             "node {name:?} does not exist. List the nodes with: kv node list"
         ))
     })?;
-    let needed = |topology: &wire::TopologyResponse, copies: &Copies| {
+    let blockers = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
         let sync = topology
             .keyspaces
             .iter()
-            .filter(|found| found.mode == "sync");
-        let sync: Vec<&str> = sync.map(|found| found.name.as_str()).collect();
-        let needed = copies.needed_beside(&node.zone, name, &sync);
-        (u32::try_from(needed.len()).unwrap_or(u32::MAX), needed)
+            .filter(|keyspace| keyspace.mode == "sync");
+        let sync: Vec<&str> = sync.map(|keyspace| keyspace.name.as_str()).collect();
+        let blockers = health.restart_blockers(&node.zone, name, &sync);
+        (u32::try_from(blockers.len()).unwrap_or(u32::MAX), blockers)
     };
-    wait_for(app, admin, wait, needed).await?;
-    let until = Instant::now() + wait.min(REST_MAX);
+    wait_for(app, admin, wait, blockers).await?;
+    let deadline = Instant::now() + wait.min(LEADER_TRANSFER_TIMEOUT);
     let mut led = node.node_rest(wire::NodeRestRequest {}).await?.led;
-    while led > 0 && Instant::now() < until {
+    while led > 0 && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
         led = node.node_rest(wire::NodeRestRequest {}).await?.led;
     }
@@ -141,14 +142,14 @@ async fn rest(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> O
         ),
         _ => format!(
             "node {name} still leads {}, because no other node can take over the leadership",
-            human::counted(led, "shard", "shards")
+            human::pluralize(led, "shard", "shards")
         ),
     };
     if app.out.json {
         app.out.object(&json!({"node": name, "leads": led}))?;
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
-    told(app, name, &line)
+    print_node_result(app, name, &line)
 }
 
 /// Polls until `check` finds no remaining work, and displays a progress bar. Prints the reasons if
@@ -157,50 +158,52 @@ async fn wait_for(
     app: &mut App<'_>,
     admin: &Admin,
     wait: Duration,
-    look: impl Fn(&wire::TopologyResponse, &Copies) -> Look,
+    check: impl Fn(&wire::TopologyResponse, &ReplicaHealth) -> Remaining,
 ) -> Result<(), Failure> {
-    let until = Instant::now() + wait;
+    let deadline = Instant::now() + wait;
     let bar = progress_bar(app);
-    let (mut most, mut settled) = (0, 0);
-    let mut seen: (Look, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
+    let (mut total, mut settled) = (0, 0);
+    let mut previous: (Remaining, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
     loop {
-        let copies = copies::ask(admin).await?;
-        let now = look(&topology(admin).await?, &copies);
-        let left = u64::from(now.0);
-        most = left.max(most);
-        bar.set_length(most);
-        bar.set_position(most - left);
+        let copies = copies::fetch(admin).await?;
+        let current = check(&fetch_topology(admin).await?, &copies);
+        let left = u64::from(current.0);
+        total = left.max(total);
+        bar.set_length(total);
+        bar.set_position(total - left);
         settled = if left == 0 { settled + 1 } else { 0 };
-        if settled >= SETTLED_POLLS || Instant::now() >= until {
+        if settled >= SETTLED_POLLS || Instant::now() >= deadline {
             bar.finish_and_clear();
-            if let Some(untold) = copies.untold() {
-                app.out.hint(&untold);
+            if let Some(note) = copies.unreported_note() {
+                app.out.hint(&note);
             }
             return if left == 0 {
                 Ok(())
             } else {
-                Err(unfinished(&now, wait))
+                Err(timeout_error(&current, wait))
             };
         }
-        if now != seen.0 {
-            seen = (now, Instant::now(), false);
-        } else if left > 0 && !seen.2 && seen.1.elapsed() >= STUCK_AFTER {
-            seen.2 = true;
-            app.out
-                .hint(&format!("still waiting: {}", waits_for(&seen.0.1)));
+        if current != previous.0 {
+            previous = (current, Instant::now(), false);
+        } else if left > 0 && !previous.2 && previous.1.elapsed() >= STUCK_AFTER {
+            previous.2 = true;
+            app.out.hint(&format!(
+                "still waiting: {}",
+                describe_reasons(&previous.0.1)
+            ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn unfinished((left, reasons): &Look, wait: Duration) -> Failure {
+fn timeout_error((left, reasons): &Remaining, wait: Duration) -> Failure {
     Failure::Other(format!(
         "timed out after {wait:?}: some shard replicas or nodes are not ready yet ({left} in total): {}",
-        waits_for(reasons)
+        describe_reasons(reasons)
     ))
 }
 
-fn waits_for(reasons: &[String]) -> String {
+fn describe_reasons(reasons: &[String]) -> String {
     if reasons.is_empty() {
         return "shard replicas are being moved between nodes (see kv node list)".to_owned();
     }
@@ -222,7 +225,7 @@ fn progress_bar(app: &App<'_>) -> ProgressBar {
 mod tests {
     use super::*;
 
-    fn zone_of(nodes: usize) -> wire::TopologyResponse {
+    fn zone_with_nodes(nodes: usize) -> wire::TopologyResponse {
         let node = |number| wire::Node {
             name: format!("n{number}"),
             zone: "a".to_owned(),
@@ -235,21 +238,21 @@ mod tests {
     }
 
     #[test]
-    fn it_is_told_when_a_drain_leaves_one_copy_of_three() {
-        let told = fewer_copies(&zone_of(3), "n2").unwrap_or_default();
+    fn drain_from_three_replicas_to_one_prints_a_warning() {
+        let warning = replica_loss_warning(&zone_with_nodes(3), "n2").unwrap_or_default();
         assert!(
-            told.contains("one replica of each shard instead of three"),
-            "{told}"
+            warning.contains("one replica of each shard instead of three"),
+            "{warning}"
         );
-        assert!(told.contains("kv node resume n2"), "{told}");
+        assert!(warning.contains("kv node resume n2"), "{warning}");
     }
 
     #[test]
-    fn nothing_is_told_where_as_many_copies_stay() {
-        assert_eq!(fewer_copies(&zone_of(4), "n2"), None);
-        assert_eq!(fewer_copies(&zone_of(2), "n2"), None);
-        let mut drained = zone_of(3);
+    fn drain_that_keeps_the_replica_count_prints_no_warning() {
+        assert_eq!(replica_loss_warning(&zone_with_nodes(4), "n2"), None);
+        assert_eq!(replica_loss_warning(&zone_with_nodes(2), "n2"), None);
+        let mut drained = zone_with_nodes(3);
         drained.nodes[1].draining = true;
-        assert_eq!(fewer_copies(&drained, "n2"), None);
+        assert_eq!(replica_loss_warning(&drained, "n2"), None);
     }
 }

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 
-use super::measure::{self, POLL_INTERVAL, Told};
-use super::topology::topology;
+use super::measure::{self, POLL_INTERVAL, ZoneReport};
+use super::topology::fetch_topology;
 use crate::app::App;
 use crate::exit::Failure;
 
 /// A zone with at least this many nodes keeps three replicas of each shard. A smaller zone keeps
 /// one.
-pub(super) const NODES_FOR_THREE: usize = 3;
+pub(super) const NODES_FOR_THREE_REPLICAS: usize = 3;
 
 /// A keyspace in a zone that accepts its writes and stores only one replica of each shard.
 #[derive(Debug, PartialEq, Eq)]
-struct Alone {
+struct SingleReplica {
     zone: String,
     keyspace: String,
     is_mirrored: bool,
@@ -29,22 +29,25 @@ struct Alone {
 /// Waits until every write that a single-replica zone accepted before this call has reached another
 /// zone. Then prints a note that later writes are not covered.
 pub(super) async fn wait(app: &mut App<'_>, admin: &Admin, wait: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
-    let all = alone(&topology(admin).await?);
-    let cuts: Vec<_> = all.iter().filter(|one| one.is_mirrored).collect();
+    let started = Instant::now();
+    let keyspaces = single_replica_keyspaces(&fetch_topology(admin).await?);
+    let cuts: Vec<_> = keyspaces.iter().filter(|item| item.is_mirrored).collect();
     // Request an immediate cut of each mirrored keyspace. The response arrives only once all
     // mirrors have the cut, but one mirror is enough, so the wait does not depend on the responses.
-    let cuts = futures::future::join_all(cuts.into_iter().map(|one| mirrors(admin, one, true)));
+    let cuts = futures::future::join_all(
+        cuts.into_iter()
+            .map(|item| fetch_mirrors(admin, item, true)),
+    );
     tokio::select! {
         () = async { drop(cuts.await); std::future::pending().await } => {}
-        left = are_elsewhere(admin, &all, began, wait) => {
-            let left = left?;
-            if !left.is_empty() {
-                return Err(unfinished(&left, wait));
+        pending = poll_until_replicated(admin, &keyspaces, started, wait) => {
+            let pending = pending?;
+            if !pending.is_empty() {
+                return Err(timeout_error(&pending, wait));
             }
         }
     }
-    if let Some(note) = note(&all) {
+    if let Some(note) = new_writes_note(&keyspaces) {
         app.out.hint(&note);
     }
     Ok(())
@@ -52,114 +55,126 @@ pub(super) async fn wait(app: &mut App<'_>, admin: &Admin, wait: Duration) -> Re
 
 /// Polls until the writes of all `keyspaces` have reached another zone or the wait times out.
 /// Returns the keyspaces that are still not replicated.
-async fn are_elsewhere<'a>(
+async fn poll_until_replicated<'a>(
     admin: &Admin,
-    all: &'a [Alone],
-    began: Instant,
+    keyspaces: &'a [SingleReplica],
+    started: Instant,
     wait: Duration,
-) -> Result<Vec<&'a Alone>, Error> {
-    let mut left: Vec<&Alone> = all.iter().collect();
-    while !left.is_empty() {
-        let mut open = Vec::new();
-        for one in left {
-            if !is_elsewhere(admin, one, began).await? {
-                open.push(one);
+) -> Result<Vec<&'a SingleReplica>, Error> {
+    let mut pending: Vec<&SingleReplica> = keyspaces.iter().collect();
+    while !pending.is_empty() {
+        let mut still_pending = Vec::new();
+        for item in pending {
+            if !is_replicated(admin, item, started).await? {
+                still_pending.push(item);
             }
         }
-        left = open;
-        if left.is_empty() || began.elapsed() >= wait {
+        pending = still_pending;
+        if pending.is_empty() || started.elapsed() >= wait {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(left)
+    Ok(pending)
 }
 
-async fn is_elsewhere(admin: &Admin, one: &Alone, began: Instant) -> Result<bool, Error> {
-    let elapsed_ms = |began: Instant| u64::try_from(began.elapsed().as_millis()).unwrap_or(0);
-    if one.is_mirrored {
-        let mirrors = mirrors(admin, one, false).await?;
-        let since_ms = elapsed_ms(began);
+async fn is_replicated(
+    admin: &Admin,
+    item: &SingleReplica,
+    started: Instant,
+) -> Result<bool, Error> {
+    let elapsed_ms = |started: Instant| u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
+    if item.is_mirrored {
+        let mirrors = fetch_mirrors(admin, item, false).await?;
+        let since_ms = elapsed_ms(started);
         let mut zones = mirrors.zones.iter().filter(|zone| zone.generation > 0);
         return Ok(zones.any(|zone| zone.age_ms < since_ms));
     }
     let call = |node: NodeAdmin, keyspace: String| async move {
-        let told = node.lag(wire::LagRequest { keyspace }).await?;
-        Ok(told.rows)
+        let response = node.lag(wire::LagRequest { keyspace }).await?;
+        Ok(response.rows)
     };
-    let told = measure::each(admin, &one.keyspace, call).await;
-    Ok(is_sent(&told, &one.zone, elapsed_ms(began)))
+    let response = measure::query_zones(admin, &item.keyspace, call).await;
+    Ok(has_reached_any_zone(
+        &response,
+        &item.zone,
+        elapsed_ms(started),
+    ))
 }
 
 /// Returns whether at least one zone has received every write that zone `from` accepted more than
 /// `since_ms` ago.
-fn is_sent(told: &[Told<wire::LagRow>], from: &str, since_ms: u64) -> bool {
-    let rows = told.iter().flat_map(|told| &told.rows).flatten();
+fn has_reached_any_zone(reports: &[ZoneReport<wire::LagRow>], from: &str, since_ms: u64) -> bool {
+    let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
     let mut rows = rows.filter(|row| row.from == from && row.untold_shards == 0);
     rows.any(|row| row.entries == 0 || row.lag_ms < since_ms)
 }
 
-async fn mirrors(admin: &Admin, one: &Alone, now: bool) -> Result<wire::MirrorResponse, Error> {
+async fn fetch_mirrors(
+    admin: &Admin,
+    item: &SingleReplica,
+    now: bool,
+) -> Result<wire::MirrorResponse, Error> {
     let request = wire::MirrorRequest {
-        keyspace: one.keyspace.clone(),
+        keyspace: item.keyspace.clone(),
         now,
     };
-    let asked = admin.any_node(|node| {
+    let response = admin.any_node(|node| {
         let request = request.clone();
         async move { node.mirror(request).await }
     });
-    asked.await
+    response.await
 }
 
 /// Returns the keyspaces that have one replica per shard in a zone that accepts their writes, and
 /// that are also replicated to another zone.
-fn alone(topology: &wire::TopologyResponse) -> Vec<Alone> {
-    let keeps_one = |zone: &str| {
+fn single_replica_keyspaces(topology: &wire::TopologyResponse) -> Vec<SingleReplica> {
+    let has_one_replica = |zone: &str| {
         let nodes = topology.nodes.iter();
-        let there = nodes.filter(|node| node.zone == zone && !node.draining);
-        there.count() < NODES_FOR_THREE
+        let active = nodes.filter(|node| node.zone == zone && !node.draining);
+        active.count() < NODES_FOR_THREE_REPLICAS
     };
-    let mut alone = Vec::new();
-    for keyspace in topology.keyspaces.iter().filter(|one| one.mode != "sync") {
+    let mut found = Vec::new();
+    for keyspace in topology.keyspaces.iter().filter(|item| item.mode != "sync") {
         let policy = keyspace.policy.clone().unwrap_or_default();
         let is_mirrored = keyspace.mode == "snapshot";
-        let writes = |zone: &&String| !is_mirrored || **zone == policy.home;
-        let of_all = topology.zones.iter().map(|zone| &zone.name);
+        let accepts_writes = |zone: &&String| !is_mirrored || **zone == policy.home;
+        let all_zones = topology.zones.iter().map(|zone| &zone.name);
         let zones = policy
             .zones
             .iter()
-            .chain(of_all.filter(|_| policy.zones.is_empty()));
-        let zones = zones.filter(writes);
-        let zones = zones.filter(|zone| policy.zones.len() > 1 && keeps_one(zone));
-        alone.extend(zones.map(|zone| Alone {
+            .chain(all_zones.filter(|_| policy.zones.is_empty()));
+        let zones = zones.filter(accepts_writes);
+        let zones = zones.filter(|zone| policy.zones.len() > 1 && has_one_replica(zone));
+        found.extend(zones.map(|zone| SingleReplica {
             zone: zone.clone(),
             keyspace: keyspace.name.clone(),
             is_mirrored,
         }));
     }
-    alone
+    found
 }
 
-fn names(of: &[&Alone]) -> String {
-    let names = of
+fn describe_keyspaces(keyspaces: &[&SingleReplica]) -> String {
+    let names = keyspaces
         .iter()
-        .map(|one| format!("keyspace {} in zone {}", one.keyspace, one.zone));
+        .map(|item| format!("keyspace {} in zone {}", item.keyspace, item.zone));
     names.collect::<Vec<_>>().join(", ")
 }
 
-fn unfinished(left: &[&Alone], wait: Duration) -> Failure {
+fn timeout_error(pending: &[&SingleReplica], wait: Duration) -> Failure {
     Failure::Other(format!(
         "timed out after {wait:?}: recent writes have not reached another zone and are still stored on a single disk. This \
          affects {}. Check replication with `kv lag`, or with `kv mirror status KEYSPACE` if the keyspace uses --mode \
          snapshot",
-        names(left)
+        describe_keyspaces(pending)
     ))
 }
 
 /// Returns a note that new writes in the single-replica zones are still at risk, or `None` if there
 /// are no such zones.
-fn note(all: &[Alone]) -> Option<String> {
-    let mut zones: Vec<&str> = all.iter().map(|one| one.zone.as_str()).collect();
+fn new_writes_note(keyspaces: &[SingleReplica]) -> Option<String> {
+    let mut zones: Vec<&str> = keyspaces.iter().map(|item| item.zone.as_str()).collect();
     zones.sort_unstable();
     zones.dedup();
     (!zones.is_empty()).then(|| {
@@ -201,11 +216,14 @@ mod tests {
     }
 
     fn zones(topology: &wire::TopologyResponse) -> Vec<String> {
-        alone(topology).into_iter().map(|one| one.zone).collect()
+        single_replica_keyspaces(topology)
+            .into_iter()
+            .map(|item| item.zone)
+            .collect()
     }
 
     #[test]
-    fn zones_that_write_with_one_copy_are_looked_at() {
+    fn only_writable_zones_with_one_replica_are_checked() {
         let nodes = [("a", 1), ("b", 3)];
         assert_eq!(zones(&topology(&nodes, "async", "")), ["a"]);
         assert_eq!(zones(&topology(&nodes, "snapshot", "a")), ["a"]);
@@ -214,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn one_zone_that_has_what_was_there_is_enough_and_one_that_tells_nothing_is_none() {
+    fn one_caught_up_zone_suffices_but_unreported_progress_does_not() {
         let row = |to: &str, entries, lag_ms, untold_shards| wire::LagRow {
             from: "a".to_owned(),
             to: to.to_owned(),
@@ -223,7 +241,9 @@ mod tests {
             untold_shards,
             ..wire::LagRow::default()
         };
-        let sent = |rows: Vec<wire::LagRow>| is_sent(&[Told::of("a", "k", Some(rows))], "a", 500);
+        let sent = |rows: Vec<wire::LagRow>| {
+            has_reached_any_zone(&[ZoneReport::for_test("a", "k", Some(rows))], "a", 500)
+        };
         assert!(sent(vec![row("b", 9, 70_000, 0), row("c", 4, 20, 0)]));
         assert!(sent(vec![row("b", 0, 0, 0)]));
         assert!(!sent(vec![row("b", 9, 70_000, 0)]));
@@ -231,9 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn what_this_does_not_cover_is_told_only_where_there_is_such_a_zone() {
-        let few = alone(&topology(&[("a", 1), ("b", 1)], "async", ""));
-        assert!(note(&few).is_some_and(|note| note.contains("in a, b, so")));
-        assert_eq!(note(&[]), None);
+    fn note_about_new_writes_needs_a_single_replica_zone() {
+        let keyspaces = single_replica_keyspaces(&topology(&[("a", 1), ("b", 1)], "async", ""));
+        assert!(new_writes_note(&keyspaces).is_some_and(|note| note.contains("in a, b, so")));
+        assert_eq!(new_writes_note(&[]), None);
     }
 }

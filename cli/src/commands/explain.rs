@@ -5,26 +5,26 @@ use meridian_client::{Entry, ReadLevel, ReadOptions};
 
 use crate::app::App;
 use crate::args::KeyArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, key: KeyArgs) -> Outcome {
-    let entry = find(app, &key).await?;
+    let entry = read_all_versions(app, &key).await?;
     if app.out.json {
         app.out.object(&json::versions(&entry))?;
     } else {
-        app.out.line(&human::explained(&entry))?;
+        app.out.line(&human::explanation(&entry))?;
     }
     Ok(if entry.found {
-        Done::AsAsked
+        CommandStatus::Success
     } else {
-        Done::NotFound
+        CommandStatus::NotFound
     })
 }
 
 /// Reads all versions of the key from as many zones as respond. Versions that exist only in
 /// unreachable zones are not included.
-async fn find(app: &mut App<'_>, key: &KeyArgs) -> Result<Entry, Failure> {
+async fn read_all_versions(app: &mut App<'_>, key: &KeyArgs) -> Result<Entry, Failure> {
     let key = key.bytes()?;
     let client = app.client().await?;
     let admin = client.admin();

@@ -9,97 +9,102 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Effect, Error, ErrorKind, NodeAdmin};
 
 use crate::app::App;
-use crate::args::{FaultArgs, FaultCommand, PairArgs};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{FaultArgs, FaultCommand, ZonePairArgs};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
-type Answers = Vec<(NodeAdmin, Result<(), Error>)>;
+type NodeResults = Vec<(NodeAdmin, Result<(), Error>)>;
 
 pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> Outcome {
     let admin = app.client().await?.admin();
-    let answers = match command {
-        FaultCommand::Block { pair, how } => {
-            check(&admin, &pair)?;
+    let results = match command {
+        FaultCommand::Block { pair, options: how } => {
+            validate_zones(&admin, &pair)?;
             let request = wire::FaultBlockRequest {
                 from: pair.a,
                 to: pair.b,
                 one_way: how.one_way,
             };
-            told(&admin, |node| {
+            broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(for_ms(how)).fault_block(request).await }
+                async move { node.with_faults_for(ttl_ms(how)).fault_block(request).await }
             })
             .await
         }
         FaultCommand::Heal { a, b } => {
             if let (Some(a), Some(b)) = (&a, &b) {
                 let (a, b) = (a.clone(), b.clone());
-                check(&admin, &PairArgs { a, b })?;
+                validate_zones(&admin, &ZonePairArgs { a, b })?;
             }
             let request = wire::FaultHealRequest {
                 from: a.unwrap_or_default(),
                 to: b.unwrap_or_default(),
             };
-            told(&admin, |node| {
+            broadcast(&admin, |node| {
                 let request = request.clone();
                 async move { node.fault_heal(request).await }
             })
             .await
         }
-        FaultCommand::Delay { pair, delay, how } => {
-            check(&admin, &pair)?;
+        FaultCommand::Delay {
+            pair,
+            delay,
+            options: how,
+        } => {
+            validate_zones(&admin, &pair)?;
             let request = wire::FaultDelayRequest {
                 from: pair.a,
                 to: pair.b,
                 delay_ms: json::millis(delay),
                 one_way: how.one_way,
             };
-            told(&admin, |node| {
+            broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(for_ms(how)).fault_delay(request).await }
+                async move { node.with_faults_for(ttl_ms(how)).fault_delay(request).await }
             })
             .await
         }
         FaultCommand::Loss {
             pair,
             probability,
-            how,
+            options: how,
         } => {
-            check(&admin, &pair)?;
+            validate_zones(&admin, &pair)?;
             let request = wire::FaultLossRequest {
                 from: pair.a,
                 to: pair.b,
                 probability,
                 one_way: how.one_way,
             };
-            told(&admin, |node| {
+            broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(for_ms(how)).fault_loss(request).await }
+                async move { node.with_faults_for(ttl_ms(how)).fault_loss(request).await }
             })
             .await
         }
         FaultCommand::List => return list(app, &admin).await,
     };
-    report(app, &answers)
+    report(app, &results)
 }
 
 /// Returns the fault's duration in milliseconds. A given duration is rounded up to at least 1 ms,
 /// because 0 means that the fault never expires.
-fn for_ms(how: FaultArgs) -> u64 {
-    how.lasts.map_or(0, |lasts| json::millis(lasts).max(1))
+fn ttl_ms(args: FaultArgs) -> u64 {
+    args.lasts
+        .map_or(0, |duration| json::millis(duration).max(1))
 }
 
-async fn told<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> Answers
+async fn broadcast<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> NodeResults
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let answers = admin.each_node(call).await.into_iter();
-    answers
-        .map(|(node, answer)| (node, answer.map(drop)))
+    let results = admin.each_node(call).await.into_iter();
+    results
+        .map(|(node, result)| (node, result.map(drop)))
         .collect()
 }
 
-fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
+fn validate_zones(admin: &Admin, pair: &ZonePairArgs) -> Result<(), Failure> {
     let nodes = admin.nodes();
     for zone in [&pair.a, &pair.b] {
         if !nodes.iter().any(|node| node.zone == *zone) {
@@ -121,11 +126,11 @@ fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
 ///
 /// Nodes that are down are only listed. They do not need the update, because faults do not survive
 /// a restart.
-fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
-    let mut told = 0_u32;
-    for (node, answer) in answers {
-        match answer {
-            Ok(()) => told += 1,
+fn report(app: &mut App<'_>, results: &NodeResults) -> Outcome {
+    let mut updated = 0_u32;
+    for (node, result) in results {
+        match result {
+            Ok(()) => updated += 1,
             Err(error) if is_down(error) => {
                 app.out.hint(&format!(
                     "note: the network fault simulation was not updated on node {}, because the node is unreachable: {}",
@@ -136,14 +141,14 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
             Err(error) => return Err(error.clone().into()),
         }
     }
-    if told == 0 {
+    if updated == 0 {
         return Err(Failure::incomplete());
     }
     app.out.hint(&format!(
         "ok, network fault simulation updated on {}",
-        human::counted(told, "node", "nodes")
+        human::pluralize(updated, "node", "nodes")
     ));
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 fn is_down(error: &Error) -> bool {
@@ -151,34 +156,34 @@ fn is_down(error: &Error) -> bool {
 }
 
 async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
-    let answers = admin
+    let results = admin
         .each_node(|node| async move { node.fault_list(wire::FaultListRequest {}).await })
         .await;
     let mut faults: Vec<wire::Fault> = Vec::new();
-    let mut refused = None;
-    let mut answered = false;
-    for (_, answer) in answers {
-        match answer {
+    let mut last_error = None;
+    let mut has_response = false;
+    for (_, result) in results {
+        match result {
             Ok(listed) => {
-                answered = true;
+                has_response = true;
                 for fault in listed.faults {
-                    note(&mut faults, fault);
+                    merge_fault(&mut faults, fault);
                 }
             }
-            Err(error) => refused = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    if let (false, Some(error)) = (answered, refused) {
+    if let (false, Some(error)) = (has_response, last_error) {
         return Err(error.into());
     }
     faults.sort_by(|a, b| (&a.from, &a.to).cmp(&(&b.from, &b.to)));
     show(app, &faults)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Adds one node's fault to the list, merging it with an entry that has the same settings. The
 /// nodes received the fault at slightly different times, so the longest remaining duration is kept.
-fn note(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
+fn merge_fault(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
     let settings = |one: &wire::Fault| wire::Fault {
         block_for_ms: 0,
         delay_for_ms: 0,
@@ -196,7 +201,7 @@ fn note(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
 }
 
 /// Appends the remaining duration to a fault's description, if the fault expires automatically.
-fn ending(fault: String, left_ms: u64) -> String {
+fn with_expiry(fault: String, left_ms: u64) -> String {
     if left_ms == 0 {
         return fault;
     }
@@ -218,14 +223,14 @@ fn show(app: &mut App<'_>, faults: &[wire::Fault]) -> std::io::Result<()> {
             [
                 fault.from.clone(),
                 fault.to.clone(),
-                ending(blocked.to_owned(), fault.block_for_ms),
-                ending(format!("{} ms", fault.delay_ms), fault.delay_for_ms),
-                ending(format!("{}", fault.loss), fault.loss_for_ms),
+                with_expiry(blocked.to_owned(), fault.block_for_ms),
+                with_expiry(format!("{} ms", fault.delay_ms), fault.delay_for_ms),
+                with_expiry(format!("{}", fault.loss), fault.loss_for_ms),
             ]
         })
         .collect();
-    let head = ["from", "to", "link", "delay", "loss"];
-    app.out.line(&human::table(head, &rows))
+    let header = ["from", "to", "link", "delay", "loss"];
+    app.out.line(&human::table(header, &rows))
 }
 
 #[cfg(test)]
@@ -243,23 +248,26 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_have_in_common_is_listed_once_with_the_longest_time() {
+    fn fault_shared_by_nodes_is_listed_once_with_the_longest_duration() {
         let mut faults = Vec::new();
-        let nothing = wire::Fault::default();
+        let no_fault = wire::Fault::default();
         for fault in [
             blocked("a", 900),
             blocked("c", 0),
             blocked("a", 1_000),
-            nothing,
+            no_fault,
         ] {
-            note(&mut faults, fault);
+            merge_fault(&mut faults, fault);
         }
         assert_eq!(faults, [blocked("a", 1_000), blocked("c", 0)]);
     }
 
     #[test]
-    fn a_fault_that_ends_by_itself_says_when() {
-        assert_eq!(ending("80 ms".to_owned(), 30_000), "80 ms (ends in 30.0 s)");
-        assert_eq!(ending("80 ms".to_owned(), 0), "80 ms");
+    fn expiring_fault_includes_its_remaining_time() {
+        assert_eq!(
+            with_expiry("80 ms".to_owned(), 30_000),
+            "80 ms (ends in 30.0 s)"
+        );
+        assert_eq!(with_expiry("80 ms".to_owned(), 0), "80 ms");
     }
 }

@@ -10,50 +10,55 @@ use meridian_client::Entry;
 
 use crate::app::{App, Session};
 use crate::args::GetArgs;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::out::Out;
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> Outcome {
     let key = args.key.bytes()?;
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let mut options = app.read_options(args.level, &session)?;
     options.on_behind = args.on_behind.unwrap_or_default();
     let entry = app.client().await?.entry(key, &options).await?;
-    session.go_on_with(&entry.session)?;
+    session.save_token(&entry.session)?;
     if app.out.json {
         app.out.object(&json::versions(&entry))?;
     } else {
         show(app.out, &entry, args.raw, app.settings.keyspace.as_deref())?;
     }
     Ok(match (entry.in_conflict(), entry.found) {
-        (true, _) => Done::Conflict,
-        (false, true) => Done::AsAsked,
-        (false, false) => Done::NotFound,
+        (true, _) => CommandStatus::Conflict,
+        (false, true) => CommandStatus::Success,
+        (false, false) => CommandStatus::NotFound,
     })
 }
 
 fn show(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
     let Some(value) = entry.value() else {
-        return explain(out, entry, raw, keyspace);
+        return explain_no_value(out, entry, raw, keyspace);
     };
     let text = std::str::from_utf8(value).ok();
     if raw || (text.is_none() && !out.is_terminal) {
         return out.bytes(value);
     }
     // A value that was stored from a file already ends with a newline; do not print a second one.
-    let shown = text.map_or_else(|| human::text(value), str::to_owned);
-    let shown = shown.strip_suffix('\n').unwrap_or(&shown);
-    out.result(shown, &human::origin(entry))
+    let printable = text.map_or_else(|| human::text(value), str::to_owned);
+    let printable = printable.strip_suffix('\n').unwrap_or(&printable);
+    out.result(printable, &human::origin(entry))
 }
 
 /// Explains why the key has no single value: it is absent or in conflict.
-fn explain(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
-    let why = human::versions(entry);
+fn explain_no_value(
+    out: &mut Out,
+    entry: &Entry,
+    raw: bool,
+    keyspace: Option<&str>,
+) -> io::Result<()> {
+    let explanation = human::versions(entry);
     if out.is_terminal && !raw {
-        out.line(&why)?;
+        out.line(&explanation)?;
     } else {
-        out.note(&why);
+        out.note(&explanation);
     }
     if entry.in_conflict() {
         let key = std::str::from_utf8(&entry.key).ok();

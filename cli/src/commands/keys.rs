@@ -7,9 +7,9 @@ use meridian_client::{Intent, WriteOptions, Written};
 use tokio::io::AsyncReadExt as _;
 
 use super::delete_many;
-use crate::app::{App, Session, bytes_of, key_of};
+use crate::app::{App, Session, arg_bytes, parse_key};
 use crate::args::{DeleteArgs, PutArgs, WriteArgs};
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 /// Maximum number of bytes to read from standard input or a file. Nodes accept no larger message.
@@ -18,31 +18,31 @@ const VALUE_BYTES_MAX: u64 = 15 << 20;
 
 pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> Outcome {
     let key = args.key.bytes()?;
-    let value = value_of(&args).await?;
-    let session = Session::of(&app.settings)?;
+    let value = read_value(&args).await?;
+    let session = Session::from_settings(&app.settings)?;
     let mut options = write_options(&args.write, &session);
     options.ttl = args.ttl;
     options.lease = args.lease;
     let written = app.client().await?.put(key, value, &options).await?;
-    acknowledge(app, &written, &session)
+    print_receipt(app, &written, &session)
 }
 
 pub(crate) async fn delete(app: &mut App<'_>, args: DeleteArgs) -> Outcome {
     let Some(key) = &args.key else {
         return delete_many::run(app, &args).await;
     };
-    let key = key_of(key, args.key_base64)?;
-    let session = Session::of(&app.settings)?;
+    let key = parse_key(key, args.key_base64)?;
+    let session = Session::from_settings(&app.settings)?;
     let options = write_options(&args.write, &session);
     let written = app.client().await?.delete(key, &options).await?;
-    acknowledge(app, &written, &session)
+    print_receipt(app, &written, &session)
 }
 
 fn write_options(args: &WriteArgs, session: &Session) -> WriteOptions {
     let intent = match (&args.context, &args.if_context, &args.if_value) {
         (Some(context), _, _) => Intent::Context(context.clone()),
         (None, Some(context), _) => Intent::IfContext(context.clone()),
-        (None, None, Some(value)) => Intent::IfValue(bytes_of(value)),
+        (None, None, Some(value)) => Intent::IfValue(arg_bytes(value)),
         (None, None, None) if args.overwrite => Intent::Overwrite,
         (None, None, None) if args.if_absent => Intent::IfAbsent,
         (None, None, None) => Intent::Blind,
@@ -57,21 +57,21 @@ fn write_options(args: &WriteArgs, session: &Session) -> WriteOptions {
     }
 }
 
-fn acknowledge(app: &mut App<'_>, written: &Written, session: &Session) -> Outcome {
-    session.go_on_with(&written.session)?;
+fn print_receipt(app: &mut App<'_>, written: &Written, session: &Session) -> Outcome {
+    session.save_token(&written.session)?;
     if app.out.json {
         app.out.object(&json::written(written))?;
     } else {
         app.out.line(&human::written(written))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-async fn value_of(args: &PutArgs) -> Result<Bytes, Failure> {
+async fn read_value(args: &PutArgs) -> Result<Bytes, Failure> {
     match (&args.file, &args.value) {
         (Some(file), _) => read_file(file).await,
         (None, Some(value)) if value == "-" => read_all(tokio::io::stdin(), "standard input").await,
-        (None, Some(value)) => Ok(bytes_of(value)),
+        (None, Some(value)) => Ok(arg_bytes(value)),
         (None, None) => Err(Failure::usage(
             "missing value: use kv put KEY VALUE, or kv put KEY --file FILE",
         )),
@@ -86,9 +86,12 @@ async fn read_file(path: &Path) -> Result<Bytes, Failure> {
     read_all(file, &name).await
 }
 
-async fn read_all(from: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<Bytes, Failure> {
+async fn read_all(reader: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
-    let reading = from.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value).await;
+    let reading = reader
+        .take(VALUE_BYTES_MAX + 1)
+        .read_to_end(&mut value)
+        .await;
     let read = reading
         .map_err(|error| Failure::other(format!("cannot read the value from {name}: {error}")))?;
     if u64::try_from(read).is_ok_and(|read| read > VALUE_BYTES_MAX) {

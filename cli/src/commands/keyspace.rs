@@ -14,8 +14,8 @@ use super::control::{self, Resend};
 use super::survey::Survey;
 use super::{alter, ask};
 use crate::app::App;
-use crate::args::{AlterArgs, AskArgs, KeyspaceCommand, PolicyArgs};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
         KeyspaceCommand::Alter(args) => return Box::pin(alter::run(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
             let survey = Survey::take(&admin).await;
-            vec![alter::keyspace_by(&survey, &admin, &name).await?]
+            vec![alter::fetch_keyspace(&survey, &admin, &name).await?]
         }
         KeyspaceCommand::List => {
             let listed = control::read(&admin, |node| async move {
@@ -53,13 +53,17 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
             });
             listed.await?.keyspaces
         }
-        KeyspaceCommand::Unlock { name, zone, ask } => {
+        KeyspaceCommand::Unlock {
+            name,
+            zone,
+            confirm: ask,
+        } => {
             return unlock(app, &admin, name, zone, ask).await;
         }
-        KeyspaceCommand::Delete { name, ask } => {
-            if ask::is_due(app, ask) {
-                let what = loss(app, &admin, &name).await?;
-                ask::agree(app, &what).await?;
+        KeyspaceCommand::Delete { name, confirm: ask } => {
+            if ask::should_prompt(app, ask) {
+                let warning = deletion_warning(app, &admin, &name).await?;
+                ask::prompt(app, &warning).await?;
             }
             let request = wire::KeyspaceDeleteRequest { name };
             let deleted = control::change(&admin, Resend::Never, |node| {
@@ -73,7 +77,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
         }
     };
     show(app, &keyspaces)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Lets a keyspace grant locks again, even though a zone has lost its record of the lock holders.
@@ -82,14 +86,14 @@ async fn unlock(
     admin: &Admin,
     name: String,
     zone: Option<String>,
-    ask: AskArgs,
+    confirm_args: ConfirmArgs,
 ) -> Outcome {
-    if ask::is_due(app, ask) {
-        let what = format!(
+    if ask::should_prompt(app, confirm_args) {
+        let warning = format!(
             "This lets keyspace {name} grant locks again. If a client still holds a lock from before the disks were lost, two clients \
              can hold that lock at the same time"
         );
-        ask::agree(app, &what).await?;
+        ask::prompt(app, &warning).await?;
     }
     let request = wire::KeyspaceUnlockRequest {
         name,
@@ -100,7 +104,7 @@ async fn unlock(
         async move { node.keyspace_unlock(request).await }
     });
     let unlocked = Box::pin(unlocked).await;
-    let unlocked = unlocked.map_err(|failure| which_zone(failure, &request))?;
+    let unlocked = unlocked.map_err(|failure| add_zone_advice(failure, &request))?;
     control::await_propagation(app, admin).await;
     let (zones, name) = (unlocked.zones, &request.name);
     if app.out.json {
@@ -116,12 +120,12 @@ async fn unlock(
              to another client"
         ))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Adds advice to specify `--zone` to the error that occurs when several zones have suspended locks
 /// and the request names none.
-fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
+fn add_zone_advice(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
     let Failure::Client(error) = failure else {
         return failure;
     };
@@ -132,15 +136,15 @@ fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failur
         "specify the zone: kv keyspace unlock {} --zone ZONE",
         request.name
     );
-    Failure::Unreached { error, advice }
+    Failure::WithAdvice { error, advice }
 }
 
 /// Returns the confirmation text for deleting a keyspace, which states how many keys are deleted
 /// and from which zones.
-async fn loss(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Failure> {
-    let policy = alter::policy_of(admin, name).await?;
+async fn deletion_warning(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Failure> {
+    let policy = alter::fetch_policy(admin, name).await?;
     let client = app.client().await?.keyspace(name);
-    let count = ask::count(&client, Bytes::new()).await;
+    let count = ask::describe_key_count(&client, Bytes::new()).await;
     let zones = match policy.zones.as_slice() {
         [] => "every zone".to_owned(),
         zones => zones.join(", "),
@@ -167,7 +171,7 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
                 keyspace.name.clone(),
                 keyspace.mode.clone(),
                 keyspace.shards.to_string(),
-                details(keyspace),
+                format_options(keyspace),
             ]
         })
         .collect();
@@ -202,11 +206,11 @@ pub(crate) async fn failover(
 
 /// Formats the keyspace's policy, except for its mode, as the equivalent command-line flags.
 /// Appends the progress of an ongoing alter.
-fn details(keyspace: &wire::Keyspace) -> String {
+fn format_options(keyspace: &wire::Keyspace) -> String {
     let policy = keyspace.policy.clone().unwrap_or_default();
     let duration = human::duration;
     let read_level = Some(human::read_level(&policy)).filter(|level| level != "linearizable");
-    let conflicts = Some(policy.conflicts.clone()).filter(|word| word != "siblings");
+    let conflicts = Some(policy.conflicts.clone()).filter(|name| name != "siblings");
     let flags = [
         ("zones", policy.zones.join(",")),
         ("ack", policy.ack),
@@ -219,13 +223,13 @@ fn details(keyspace: &wire::Keyspace) -> String {
         ("conflicts", conflicts.unwrap_or_default()),
         ("keep-losers", duration(policy.keep_losers_ms.unwrap_or(0))),
     ];
-    let said = flags.iter().filter(|(_, value)| !value.is_empty());
-    let mut said: Vec<_> = said
+    let parts = flags.iter().filter(|(_, value)| !value.is_empty());
+    let mut parts: Vec<_> = parts
         .map(|(flag, value)| format!("--{flag} {value}"))
         .collect();
     if let Some(altering) = &keyspace.altering {
         let to = altering.to.clone().unwrap_or_default().mode;
-        said.push(format!(
+        parts.push(format!(
             "(changing to {to} mode, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
              done. Step 2, stop writes: {} of {} old groups done. Step 3, final copy: {} new groups done. Still waiting for \
              {})",
@@ -237,25 +241,25 @@ fn details(keyspace: &wire::Keyspace) -> String {
             altering.waits_for.join(", ")
         ));
     }
-    said.join(" ")
+    parts.join(" ")
 }
 
 /// Waits until every responding node has the keyspace in its catalog, so that the next command can
 /// be sent to any of them.
-pub(crate) async fn wait_until_known(app: &mut App<'_>, admin: &Admin, name: &str) {
-    let until = Instant::now() + app.settings.timeout;
-    while Instant::now() < until {
+pub(crate) async fn await_keyspace(app: &mut App<'_>, admin: &Admin, name: &str) {
+    let deadline = Instant::now() + app.settings.timeout;
+    while Instant::now() < deadline {
         let request = wire::KeyspaceShowRequest {
             name: name.to_owned(),
         };
-        let answers = admin
+        let responses = admin
             .each_node(|node| {
                 let request = request.clone();
                 async move { node.keyspace_show(request).await }
             })
             .await;
-        let unknown = answers.iter().any(|(_, answer)| {
-            let error = answer.as_ref().err();
+        let unknown = responses.iter().any(|(_, response)| {
+            let error = response.as_ref().err();
             error.is_some_and(|error| error.kind() == ErrorKind::NotFound)
         });
         if !unknown {

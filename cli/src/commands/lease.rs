@@ -7,43 +7,43 @@ use std::time::Duration;
 
 use meridian_client::{LeaseOptions, LeaseRef, LeaseShown};
 
-use crate::app::{App, bytes_of};
-use crate::args::{HoldArgs, LeaseCommand};
-use crate::exit::{Done, Outcome};
+use crate::app::{App, arg_bytes};
+use crate::args::{AcquireArgs, LeaseCommand};
+use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
     let client = app.client().await?;
     match command {
         LeaseCommand::Acquire(args) => {
-            let held = client
-                .lease_acquire(bytes_of(&args.name), &options(&args))
+            let granted = client
+                .lease_acquire(arg_bytes(&args.name), &lease_options(&args))
                 .await?;
-            print(app, &held.lease, held.ttl, None)
+            print(app, &granted.lease, granted.ttl, None)
         }
         LeaseCommand::Renew { lease } => {
-            let held = client.lease_renew(&lease).await?;
-            print(app, &held.lease, held.ttl, None)
+            let granted = client.lease_renew(&lease).await?;
+            print(app, &granted.lease, granted.ttl, None)
         }
         LeaseCommand::End { lease } => {
             client.lease_end(&lease).await?;
             app.out.hint("lease released");
-            Ok(Done::AsAsked)
+            Ok(CommandStatus::Success)
         }
-        LeaseCommand::Show { name } => show(app, client.lease_show(bytes_of(&name)).await?),
+        LeaseCommand::Show { name } => show(app, client.lease_show(arg_bytes(&name)).await?),
     }
 }
 
-fn show(app: &mut App<'_>, shown: Option<LeaseShown>) -> Outcome {
-    let Some(shown) = shown else {
+fn show(app: &mut App<'_>, info: Option<LeaseShown>) -> Outcome {
+    let Some(info) = info else {
         app.out.hint("no client holds this lease");
-        return Ok(Done::NotFound);
+        return Ok(CommandStatus::NotFound);
     };
-    print(app, &shown.lease, shown.ttl, Some(shown.acquired_at_ms))
+    print(app, &info.lease, info.ttl, Some(info.acquired_at_ms))
 }
 
 /// Builds the options for acquiring a lease from the command-line arguments.
-pub(super) fn options(args: &HoldArgs) -> LeaseOptions {
+pub(super) fn lease_options(args: &AcquireArgs) -> LeaseOptions {
     LeaseOptions {
         ttl: args.ttl,
         wait: args.wait,
@@ -65,5 +65,5 @@ fn print(
         let lease = format!("{name}:{}", lease.token);
         app.out.result(&lease, &format!("   TTL {ttl}"))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

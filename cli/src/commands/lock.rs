@@ -18,50 +18,50 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, Lease, LeaseOptions, OpId};
 use rustix::process::Signal;
 use tokio::process::Command;
 
-use super::job::Job;
-use super::lease::options;
+use super::job::ProcessTree;
+use super::lease::lease_options;
 use super::signals::Signals;
-use crate::app::{App, bytes_of};
+use crate::app::{App, arg_bytes};
 use crate::args::LockArgs;
-use crate::exit::{self, Done, Failure, Outcome, SIGNALLED};
+use crate::exit::{self, CommandStatus, Failure, Outcome, SIGNALLED};
 use crate::human;
 
 /// The exit codes that shells use for a command that was not found (127) or cannot be executed
 /// (126).
-const NOT_FOUND: u8 = 127;
-const NOT_RUNNABLE: u8 = 126;
+const EXIT_NOT_FOUND: u8 = 127;
+const EXIT_NOT_EXECUTABLE: u8 = 126;
 
 pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
-    let name = bytes_of(&args.hold.name);
+    let name = arg_bytes(&args.acquire.name);
     let mut signals = Signals::listen()?;
-    let taken = match take_or_leave(app, &args, &mut signals).await {
-        Ok(taken) => taken,
+    let acquired = match acquire_or_cancel(app, &args, &mut signals).await {
+        Ok(acquired) => acquired,
         Err(signal) => return Err(Failure::signalled(signal)),
     };
-    let lease = match taken {
+    let lease = match acquired {
         Ok(lease) => lease,
         Err(failure) => {
             let Some(code) = args.conflict_exit_code else {
                 return Err(failure);
             };
             app.out.failure(&failure);
-            return Err(Failure::Said(code));
+            return Err(Failure::Reported(code));
         }
     };
-    let mut job = match start(&args, &lease) {
-        Ok(job) => job,
+    let mut tree = match spawn_command(&args, &lease) {
+        Ok(tree) => tree,
         Err(failure) => {
-            give_up(app, lease).await;
+            release(app, lease).await;
             app.out.note(&format!("error: {}", failure.1));
-            return Err(Failure::Said(failure.0));
+            return Err(Failure::Reported(failure.0));
         }
     };
-    if let Some(status) = attend(&mut job, &lease, &mut signals).await? {
-        give_up(app, lease).await;
-        return outcome_of(status);
+    if let Some(status) = supervise(&mut tree, &lease, &mut signals).await? {
+        release(app, lease).await;
+        return exit_outcome(status);
     }
     // The cluster may grant the lease to another client once the last tenth of its TTL has passed.
-    job.end(args.hold.ttl / 10).await?;
+    tree.terminate(args.acquire.ttl / 10).await?;
     let name = human::text(&name);
     app.out.note(&format!(
         "error: the lease on lock {name} was lost, so the command was killed. Its work may be incomplete"
@@ -70,7 +70,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
 }
 
 /// Acquires the lease. If a signal arrives first, cancels the acquisition and returns the signal.
-async fn take_or_leave(
+async fn acquire_or_cancel(
     app: &mut App<'_>,
     args: &LockArgs,
     signals: &mut Signals,
@@ -78,10 +78,10 @@ async fn take_or_leave(
     let op_id = OpId::fresh(0);
     let signal = tokio::select! {
         biased;
-        taken = take(app, args, op_id) => return Ok(taken),
+        acquired = acquire(app, args, op_id) => return Ok(acquired),
         signal = signals.next() => signal,
     };
-    leave(app, args, op_id).await;
+    cancel_acquire(app, args, op_id).await;
     Err(signal)
 }
 
@@ -89,33 +89,35 @@ async fn take_or_leave(
 ///
 /// The lease may have just been granted. Repeating the request with the same op id returns that
 /// lease, which can then be released.
-async fn leave(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
-    let left = async {
+async fn cancel_acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
+    let cancel = async {
         let client = app.client().await?;
-        let at_once = LeaseOptions {
+        let no_wait = LeaseOptions {
             wait: Duration::ZERO,
             op_id: Some(op_id),
-            ..options(&args.hold)
+            ..lease_options(&args.acquire)
         };
-        let name = bytes_of(&args.hold.name);
-        let held = client.lease_acquire(name, &at_once).await?;
-        client.lease_end(&held.lease).await?;
+        let name = arg_bytes(&args.acquire.name);
+        let granted = client.lease_acquire(name, &no_wait).await?;
+        client.lease_end(&granted.lease).await?;
         Ok::<(), Failure>(())
     };
     // A lease that is not released within the timeout expires by itself.
-    drop(tokio::time::timeout(LEAVE_TIMEOUT, left).await);
+    drop(tokio::time::timeout(CANCEL_TIMEOUT, cancel).await);
 }
 
-async fn take(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, Failure> {
+async fn acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, Failure> {
     let client = app.client().await?;
     // Query the topology before acquiring the lease, so that `kv` holds no lease if it is stopped
     // during the query.
-    let in_one_zone = holds_in_one_zone(app, &client).await;
+    let in_one_zone = is_zone_local(app, &client).await;
     let options = LeaseOptions {
         op_id: Some(op_id),
-        ..options(&args.hold)
+        ..lease_options(&args.acquire)
     };
-    let lease = client.lease(bytes_of(&args.hold.name), &options).await?;
+    let lease = client
+        .lease(arg_bytes(&args.acquire.name), &options)
+        .await?;
     if in_one_zone {
         app.out.note(
             "note: in an async keyspace a lock is exclusive only within one zone, so another zone can grant the same lock. For a \
@@ -126,7 +128,7 @@ async fn take(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, 
 }
 
 /// Maximum time to spend releasing the lease after a signal has interrupted the acquisition.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time to wait for the topology, which determines whether the lock also excludes other
 /// zones.
@@ -134,7 +136,7 @@ const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a lease in this keyspace is exclusive only within one zone. Returns `false` if
 /// the topology is unavailable, which is no reason to fail the command.
-async fn holds_in_one_zone(app: &App<'_>, client: &Client) -> bool {
+async fn is_zone_local(app: &App<'_>, client: &Client) -> bool {
     let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
     let admin = client.admin();
     let topology = admin.any_node(|node| async move { node.topology(TopologyRequest {}).await });
@@ -150,7 +152,7 @@ async fn holds_in_one_zone(app: &App<'_>, client: &Client) -> bool {
     })
 }
 
-fn start(args: &LockArgs, lease: &Lease) -> Result<Job, (u8, String)> {
+fn spawn_command(args: &LockArgs, lease: &Lease) -> Result<ProcessTree, (u8, String)> {
     let (program, rest) = args.command.split_first().ok_or((
         exit::USAGE,
         "missing command: use kv lock NAME -- COMMAND".to_owned(),
@@ -158,24 +160,24 @@ fn start(args: &LockArgs, lease: &Lease) -> Result<Job, (u8, String)> {
     let mut command = Command::new(program);
     command
         .args(rest)
-        .env("KV_LOCK_NAME", &args.hold.name)
+        .env("KV_LOCK_NAME", &args.acquire.name)
         .env("KV_LOCK_TOKEN", lease.token().to_string());
-    Job::start(&mut command).map_err(|error| not_run(program, &error))
+    ProcessTree::spawn(&mut command).map_err(|error| spawn_error(program, &error))
 }
 
-fn not_run(program: &OsStr, error: &std::io::Error) -> (u8, String) {
+fn spawn_error(program: &OsStr, error: &std::io::Error) -> (u8, String) {
     let code = if error.kind() == ErrorKind::NotFound {
-        NOT_FOUND
+        EXIT_NOT_FOUND
     } else {
-        NOT_RUNNABLE
+        EXIT_NOT_EXECUTABLE
     };
     (code, format!("cannot run {}: {error}", program.display()))
 }
 
 /// Waits for all of the command's processes to exit, and forwards signals to them. Returns `None`
 /// if the lease is lost first.
-async fn attend(
-    job: &mut Job,
+async fn supervise(
+    tree: &mut ProcessTree,
     lease: &Lease,
     signals: &mut Signals,
 ) -> Result<Option<ExitStatus>, Failure> {
@@ -183,16 +185,16 @@ async fn attend(
         let signal = tokio::select! {
             biased;
             () = lease.lost() => return Ok(None),
-            status = job.done() => return Ok(Some(status?)),
+            status = tree.wait() => return Ok(Some(status?)),
             signal = signals.next() => signal,
         };
-        job.signal(signal);
+        tree.signal(signal);
     }
 }
 
 /// Releases the lease after the command has finished. A failure to release it does not change the
 /// command's outcome.
-async fn give_up(app: &mut App<'_>, lease: Lease) {
+async fn release(app: &mut App<'_>, lease: Lease) {
     if let Err(error) = lease.end().await {
         app.out.hint(&format!(
             "note: the lease could not be released and will expire after its TTL: {}",
@@ -201,13 +203,13 @@ async fn give_up(app: &mut App<'_>, lease: Lease) {
     }
 }
 
-fn outcome_of(status: ExitStatus) -> Outcome {
+fn exit_outcome(status: ExitStatus) -> Outcome {
     if status.success() {
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let code = status
         .code()
         .or_else(|| status.signal().map(|signal| SIGNALLED + signal));
     let code = code.and_then(|code| u8::try_from(code).ok());
-    Err(Failure::Said(code.unwrap_or(u8::MAX)))
+    Err(Failure::Reported(code.unwrap_or(u8::MAX)))
 }

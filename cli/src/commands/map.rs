@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use meridian_client::{Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOptions};
 
 use crate::app::{App, Session};
-use crate::args::{FieldsArgs, KeyArgs, MapCommand};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{KeyArgs, MapCommand, MapWriteArgs};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
@@ -24,14 +24,21 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
             } else {
                 Intent::Blind
             };
-            let changed = change(app, &key, puts(&pairs, if_absent)?, intent, write).await?;
-            show(app, &changed, &human::written(&changed.written))
+            let changed = write_fields(
+                app,
+                &key,
+                parse_field_puts(&pairs, if_absent)?,
+                intent,
+                write,
+            )
+            .await?;
+            print_write_result(app, &changed, &human::written(&changed.written))
         }
         MapCommand::Delete { key, fields, write } => {
             let fields = fields.iter().map(|name| name.as_bytes());
             let fields = fields.fold(Fields::new(), Fields::delete);
-            let changed = change(app, &key, fields, Intent::Blind, write).await?;
-            show(app, &changed, &human::written(&changed.written))
+            let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
+            print_write_result(app, &changed, &human::written(&changed.written))
         }
         MapCommand::Add {
             key,
@@ -40,8 +47,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
             write,
         } => {
             let fields = Fields::new().add(field.as_bytes(), by);
-            let changed = change(app, &key, fields, Intent::Blind, write).await?;
-            show(app, &changed, &changed.number.to_string())
+            let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
+            print_write_result(app, &changed, &changed.number.to_string())
         }
         MapCommand::Get {
             key,
@@ -52,8 +59,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
     }
 }
 
-fn puts(words: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
-    let (pairs, []) = words.as_chunks() else {
+fn parse_field_puts(args: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
+    let (pairs, []) = args.as_chunks() else {
         return Err(Failure::usage(
             "the last field has no value: use kv map put KEY FIELD VALUE [FIELD VALUE]...",
         ));
@@ -69,14 +76,14 @@ fn puts(words: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
     }))
 }
 
-async fn change(
+async fn write_fields(
     app: &mut App<'_>,
     key: &KeyArgs,
     fields: Fields,
     intent: Intent,
-    write: FieldsArgs,
+    write: MapWriteArgs,
 ) -> Result<FieldsChanged, Failure> {
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let options = WriteOptions {
         intent,
         level: write.write_level.unwrap_or_default(),
@@ -90,21 +97,21 @@ async fn change(
         .await?
         .change_fields(key.bytes()?, fields, &options)
         .await?;
-    session.go_on_with(&changed.written.session)?;
+    session.save_token(&changed.written.session)?;
     Ok(changed)
 }
 
-fn show(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> Outcome {
+fn print_write_result(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> Outcome {
     if app.out.json {
-        let mut shown = json::written(&changed.written);
-        if let Some(object) = shown.as_object_mut() {
+        let mut as_json = json::written(&changed.written);
+        if let Some(object) = as_json.as_object_mut() {
             object.insert("number".to_owned(), changed.number.into());
         }
-        app.out.object(&shown)?;
+        app.out.object(&as_json)?;
     } else {
         app.out.line(line)?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 async fn get(
@@ -114,10 +121,10 @@ async fn get(
     lost: bool,
     level: Option<ReadLevel>,
 ) -> Outcome {
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let options = app.read_options(level, &session)?;
     let entry = app.client().await?.entry(key.bytes()?, &options).await?;
-    session.go_on_with(&entry.session)?;
+    session.save_token(&entry.session)?;
     let mut map = entry.only_map()?.cloned().unwrap_or_default();
     if let Some(field) = &field {
         map.fields.retain(|name, _| name == field.as_bytes());
@@ -128,28 +135,28 @@ async fn get(
     } else if map.fields.is_empty() {
         app.out.hint("not found");
     } else if lost {
-        lines(app, lost_lines(&map))?;
+        print_lines(app, lww_loser_lines(&map))?;
     } else {
-        shown(app, &map, field.is_some())?;
+        print_fields(app, &map, field.is_some())?;
     }
     Ok(if map.fields.is_empty() {
-        Done::NotFound
+        CommandStatus::NotFound
     } else {
-        Done::AsAsked
+        CommandStatus::Success
     })
 }
 
-fn shown(app: &mut App<'_>, map: &Map, is_one: bool) -> std::io::Result<()> {
-    match map.fields.values().next().filter(|_| is_one) {
+fn print_fields(app: &mut App<'_>, map: &Map, is_single_field: bool) -> std::io::Result<()> {
+    match map.fields.values().next().filter(|_| is_single_field) {
         Some(value) if std::str::from_utf8(value).is_err() && !app.out.is_terminal => {
             app.out.bytes(value)?;
         }
         Some(value) => app.out.line(&human::text(value))?,
-        None => lines(
+        None => print_lines(
             app,
-            map.fields
-                .iter()
-                .map(|(name, value)| format!("{}\t{}", human::line(name), human::line(value))),
+            map.fields.iter().map(|(name, value)| {
+                format!("{}\t{}", human::escaped(name), human::escaped(value))
+            }),
         )?,
     }
     if !map.lost.is_empty() {
@@ -160,9 +167,9 @@ fn shown(app: &mut App<'_>, map: &Map, is_one: bool) -> std::io::Result<()> {
     Ok(())
 }
 
-fn lost_lines(map: &Map) -> impl Iterator<Item = String> {
+fn lww_loser_lines(map: &Map) -> impl Iterator<Item = String> {
     map.lost.iter().map(|lost| {
-        let (name, value) = (human::line(&lost.name), human::line(&lost.value));
+        let (name, value) = (human::escaped(&lost.name), human::escaped(&lost.value));
         format!(
             "{name}\t{value}\t{}\t{}",
             lost.zone,
@@ -171,6 +178,6 @@ fn lost_lines(map: &Map) -> impl Iterator<Item = String> {
     })
 }
 
-fn lines(app: &mut App<'_>, mut lines: impl Iterator<Item = String>) -> std::io::Result<()> {
+fn print_lines(app: &mut App<'_>, mut lines: impl Iterator<Item = String>) -> std::io::Result<()> {
     lines.try_for_each(|line| app.out.line(&line))
 }

@@ -13,7 +13,7 @@ use meridian_client::proto::{admin::v1 as wire, kv::v1 as kv};
 use meridian_client::{Admin, Effect, Error, Failed, NodeAdmin, reason};
 
 use crate::app::App;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 /// Interval between repetitions of a query.
@@ -21,38 +21,38 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the zones may disagree about which keyspaces exist. A catalog change reaches every zone
 /// within this time.
-const CHANGE_SPREADS: Duration = Duration::from_secs(2);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The `NOT_FOUND` status code of `google.rpc.Code`.
 const NOT_FOUND: i32 = 5;
 
 /// Maximum number of concurrent queries.
-const AT_ONCE: usize = 16;
+const IN_FLIGHT_MAX: usize = 16;
 
 /// The result of querying one zone about one keyspace.
 #[derive(Clone, Debug)]
-pub(super) struct Told<T> {
+pub(super) struct ZoneReport<T> {
     pub(super) zone: String,
     pub(super) keyspace: String,
     /// Whether the keyspace's Raft groups span zones, as they do in `sync` mode.
-    pub(super) spans: bool,
+    pub(super) spans_zones: bool,
     /// Whether the zone responded at all, even if the query for this keyspace failed.
-    is_reached: bool,
+    is_reachable: bool,
     pub(super) rows: Result<Vec<T>, Failed>,
 }
 
 /// A failed query. `keyspace` is `None` if the entire zone was unreachable.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Untold<'a> {
+pub(super) struct ZoneQueryError<'a> {
     keyspace: Option<&'a str>,
     failed: &'a Failed,
 }
 
-impl<T> Told<T> {
-    pub(super) fn untold(&self) -> Option<Untold<'_>> {
+impl<T> ZoneReport<T> {
+    pub(super) fn error(&self) -> Option<ZoneQueryError<'_>> {
         let failed = self.rows.as_ref().err()?;
-        let keyspace = self.is_reached.then_some(self.keyspace.as_str());
-        Some(Untold { keyspace, failed })
+        let keyspace = self.is_reachable.then_some(self.keyspace.as_str());
+        Some(ZoneQueryError { keyspace, failed })
     }
 }
 
@@ -65,32 +65,35 @@ struct Zone {
 }
 
 /// A zone and a keyspace to query it about.
-struct Wanted<'a> {
+struct QueryTarget<'a> {
     zone: &'a Zone,
     keyspace: String,
-    spans: bool,
+    spans_zones: bool,
 }
 
 /// Runs `call` in every zone that stores the keyspace `name`. If `name` is empty, does so for every
 /// keyspace.
-pub(super) async fn each<T, F>(
+pub(super) async fn query_zones<T, F>(
     admin: &Admin,
     name: &str,
     call: impl Fn(NodeAdmin, String) -> F,
-) -> Vec<Told<T>>
+) -> Vec<ZoneReport<T>>
 where
     F: Future<Output = Result<Vec<T>, Error>>,
 {
-    let until = Instant::now() + CHANGE_SPREADS;
+    let deadline = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
-        let zones = zones(admin).await;
-        let asked: Vec<_> = wanted(&zones, name)
+        let zones = fetch_zones(admin).await;
+        let queries: Vec<_> = query_targets(&zones, name)
             .into_iter()
-            .map(|wanted| ask(wanted, &call))
+            .map(|target| query_zone(target, &call))
             .collect();
-        let told: Vec<Told<T>> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-        if !is_torn(&told) || Instant::now() >= until {
-            return told;
+        let reports: Vec<ZoneReport<T>> = stream::iter(queries)
+            .buffered(IN_FLIGHT_MAX)
+            .collect()
+            .await;
+        if !zones_disagree(&reports) || Instant::now() >= deadline {
+            return reports;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -98,17 +101,17 @@ where
 
 /// Returns whether some, but not all, of the queries failed because the zone did not have the
 /// keyspace.
-fn is_torn<T>(told: &[Told<T>]) -> bool {
-    let knows_not = |told: &&Told<T>| {
-        let failed = told.rows.as_ref().err();
+fn zones_disagree<T>(reports: &[ZoneReport<T>]) -> bool {
+    let is_not_found = |reports: &&ZoneReport<T>| {
+        let failed = reports.rows.as_ref().err();
         failed.is_some_and(|failed| failed.error.reason() == reason::KEYSPACE_NOT_FOUND)
     };
-    let unknown = told.iter().filter(knows_not).count();
-    unknown > 0 && unknown < told.len()
+    let unknown = reports.iter().filter(is_not_found).count();
+    unknown > 0 && unknown < reports.len()
 }
 
 /// Returns the error for a zone that does not have `keyspace`.
-pub(super) fn unknown(keyspace: &str) -> Error {
+pub(super) fn keyspace_not_found(keyspace: &str) -> Error {
     Error::from(kv::Error {
         code: NOT_FOUND,
         reason: reason::KEYSPACE_NOT_FOUND.to_owned(),
@@ -118,7 +121,7 @@ pub(super) fn unknown(keyspace: &str) -> Error {
     })
 }
 
-async fn zones(admin: &Admin) -> Vec<Zone> {
+async fn fetch_zones(admin: &Admin) -> Vec<Zone> {
     let names: BTreeSet<String> = admin.nodes().into_iter().map(|node| node.zone).collect();
     join_all(names.into_iter().map(|name| zone(admin, name))).await
 }
@@ -130,7 +133,7 @@ async fn zone(admin: &Admin, name: String) -> Zone {
         let topology = node.topology(wire::TopologyRequest {}).await?;
         Ok((node.node, topology.keyspaces))
     };
-    let keyspaces = first_answer(&nodes, topology).await;
+    let keyspaces = first_response(&nodes, topology).await;
     if let Ok((first, _)) = &keyspaces {
         nodes.sort_by_key(|node| node.node != *first);
     }
@@ -143,14 +146,14 @@ async fn zone(admin: &Admin, name: String) -> Zone {
 
 /// Returns the pairs of zone and keyspace to query, ordered by zone and then by keyspace. A
 /// keyspace that is in no zone's catalog is queried in every zone.
-fn wanted<'a>(zones: &'a [Zone], name: &str) -> Vec<Wanted<'a>> {
+fn query_targets<'a>(zones: &'a [Zone], name: &str) -> Vec<QueryTarget<'a>> {
     let mut known: Vec<(&str, bool, BTreeSet<&str>)> = Vec::new();
     for keyspace in zones.iter().flat_map(|zone| &zone.keyspaces).flatten() {
-        let places = keyspace.policy.iter().flat_map(|policy| &policy.zones);
-        let places = places.map(String::as_str);
+        let stored_in = keyspace.policy.iter().flat_map(|policy| &policy.zones);
+        let stored_in = stored_in.map(String::as_str);
         match known.iter_mut().find(|(known, ..)| *known == keyspace.name) {
-            Some((_, _, all)) => all.extend(places),
-            None => known.push((&keyspace.name, keyspace.mode == "sync", places.collect())),
+            Some((_, _, all)) => all.extend(stored_in),
+            None => known.push((&keyspace.name, keyspace.mode == "sync", stored_in.collect())),
         }
     }
     known.retain(|(known, ..)| name.is_empty() || *known == name);
@@ -158,52 +161,58 @@ fn wanted<'a>(zones: &'a [Zone], name: &str) -> Vec<Wanted<'a>> {
         let all = zones.iter().map(|zone| zone.name.as_str());
         known.push((name, false, all.collect()));
     }
-    let of_zone = |zone: &'a Zone| {
+    let zone_targets = |zone: &'a Zone| {
         let known = known
             .iter()
-            .filter(|(.., places)| places.contains(&*zone.name));
-        let wanted = known.map(|(keyspace, spans, _)| Wanted {
+            .filter(|(.., stored_in)| stored_in.contains(&*zone.name));
+        let targets = known.map(|(keyspace, spans_zones, _)| QueryTarget {
             zone,
             keyspace: (*keyspace).to_owned(),
-            spans: *spans,
+            spans_zones: *spans_zones,
         });
-        wanted.collect::<Vec<_>>()
+        targets.collect::<Vec<_>>()
     };
-    zones.iter().flat_map(of_zone).collect()
+    zones.iter().flat_map(zone_targets).collect()
 }
 
-async fn ask<T, F>(wanted: Wanted<'_>, call: &impl Fn(NodeAdmin, String) -> F) -> Told<T>
+async fn query_zone<T, F>(
+    target: QueryTarget<'_>,
+    call: &impl Fn(NodeAdmin, String) -> F,
+) -> ZoneReport<T>
 where
     F: Future<Output = Result<Vec<T>, Error>>,
 {
-    let Wanted {
+    let QueryTarget {
         zone,
         keyspace,
-        spans,
-    } = wanted;
+        spans_zones,
+    } = target;
     let rows = match &zone.keyspaces {
-        Ok(_) => first_answer(&zone.nodes, |node| call(node, keyspace.clone())).await,
+        Ok(_) => first_response(&zone.nodes, |node| call(node, keyspace.clone())).await,
         Err(failed) => Err(failed.clone()),
     };
-    Told {
+    ZoneReport {
         zone: zone.name.clone(),
         keyspace,
-        spans,
-        is_reached: zone.keyspaces.is_ok(),
+        spans_zones,
+        is_reachable: zone.keyspaces.is_ok(),
         rows,
     }
 }
 
 /// Calls the nodes of a zone one after another, until one succeeds or returns an error that
 /// retrying on another node would not change.
-async fn first_answer<T, F>(nodes: &[NodeAdmin], call: impl Fn(NodeAdmin) -> F) -> Result<T, Failed>
+async fn first_response<T, F>(
+    nodes: &[NodeAdmin],
+    call: impl Fn(NodeAdmin) -> F,
+) -> Result<T, Failed>
 where
     F: Future<Output = Result<T, Error>>,
 {
     let mut last = None;
     for node in nodes {
         let error = match call(node.clone()).await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         let is_final = !error.is_retryable() || error.effect() != Effect::None;
@@ -222,9 +231,9 @@ where
 
 /// Prints the failed queries, each distinct error once per zone. Returns success only if no query
 /// failed and `goal_met` is true.
-pub(super) fn finish(app: &mut App<'_>, untold: &[Untold<'_>], reached: bool) -> Outcome {
-    let mut said: Vec<(&str, String, Vec<&str>)> = Vec::new();
-    for Untold { keyspace, failed } in untold {
+pub(super) fn finish(app: &mut App<'_>, errors: &[ZoneQueryError<'_>], goal_met: bool) -> Outcome {
+    let mut grouped: Vec<(&str, String, Vec<&str>)> = Vec::new();
+    for ZoneQueryError { keyspace, failed } in errors {
         let error = if app.out.json {
             json::error(&failed.error).to_string()
         } else {
@@ -233,22 +242,22 @@ pub(super) fn finish(app: &mut App<'_>, untold: &[Untold<'_>], reached: bool) ->
         let same = |(zone, known, _): &&mut (&str, String, Vec<&str>)| {
             *zone == failed.zone && *known == error
         };
-        match said.iter_mut().find(same) {
+        match grouped.iter_mut().find(same) {
             Some((.., keyspaces)) => keyspaces.extend(keyspace),
-            None => said.push((&failed.zone, error, keyspace.iter().copied().collect())),
+            None => grouped.push((&failed.zone, error, keyspace.iter().copied().collect())),
         }
     }
-    for (zone, error, keyspaces) in &said {
-        let of = if keyspaces.is_empty() {
+    for (zone, error, keyspaces) in &grouped {
+        let scope = if keyspaces.is_empty() {
             String::new()
         } else {
             format!(", keyspace {}", keyspaces.join(", "))
         };
-        let line = format!("zone {zone}{of}: {error}");
+        let line = format!("zone {zone}{scope}: {error}");
         app.out.note(if app.out.json { error } else { &line });
     }
-    if untold.is_empty() && reached {
-        Ok(Done::AsAsked)
+    if errors.is_empty() && goal_met {
+        Ok(CommandStatus::Success)
     } else {
         Err(Failure::incomplete())
     }
@@ -258,20 +267,24 @@ pub(super) fn finish(app: &mut App<'_>, untold: &[Untold<'_>], reached: bool) ->
 mod tests {
     use super::*;
 
-    impl<T> Told<T> {
+    impl<T> ZoneReport<T> {
         /// Builds the report of a reachable zone. If `rows` is `None`, the query for the keyspace
         /// failed.
-        pub(in crate::commands) fn of(zone: &str, keyspace: &str, rows: Option<Vec<T>>) -> Self {
+        pub(in crate::commands) fn for_test(
+            zone: &str,
+            keyspace: &str,
+            rows: Option<Vec<T>>,
+        ) -> Self {
             let failed = || Failed {
                 zone: zone.to_owned(),
                 node: String::new(),
-                error: unknown(keyspace),
+                error: keyspace_not_found(keyspace),
             };
             Self {
                 zone: zone.to_owned(),
                 keyspace: keyspace.to_owned(),
-                spans: false,
-                is_reached: true,
+                spans_zones: false,
+                is_reachable: true,
                 rows: rows.ok_or_else(failed),
             }
         }
@@ -293,31 +306,33 @@ mod tests {
         }
     }
 
-    fn asked(zones: &[Zone], name: &str) -> Vec<String> {
-        let wanted = wanted(zones, name).into_iter();
-        wanted
-            .map(|wanted| format!("{}/{}", wanted.zone.name, wanted.keyspace))
+    fn queried(zones: &[Zone], name: &str) -> Vec<String> {
+        let target = query_targets(zones, name).into_iter();
+        target
+            .map(|target| format!("{}/{}", target.zone.name, target.keyspace))
             .collect()
     }
 
     #[test]
-    fn a_zone_is_asked_about_the_keyspaces_that_it_has_a_part_in() {
+    fn zone_is_queried_about_the_keyspaces_that_it_stores() {
         let known: [(&str, &[&str]); 3] = [("all", &["a", "b"]), ("own", &["b"]), ("late", &["a"])];
         // The first zone has not received the latest catalog change.
         let zones = [zone("a", &known[..2]), zone("b", &known)];
-        assert_eq!(asked(&zones, ""), ["a/all", "a/late", "b/all", "b/own"]);
-        assert_eq!(asked(&zones, "own"), ["b/own"]);
-        assert_eq!(asked(&zones, "nobody's"), ["a/nobody's", "b/nobody's"]);
+        assert_eq!(queried(&zones, ""), ["a/all", "a/late", "b/all", "b/own"]);
+        assert_eq!(queried(&zones, "own"), ["b/own"]);
+        assert_eq!(queried(&zones, "nobody's"), ["a/nobody's", "b/nobody's"]);
     }
 
     #[test]
-    fn a_keyspace_that_only_some_zones_know_is_asked_about_again() {
+    fn keyspace_known_to_only_some_zones_is_queried_again() {
         let (known, unknown) = (Some(vec![1]), None);
-        let told = |rows: &[&Option<Vec<i32>>]| {
-            let told = rows.iter().map(|rows| Told::of("a", "k", (*rows).clone()));
-            is_torn(&told.collect::<Vec<_>>())
+        let check = |rows: &[&Option<Vec<i32>>]| {
+            let check = rows
+                .iter()
+                .map(|rows| ZoneReport::for_test("a", "k", (*rows).clone()));
+            zones_disagree(&check.collect::<Vec<_>>())
         };
-        assert!(told(&[&known, &unknown]));
-        assert!(!told(&[&known, &known]) && !told(&[&unknown, &unknown]));
+        assert!(check(&[&known, &unknown]));
+        assert!(!check(&[&known, &known]) && !check(&[&unknown, &unknown]));
     }
 }

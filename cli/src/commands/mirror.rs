@@ -4,7 +4,7 @@ use meridian_client::proto::admin::v1 as wire;
 
 use crate::app::App;
 use crate::args::MirrorCommand;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> Outcome {
@@ -31,5 +31,5 @@ pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> Outcome {
             app.out.line(&human::mirror(&keyspace, zone))?;
         }
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

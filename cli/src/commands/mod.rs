@@ -52,7 +52,7 @@ mod weaker;
 
 use crate::app::App;
 use crate::args::{ClusterCommand, RangeArgs};
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::transfer;
 
 /// Runs a command against a running cluster.
@@ -66,14 +66,14 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
             .hint(&format!("note: {option} is empty and is ignored"));
     }
     let only_prints = command.only_prints();
-    let running = Box::pin(carry_out(app, command));
+    let running = Box::pin(dispatch(app, command));
     if !only_prints {
         return running.await;
     }
     tokio::select! {
         biased;
         outcome = running => outcome,
-        () = reader::left() => Ok(Done::AsAsked),
+        () = reader::closed() => Ok(CommandStatus::Success),
     }
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     clippy::cognitive_complexity,
     reason = "one arm for each command, and nothing else"
 )]
-async fn carry_out(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
+async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     match command {
         ClusterCommand::Put(args) => keys::put(app, *args).await,
         ClusterCommand::Get(args) => get::run(app, args).await,
@@ -105,15 +105,15 @@ async fn carry_out(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
         }
         ClusterCommand::Promote(args) => Box::pin(promote::promote(app, args)).await,
         ClusterCommand::Divergence(args) => Box::pin(promote::divergence(app, args)).await,
-        ClusterCommand::Status => cluster::status(app).await,
+        ClusterCommand::Status => cluster::run(app).await,
         ClusterCommand::Console => console::run(app).await,
         ClusterCommand::Health { local: true } => cluster::liveness(app).await,
         ClusterCommand::Health { local: false } => cluster::health(app).await,
-        ClusterCommand::Lag(args) => lag::lag(app, args).await,
-        ClusterCommand::Digest(args) => digest::digest(app, args).await,
+        ClusterCommand::Lag(args) => lag::run(app, args).await,
+        ClusterCommand::Digest(args) => digest::run(app, args).await,
         ClusterCommand::Fault(command) => fault::run(app, command).await,
         ClusterCommand::Node(command) => Box::pin(node::run(app, command)).await,
-        ClusterCommand::Zones(command) => node::zone(app, command).await,
+        ClusterCommand::Zones(command) => node::run_zone(app, command).await,
         ClusterCommand::Upgrade(command) => upgrade::run(app, command).await,
         ClusterCommand::Whoami => users::whoami(app).await,
         ClusterCommand::Role(command) => users::roles::run(app, command).await,

@@ -5,11 +5,11 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use super::control::{self, Resend};
-use super::topology::topology;
+use super::topology::fetch_topology;
 use super::{ask, copies, drain, elsewhere, retire};
 use crate::app::App;
 use crate::args::{NodeCommand, ZoneCommand};
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
 pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
@@ -41,23 +41,23 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
                 addr: addr.unwrap_or_default(),
                 peer_addr: peer_addr.unwrap_or_default(),
             };
-            address(app, &admin, request).await
+            change_address(app, &admin, request).await
         }
         NodeCommand::Drain(args) => Box::pin(drain::run(app, &admin, args)).await,
         NodeCommand::Resume { name } => {
-            drain::ask(app, &admin, &name, true).await?;
-            told(
+            drain::request_drain(app, &admin, &name, true).await?;
+            print_node_result(
                 app,
                 &name,
                 &format!("node {name} is no longer draining and can hold replicas again"),
             )
         }
-        NodeCommand::Remove { name, ask } => {
-            if ask::is_due(app, ask) {
-                let what = format!(
+        NodeCommand::Remove { name, confirm: ask } => {
+            if ask::should_prompt(app, ask) {
+                let warning = format!(
                     "This permanently removes node {name} from the cluster. It cannot rejoin with its current data directory"
                 );
-                ask::agree(app, &what).await?;
+                ask::prompt(app, &warning).await?;
             }
             remove(app, &admin, name).await
         }
@@ -70,28 +70,32 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
 }
 
 async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> Outcome {
-    let done = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_add(request).await }
     });
-    done.await?;
+    response.await?;
     control::await_propagation(app, admin).await;
     let name = &request.name;
     let next = format!(
         "node {name} was added. Start it with: kv-node --join PEER_ADDRESS --node {name} --data DIRECTORY"
     );
-    told(app, name, &next)
+    print_node_result(app, name, &next)
 }
 
-async fn address(app: &mut App<'_>, admin: &Admin, request: wire::NodeMoveRequest) -> Outcome {
-    let done = control::change(admin, Resend::Safe, |node| {
+async fn change_address(
+    app: &mut App<'_>,
+    admin: &Admin,
+    request: wire::NodeMoveRequest,
+) -> Outcome {
+    let response = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_move(request).await }
     });
-    done.await?;
+    response.await?;
     control::await_propagation(app, admin).await;
     let name = &request.name;
-    told(
+    print_node_result(
         app,
         name,
         &format!("the address of node {name} was updated"),
@@ -100,17 +104,17 @@ async fn address(app: &mut App<'_>, admin: &Admin, request: wire::NodeMoveReques
 
 async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
     let request = wire::NodeRemoveRequest { name };
-    let done = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_remove(request).await }
     });
-    let id = done.await?.id;
+    let id = response.await?.id;
     control::await_propagation(app, admin).await;
     let name = &request.name;
     // An id of 0 means that the node does not exist. However, a node of an earlier release also
     // returns 0 if its own catalog does not have that node yet, so check the topology.
-    let is_there = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
-    if id == 0 && is_there(&topology(admin).await?.nodes) {
+    let is_member = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
+    if id == 0 && is_member(&fetch_topology(admin).await?.nodes) {
         return Err(Failure::other(format!(
             "node {name} was not removed, because the node that handled the request has outdated cluster metadata. Retry with: kv \
              node remove {name}"
@@ -120,16 +124,16 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
         0 => format!("node {name} does not exist or was already removed"),
         _ => format!("node {name} was removed from the cluster. You can now stop its process"),
     };
-    told(app, name, &line)
+    print_node_result(app, name, &line)
 }
 
-pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
+pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
     let admin = app.client().await?.admin();
     let (name, line) = match command {
         ZoneCommand::Retire(args) => return Box::pin(retire::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
             let request = wire::ZoneAddRequest { name: name.clone() };
-            let done = control::change(&admin, Resend::Safe, |node| {
+            let response = control::change(&admin, Resend::Safe, |node| {
                 let request = request.clone();
                 async move {
                     if witness {
@@ -139,19 +143,19 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
                     }
                 }
             });
-            done.await?;
+            response.await?;
             (name, "was added and has no nodes yet")
         }
-        ZoneCommand::Remove { name, ask } => {
-            if ask::is_due(app, ask) {
-                ask::agree(app, &format!("This removes zone {name} from the cluster")).await?;
+        ZoneCommand::Remove { name, confirm: ask } => {
+            if ask::should_prompt(app, ask) {
+                ask::prompt(app, &format!("This removes zone {name} from the cluster")).await?;
             }
             let request = wire::ZoneRemoveRequest { name: name.clone() };
-            let done = control::change(&admin, Resend::Safe, |node| {
+            let response = control::change(&admin, Resend::Safe, |node| {
                 let request = request.clone();
                 async move { node.zone_remove(request).await }
             });
-            let line = match done.await?.id {
+            let line = match response.await?.id {
                 0 => "does not exist or was already removed",
                 _ => "was removed",
             };
@@ -164,19 +168,19 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
     } else {
         app.out.line(&format!("zone {name} {line}"))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-pub(super) fn told(app: &mut App<'_>, node: &str, line: &str) -> Outcome {
+pub(super) fn print_node_result(app: &mut App<'_>, node: &str, line: &str) -> Outcome {
     if app.out.json {
         app.out.object(&json!({"node": node}))?;
     } else {
         app.out.line(line)?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-fn standing(node: &wire::Node) -> &'static str {
+fn membership_state(node: &wire::Node) -> &'static str {
     match (node.awaited, node.draining) {
         (true, _) => "awaited",
         (false, true) => "draining",
@@ -185,17 +189,17 @@ fn standing(node: &wire::Node) -> &'static str {
 }
 
 async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
-    let topology = topology(admin).await?;
-    let copies = copies::ask(admin).await?;
+    let topology = fetch_topology(admin).await?;
+    let health = copies::fetch(admin).await?;
     if app.out.json {
         for node in &topology.nodes {
             app.out.object(&json!({
                 "node": node.name, "id": node.id, "zone": node.zone, "addr": node.addr,
-                "peer_addr": node.peer_addr, "replicas": node.replicas, "missing": copies.missing_on(&node.name),
-                "standing": standing(node),
+                "peer_addr": node.peer_addr, "replicas": node.replicas, "missing": health.missing_on(&node.name),
+                "standing": membership_state(node),
             }))?;
         }
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let rows: Vec<_> = topology
         .nodes
@@ -205,27 +209,31 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
                 node.zone.clone(),
                 node.name.clone(),
                 node.addr.clone(),
-                standing(node).to_owned(),
-                held(node.replicas, copies.missing_on(&node.name)),
+                membership_state(node).to_owned(),
+                format_replicas(node.replicas, health.missing_on(&node.name)),
             ]
         })
         .collect();
-    let head = ["zone", "node", "address", "state", "replicas"];
-    app.out.line(&human::table(head, &rows))?;
+    let header = ["zone", "node", "address", "state", "replicas"];
+    app.out.line(&human::table(header, &rows))?;
     if topology.moving > 0 {
         let moving = topology.moving;
         app.out
             .hint(&format!("shards whose replicas are being moved: {moving}"));
     }
-    for reason in copies.reasons().into_iter().chain(copies.untold()) {
+    for reason in health
+        .problem_lines()
+        .into_iter()
+        .chain(health.unreported_note())
+    {
         app.out.hint(&reason);
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-fn held(copies: u32, missing: u32) -> String {
+fn format_replicas(replicas: u32, missing: u32) -> String {
     match missing {
-        0 => copies.to_string(),
-        _ => format!("{copies} ({missing} incomplete)"),
+        0 => replicas.to_string(),
+        _ => format!("{replicas} ({missing} incomplete)"),
     }
 }

@@ -11,21 +11,25 @@ use super::survey::Survey;
 use super::{alter, ask, control};
 use crate::app::App;
 use crate::args::{DivergenceArgs, PromoteArgs};
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
 /// Promotes a mirror, then prints the keyspace and a summary of the writes that the mirror was
 /// missing.
 pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     let admin = app.client().await?.admin();
-    if let Some(zone) = args.zone.as_ref().filter(|_| ask::is_due(app, args.ask)) {
+    if let Some(zone) = args
+        .zone
+        .as_ref()
+        .filter(|_| ask::should_prompt(app, args.confirm))
+    {
         let name = &args.keyspace;
-        let what = format!(
+        let warning = format!(
             "This makes {zone} the home (primary) zone of keyspace {name}. The keyspace continues from the last snapshot \
              that was copied to {zone}. Writes that the old home zone accepted after that snapshot are missing until it \
              returns, and are lost if it never does"
         );
-        ask::agree(app, &what).await?;
+        ask::prompt(app, &warning).await?;
     }
     let request = wire::KeyspaceAlterRequest {
         name: args.keyspace,
@@ -35,14 +39,14 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!args.no_wait && !args.cancel).then_some(args.wait);
-    let begun = Box::pin(alter::begin(&admin, request)).await?;
-    let (keyspace, lagging) = Box::pin(alter::finish(app, &admin, begun, wait)).await?;
+    let accepted = Box::pin(alter::submit(&admin, request)).await?;
+    let (keyspace, lagging) = Box::pin(alter::finish(app, &admin, accepted, wait)).await?;
     alter::show(app, &keyspace, &lagging, &[])?;
     if let Some(divergence) = keyspace.divergence.as_ref().filter(|_| !app.out.json) {
         app.out
             .line(&human::divergence(&keyspace.name, divergence))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Reports the writes that a promoted mirror was missing, and lists those that have since been
@@ -50,30 +54,30 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
 pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outcome {
     let admin = app.client().await?.admin();
     if args.give_up {
-        if ask::is_due(app, args.ask) {
+        if ask::should_prompt(app, args.confirm) {
             let name = &args.keyspace;
-            let what = format!(
+            let warning = format!(
                 "Keyspace {name} was failed over, and some writes may exist only in its former home (primary) zone. This \
                  stops waiting for that zone to return, so those writes are permanently lost"
             );
-            ask::agree(app, &what).await?;
+            ask::prompt(app, &warning).await?;
         }
         let request = wire::KeyspaceAlterRequest {
             name: args.keyspace.clone(),
             give_up_return: true,
             ..wire::KeyspaceAlterRequest::default()
         };
-        Box::pin(alter::begin(&admin, request)).await?;
+        Box::pin(alter::submit(&admin, request)).await?;
         control::await_propagation(app, &admin).await;
     }
     let survey = Survey::take(&admin).await;
-    let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
+    let keyspace = alter::fetch_keyspace(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
         app.out.hint(
             "nothing to report: this command shows the writes that a failover with `kv promote` left behind, and this \
              keyspace has had no such failover",
         );
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     };
     if app.out.json {
         app.out
@@ -83,7 +87,7 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
             .line(&human::divergence(&keyspace.name, &divergence))?;
     }
     for shard in 0..keyspace.shards {
-        list(
+        list_recovered(
             app,
             &admin,
             &survey,
@@ -93,11 +97,11 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         )
         .await?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Prints up to `limit` recovered writes of one shard, fetching them page by page.
-async fn list(
+async fn list_recovered(
     app: &mut App<'_>,
     admin: &Admin,
     survey: &Survey,
@@ -110,35 +114,35 @@ async fn list(
         shard,
         ..wire::ReturnedRequest::default()
     };
-    let mut left = limit;
-    let mut counted = false;
+    let mut remaining = limit;
+    let mut printed_counts = false;
     loop {
-        let page = control::read_by(survey, admin, |node| {
+        let page = control::read_with_survey(survey, admin, |node| {
             let request = request.clone();
             async move { node.returned(request).await }
         })
         .await?;
-        if !counted && page.writes > 0 {
+        if !printed_counts && page.writes > 0 {
             if app.out.json {
-                app.out.object(&json::returned_counts(shard, &page))?;
+                app.out.object(&json::recovery_counts(shard, &page))?;
             } else {
-                app.out.line(&human::returned_counts(shard, &page))?;
+                app.out.line(&human::recovery_counts(shard, &page))?;
             }
         }
-        counted = true;
+        printed_counts = true;
         for row in page.rows {
-            if left == 0 {
-                return Ok(Done::AsAsked);
+            if remaining == 0 {
+                return Ok(CommandStatus::Success);
             }
-            left -= 1;
+            remaining -= 1;
             if app.out.json {
-                app.out.object(&json::returned(shard, &row))?;
+                app.out.object(&json::recovered_key(shard, &row))?;
             } else {
-                app.out.line(&human::returned(&row))?;
+                app.out.line(&human::recovered_key(&row))?;
             }
         }
         if page.next.is_empty() {
-            return Ok(Done::AsAsked);
+            return Ok(CommandStatus::Success);
         }
         request.from = page.next;
     }

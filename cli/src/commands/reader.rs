@@ -13,33 +13,33 @@ use tokio::sync::watch;
 /// A background thread calls `poll` with an empty event set. The call returns once the other end is
 /// closed, and never returns for a regular file. If the thread cannot be started, the next write to
 /// standard output detects the closed pipe instead.
-static HAS_LEFT: LazyLock<watch::Receiver<bool>> = LazyLock::new(|| {
+static IS_CLOSED: LazyLock<watch::Receiver<bool>> = LazyLock::new(|| {
     let (tell, told) = watch::channel(false);
     let thread = std::thread::Builder::new().name("reader".to_owned());
     drop(thread.spawn(move || {
-        if is_closed_at_last() {
+        if block_until_closed() {
             tell.send_replace(true);
         }
     }));
     told
 });
 
-fn is_closed_at_last() -> bool {
+fn block_until_closed() -> bool {
     let output = stdout();
-    let mut ends = [PollFd::new(&output, PollFlags::empty())];
+    let mut poll_fds = [PollFd::new(&output, PollFlags::empty())];
     loop {
-        match poll(&mut ends, None) {
+        match poll(&mut poll_fds, None) {
             Ok(_) => return true,
             Err(Errno::INTR) => {}
-            Err(_cannot_be_known) => return false,
+            Err(_cannot_poll) => return false,
         }
     }
 }
 
 /// Waits until standard output no longer has a reader.
-pub(super) async fn left() {
-    let mut has_left = HAS_LEFT.clone();
-    if has_left.wait_for(|left| *left).await.is_err() {
+pub(super) async fn closed() {
+    let mut receiver = IS_CLOSED.clone();
+    if receiver.wait_for(|is_closed| *is_closed).await.is_err() {
         std::future::pending::<()>().await;
     }
 }

@@ -18,17 +18,17 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::job;
-use crate::app::{App, Session, key_of};
+use crate::app::{App, Session, parse_key};
 use crate::args::ResolveArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 /// Maximum number of failed keys that `kv resolve --all` prints. Further failures are only counted.
-const FAILURES_SHOWN_MAX: u64 = 20;
+const FAILURES_PRINTED_MAX: u64 = 20;
 
 /// How to turn a key's siblings into one value.
 #[derive(Clone, Debug)]
-enum Way {
+enum Strategy {
     /// Merge the siblings with a shell command.
     Merge { command: String, timeout: Duration },
     /// Keep the sibling with this dot.
@@ -36,12 +36,12 @@ enum Way {
 }
 
 pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> Outcome {
-    let way = match (&args.with, &args.choose) {
-        (Some(command), None) => Way::Merge {
+    let strategy = match (&args.with, &args.choose) {
+        (Some(command), None) => Strategy::Merge {
             command: command.clone(),
             timeout: args.command_timeout,
         },
-        (None, Some(dot)) => Way::Choose { dot: dot.clone() },
+        (None, Some(dot)) => Strategy::Choose { dot: dot.clone() },
         _ => {
             return Err(Failure::usage(
                 "specify either --with COMMAND or --choose DOT",
@@ -50,34 +50,34 @@ pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> Outcome {
     };
     match &args.key {
         Some(key) => {
-            let key = key_of(key, args.key_base64)?;
-            resolve_one(app, key, &way).await
+            let key = parse_key(key, args.key_base64)?;
+            resolve_one(app, key, &strategy).await
         }
-        None => resolve_all(app, &way, usize::from(args.jobs)).await,
+        None => resolve_all(app, &strategy, usize::from(args.jobs)).await,
     }
 }
 
-async fn resolve_one(app: &mut App<'_>, key: Bytes, way: &Way) -> Outcome {
-    let session = Session::of(&app.settings)?;
+async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &Strategy) -> Outcome {
+    let session = Session::from_settings(&app.settings)?;
     let options = app.read_options(None, &session)?;
     let client = app.client().await?;
     let versions = client.every_version(key, &options).await?;
     if versions.siblings.is_empty() {
         app.out.hint(&human::versions(&versions));
-        return Ok(Done::NotFound);
+        return Ok(CommandStatus::NotFound);
     }
     if !versions.in_conflict() {
         app.out
             .hint("the key is not in conflict: nothing was changed");
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
-    let written = resolve(&client, &versions, way).await?;
-    session.go_on_with(&written.session)?;
+    let written = resolve(&client, &versions, strategy).await?;
+    session.save_token(&written.session)?;
     show(app, &written)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
+async fn resolve_all(app: &mut App<'_>, strategy: &Strategy, jobs: usize) -> Outcome {
     let client = app.client().await?;
     let query = ScanQuery {
         conflicts_only: true,
@@ -88,7 +88,7 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
     let resolved = found.map(|versions| async {
         let versions = versions?;
         let key = versions.key.clone();
-        let result = resolve(&client, &versions, way).await;
+        let result = resolve(&client, &versions, strategy).await;
         Ok::<_, Failure>((key, result))
     });
     let mut resolved = std::pin::pin!(resolved.buffer_unordered(jobs));
@@ -98,11 +98,11 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
             (_, Ok(written)) => {
                 done += 1;
                 if app.out.json {
-                    let shown = show(app, &written).map_err(Failure::from);
+                    let printed = show(app, &written).map_err(Failure::from);
                     // If the reader has closed standard output, continue to resolve the remaining
                     // keys.
-                    if let Err(failure) = shown
-                        && !failure.is_unread()
+                    if let Err(failure) = printed
+                        && !failure.is_broken_pipe()
                     {
                         return Err(failure);
                     }
@@ -110,7 +110,7 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
             }
             (key, Err(failure)) => {
                 failed += 1;
-                if failed <= FAILURES_SHOWN_MAX {
+                if failed <= FAILURES_PRINTED_MAX {
                     app.out
                         .note(&format!("could not resolve key {}", human::text(&key)));
                     app.out.failure(&failure);
@@ -121,7 +121,7 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
     app.out
         .hint(&format!("{} resolved, {failed} failed", human::keys(done)));
     if failed == 0 {
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     } else {
         Err(Failure::some_failed())
     }
@@ -135,25 +135,33 @@ fn show(app: &mut App<'_>, written: &Written) -> io::Result<()> {
     }
 }
 
-async fn resolve(client: &Client, versions: &Entry, way: &Way) -> Result<Written, Failure> {
+async fn resolve(
+    client: &Client,
+    versions: &Entry,
+    strategy: &Strategy,
+) -> Result<Written, Failure> {
     let mut options = WriteOptions::replacing(Context::clone(&versions.context));
     let key = versions.key.clone();
-    match way {
-        Way::Merge { command, timeout } => {
+    match strategy {
+        Strategy::Merge { command, timeout } => {
             let input = json::merge_input(versions).to_string();
-            let merged = merge(command, input.as_bytes(), *timeout).await?;
-            options.ttl = last_expiry(versions);
+            let merged = run_merge_command(command, input.as_bytes(), *timeout).await?;
+            options.ttl = longest_ttl(versions);
             Ok(client.put(key, merged, &options).await?)
         }
-        Way::Choose { dot } => {
-            let place = choose(versions.siblings.iter(), dot)?;
-            let Some(chosen) = versions.siblings.get(place).filter(|one| !one.deleted) else {
+        Strategy::Choose { dot } => {
+            let index = find_sibling(versions.siblings.iter(), dot)?;
+            let Some(chosen) = versions
+                .siblings
+                .get(index)
+                .filter(|sibling| !sibling.deleted)
+            else {
                 return Ok(client.delete(key, &options).await?);
             };
-            options.ttl = versions.expiry(place).map(|expiry| expiry.left);
-            if let Some(map) = versions.map(place) {
-                let kept = client.change_fields(key, map.fields.iter().collect(), &options);
-                return Ok(kept.await?.written);
+            options.ttl = versions.expiry(index).map(|expiry| expiry.left);
+            if let Some(map) = versions.map(index) {
+                let write = client.change_fields(key, map.fields.iter().collect(), &options);
+                return Ok(write.await?.written);
             }
             Ok(client.put(key, chosen.value.clone(), &options).await?)
         }
@@ -162,20 +170,20 @@ async fn resolve(client: &Client, versions: &Entry, way: &Way) -> Result<Written
 
 /// Returns the longest remaining TTL of the key's values, or `None` if any value has no TTL. A
 /// value merged from expiring values must expire too.
-fn last_expiry(entry: &Entry) -> Option<Duration> {
+fn longest_ttl(entry: &Entry) -> Option<Duration> {
     let live = entry.siblings.iter().enumerate();
     let live = live.filter(|(_, sibling)| !sibling.deleted);
-    let left: Option<Vec<Duration>> = live
-        .map(|(place, _)| entry.expiry(place).map(|expiry| expiry.left))
+    let ttls: Option<Vec<Duration>> = live
+        .map(|(index, _)| entry.expiry(index).map(|expiry| expiry.left))
         .collect();
-    left?.into_iter().max()
+    ttls?.into_iter().max()
 }
 
 /// Returns the index of the sibling with this dot.
-fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
-    let chosen = siblings
-        .clone()
-        .position(|one| one.dot == dot || one.dots.iter().any(|of| of == dot));
+fn find_sibling(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
+    let chosen = siblings.clone().position(|candidate| {
+        candidate.dot == dot || candidate.dots.iter().any(|other| other == dot)
+    });
     chosen.ok_or_else(|| {
         let dots: Vec<_> = siblings.map(|sibling| sibling.dot.as_str()).collect();
         Failure::usage(format!(
@@ -190,7 +198,11 @@ fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
 ///
 /// The size of the output is not limited here, because the server rejects a value that is too
 /// large.
-async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, Failure> {
+async fn run_merge_command(
+    command: &str,
+    input: &[u8],
+    timeout: Duration,
+) -> Result<Bytes, Failure> {
     let failed =
         |error: io::Error| Failure::other(format!("cannot run merge command `{command}`: {error}"));
     let mut child = Command::new("sh")
@@ -201,21 +213,21 @@ async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, 
         .kill_on_drop(true)
         .spawn()
         .map_err(failed)?;
-    let shell = child.id();
+    let shell_pid = child.id();
     let stdin = child.stdin.take();
-    let feeding = async {
+    let write_input = async {
         if let Some(mut stdin) = stdin {
             // Ignore write errors: a command that does not need all of its input may close the
             // pipe.
             drop(stdin.write_all(input).await);
         }
     };
-    let running = async { tokio::join!(child.wait_with_output(), feeding).0 };
+    let running = async { tokio::join!(child.wait_with_output(), write_input).0 };
     let mut running = std::pin::pin!(running);
     let output = match tokio::time::timeout(timeout, running.as_mut()).await {
         Ok(output) => output.map_err(failed)?,
         Err(_elapsed) => {
-            job::kill_below(shell);
+            job::kill_tree(shell_pid);
             let limit = humantime::format_duration(timeout);
             return Err(Failure::other(format!(
                 "merge command `{command}` did not finish within {limit} and was killed. Raise --command-timeout to allow more time"
@@ -239,29 +251,37 @@ async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, 
 mod tests {
     use super::*;
 
-    const SOON: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     #[tokio::test]
-    async fn what_the_command_prints_is_the_value_without_its_last_line_break() {
-        let merged = merge("cat; echo; echo", b"{}", SOON).await.unwrap();
+    async fn merged_value_is_the_output_without_its_last_newline() {
+        let merged = run_merge_command("cat; echo; echo", b"{}", TIMEOUT)
+            .await
+            .unwrap();
         assert_eq!(merged.as_ref(), b"{}\n");
     }
 
     #[tokio::test]
-    async fn a_command_that_reads_nothing_still_merges() {
+    async fn merge_command_may_ignore_its_input() {
         let input = vec![b'x'; 1 << 20];
-        let merged = merge("echo merged", &input, SOON).await.unwrap();
+        let merged = run_merge_command("echo merged", &input, TIMEOUT)
+            .await
+            .unwrap();
         assert_eq!(merged.as_ref(), b"merged");
     }
 
     #[tokio::test]
-    async fn a_command_that_fails_or_hangs_resolves_nothing() {
-        assert!(merge("echo x; exit 3", b"", SOON).await.is_err());
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pid");
+    async fn failing_or_hanging_merge_command_returns_an_error() {
+        assert!(
+            run_merge_command("echo x; exit 3", b"", TIMEOUT)
+                .await
+                .is_err()
+        );
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("pid");
         let hangs = format!("sleep 60 & echo $! > {}; wait", path.display());
         assert!(
-            merge(&hangs, b"", Duration::from_millis(300))
+            run_merge_command(&hangs, b"", Duration::from_millis(300))
                 .await
                 .is_err()
         );
@@ -274,8 +294,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_dot_is_refused_and_the_known_ones_named() {
-        let failure = choose([].iter(), "a.1:1").unwrap_err();
+    fn unknown_dot_is_a_usage_error() {
+        let failure = find_sibling([].iter(), "a.1:1").unwrap_err();
         assert_eq!(failure.code(), 2);
     }
 }

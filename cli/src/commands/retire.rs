@@ -10,12 +10,12 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use super::ask;
-use super::control::{self, Progress, Resend};
+use super::control::{self, CatalogPoller, Resend};
 use super::measure::POLL_INTERVAL;
-use super::topology::topology_by;
+use super::topology::fetch_topology_with;
 use crate::app::App;
 use crate::args::RetireArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: RetireArgs) -> Outcome {
     let RetireArgs {
@@ -23,24 +23,24 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: RetireArgs) -> O
         force,
         wait,
         no_wait,
-        ask,
+        confirm: ask,
     } = args;
-    if ask::is_due(app, ask) {
-        let what = format!(
+    if ask::should_prompt(app, ask) {
+        let warning = format!(
             "This permanently retires zone {name}. Its nodes cannot rejoin, and writes that it has not replicated to another zone \
              are lost"
         );
-        ask::agree(app, &what).await?;
+        ask::prompt(app, &warning).await?;
     }
     let request = wire::ZoneRetireRequest {
         name: name.clone(),
         force,
     };
-    let done = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.zone_retire(request).await }
     });
-    let state = if done.await?.id == 0 {
+    let state = if response.await?.id == 0 {
         "gone"
     } else if no_wait {
         "retiring"
@@ -59,21 +59,21 @@ async fn await_removal(
     name: &str,
     wait: Duration,
 ) -> Result<(), Failure> {
-    let until = Instant::now() + wait;
-    let mut polls = Progress::default();
+    let deadline = Instant::now() + wait;
+    let mut poller = CatalogPoller::default();
     let mut last = format!("zone {name} is being retired");
     loop {
-        if let Some(survey) = polls.poll(app, admin).await {
-            let Some(zone) = found(&topology_by(&survey, admin).await?, name) else {
+        if let Some(survey) = poller.poll(app, admin).await {
+            let Some(zone) = find_zone(&fetch_topology_with(&survey, admin).await?, name) else {
                 return Ok(());
             };
-            if let Some(progress) = progress(&zone).filter(|progress| *progress != last) {
+            if let Some(progress) = progress_line(&zone).filter(|progress| *progress != last) {
                 app.out.hint(&progress);
                 last = progress;
             }
         }
-        if Instant::now() >= until {
-            return Err(polls.timed_out(format!(
+        if Instant::now() >= deadline {
+            return Err(poller.timed_out(format!(
                 "timed out waiting for zone {name} to be removed. Last status: {last}. The removal continues in the background. To \
                  keep waiting, run: kv zone retire {name}"
             )));
@@ -82,22 +82,22 @@ async fn await_removal(
     }
 }
 
-fn found(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
+fn find_zone(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
     let mut zones = topology.zones.iter();
     zones.find(|zone| zone.name == name).cloned()
 }
 
 /// Describes the current stage of a zone's retirement and the zones that have not completed that
 /// stage. Returns `None` if the zone is not being retired.
-pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
+pub(super) fn progress_line(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
-    let does = match retiring.stage.as_str() {
+    let step = match retiring.stage.as_str() {
         "fencing" => "the remaining zones are blocking any further writes from the retired zone",
         "comparing" => "the remaining zones are running anti-entropy to compare their data",
         _ => "the remaining zones are removing the retired zone from the cluster",
     };
     Some(format!(
-        "zone {} is being retired. Current step: {does}. Waiting for this step to finish in: {}",
+        "zone {} is being retired. Current step: {step}. Waiting for this step to finish in: {}",
         zone.name,
         retiring.waits_for.join(", ")
     ))
@@ -109,7 +109,7 @@ async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Ou
         let mut result = json!({"zone": name, "state": state});
         lagging.add_to(&mut result);
         app.out.object(&result)?;
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let line = match state {
         "gone" => format!("zone {name} does not exist or was already retired"),
@@ -119,7 +119,7 @@ async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Ou
         ),
     };
     app.out.line(&line)?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 #[cfg(test)]
@@ -127,20 +127,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_names_who_is_waited_for_and_a_zone_that_stays_has_none() {
+    fn progress_lists_pending_zones_only_during_a_retirement() {
         let mut zone = wire::Zone {
             name: "c".to_owned(),
             ..wire::Zone::default()
         };
-        assert_eq!(progress(&zone), None);
+        assert_eq!(progress_line(&zone), None);
         zone.retiring = Some(wire::ZoneRetiring {
             stage: "comparing".to_owned(),
             waits_for: vec!["a".to_owned(), "b".to_owned()],
         });
-        let told = progress(&zone).unwrap();
+        let line = progress_line(&zone).unwrap();
         assert!(
-            told.contains("compare") && told.ends_with("to finish in: a, b"),
-            "{told}"
+            line.contains("compare") && line.ends_with("to finish in: a, b"),
+            "{line}"
         );
     }
 }

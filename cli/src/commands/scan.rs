@@ -6,20 +6,20 @@ use meridian_client::{ScanQuery, Versions};
 
 use crate::app::{App, Session};
 use crate::args::ScanArgs;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
 const PAGE_KEYS: u32 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
-    let session = Session::of(&app.settings)?;
+    let session = Session::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
-    let mut left = args.limit.unwrap_or(u64::MAX);
-    if left == 0 {
-        return Ok(Done::AsAsked);
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
+    if remaining == 0 {
+        return Ok(CommandStatus::Success);
     }
     let mut query = ScanQuery {
-        page_size: u32::try_from(left).unwrap_or(PAGE_KEYS).min(PAGE_KEYS),
+        page_size: u32::try_from(remaining).unwrap_or(PAGE_KEYS).min(PAGE_KEYS),
         keys_only: args.keys_only,
         ..args.range.query(read)
     };
@@ -32,51 +32,51 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
     while let Some(page) = scan.next_entries().await? {
         let mut lines = Vec::new();
         for entry in page {
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
-            left -= 1;
+            remaining -= 1;
             in_conflict += u64::from(entry.in_conflict() && !args.keys_only);
             if args.null {
-                raw(&entry, args.keys_only, &mut lines);
+                append_nul_separated(&entry, args.keys_only, &mut lines);
                 continue;
             }
             let line = match (app.out.json, args.keys_only) {
                 (true, true) => json::key_only(&entry).to_string(),
                 (true, false) => json::entry(&entry).to_string(),
-                (false, true) => human::line(&entry.key),
+                (false, true) => human::escaped(&entry.key),
                 (false, false) => human::entry(&entry),
             };
             lines.extend_from_slice(line.as_bytes());
             lines.push(b'\n');
         }
         app.out.bytes(&lines)?;
-        if left == 0 {
+        if remaining == 0 {
             break;
         }
     }
     if in_conflict > 0 {
-        let shown = if args.null {
+        let marking = if args.null {
             "printed with its value left empty"
         } else {
             "marked CONFLICT in the output"
         };
         app.out.hint(&format!(
-            "found {} with conflicting values (each such key is {shown}). List conflicts with `kv conflicts`, and merge \
+            "found {} with conflicting values (each such key is {marking}). List conflicts with `kv conflicts`, and merge \
              them with `kv resolve --all --with COMMAND`",
             human::keys(in_conflict)
         ));
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Appends an entry in the NUL-separated format of `--null`. A key in conflict has no single value,
 /// so its value is left empty.
-fn raw(entry: &Versions, keys_only: bool, into: &mut Vec<u8>) {
-    into.extend_from_slice(&entry.key);
-    into.push(0);
+fn append_nul_separated(entry: &Versions, keys_only: bool, buffer: &mut Vec<u8>) {
+    buffer.extend_from_slice(&entry.key);
+    buffer.push(0);
     if !keys_only {
-        into.extend(entry.value().into_iter().flatten());
-        into.push(0);
+        buffer.extend(entry.value().into_iter().flatten());
+        buffer.push(0);
     }
 }

@@ -20,7 +20,7 @@ impl Signals {
         // If `/proc` is not mounted, the mask is unavailable and no signal is ignored.
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         Ok(Self {
-            ignored: ignored(&status),
+            ignored: parse_ignored_mask(&status),
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hang_up: signal(SignalKind::hangup())?,
@@ -37,19 +37,19 @@ impl Signals {
                 _ = self.hang_up.recv() => Signal::HUP,
                 _ = self.quit.recv() => Signal::QUIT,
             };
-            if self.ignored & bit(signal) == 0 {
+            if self.ignored & signal_bit(signal) == 0 {
                 return signal;
             }
         }
     }
 }
 
-const fn bit(signal: Signal) -> u64 {
+const fn signal_bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
 /// Parses the mask of ignored signals from the contents of `/proc/PID/status`.
-fn ignored(status: &str) -> u64 {
+fn parse_ignored_mask(status: &str) -> u64 {
     let mut lines = status.lines();
     let mask = lines.find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
@@ -61,10 +61,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_that_are_to_be_ignored_are_known() {
-        let nohup = ignored("Name:\tkv\nSigBlk:\t0000000000000003\nSigIgn:\t0000000000001001\n");
-        assert_eq!(nohup & bit(Signal::HUP), 1);
-        assert_eq!(nohup & (bit(Signal::INT) | bit(Signal::TERM)), 0);
-        assert_eq!(ignored(""), 0);
+    fn ignored_signals_are_parsed_from_proc_status() {
+        let nohup =
+            parse_ignored_mask("Name:\tkv\nSigBlk:\t0000000000000003\nSigIgn:\t0000000000001001\n");
+        assert_eq!(nohup & signal_bit(Signal::HUP), 1);
+        assert_eq!(
+            nohup & (signal_bit(Signal::INT) | signal_bit(Signal::TERM)),
+            0
+        );
+        assert_eq!(parse_ignored_mask(""), 0);
     }
 }

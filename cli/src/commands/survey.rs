@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long to wait for the remaining nodes once a quorum has been found. A frozen node must not
 /// delay every command by the full request timeout.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The part of a node's status that concerns the catalog.
 #[derive(Clone, Debug, Default)]
@@ -23,20 +23,20 @@ pub(super) struct NodeState {
     revision: Option<u64>,
     /// The leader of the control group, according to this node.
     leader: Option<String>,
-    is_leader_silent: bool,
+    is_leader_unreachable: bool,
     /// The cluster's feature level, according to this node's catalog.
-    level: u32,
+    feature_level: u32,
 }
 
 impl NodeState {
-    fn of(status: &wire::StatusResponse) -> Self {
+    fn from_status(status: &wire::StatusResponse) -> Self {
         let leader = Some(status.control_leader.clone()).filter(|name| !name.is_empty());
-        let mut silent = status.peers.iter().filter(|peer| peer.silent_ms > 0);
+        let mut unreachable = status.peers.iter().filter(|peer| peer.silent_ms > 0);
         Self {
             revision: status.copies.as_ref().map(|copies| copies.revision),
-            is_leader_silent: silent.any(|peer| peer.node == status.control_leader),
+            is_leader_unreachable: unreachable.any(|peer| peer.node == status.control_leader),
             leader,
-            level: status.level,
+            feature_level: status.level,
         }
     }
 }
@@ -80,10 +80,11 @@ impl Survey {
             // A node that fails is listed as unresponsive. If all fail, the caller's own request
             // reports the reason.
             if let Some((_, state)) = survey.nodes.get_mut(index) {
-                *state = status.as_ref().ok().map(NodeState::of);
+                *state = status.as_ref().ok().map(NodeState::from_status);
             }
             let is_decided = home_pending == 0 && survey.has_quorum();
-            deadline = is_decided.then(|| deadline.unwrap_or_else(|| Instant::now() + GRACE));
+            deadline =
+                is_decided.then(|| deadline.unwrap_or_else(|| Instant::now() + GRACE_PERIOD));
         }
     }
 
@@ -98,8 +99,9 @@ impl Survey {
         let Some(leader) = state.leader.as_deref() else {
             return false;
         };
-        let own = self.responses().find(|(name, _)| *name == leader);
-        !state.is_leader_silent && own.is_none_or(|(_, own)| own.leader == state.leader)
+        let leader_state = self.responses().find(|(name, _)| *name == leader);
+        !state.is_leader_unreachable
+            && leader_state.is_none_or(|(_, leader_state)| leader_state.leader == state.leader)
     }
 
     /// Returns the nodes that can reach the leader of the control group.
@@ -146,8 +148,8 @@ impl Survey {
     }
 
     /// Returns the highest feature level that any node reports for the cluster.
-    pub(super) fn level(&self) -> Option<u32> {
-        self.responses().map(|(_, state)| state.level).max()
+    pub(super) fn feature_level(&self) -> Option<u32> {
+        self.responses().map(|(_, state)| state.feature_level).max()
     }
 
     /// Returns the responding nodes whose catalog is older than `revision`.
@@ -159,8 +161,8 @@ impl Survey {
 
     /// Returns the nodes that did not respond.
     pub(super) fn unresponsive(&self) -> impl Iterator<Item = &str> {
-        let silent = self.nodes.iter().filter(|(_, state)| state.is_none());
-        silent.map(|(name, _)| name.as_str())
+        let unresponsive = self.nodes.iter().filter(|(_, state)| state.is_none());
+        unresponsive.map(|(name, _)| name.as_str())
     }
 
     /// Returns an explanation for the operator if some nodes responded but none of them can reach a
@@ -170,15 +172,15 @@ impl Survey {
         if responded.is_empty() || self.has_quorum() {
             return None;
         }
-        let silent: Vec<&str> = self.unresponsive().collect();
-        let silent = if silent.is_empty() {
+        let unresponsive: Vec<&str> = self.unresponsive().collect();
+        let unresponsive = if unresponsive.is_empty() {
             String::new()
         } else {
-            format!(". These nodes did not respond: {}", silent.join(", "))
+            format!(". These nodes did not respond: {}", unresponsive.join(", "))
         };
         Some(format!(
             "the control group has no quorum. This Raft group stores the cluster metadata, so keyspaces, nodes, zones and users \
-             cannot be changed until a majority of its voters is connected again. These nodes cannot reach its leader: {}{silent}",
+             cannot be changed until a majority of its voters is connected again. These nodes cannot reach its leader: {}{unresponsive}",
             responded.join(", ")
         ))
     }
@@ -190,15 +192,15 @@ mod tests {
 
     /// Builds the state of a node that has catalog `revision`, follows `leader` and has lost
     /// contact with the peers in `unreachable`.
-    fn state(revision: u64, leader: &str, silent: &[&str]) -> NodeState {
+    fn state(revision: u64, leader: &str, unreachable: &[&str]) -> NodeState {
         let peer = |name: &&str| wire::PeerStatus {
             node: (*name).to_owned(),
             silent_ms: 4_000,
             ..wire::PeerStatus::default()
         };
-        NodeState::of(&wire::StatusResponse {
+        NodeState::from_status(&wire::StatusResponse {
             control_leader: leader.to_owned(),
-            peers: silent.iter().map(peer).collect(),
+            peers: unreachable.iter().map(peer).collect(),
             copies: Some(wire::Copies {
                 revision,
                 ..wire::Copies::default()
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partitioned_first_node_is_neither_read_nor_sent_changes() {
+    fn partitioned_first_node_is_not_used_for_reads_or_changes() {
         for partitioned in [state(4, "", &["n2", "n3"]), state(4, "n3", &["n2", "n3"])] {
             let majority = Some(state(9, "n3", &["n1"]));
             let survey = survey([Some(partitioned), majority.clone(), majority]);
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_beside_a_leader_that_stepped_down_is_no_quorum() {
+    fn learner_following_a_leader_that_stepped_down_is_not_a_quorum() {
         let survey = survey([Some(state(4, "n2", &[])), Some(state(4, "", &[])), None]);
         assert_eq!(survey.first_choice(), Some("n2"));
         let message = survey.missing_quorum().unwrap();
@@ -240,15 +242,15 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_only_other_nodes_reach_is_a_quorum() {
+    fn leader_reachable_only_from_other_nodes_counts_as_a_quorum() {
         assert!(survey([Some(state(4, "n2", &[])), None]).has_quorum());
     }
 
     #[test]
-    fn nothing_is_concluded_from_missing_responses_or_revisions() {
-        let silent = survey([None, None]);
+    fn missing_responses_and_revisions_imply_no_lost_quorum_or_lag() {
+        let unresponsive = survey([None, None]);
         assert_eq!(
-            (silent.first_choice(), silent.missing_quorum()),
+            (unresponsive.first_choice(), unresponsive.missing_quorum()),
             (None, None)
         );
         let old = survey([Some(NodeState::default()), Some(state(9, "n2", &[]))]);

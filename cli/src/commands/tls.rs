@@ -7,7 +7,7 @@ use meridian_client::proto::admin::v1 as wire;
 use crate::human;
 
 /// A certificate that expires within this period gets a warning.
-const ENDS_SOON: Duration = Duration::from_hours(14 * 24);
+const EXPIRY_WARNING: Duration = Duration::from_hours(14 * 24);
 
 /// Returns one line for each TLS problem of a node.
 pub(super) fn warnings(node: &str, status: &wire::StatusResponse, now: SystemTime) -> Vec<String> {
@@ -18,18 +18,18 @@ pub(super) fn warnings(node: &str, status: &wire::StatusResponse, now: SystemTim
         ));
     }
     if !status.certificate_trouble.is_empty() {
-        let trouble = &status.certificate_trouble;
+        let problem = &status.certificate_trouble;
         lines.push(format!(
-            "\n{node}: the TLS certificate file is unusable: {trouble}"
+            "\n{node}: the TLS certificate file is unusable: {problem}"
         ));
     }
     if status.certificate_ends_ms > 0 {
-        let ends = SystemTime::UNIX_EPOCH + Duration::from_millis(status.certificate_ends_ms);
-        let left = ends.duration_since(now).unwrap_or_default();
-        if left < ENDS_SOON {
-            let left = human::age(left);
+        let expiry = SystemTime::UNIX_EPOCH + Duration::from_millis(status.certificate_ends_ms);
+        let remaining = expiry.duration_since(now).unwrap_or_default();
+        if remaining < EXPIRY_WARNING {
+            let remaining = human::age(remaining);
             lines.push(format!(
-                "\n{node}: the TLS certificate expires in {left}. Renew it with `kv certs node {node}`, which also warns if the CA \
+                "\n{node}: the TLS certificate expires in {remaining}. Renew it with `kv certs node {node}`, which also warns if the CA \
                  expires soon"
             ));
         }
@@ -42,20 +42,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_text_beside_tls_and_a_certificate_that_ends_soon_are_told() {
-        let now = SystemTime::UNIX_EPOCH + ENDS_SOON;
-        let told = |tls: &str, ends: Duration| {
+    fn plaintext_and_expiring_or_unusable_certificates_get_warnings() {
+        let now = SystemTime::UNIX_EPOCH + EXPIRY_WARNING;
+        let output = |tls: &str, expiry: Duration| {
             let status = wire::StatusResponse {
                 tls: tls.to_owned(),
-                certificate_ends_ms: u64::try_from(ends.as_millis()).unwrap(),
+                certificate_ends_ms: u64::try_from(expiry.as_millis()).unwrap(),
                 ..wire::StatusResponse::default()
             };
             warnings("n1", &status, now).concat()
         };
-        assert_eq!(told("off", Duration::ZERO), "");
-        assert_eq!(told("required", 2 * ENDS_SOON), "");
-        assert!(told("both", 2 * ENDS_SOON).contains("plaintext"));
-        assert!(told("required", ENDS_SOON * 3 / 2).contains("`kv certs node n1`"));
+        assert_eq!(output("off", Duration::ZERO), "");
+        assert_eq!(output("required", 2 * EXPIRY_WARNING), "");
+        assert!(output("both", 2 * EXPIRY_WARNING).contains("plaintext"));
+        assert!(output("required", EXPIRY_WARNING * 3 / 2).contains("`kv certs node n1`"));
         let status = wire::StatusResponse {
             certificate_trouble: "another CA made it".to_owned(),
             ..wire::StatusResponse::default()

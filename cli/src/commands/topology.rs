@@ -6,14 +6,14 @@ use meridian_client::{Admin, Error, NodeAdmin};
 use super::control;
 use super::survey::Survey;
 
-pub(crate) async fn topology(admin: &Admin) -> Result<wire::TopologyResponse, Error> {
-    topology_by(&Survey::take(admin).await, admin).await
+pub(crate) async fn fetch_topology(admin: &Admin) -> Result<wire::TopologyResponse, Error> {
+    fetch_topology_with(&Survey::take(admin).await, admin).await
 }
 
-pub(super) async fn topology_by(
+pub(super) async fn fetch_topology_with(
     survey: &Survey,
     admin: &Admin,
 ) -> Result<wire::TopologyResponse, Error> {
-    let ask = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
-    control::read_by(survey, admin, ask).await
+    let call = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
+    control::read_with_survey(survey, admin, call).await
 }

@@ -7,15 +7,15 @@ use super::ask;
 use super::control::{self, Resend};
 use crate::app::App;
 use crate::args::UpgradeCommand;
-use crate::exit::{Done, Outcome};
+use crate::exit::{CommandStatus, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
     match command {
-        UpgradeCommand::Finish(ask) => {
-            if ask::is_due(app, ask) {
-                let what = "This enables the new release's features by raising the cluster's feature level (cluster version). \
+        UpgradeCommand::Finish(confirm_args) => {
+            if ask::should_prompt(app, confirm_args) {
+                let warning = "This enables the new release's features by raising the cluster's feature level (cluster version). \
                     Afterwards no node can be downgraded to the previous release";
-                ask::agree(app, what).await?;
+                ask::prompt(app, warning).await?;
             }
             finish(app).await
         }
@@ -38,36 +38,36 @@ async fn finish(app: &mut App<'_>) -> Outcome {
             .line(&format!("the cluster is at feature level {level} (the cluster-wide version that determines which features are \
                 enabled)"))?;
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Describes the progress of an upgrade, or returns `None` if no upgrade is in progress. `nodes`
 /// yields each node's name and, if the node responded, its status.
-pub(super) fn progress<'a>(
+pub(super) fn progress_line<'a>(
     nodes: impl Iterator<Item = (&'a str, Option<&'a wire::StatusResponse>)> + Clone,
 ) -> Option<String> {
-    let answers = nodes.clone().filter_map(|(_, status)| status);
-    let level = answers.clone().map(|status| status.level).max()?;
-    let known = answers.clone().map(|status| status.level_known).max()?;
-    if level >= known {
+    let statuses = nodes.clone().filter_map(|(_, status)| status);
+    let level = statuses.clone().map(|status| status.level).max()?;
+    let supported = statuses.clone().map(|status| status.level_known).max()?;
+    if level >= supported {
         return None;
     }
-    let is_new = |status: &wire::StatusResponse| status.level_known == known;
-    let behind = nodes.filter(|(_, status)| !status.is_some_and(is_new));
+    let is_upgraded = |status: &wire::StatusResponse| status.level_known == supported;
+    let behind = nodes.filter(|(_, status)| !status.is_some_and(is_upgraded));
     let behind: Vec<&str> = behind.map(|(name, _)| name).collect();
     let next = if !behind.is_empty() {
         format!(
             "waiting for nodes that run an older release or are unreachable: {}",
             behind.join(", ")
         )
-    } else if answers.into_iter().any(|status| status.rise_by_hand) {
+    } else if statuses.into_iter().any(|status| status.rise_by_hand) {
         "all nodes run the new release. Run `kv upgrade finish` to complete the upgrade".to_owned()
     } else {
         "all nodes run the new release. The upgrade completes automatically within an hour, or immediately with `kv upgrade finish`"
             .to_owned()
     };
     Some(format!(
-        "the cluster's feature level (cluster version) is being upgraded from {level} to {known}. Status: {next}"
+        "the cluster's feature level (cluster version) is being upgraded from {level} to {supported}. Status: {next}"
     ))
 }
 
@@ -83,24 +83,24 @@ mod tests {
         }
     }
 
-    fn told(nodes: &[(&str, Option<wire::StatusResponse>)]) -> Option<String> {
+    fn describe(nodes: &[(&str, Option<wire::StatusResponse>)]) -> Option<String> {
         let nodes = nodes.iter();
-        progress(nodes.map(|(name, status)| (*name, status.as_ref())))
+        progress_line(nodes.map(|(name, status)| (*name, status.as_ref())))
     }
 
     #[test]
-    fn an_upgrade_names_the_nodes_it_waits_for_and_then_how_it_ends() {
+    fn progress_lists_pending_nodes_and_then_how_to_finish() {
         let (old, new) = (node(0, 0), node(0, 1));
-        let said = told(&[("a", Some(new.clone())), ("b", Some(old)), ("c", None)]);
-        assert!(said.is_some_and(|said| said.ends_with("unreachable: b, c")));
-        let said = told(&[("a", Some(new))]);
-        assert!(said.is_some_and(|said| said.contains("`kv upgrade finish`")));
+        let line = describe(&[("a", Some(new.clone())), ("b", Some(old)), ("c", None)]);
+        assert!(line.is_some_and(|line| line.ends_with("unreachable: b, c")));
+        let line = describe(&[("a", Some(new))]);
+        assert!(line.is_some_and(|line| line.contains("`kv upgrade finish`")));
     }
 
     #[test]
-    fn nothing_is_said_where_all_is_of_one_release() {
-        assert_eq!(told(&[("a", Some(node(1, 1))), ("b", None)]), None);
-        assert_eq!(told(&[("a", Some(node(0, 0)))]), None);
-        assert_eq!(told(&[("a", None)]), None);
+    fn no_progress_line_if_all_nodes_run_the_same_release() {
+        assert_eq!(describe(&[("a", Some(node(1, 1))), ("b", None)]), None);
+        assert_eq!(describe(&[("a", Some(node(0, 0)))]), None);
+        assert_eq!(describe(&[("a", None)]), None);
     }
 }

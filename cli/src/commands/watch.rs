@@ -10,20 +10,20 @@ use tokio::time::sleep;
 
 use super::reader;
 use super::signals::Signals;
-use crate::app::{App, bytes_of, key_of};
+use crate::app::{App, arg_bytes, parse_key};
 use crate::args::WatchArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;
-use crate::{human, json as shapes};
+use crate::{human, json};
 
 /// Delay between attempts to reconnect to an unavailable zone.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Prints changes until the `--limit` is reached, a termination signal arrives, or standard output
 /// is closed. In every case, finishes by printing the revision from which the watch can resume.
 pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     let mut signals = Signals::listen()?;
-    let query = query(&args)?;
+    let query = build_query(&args)?;
     let revision = query.from.clone();
     if revision.is_empty() && args.from.is_some() {
         app.out
@@ -31,25 +31,25 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     }
     let client = tokio::select! {
         client = app.client() => client?,
-        _enough = signals.next() => {
-            tell(app.out, &revision);
-            return Ok(Done::AsAsked);
+        _signal = signals.next() => {
+            print_resume_point(app.out, &revision);
+            return Ok(CommandStatus::Success);
         }
     };
-    let mut showing = Showing {
+    let mut printer = WatchPrinter {
         watch: client.watch(query),
-        left: args.limit.unwrap_or(u64::MAX),
+        remaining: args.limit.unwrap_or(u64::MAX),
         revision,
-        has_begun: false,
-        is_waiting: false,
+        has_started: false,
+        is_interrupted: false,
     };
-    let outcome = showing.follow(app.out, &mut signals).await;
-    tell(app.out, &showing.revision);
+    let outcome = printer.follow(app.out, &mut signals).await;
+    print_resume_point(app.out, &printer.revision);
     outcome
 }
 
 /// Prints the revision from which the watch can resume.
-fn tell(out: &mut Out, revision: &Revision) {
+fn print_resume_point(out: &mut Out, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
@@ -61,30 +61,30 @@ fn tell(out: &mut Out, revision: &Revision) {
     }
 }
 
-struct Showing {
+struct WatchPrinter {
     watch: Watch,
     /// Number of changes that may still be printed.
-    left: u64,
+    remaining: u64,
     /// The revision to resume from. It covers exactly the changes that have been printed.
     revision: Revision,
-    has_begun: bool,
+    has_started: bool,
     /// Whether the zone is unavailable and a note about the interruption has been printed.
-    is_waiting: bool,
+    is_interrupted: bool,
 }
 
-impl Showing {
+impl WatchPrinter {
     async fn follow(&mut self, out: &mut Out, signals: &mut Signals) -> Outcome {
-        while self.left > 0 {
+        while self.remaining > 0 {
             let batch = tokio::select! {
-                batch = next(&mut self.watch, self.is_waiting) => batch,
-                _enough = signals.next() => return Ok(Done::AsAsked),
-                () = reader::left() => return Ok(Done::AsAsked),
+                batch = next_batch(&mut self.watch, self.is_interrupted) => batch,
+                _signal = signals.next() => return Ok(CommandStatus::Success),
+                () = reader::closed() => return Ok(CommandStatus::Success),
             };
             match batch {
-                Ok(batch) => self.show(out, &batch)?,
+                Ok(batch) => self.print_batch(out, &batch)?,
                 // Keep retrying: a node may be restarting, or a link may be down temporarily.
                 Err(error) if error.kind() == ErrorKind::Unavailable => {
-                    if !std::mem::replace(&mut self.is_waiting, true) {
+                    if !std::mem::replace(&mut self.is_interrupted, true) {
                         out.hint(&format!(
                             "the watch is interrupted and will keep retrying: {}",
                             human::error(&error)
@@ -94,45 +94,45 @@ impl Showing {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     }
 
-    fn show(&mut self, out: &mut Out, batch: &WatchBatch) -> std::io::Result<()> {
-        self.is_waiting = false;
+    fn print_batch(&mut self, out: &mut Out, batch: &WatchBatch) -> std::io::Result<()> {
+        self.is_interrupted = false;
         let mut lines = String::new();
-        if !std::mem::replace(&mut self.has_begun, true) && out.json {
+        if !std::mem::replace(&mut self.has_started, true) && out.json {
             let revision = batch.revision.to_string();
             lines = format!("{}\n", json!({"watching": true, "revision": revision}));
         }
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX);
-        let (shown, rest) = batch.events.split_at(batch.events.len().min(most));
-        for event in shown {
-            lines.push_str(&line(event, out));
+        let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        let (printed, rest) = batch.events.split_at(batch.events.len().min(limit));
+        for event in printed {
+            lines.push_str(&format_event(event, out));
             lines.push('\n');
         }
         if !lines.is_empty() {
             out.bytes(lines.as_bytes())?;
         }
-        let last = shown.last().filter(|_| !rest.is_empty());
+        let last = printed.last().filter(|_| !rest.is_empty());
         let revision = last.map_or(&batch.revision, |last| &last.revision);
         self.revision.clone_from(revision);
-        self.left -= u64::try_from(shown.len()).unwrap_or(self.left);
+        self.remaining -= u64::try_from(printed.len()).unwrap_or(self.remaining);
         Ok(())
     }
 }
 
 /// Waits for the next batch of changes. After a failure, first waits for `RETRY_DELAY`.
-async fn next(watch: &mut Watch, after_failure: bool) -> Result<WatchBatch, Error> {
+async fn next_batch(watch: &mut Watch, after_failure: bool) -> Result<WatchBatch, Error> {
     if after_failure {
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
     watch.next_batch().await
 }
 
-fn query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
+fn build_query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
     let keys = match (&args.key, &args.prefix) {
-        (Some(key), _) => WatchKeys::Key(key_of(key, args.key_base64)?),
-        (None, Some(prefix)) => WatchKeys::Prefix(bytes_of(prefix)),
+        (Some(key), _) => WatchKeys::Key(parse_key(key, args.key_base64)?),
+        (None, Some(prefix)) => WatchKeys::Prefix(arg_bytes(prefix)),
         (None, None) => {
             return Err(Failure::usage(
                 "specify the keys to watch: kv watch KEY, or kv watch --prefix PREFIX",
@@ -145,9 +145,9 @@ fn query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
     })
 }
 
-fn line(event: &WatchEvent, out: &Out) -> String {
+fn format_event(event: &WatchEvent, out: &Out) -> String {
     if out.json {
-        shapes::event(event).to_string()
+        json::event(event).to_string()
     } else {
         human::event(event, !out.is_terminal)
     }

@@ -3,12 +3,12 @@
 use meridian_client::proto::admin::v1::Policy;
 
 /// Returns one warning for each guarantee that is weaker under `after` than under `before`.
-pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
-    let was = |mode| before.mode == mode && after.mode != mode;
-    let all = before.ack == "all" && after.ack == "majority";
+pub(super) fn weakened_guarantees(before: &Policy, after: &Policy) -> Vec<String> {
+    let leaves_mode = |mode| before.mode == mode && after.mode != mode;
+    let relaxes_ack = before.ack == "all" && after.ack == "majority";
     let degrades = before.on_zone_loss == "refuse" && after.on_zone_loss == "degrade";
     // An empty list means all zones.
-    let fewer = !after.zones.is_empty()
+    let has_fewer_zones = !after.zones.is_empty()
         && (before.zones.is_empty() || after.zones.len() < before.zones.len());
     let lines = [
         (!has_independent_writers(before) && has_independent_writers(after)).then(|| {
@@ -17,13 +17,13 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
              --mode snapshot --home ZONE"
                 .to_owned()
         }),
-        was("sync").then(|| {
+        leaves_mode("sync").then(|| {
             "writes are acknowledged before another zone has them, so the most recent writes are lost if their zone is lost".to_owned()
         }),
-        all.then(|| "writes are acknowledged before all zones have them".to_owned()),
+        relaxes_ack.then(|| "writes are acknowledged before all zones have them".to_owned()),
         degrades.then(|| "writes are acknowledged without waiting for a zone that is unreachable".to_owned()),
-        fewer.then(|| format!("the keyspace is stored only in these zones: {}", after.zones.join(", "))),
-        is_longer(before.max_lag_ms, after.max_lag_ms)
+        has_fewer_zones.then(|| format!("the keyspace is stored only in these zones: {}", after.zones.join(", "))),
+        is_relaxed(before.max_lag_ms, after.max_lag_ms)
             .then(|| "the --max-lag limit is raised or removed, so replication to other zones can fall further behind".to_owned()),
         (before.conflicts != "newest" && after.conflicts == "newest").then(|| {
             "reads return only the newest of several concurrent writes to a key (last-writer-wins). Use kv conflicts to list \
@@ -41,7 +41,7 @@ const HANDOVER_LEVEL: u32 = 11;
 
 /// Returns the warning for an alter that moves a keyspace to new groups, if the cluster's feature
 /// level is below `HANDOVER_LEVEL`.
-pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
+pub(super) fn handover_warning(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
         "this change discards the keyspace's record of held locks and committed transactions. As a result, a held lock can \
@@ -58,7 +58,7 @@ fn has_independent_writers(policy: &Policy) -> bool {
 }
 
 /// Returns whether a limit was raised or removed. A value of 0 means no limit.
-const fn is_longer(before: u64, after: u64) -> bool {
+const fn is_relaxed(before: u64, after: u64) -> bool {
     before > 0 && (after == 0 || after > before)
 }
 
@@ -75,38 +75,38 @@ mod tests {
     }
 
     #[test]
-    fn what_is_weaker_is_told() {
+    fn weakened_guarantees_get_warnings() {
         let (sync, async_) = (
             policy("sync", &["a", "b", "c"]),
             policy("async", &["a", "b"]),
         );
-        let told = promises(&sync, &async_);
-        assert_eq!(told.len(), 3, "{told:?}");
-        assert!(told[1].contains("before another zone has them"));
-        assert!(told[2].contains("a, b"));
+        let warnings = weakened_guarantees(&sync, &async_);
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+        assert!(warnings[1].contains("before another zone has them"));
+        assert!(warnings[2].contains("a, b"));
         let bounded = Policy {
             max_lag_ms: 500,
             ..async_.clone()
         };
-        assert_eq!(promises(&bounded, &async_).len(), 1);
+        assert_eq!(weakened_guarantees(&bounded, &async_).len(), 1);
     }
 
     #[test]
-    fn nothing_is_told_of_what_is_as_strong_or_stronger() {
+    fn equal_or_stronger_policy_gets_no_warnings() {
         let (sync, async_) = (policy("sync", &["a", "b"]), policy("async", &["a", "b"]));
-        assert!(promises(&async_, &sync).is_empty());
-        assert!(promises(&sync, &sync).is_empty());
+        assert!(weakened_guarantees(&async_, &sync).is_empty());
+        assert!(weakened_guarantees(&sync, &sync).is_empty());
     }
 
     #[test]
-    fn a_move_is_warned_about_only_below_the_handover_level() {
-        assert!(without_handover(Some(10)).is_some_and(|line| line.contains("kv upgrade finish")));
-        assert_eq!(without_handover(Some(11)), None);
-        assert_eq!(without_handover(None), None);
+    fn move_gets_a_warning_only_below_the_handover_level() {
+        assert!(handover_warning(Some(10)).is_some_and(|line| line.contains("kv upgrade finish")));
+        assert_eq!(handover_warning(Some(11)), None);
+        assert_eq!(handover_warning(None), None);
     }
 
     #[test]
-    fn locks_are_warned_about_exactly_when_they_stop_being_global() {
+    fn lock_warning_appears_exactly_when_locks_stop_being_global() {
         let global = [
             policy("sync", &["a", "b", "c"]),
             policy("snapshot", &["a", "b"]),
@@ -114,7 +114,7 @@ mod tests {
         ];
         let per_zone = policy("async", &["a", "b"]);
         let warns = |before, after| {
-            promises(before, after)
+            weakened_guarantees(before, after)
                 .iter()
                 .any(|line| line.contains("same lock"))
         };

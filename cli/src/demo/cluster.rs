@@ -10,61 +10,61 @@ use meridian_client::{Admin, Client, NodeAdmin};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::plan::{DELAYS_MS, Node, Plan, ZONES};
-use super::process::{Places, Process};
+use super::plan::{DELAYS_MS, Node, Topology, ZONES};
+use super::process::{NodePaths, Process};
 use super::serving;
 use crate::exit::Failure;
 
-pub(super) const READY_TIME_MAX: Duration = Duration::from_mins(1);
-const STOP_TIME_MAX: Duration = Duration::from_secs(12);
-pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const READY_TIMEOUT: Duration = Duration::from_mins(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The contents of the state file, which another `kv` process needs to attach to the cluster.
 #[derive(Debug, Serialize, Deserialize)]
-struct Record {
-    plan: Plan,
+struct SavedState {
+    plan: Topology,
     program: PathBuf,
     pids: BTreeMap<String, i32>,
 }
 
 /// A demo cluster. Dropping it kills its nodes and deletes its files, unless it has been detached.
 pub(crate) struct Cluster {
-    pub(crate) plan: Plan,
-    folder: PathBuf,
+    pub(crate) topology: Topology,
+    dir: PathBuf,
     program: PathBuf,
     processes: BTreeMap<String, Process>,
-    left_running: bool,
+    is_detached: bool,
 }
 
 impl Cluster {
     /// Creates `dir` and writes the cluster file to it. Does not start any node.
-    pub(super) fn create(folder: PathBuf, plan: Plan) -> Result<Self, Failure> {
+    pub(super) fn create(dir: PathBuf, topology: Topology) -> Result<Self, Failure> {
         let cluster = Self {
-            plan,
+            topology,
             program: node_program()?,
             processes: BTreeMap::new(),
-            left_running: false,
-            folder,
+            is_detached: false,
+            dir,
         };
-        std::fs::create_dir_all(&cluster.folder)?;
-        std::fs::write(cluster.cluster_file(), plan.cluster_file())?;
+        std::fs::create_dir_all(&cluster.dir)?;
+        std::fs::write(cluster.cluster_file(), topology.cluster_file())?;
         Ok(cluster)
     }
 
     /// Attaches to the cluster that `state_file` describes. The cluster keeps running when this
     /// process exits.
-    pub(crate) fn found_by(record: &Path) -> Option<Self> {
-        let text = std::fs::read(record).ok()?;
-        let kept: Record = serde_json::from_slice(&text).ok()?;
+    pub(crate) fn attach(state_file: &Path) -> Option<Self> {
+        let text = std::fs::read(state_file).ok()?;
+        let state: SavedState = serde_json::from_slice(&text).ok()?;
         let mut cluster = Self {
-            plan: kept.plan,
-            folder: record.parent()?.to_owned(),
-            program: kept.program,
+            topology: state.plan,
+            dir: state_file.parent()?.to_owned(),
+            program: state.program,
             processes: BTreeMap::new(),
-            left_running: true,
+            is_detached: true,
         };
-        for (name, pid) in kept.pids {
-            if let Some(process) = Process::find(pid, &cluster.places(&name).data) {
+        for (name, pid) in state.pids {
+            if let Some(process) = Process::find(pid, &cluster.node_paths(&name).data) {
                 cluster.processes.insert(name, process);
             }
         }
@@ -76,56 +76,56 @@ impl Cluster {
     }
 
     fn cluster_file(&self) -> PathBuf {
-        self.folder.join("cluster.toml")
+        self.dir.join("cluster.toml")
     }
 
     /// Returns the path of the state file in `dir`, which [`Cluster::attach`] reads.
-    pub(super) fn record(folder: &Path) -> PathBuf {
-        folder.join("demo.json")
+    pub(super) fn state_file(dir: &Path) -> PathBuf {
+        dir.join("demo.json")
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
-    fn places(&self, name: &str) -> Places {
-        Places {
+    fn node_paths(&self, name: &str) -> NodePaths {
+        NodePaths {
             program: self.program.clone(),
             cluster_file: self.cluster_file(),
-            data: self.folder.join(name),
-            output: self.folder.join(format!("{name}.out")),
-            log: self.folder.join(format!("{name}.log")),
+            data: self.dir.join(name),
+            output: self.dir.join(format!("{name}.out")),
+            log: self.dir.join(format!("{name}.log")),
         }
     }
 
-    fn keep_record(&self) -> Result<(), Failure> {
+    fn save_state(&self) -> Result<(), Failure> {
         let pids = self.processes.iter();
-        let record = Record {
-            plan: self.plan,
+        let state = SavedState {
+            plan: self.topology,
             program: self.program.clone(),
             pids: pids
                 .map(|(name, process)| (name.clone(), process.pid))
                 .collect(),
         };
-        let text = serde_json::to_vec(&record).map_err(std::io::Error::other)?;
-        Ok(std::fs::write(Self::record(&self.folder), text)?)
+        let text = serde_json::to_vec(&state).map_err(std::io::Error::other)?;
+        Ok(std::fs::write(Self::state_file(&self.dir), text)?)
     }
 
     /// Starts every node, waits until every zone serves reads, and sets the simulated latency
     /// between zones.
     pub(super) async fn start_all(&mut self) -> Result<(), Failure> {
-        let nodes = self.plan.nodes();
+        let nodes = self.topology.nodes();
         for node in &nodes {
-            let process = Process::start(node, &self.places(&node.name))?;
+            let process = Process::start(node, &self.node_paths(&node.name))?;
             self.processes.insert(node.name.clone(), process);
         }
-        self.keep_record()?;
+        self.save_state()?;
         for node in &nodes {
             self.wait_ready(node).await?;
         }
         let endpoints = |zone| {
-            let of_zone = nodes.iter().filter(move |node| node.zone == zone);
-            of_zone.map(Node::addr).collect()
+            let zone_nodes = nodes.iter().filter(move |node| node.zone == zone);
+            zone_nodes.map(Node::addr).collect()
         };
         for zone in ZONES {
             serving::wait_for_zone(zone, endpoints(zone)).await?;
@@ -134,16 +134,16 @@ impl Cluster {
     }
 
     async fn wait_ready(&mut self, node: &Node) -> Result<(), Failure> {
-        let places = self.places(&node.name);
+        let paths = self.node_paths(&node.name);
         match self.processes.get_mut(&node.name) {
-            Some(process) => process.ready(node, &places, READY_TIME_MAX).await,
+            Some(process) => process.wait_until_ready(node, &paths, READY_TIMEOUT).await,
             None => Err(Failure::other(format!("node {} is not running", node.name))),
         }
     }
 
     /// Returns a link to the web console of any node, or `None` if no node provides one. The demo
     /// works without it.
-    pub(super) async fn console(&self) -> Option<String> {
+    pub(super) async fn console_link(&self) -> Option<String> {
         let admin = self.admin().await.ok()?;
         let opened = admin
             .any_node(|node| async move { node.console_open(wire::ConsoleOpenRequest {}).await });
@@ -153,8 +153,8 @@ impl Cluster {
 
     async fn admin(&self) -> Result<Admin, Failure> {
         let client = Client::builder()
-            .endpoints(self.plan.endpoints())
-            .timeout(CALL_TIME_MAX)
+            .endpoints(self.topology.endpoints())
+            .timeout(CALL_TIMEOUT)
             .connect()
             .await?;
         Ok(client.admin())
@@ -169,22 +169,22 @@ impl Cluster {
                 delay_ms,
                 one_way: false,
             };
-            let told = admin
+            let responses = admin
                 .each_node(|node| {
                     let request = request.clone();
                     async move { node.fault_delay(request).await }
                 })
                 .await;
-            for (_, answer) in told {
-                answer?;
+            for (_, response) in responses {
+                response?;
             }
         }
         Ok(())
     }
 
     /// Returns the node called `name`, or all nodes of the zone called `name`.
-    fn named(&self, name: &str) -> Result<Vec<Node>, Failure> {
-        let mut nodes = self.plan.nodes();
+    fn nodes_named(&self, name: &str) -> Result<Vec<Node>, Failure> {
+        let mut nodes = self.topology.nodes();
         nodes.retain(|node| node.name == name || node.zone == name);
         if nodes.is_empty() {
             return Err(Failure::usage(format!(
@@ -198,7 +198,7 @@ impl Cluster {
     /// that were running.
     pub(crate) async fn kill(&mut self, name: &str) -> Result<Vec<String>, Failure> {
         let mut killed = Vec::new();
-        for node in self.named(name)? {
+        for node in self.nodes_named(name)? {
             if let Some(mut process) = self.processes.remove(&node.name)
                 && process.is_running()
             {
@@ -206,7 +206,7 @@ impl Cluster {
                 killed.push(node.name);
             }
         }
-        self.keep_record()?;
+        self.save_state()?;
         Ok(killed)
     }
 
@@ -214,7 +214,7 @@ impl Cluster {
     /// them from the other nodes. Returns the names of the started nodes.
     pub(crate) async fn start(&mut self, name: &str) -> Result<Vec<String>, Failure> {
         let mut started = Vec::new();
-        for node in self.named(name)? {
+        for node in self.nodes_named(name)? {
             let running = self
                 .processes
                 .get_mut(&node.name)
@@ -222,38 +222,38 @@ impl Cluster {
             if running {
                 continue;
             }
-            let process = Process::start(&node, &self.places(&node.name))?;
+            let process = Process::start(&node, &self.node_paths(&node.name))?;
             self.processes.insert(node.name.clone(), process);
-            self.keep_record()?;
+            self.save_state()?;
             self.wait_ready(&node).await?;
-            self.pass_on_faults(&node).await?;
+            self.copy_faults_to(&node).await?;
             started.push(node.name);
         }
         Ok(started)
     }
 
-    async fn pass_on_faults(&self, to: &Node) -> Result<(), Failure> {
-        let node = NodeAdmin::at(&to.addr(), CALL_TIME_MAX)?;
+    async fn copy_faults_to(&self, target: &Node) -> Result<(), Failure> {
+        let node = NodeAdmin::at(&target.addr(), CALL_TIMEOUT)?;
         for other in self
-            .plan
+            .topology
             .nodes()
             .into_iter()
-            .filter(|other| other.name != to.name)
+            .filter(|other| other.name != target.name)
         {
-            let other = NodeAdmin::at(&other.addr(), CALL_TIME_MAX)?;
-            let Ok(known) = other.fault_list(wire::FaultListRequest {}).await else {
+            let other = NodeAdmin::at(&other.addr(), CALL_TIMEOUT)?;
+            let Ok(active) = other.fault_list(wire::FaultListRequest {}).await else {
                 continue;
             };
-            for fault in known.faults {
-                impose(&node, fault).await?;
+            for fault in active.faults {
+                apply_fault(&node, fault).await?;
             }
         }
         Ok(())
     }
 
     /// Detaches the cluster, so that it keeps running when this process exits.
-    pub(super) fn leave_running(&mut self) {
-        self.left_running = true;
+    pub(super) fn detach(&mut self) {
+        self.is_detached = true;
     }
 
     /// Stops all nodes and deletes their files.
@@ -261,19 +261,19 @@ impl Cluster {
         for process in self.processes.values() {
             process.signal(Signal::TERM);
         }
-        let until = Instant::now() + STOP_TIME_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for process in self.processes.values_mut() {
-            let left = until.saturating_duration_since(Instant::now());
-            if !process.ended(left).await {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if !process.wait_for_exit(remaining).await {
                 process.kill().await;
             }
         }
-        self.left_running = false;
+        self.is_detached = false;
     }
 }
 
 /// Applies the faults of one direction of one link on one node.
-async fn impose(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure> {
+async fn apply_fault(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure> {
     let wire::Fault {
         from,
         to,
@@ -319,7 +319,7 @@ impl Drop for Cluster {
     /// Kills any nodes that were not stopped gracefully and deletes the directory, unless the
     /// cluster is detached.
     fn drop(&mut self) {
-        if self.left_running {
+        if self.is_detached {
             return;
         }
         for process in self.processes.values_mut() {
@@ -327,7 +327,7 @@ impl Drop for Cluster {
                 process.signal(Signal::KILL);
             }
         }
-        drop(std::fs::remove_dir_all(&self.folder));
+        drop(std::fs::remove_dir_all(&self.dir));
     }
 }
 
@@ -337,14 +337,14 @@ fn node_program() -> Result<PathBuf, Failure> {
     if let Some(program) = std::env::var_os("KV_NODE_BIN") {
         return Ok(PathBuf::from(program));
     }
-    let own = std::env::current_exe()?;
-    let beside = own.with_file_name("kv-node");
-    if beside.exists() {
-        Ok(beside)
+    let current_exe = std::env::current_exe()?;
+    let binary = current_exe.with_file_name("kv-node");
+    if binary.exists() {
+        Ok(binary)
     } else {
-        let place = beside.display();
+        let path = binary.display();
         Err(Failure::other(format!(
-            "cannot find the server binary {place}: build kv-node, or set KV_NODE_BIN to its path"
+            "cannot find the server binary {path}: build kv-node, or set KV_NODE_BIN to its path"
         )))
     }
 }

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::cluster::Cluster;
-use self::plan::{DELAYS_MS, Plan, ZONES};
+use self::plan::{DELAYS_MS, Topology, ZONES};
 use crate::args::DemoArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;
-use crate::settings::{RECORD_VARIABLE, Settings};
+use crate::settings::{DEMO_STATE_VARIABLE, Settings};
 use crate::shell;
 
 pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -> Outcome {
@@ -29,24 +29,24 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
     // Open the script before starting the nodes, so that a missing script is reported without
     // delay.
     let source = shell::Source::open(args.script.as_deref())?;
-    let folder = tempfile::Builder::new()
+    let dir = tempfile::Builder::new()
         .prefix("meridian-demo-")
         .tempdir()?;
-    let plan = subnet::free_plan(args.nodes)?;
-    let mut cluster = Cluster::create(folder.path().to_owned(), plan)?;
+    let topology = subnet::find_free_topology(args.nodes)?;
+    let mut cluster = Cluster::create(dir.path().to_owned(), topology)?;
     out.hint("starting three zones …");
-    let mut ends = Ends::new()?;
+    let mut signals = ShutdownSignals::new()?;
     tokio::select! {
         started = cluster.start_all() => started?,
-        () = ends.any() => return Err(Failure::other("interrupted")),
+        () = signals.wait_for_any() => return Err(Failure::other("interrupted")),
     }
-    let file = write_environment(cluster.folder(), plan)?;
-    describe(out, plan, cluster.console().await, &file);
-    settings.endpoints = plan.endpoints();
+    let file = write_environment(cluster.dir(), topology)?;
+    print_intro(out, topology, cluster.console_link().await, &file);
+    settings.endpoints = topology.endpoints();
     let mut shell = shell::Shell::new(settings, Some(cluster));
     let outcome = tokio::select! {
         outcome = shell.run(source, out) => outcome,
-        () = ends.termination() => Err(Failure::other("terminated")),
+        () = signals.wait_for_termination() => Err(Failure::other("terminated")),
     };
     if let Some(cluster) = shell.into_cluster() {
         cluster.stop().await;
@@ -55,13 +55,13 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
 }
 
 /// Listeners for the signals that request a shutdown: SIGINT, SIGTERM and SIGHUP.
-struct Ends {
+struct ShutdownSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
 }
 
-impl Ends {
+impl ShutdownSignals {
     fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -70,7 +70,7 @@ impl Ends {
         })
     }
 
-    async fn any(&mut self) {
+    async fn wait_for_any(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -80,7 +80,7 @@ impl Ends {
 
     /// Waits for SIGTERM or SIGHUP. SIGINT is excluded, because in the shell it only cancels the
     /// current line.
-    async fn termination(&mut self) {
+    async fn wait_for_termination(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.hang_up.recv() => {}
@@ -88,15 +88,15 @@ impl Ends {
     }
 }
 
-fn name_redis(out: &mut Out, plan: Plan) {
-    if let Some(node) = plan.nodes().first() {
+fn print_redis_endpoint(out: &mut Out, topology: Topology) {
+    if let Some(node) = topology.nodes().first() {
         out.hint(&format!("Redis endpoint: redis://{}", node.redis_addr()));
     }
 }
 
-fn describe(out: &mut Out, plan: Plan, console: Option<String>, environment: &Path) {
+fn print_intro(out: &mut Out, topology: Topology, console: Option<String>, environment: &Path) {
     out.hint("");
-    for node in plan.nodes() {
+    for node in topology.nodes() {
         out.hint(&format!(
             "  {:10} {:4} {}",
             node.zone,
@@ -115,7 +115,7 @@ fn describe(out: &mut Out, plan: Plan, console: Option<String>, environment: &Pa
     if let Some(link) = console {
         out.hint(&format!("\nweb console: {link}"));
     }
-    name_redis(out, plan);
+    print_redis_endpoint(out, topology);
     out.hint(&format!(
         "\nto connect from another terminal: source {}\n",
         environment.display()
@@ -131,9 +131,9 @@ fn describe(out: &mut Out, plan: Plan, console: Option<String>, environment: &Pa
 }
 
 /// Returns the directory in which a detached demo stores its files.
-fn detached_folder() -> Result<PathBuf, Failure> {
+fn detached_dir() -> Result<PathBuf, Failure> {
     let state = match std::env::var_os("XDG_STATE_HOME") {
-        Some(folder) if !folder.is_empty() => PathBuf::from(folder),
+        Some(dir) if !dir.is_empty() => PathBuf::from(dir),
         _ => match std::env::var_os("HOME") {
             Some(home) => PathBuf::from(home).join(".local/state"),
             None => {
@@ -147,58 +147,59 @@ fn detached_folder() -> Result<PathBuf, Failure> {
 }
 
 async fn detach(nodes: u8, out: &mut Out) -> Outcome {
-    let folder = detached_folder()?;
-    if let Some(mut earlier) = Cluster::found_by(&Cluster::record(&folder)) {
-        if earlier.any_running() {
+    let dir = detached_dir()?;
+    if let Some(mut previous) = Cluster::attach(&Cluster::state_file(&dir)) {
+        if previous.any_running() {
             return Err(Failure::other(
                 "a demo cluster is already running. Stop it with: kv demo --stop",
             ));
         }
-        earlier.stop().await;
+        previous.stop().await;
     }
-    let plan = subnet::free_plan(nodes)?;
-    let mut cluster = Cluster::create(folder, plan)?;
-    let mut ends = Ends::new()?;
+    let topology = subnet::find_free_topology(nodes)?;
+    let mut cluster = Cluster::create(dir, topology)?;
+    let mut signals = ShutdownSignals::new()?;
     tokio::select! {
         started = cluster.start_all() => started?,
-        () = ends.any() => return Err(Failure::other("interrupted")),
+        () = signals.wait_for_any() => return Err(Failure::other("interrupted")),
     }
-    let file = write_environment(cluster.folder(), plan)?;
-    cluster.leave_running();
-    if let Some(link) = cluster.console().await {
+    let file = write_environment(cluster.dir(), topology)?;
+    cluster.detach();
+    if let Some(link) = cluster.console_link().await {
         out.hint(&format!("console: {link}"));
     }
-    name_redis(out, plan);
+    print_redis_endpoint(out, topology);
     out.hint("the demo cluster is running. To connect, run `source` on the file below. To stop the cluster, run: kv demo --stop");
     out.line(&file.display().to_string())?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-fn write_environment(folder: &Path, plan: Plan) -> Result<PathBuf, Failure> {
-    let file = folder.join("env");
-    let record = Cluster::record(folder);
-    let record = record.to_string_lossy();
-    let quoted = shlex::try_quote(&record).map_err(|error| Failure::other(error.to_string()))?;
+fn write_environment(dir: &Path, topology: Topology) -> Result<PathBuf, Failure> {
+    let file = dir.join("env");
+    let state_file = Cluster::state_file(dir);
+    let state_file = state_file.to_string_lossy();
+    let quoted =
+        shlex::try_quote(&state_file).map_err(|error| Failure::other(error.to_string()))?;
     // Pin the terminal to one zone, because locks and read-your-writes consistency hold within a
     // zone.
-    let (endpoints, [zone, ..]) = (plan.endpoints().join(","), ZONES);
+    let (endpoints, [zone, ..]) = (topology.endpoints().join(","), ZONES);
     let text = format!(
-        "export KV_ENDPOINTS={endpoints}\nexport KV_ZONE={zone}\nexport {RECORD_VARIABLE}={quoted}\n"
+        "export KV_ENDPOINTS={endpoints}\nexport KV_ZONE={zone}\nexport {DEMO_STATE_VARIABLE}={quoted}\n"
     );
     std::fs::write(&file, text)?;
     Ok(file)
 }
 
 async fn stop(out: &mut Out) -> Outcome {
-    let record = Cluster::record(&detached_folder()?);
-    match Cluster::found_by(&record) {
+    let state_file = Cluster::state_file(&detached_dir()?);
+    match Cluster::attach(&state_file) {
         Some(cluster) => {
             cluster.stop().await;
             out.hint("the demo cluster was stopped");
         }
         None => out.hint("no demo cluster is running"),
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 #[cfg(test)]
@@ -206,13 +207,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_to_source_names_every_node_a_zone_and_the_record() {
-        let folder = tempfile::tempdir().unwrap();
-        let plan = Plan {
+    fn environment_file_sets_all_endpoints_a_zone_and_the_state_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let topology = Topology {
             subnet: 4,
             nodes_per_zone: 1,
         };
-        let file = write_environment(folder.path(), plan).unwrap();
+        let file = write_environment(dir.path(), topology).unwrap();
         let text = std::fs::read_to_string(file).unwrap();
         let endpoints = "KV_ENDPOINTS=127.77.4.11:7400,127.77.4.21:7400,127.77.4.31:7400\n";
         assert!(text.contains(endpoints), "{text}");

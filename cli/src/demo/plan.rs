@@ -46,12 +46,12 @@ impl Node {
 
 /// The topology of a demo cluster whose nodes listen on 127.77.`subnet`.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct Topology {
     pub(crate) subnet: u8,
     pub(crate) nodes_per_zone: u8,
 }
 
-impl Plan {
+impl Topology {
     /// Returns the nodes n1, n2, …, numbered zone by zone.
     pub(crate) fn nodes(self) -> Vec<Node> {
         let mut nodes = Vec::new();
@@ -83,8 +83,9 @@ impl Plan {
                  peer_addr = \"{peer_addr}\"\nmetrics_addr = \"{metrics_addr}\"\n"
             )
         });
-        let head = std::iter::once("cluster = \"demo\"\n".to_owned());
-        head.chain(zones)
+        let header = std::iter::once("cluster = \"demo\"\n".to_owned());
+        header
+            .chain(zones)
             .chain(nodes)
             .collect::<Vec<_>>()
             .join("\n")
@@ -106,7 +107,7 @@ mod tests {
 
     #[test]
     fn names_ids_and_addresses_are_unique() {
-        let nodes = Plan {
+        let nodes = Topology {
             subnet: 9,
             nodes_per_zone: 3,
         }
@@ -122,12 +123,12 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_file_is_valid_toml_and_lists_every_node() {
-        let plan = Plan {
+    fn cluster_file_is_valid_toml_and_lists_every_node() {
+        let topology = Topology {
             subnet: 1,
             nodes_per_zone: 2,
         };
-        let file: toml::Table = plan.cluster_file().parse().unwrap();
+        let file: toml::Table = topology.cluster_file().parse().unwrap();
         assert_eq!(file["cluster"].as_str(), Some("demo"));
         assert_eq!(file["zone"].as_array().unwrap().len(), 3);
         let nodes = file["node"].as_array().unwrap();
@@ -137,12 +138,12 @@ mod tests {
     }
 
     #[test]
-    fn the_first_endpoints_are_in_different_zones() {
-        let plan = Plan {
+    fn first_endpoints_are_in_different_zones() {
+        let topology = Topology {
             subnet: 1,
             nodes_per_zone: 2,
         };
-        let endpoints = plan.endpoints();
+        let endpoints = topology.endpoints();
         assert_eq!(
             endpoints[..3],
             ["127.77.1.11:7400", "127.77.1.21:7400", "127.77.1.31:7400"]

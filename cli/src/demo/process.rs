@@ -15,11 +15,11 @@ use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of log lines to print when a node fails to start.
-const LOG_LINES_SHOWN: usize = 8;
+const LOG_TAIL_LINES: usize = 8;
 
 /// The paths that a node uses: its binary, cluster file, data directory, standard output and log.
 #[derive(Clone, Debug)]
-pub(super) struct Places {
+pub(super) struct NodePaths {
     pub(super) program: PathBuf,
     pub(super) cluster_file: PathBuf,
     pub(super) data: PathBuf,
@@ -37,19 +37,16 @@ pub(super) struct Process {
 impl Process {
     /// Starts a node in its own process group, so that it does not receive Ctrl-C from the
     /// terminal.
-    pub(super) fn start(node: &Node, places: &Places) -> Result<Self, Failure> {
-        let failed = |error: io::Error| {
-            Failure::other(format!(
-                "cannot start {}: {error}",
-                places.program.display()
-            ))
+    pub(super) fn start(node: &Node, paths: &NodePaths) -> Result<Self, Failure> {
+        let start_failure = |error: io::Error| {
+            Failure::other(format!("cannot start {}: {error}", paths.program.display()))
         };
-        std::fs::create_dir_all(&places.data).map_err(failed)?;
+        std::fs::create_dir_all(&paths.data).map_err(start_failure)?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)
-            .open(&places.log);
-        let mut command = Command::new(&places.program);
+            .open(&paths.log);
+        let mut command = Command::new(&paths.program);
         // Inherited `KV_NODE_*` variables were meant for another node, so remove them.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("KV_NODE_") {
@@ -58,18 +55,18 @@ impl Process {
         }
         let child = command
             .arg("--cluster")
-            .arg(&places.cluster_file)
+            .arg(&paths.cluster_file)
             .args(["--node", &node.name])
             .arg("--data")
-            .arg(&places.data)
+            .arg(&paths.data)
             .args(["--redis-addr", &node.redis_addr()])
             .args(["--allow-fault-injection", "--core-threads", "1"])
             .stdin(Stdio::null())
-            .stdout(File::create(&places.output).map_err(failed)?)
-            .stderr(log.map_err(failed)?)
+            .stdout(File::create(&paths.output).map_err(start_failure)?)
+            .stderr(log.map_err(start_failure)?)
             .process_group(0)
             .spawn()
-            .map_err(failed)?;
+            .map_err(start_failure)?;
         let pid = i32::try_from(child.id()).map_err(|error| Failure::other(error.to_string()))?;
         Ok(Self {
             pid,
@@ -103,14 +100,14 @@ impl Process {
     /// Kills the process with SIGKILL and waits for it to exit.
     pub(super) async fn kill(&mut self) {
         self.signal(Signal::KILL);
-        self.ended(Duration::from_secs(10)).await;
+        self.wait_for_exit(Duration::from_secs(10)).await;
     }
 
     /// Waits for the process to exit. Returns `false` if it is still running after `timeout`.
-    pub(super) async fn ended(&mut self, within: Duration) -> bool {
-        let until = Instant::now() + within;
+    pub(super) async fn wait_for_exit(&mut self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         while self.is_running() {
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return false;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -120,29 +117,29 @@ impl Process {
 
     /// Waits until the node prints its `READY` line. Fails if the node exits first or `timeout`
     /// elapses.
-    pub(super) async fn ready(
+    pub(super) async fn wait_until_ready(
         &mut self,
         node: &Node,
-        places: &Places,
-        within: Duration,
+        paths: &NodePaths,
+        timeout: Duration,
     ) -> Result<(), Failure> {
-        let until = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         loop {
-            let said = std::fs::read_to_string(&places.output).unwrap_or_default();
-            if said.lines().any(|line| line.starts_with("READY ")) {
+            let output = std::fs::read_to_string(&paths.output).unwrap_or_default();
+            if output.lines().any(|line| line.starts_with("READY ")) {
                 return Ok(());
             }
-            let why = if !self.is_running() {
+            let reason = if !self.is_running() {
                 "the process exited"
-            } else if Instant::now() >= until {
+            } else if Instant::now() >= deadline {
                 "timed out waiting for the process to become ready"
             } else {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
-            let log = last_lines(&places.log);
+            let log = last_lines(&paths.log);
             return Err(Failure::other(format!(
-                "node {} did not start: {why}\n{log}",
+                "node {} did not start: {reason}\n{log}",
                 node.name
             )));
         }
@@ -164,7 +161,7 @@ fn is_alive(pid: i32) -> bool {
 fn last_lines(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();
-    let skipped = lines.len().saturating_sub(LOG_LINES_SHOWN);
+    let skipped = lines.len().saturating_sub(LOG_TAIL_LINES);
     lines
         .into_iter()
         .skip(skipped)
@@ -177,32 +174,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_works_on_something_else_is_not_taken_for_the_node() {
-        let own = i32::try_from(std::process::id()).unwrap();
-        assert!(Process::find(own, Path::new("/nowhere/at/all")).is_none());
-        assert!(is_alive(own));
+    fn unrelated_process_is_not_mistaken_for_the_node() {
+        let own_pid = i32::try_from(std::process::id()).unwrap();
+        assert!(Process::find(own_pid, Path::new("/nowhere/at/all")).is_none());
+        assert!(is_alive(own_pid));
     }
 
     #[tokio::test]
-    async fn a_node_that_ends_at_once_is_reported_with_its_log() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
-        let places = Places {
+    async fn node_that_exits_immediately_is_reported_with_its_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let path_of = |name: &str| dir.path().join(name);
+        let paths = NodePaths {
             program: PathBuf::from("/bin/false"),
-            cluster_file: at("cluster.toml"),
-            data: at("data"),
-            output: at("output"),
-            log: at("log"),
+            cluster_file: path_of("cluster.toml"),
+            data: path_of("data"),
+            output: path_of("output"),
+            log: path_of("log"),
         };
-        std::fs::write(&places.log, "why it failed\n").unwrap();
-        let plan = super::super::plan::Plan {
+        std::fs::write(&paths.log, "why it failed\n").unwrap();
+        let topology = super::super::plan::Topology {
             subnet: 1,
             nodes_per_zone: 1,
         };
-        let node = &plan.nodes()[0];
-        let mut process = Process::start(node, &places).unwrap();
+        let node = &topology.nodes()[0];
+        let mut process = Process::start(node, &paths).unwrap();
         let failure = process
-            .ready(node, &places, Duration::from_secs(20))
+            .wait_until_ready(node, &paths, Duration::from_secs(20))
             .await
             .unwrap_err();
         let text = crate::human::failure(&failure).unwrap();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use meridian_client::{Client, Error, ReadOptions};
 
-use super::cluster::{CALL_TIME_MAX, READY_TIME_MAX};
+use super::cluster::{CALL_TIMEOUT, READY_TIMEOUT};
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -14,9 +14,9 @@ const PROBE_KEYS: u32 = 100;
 
 /// Waits until every shard in `zone` responds to a read that requires a leader.
 pub(super) async fn wait_for_zone(zone: &str, endpoints: Vec<String>) -> Result<(), Failure> {
-    let until = Instant::now() + READY_TIME_MAX;
+    let deadline = Instant::now() + READY_TIMEOUT;
     while let Err(error) = probe(zone, endpoints.clone()).await {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let message = format!("timed out waiting for demo zone {zone} to serve reads: {error}");
             return Err(Failure::other(message));
         }
@@ -30,12 +30,14 @@ async fn probe(zone: &str, endpoints: Vec<String>) -> Result<(), Error> {
         .endpoints(endpoints)
         .zone(zone)
         .stay_in_zone()
-        .timeout(CALL_TIME_MAX)
+        .timeout(CALL_TIMEOUT)
         .connect()
         .await?;
     let keys = (0..PROBE_KEYS)
         .map(|n| format!("probe-{n}").into())
         .collect();
-    let answers = client.batch_get(keys, &ReadOptions::default()).await;
-    answers.into_iter().try_for_each(|answer| answer.map(drop))
+    let responses = client.batch_get(keys, &ReadOptions::default()).await;
+    responses
+        .into_iter()
+        .try_for_each(|response| response.map(drop))
 }

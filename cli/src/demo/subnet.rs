@@ -3,17 +3,17 @@
 
 use std::net::TcpListener;
 
-use super::plan::Plan;
+use super::plan::Topology;
 use crate::exit::Failure;
 
 /// Returns a topology whose addresses are all free.
-pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
+pub(super) fn find_free_topology(nodes_per_zone: u8) -> Result<Topology, Failure> {
     let first: u8 = rand::random();
-    let plans = (0..=u8::MAX).map(|step| Plan {
+    let topologies = (0..=u8::MAX).map(|step| Topology {
         subnet: first.wrapping_add(step),
         nodes_per_zone,
     });
-    let mut free = plans.filter(|plan| is_free(*plan));
+    let mut free = topologies.filter(|topology| is_free(*topology));
     free.next().ok_or_else(|| {
         Failure::other(
             "cannot start the demo cluster: its ports are in use or unavailable on every loopback \
@@ -24,11 +24,11 @@ pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
 
 /// Returns whether all addresses of the topology can be bound. They are bound at the same time, so
 /// that no address is counted twice.
-fn is_free(plan: Plan) -> bool {
-    let mut held = Vec::new();
-    for addr in plan.nodes().iter().flat_map(super::plan::Node::addrs) {
+fn is_free(topology: Topology) -> bool {
+    let mut listeners = Vec::new();
+    for addr in topology.nodes().iter().flat_map(super::plan::Node::addrs) {
         match TcpListener::bind(addr) {
-            Ok(listener) => held.push(listener),
+            Ok(listener) => listeners.push(listener),
             Err(_taken) => return false,
         }
     }
@@ -40,10 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subnet_with_one_address_taken_is_not_free() {
-        let plan = free_plan(1).unwrap();
-        let taken = plan.nodes()[1].addr();
+    fn subnet_with_one_address_in_use_is_not_free() {
+        let topology = find_free_topology(1).unwrap();
+        let taken = topology.nodes()[1].addr();
         let _listener = TcpListener::bind(taken).unwrap();
-        assert!(!is_free(plan));
+        assert!(!is_free(topology));
     }
 }

@@ -20,21 +20,21 @@ use rustix::process::Signal;
 
 use self::parse::{Line, parse};
 pub(crate) use self::source::Source;
-use crate::app::{App, Clients};
-use crate::args::{Cli, ClusterCommand, Command, ShellArgs, list};
+use crate::app::{App, ClientCache};
+use crate::args::{Cli, ClusterCommand, Command, ShellArgs, command_list};
 use crate::commands;
 use crate::commands::signals::Signals;
 use crate::demo::cluster::Cluster;
-use crate::exit::{Done, Failure, Outcome};
-use crate::out::{Kept, Out};
-use crate::settings::{RECORD_VARIABLE, Settings};
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::out::{CapturedOutput, Out};
+use crate::settings::{DEMO_STATE_VARIABLE, Settings};
 
 /// Maximum time that `use ZONE` spends checking whether the zone exists.
 const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Help for the shell's built-in commands. It is printed after the `kv` commands, so that it stays
 /// visible at the bottom of the terminal.
-const VERBS: &str = "\
+const BUILTINS_HELP: &str = "\
 Shell commands:
   use ZONE                  send all later commands to ZONE
   block A B, heal           block or restore links between zones (short for fault block and fault heal)
@@ -48,8 +48,8 @@ Run COMMAND --help for details on a command.";
 
 pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> Outcome {
     let source = Source::open(args.script.as_deref())?;
-    let record = std::env::var_os(RECORD_VARIABLE);
-    let cluster = record.and_then(|path| Cluster::found_by(path.as_ref()));
+    let state_file = std::env::var_os(DEMO_STATE_VARIABLE);
+    let cluster = state_file.and_then(|path| Cluster::attach(path.as_ref()));
     let mut shell = Shell::new(settings.clone(), cluster);
     shell.stops_on_error = args.stop_on_error;
     shell.run(source, out).await
@@ -57,28 +57,28 @@ pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> 
 
 /// The action that the shell takes after running a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum After {
-    GoOn,
-    Leave,
+enum NextStep {
+    Continue,
+    Exit,
     /// The user cancelled the line with Ctrl-C, which also discards the lines that were pasted
     /// after it.
     Interrupted,
     /// A signal terminated the line, and the shell must exit.
-    EndedBy(Signal),
+    Signalled(Signal),
 }
 
 /// The state that the shell keeps from one line to the next.
 pub(crate) struct Shell {
     settings: Settings,
-    clients: Clients,
+    clients: ClientCache,
     cluster: Option<Cluster>,
-    last: Kept,
+    last_output: CapturedOutput,
     signals: Option<Signals>,
     /// Whether a user types the lines at a terminal. If so, Ctrl-C cancels one line instead of
     /// exiting the shell.
-    is_typed: bool,
+    is_interactive: bool,
     /// Whether the lines come from standard input, in which case commands must not read it.
-    input_is_taken: bool,
+    reads_stdin: bool,
     stops_on_error: bool,
 }
 
@@ -86,12 +86,12 @@ impl Shell {
     pub(crate) fn new(settings: Settings, cluster: Option<Cluster>) -> Self {
         Self {
             settings,
-            clients: Clients::default(),
+            clients: ClientCache::default(),
             cluster,
-            last: Kept::default(),
+            last_output: CapturedOutput::default(),
             signals: None,
-            is_typed: false,
-            input_is_taken: false,
+            is_interactive: false,
+            reads_stdin: false,
             stops_on_error: false,
         }
     }
@@ -102,51 +102,51 @@ impl Shell {
 
     pub(crate) async fn run(&mut self, mut source: Source, out: &mut Out) -> Outcome {
         let mut first_failure = None;
-        let mut number = 0_u64;
-        self.is_typed = source.is_terminal();
-        self.input_is_taken = source.is_input();
+        let mut line_number = 0_u64;
+        self.is_interactive = source.is_terminal();
+        self.reads_stdin = source.is_stdin();
         self.signals = Some(Signals::listen()?);
-        let stops = self.stops_on_error || source.is_script();
+        let stop_on_error = self.stops_on_error || source.is_script();
         loop {
             let prompt = self.prompt();
             let next = tokio::select! {
                 biased;
-                signal = ended(&mut self.signals, self.is_typed) => return Err(stopped(signal)),
+                signal = wait_for_signal(&mut self.signals, self.is_interactive) => return Err(signal_failure(signal)),
                 line = source.next(&prompt) => line?,
             };
             let Some(line) = next else {
                 break;
             };
-            number += 1;
-            if source.is_script() && !matches!(parse(&line), Ok(Line::Nothing)) {
+            line_number += 1;
+            if source.is_script() && !matches!(parse(&line), Ok(Line::Blank)) {
                 out.hint(&format!("> {}", line.trim()));
             }
-            let done = self.line(&line, out.json).await;
-            let done = match done {
-                Ok(After::Interrupted) => {
-                    source.drop_pasted();
-                    Err(stopped(Signal::INT))
+            let result = self.run_line(&line, out.json).await;
+            let result = match result {
+                Ok(NextStep::Interrupted) => {
+                    source.discard_pasted();
+                    Err(signal_failure(Signal::INT))
                 }
-                done => done,
+                result => result,
             };
-            match done {
-                Ok(After::GoOn | After::Interrupted) => {}
-                Ok(After::Leave) => break,
-                Ok(After::EndedBy(signal)) => return Err(stopped(signal)),
-                Err(failure) if failure.is_unread() => {}
+            match result {
+                Ok(NextStep::Continue | NextStep::Interrupted) => {}
+                Ok(NextStep::Exit) => break,
+                Ok(NextStep::Signalled(signal)) => return Err(signal_failure(signal)),
+                Err(failure) if failure.is_broken_pipe() => {}
                 Err(failure) => {
-                    Out::keeping(out.json, self.last.clone()).failure(&failure);
-                    if stops {
-                        out.note(&failed(out.json, number, line.trim()));
-                        return Err(Failure::Said(failure.code().max(1)));
+                    Out::capturing(out.json, self.last_output.clone()).failure(&failure);
+                    if stop_on_error {
+                        out.note(&failed_line_message(out.json, line_number, line.trim()));
+                        return Err(Failure::Reported(failure.code().max(1)));
                     }
                     first_failure.get_or_insert(failure.code().max(1));
                 }
             }
         }
         match first_failure {
-            Some(code) if !self.is_typed => Err(Failure::Said(code)),
-            Some(_) | None => Ok(Done::AsAsked),
+            Some(code) if !self.is_interactive => Err(Failure::Reported(code)),
+            Some(_) | None => Ok(CommandStatus::Success),
         }
     }
 
@@ -157,44 +157,53 @@ impl Shell {
         }
     }
 
-    async fn line(&mut self, line: &str, json: bool) -> Result<After, Failure> {
+    async fn run_line(&mut self, line: &str, json: bool) -> Result<NextStep, Failure> {
         match parse(line).map_err(Failure::Usage)? {
-            Line::Nothing => Ok(After::GoOn),
-            Line::Exit => Ok(After::Leave),
-            Line::Help => self.say(json, &format!("{}\n{VERBS}", list::<ClusterCommand>())),
-            Line::Use(zone) => self.go_on_in(zone).await,
+            Line::Blank => Ok(NextStep::Continue),
+            Line::Exit => Ok(NextStep::Exit),
+            Line::Help => self.print(
+                json,
+                &format!("{}\n{BUILTINS_HELP}", command_list::<ClusterCommand>()),
+            ),
+            Line::Use(zone) => self.use_zone(zone).await,
             Line::Expect(text) => self.expect(&text),
             Line::Kill(name) => {
-                let killed = self.demo()?.kill(&name).await?;
-                self.say(json, &told("killed", &killed, "the node is not running"))
+                let killed = self.demo_cluster()?.kill(&name).await?;
+                self.print(
+                    json,
+                    &nodes_message("killed", &killed, "the node is not running"),
+                )
             }
             Line::Start(name) => {
-                let started = self.demo()?.start(&name).await?;
-                self.say(json, &told("started", &started, "the node is already up"))
+                let started = self.demo_cluster()?.start(&name).await?;
+                self.print(
+                    json,
+                    &nodes_message("started", &started, "the node is already up"),
+                )
             }
-            Line::Command(words) => self.command(words, json).await,
+            Line::Command(words) => self.run_command(words, json).await,
         }
     }
 
     /// Switches to `zone` for later commands. Fails if the cluster reports that the zone does not
     /// exist.
-    async fn go_on_in(&mut self, zone: Option<String>) -> Result<After, Failure> {
+    async fn use_zone(&mut self, zone: Option<String>) -> Result<NextStep, Failure> {
         if let Some(zone) = &zone {
-            let zones = tokio::time::timeout(ZONES_TIMEOUT, Box::pin(self.zones())).await;
+            let zones = tokio::time::timeout(ZONES_TIMEOUT, Box::pin(self.fetch_zones())).await;
             // If the cluster does not respond, the list is empty and any zone is accepted.
-            refuse_unknown(zone, &zones.unwrap_or_default())?;
+            check_zone_exists(zone, &zones.unwrap_or_default())?;
         }
         self.settings.zone = zone;
-        Ok(After::GoOn)
+        Ok(NextStep::Continue)
     }
 
     /// Returns the names of the cluster's zones, or an empty list if they cannot be fetched.
-    async fn zones(&mut self) -> Vec<String> {
-        let anywhere = Settings {
+    async fn fetch_zones(&mut self) -> Vec<String> {
+        let any_zone = Settings {
             zone: None,
             ..self.settings.clone()
         };
-        let Ok(client) = self.clients.client(&anywhere).await else {
+        let Ok(client) = self.clients.client(&any_zone).await else {
             return Vec::new();
         };
         let admin = client.admin();
@@ -205,13 +214,13 @@ impl Shell {
         zones.map(|zone| zone.name).collect()
     }
 
-    fn say(&self, json: bool, text: &str) -> Result<After, Failure> {
-        self.last.clear();
-        Out::keeping(json, self.last.clone()).line(text)?;
-        Ok(After::GoOn)
+    fn print(&self, json: bool, text: &str) -> Result<NextStep, Failure> {
+        self.last_output.clear();
+        Out::capturing(json, self.last_output.clone()).line(text)?;
+        Ok(NextStep::Continue)
     }
 
-    fn demo(&mut self) -> Result<&mut Cluster, Failure> {
+    fn demo_cluster(&mut self) -> Result<&mut Cluster, Failure> {
         let missing = || {
             Failure::usage(
                 "the `kill` and `start` commands need a demo cluster. Start one with: kv demo",
@@ -220,57 +229,58 @@ impl Shell {
         self.cluster.as_mut().ok_or_else(missing)
     }
 
-    fn expect(&self, text: &str) -> Result<After, Failure> {
-        let found = self.last.text();
-        if found.contains(text) {
-            return Ok(After::GoOn);
+    fn expect(&self, text: &str) -> Result<NextStep, Failure> {
+        let output = self.last_output.text();
+        if output.contains(text) {
+            return Ok(NextStep::Continue);
         }
         Err(Failure::other(format!(
             "expected {text:?} in the output of the previous command"
         )))
     }
 
-    async fn command(&mut self, words: Vec<String>, json: bool) -> Result<After, Failure> {
-        self.last.clear();
+    async fn run_command(&mut self, words: Vec<String>, json: bool) -> Result<NextStep, Failure> {
+        self.last_output.clear();
         let cli = match Cli::try_parse_from(std::iter::once("kv".to_owned()).chain(words.clone())) {
             Ok(cli) => cli,
-            Err(error) => return self.explain(&error, json),
+            Err(error) => return self.handle_clap_error(&error, json),
         };
         let Command::OnCluster(command) = cli.command else {
             return Err(Failure::usage(
                 "this command is not available inside kv shell: run it from your system shell",
             ));
         };
-        if self.input_is_taken && command.reads_input() {
+        if self.reads_stdin && command.reads_stdin() {
             return Err(Failure::usage(
                 "this command cannot read standard input, because kv shell is reading its commands from it. Pass the data in a file, \
                  or use kv shell --script FILE",
             ));
         }
         let settings = self.settings.overridden_by(&cli.global)?;
-        let mut out = Out::keeping(json || cli.global.json, self.last.clone());
+        let mut out = Out::capturing(json || cli.global.json, self.last_output.clone());
         let mut app = App::new(settings, &mut self.clients, &mut out);
-        app.is_scripted = !self.is_typed;
-        (app.is_in_shell, app.line) = (true, words);
-        let (heeds_signals, heeds_interrupts) = (command.heeds_signals(), command.is_transfer());
+        app.is_scripted = !self.is_interactive;
+        (app.is_in_shell, app.command_line) = (true, words);
+        let (handles_signals, handles_interrupts) =
+            (command.handles_signals(), command.is_transfer());
         let running = Box::pin(commands::run(&mut app, *command));
-        if heeds_signals {
-            return running.await.map(|_done| After::GoOn);
+        if handles_signals {
+            return running.await.map(|_status| NextStep::Continue);
         }
         tokio::select! {
             biased;
-            outcome = running => outcome.map(|_done| After::GoOn),
-            signal = ended(&mut self.signals, heeds_interrupts) => if self.is_typed && signal == Signal::INT {
-                Ok(After::Interrupted)
+            outcome = running => outcome.map(|_status| NextStep::Continue),
+            signal = wait_for_signal(&mut self.signals, handles_interrupts) => if self.is_interactive && signal == Signal::INT {
+                Ok(NextStep::Interrupted)
             } else {
-                Ok(After::EndedBy(signal))
+                Ok(NextStep::Signalled(signal))
             },
         }
     }
 
     /// Prints the help if `error` is a request for help. Any other clap error becomes a usage
     /// failure.
-    fn explain(&self, error: &clap::Error, json: bool) -> Result<After, Failure> {
+    fn handle_clap_error(&self, error: &clap::Error, json: bool) -> Result<NextStep, Failure> {
         let text = error.render().to_string();
         if error.use_stderr() {
             let text = text.trim_end();
@@ -278,13 +288,13 @@ impl Shell {
                 text.strip_prefix("error: ").unwrap_or(text).to_owned(),
             ))
         } else {
-            Out::keeping(json, self.last.clone()).line(text.trim_end())?;
-            Ok(After::GoOn)
+            Out::capturing(json, self.last_output.clone()).line(text.trim_end())?;
+            Ok(NextStep::Continue)
         }
     }
 }
 
-fn refuse_unknown(zone: &str, zones: &[String]) -> Result<(), Failure> {
+fn check_zone_exists(zone: &str, zones: &[String]) -> Result<(), Failure> {
     if zones.is_empty() || zones.iter().any(|known| known == zone) {
         return Ok(());
     }
@@ -296,19 +306,19 @@ fn refuse_unknown(zone: &str, zones: &[String]) -> Result<(), Failure> {
 
 /// Waits for a signal that should terminate the current operation. Skips SIGINT if
 /// `ignore_interrupts` is set, because other code handles it.
-async fn ended(signals: &mut Option<Signals>, but_interrupts: bool) -> Signal {
+async fn wait_for_signal(signals: &mut Option<Signals>, ignore_interrupts: bool) -> Signal {
     let Some(signals) = signals else {
         return std::future::pending().await;
     };
     loop {
         let signal = signals.next().await;
-        if signal != Signal::INT || !but_interrupts {
+        if signal != Signal::INT || !ignore_interrupts {
             return signal;
         }
     }
 }
 
-fn stopped(signal: Signal) -> Failure {
+fn signal_failure(signal: Signal) -> Failure {
     if signal == Signal::INT {
         return Failure::other("interrupted");
     }
@@ -316,14 +326,14 @@ fn stopped(signal: Signal) -> Failure {
 }
 
 /// Formats the message that identifies the line at which a script failed.
-fn failed(as_json: bool, number: u64, line: &str) -> String {
+fn failed_line_message(as_json: bool, line_number: u64, line: &str) -> String {
     if as_json {
-        return serde_json::json!({"line": number, "failed": line}).to_string();
+        return serde_json::json!({"line": line_number, "failed": line}).to_string();
     }
-    format!("line {number} failed: {line}")
+    format!("line {line_number} failed: {line}")
 }
 
-fn told(verb: &str, names: &[String], otherwise: &str) -> String {
+fn nodes_message(verb: &str, names: &[String], otherwise: &str) -> String {
     if names.is_empty() {
         otherwise.to_owned()
     } else {
@@ -349,62 +359,62 @@ mod tests {
         Shell::new(settings, None)
     }
 
-    async fn script(lines: &str) -> Outcome {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("script");
+    async fn run_script(lines: &str) -> Outcome {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("script");
         std::fs::write(&path, lines).unwrap();
-        let mut out = Out::kept_only(false, Kept::default());
+        let mut out = Out::capture_only(false, CapturedOutput::default());
         shell()
             .run(Source::open(Some(&path)).unwrap(), &mut out)
             .await
     }
 
     #[tokio::test]
-    async fn a_script_that_does_what_it_expects_succeeds() {
+    async fn script_succeeds_when_its_expectations_are_met() {
         assert!(
-            script("# help\nhelp\nexpect kill NODE\n!put k v\n")
+            run_script("# help\nhelp\nexpect kill NODE\n!put k v\n")
                 .await
                 .is_ok()
         );
     }
 
     #[tokio::test]
-    async fn a_script_stops_at_an_expectation_that_is_not_met() {
-        let failure = script("help\nexpect nothing of this\nexit")
+    async fn script_stops_at_an_unmet_expectation() {
+        let failure = run_script("help\nexpect nothing of this\nexit")
             .await
             .unwrap_err();
         assert_eq!(failure.code(), 1);
     }
 
     #[tokio::test]
-    async fn a_script_stops_at_a_command_that_fails() {
-        let failure = script("get k\nexit").await.unwrap_err();
+    async fn script_stops_at_a_failing_command() {
+        let failure = run_script("get k\nexit").await.unwrap_err();
         assert_eq!(failure.code(), 5);
-        assert_eq!(script("frobnicate").await.unwrap_err().code(), 2);
-        assert_eq!(script("kill n1").await.unwrap_err().code(), 2);
-        assert_eq!(script("demo").await.unwrap_err().code(), 2);
+        assert_eq!(run_script("frobnicate").await.unwrap_err().code(), 2);
+        assert_eq!(run_script("kill n1").await.unwrap_err().code(), 2);
+        assert_eq!(run_script("demo").await.unwrap_err().code(), 2);
     }
 
     #[tokio::test]
-    async fn nothing_runs_after_leaving() {
-        assert!(script("exit\nfrobnicate").await.is_ok());
+    async fn no_line_runs_after_exit() {
+        assert!(run_script("exit\nfrobnicate").await.is_ok());
     }
 
     #[test]
-    fn a_zone_that_is_not_there_is_refused_with_those_that_are() {
+    fn unknown_zone_is_rejected_with_the_list_of_zones() {
         let zones = ["us-east".to_owned(), "eu-west".to_owned()];
-        assert!(refuse_unknown("eu-west", &zones).is_ok());
-        assert!(refuse_unknown("eu-west", &[]).is_ok(), "nobody answers");
-        let refused = format!("{:?}", refuse_unknown("shop", &zones).unwrap_err());
-        assert!(refused.contains("us-east, eu-west"), "{refused}");
+        assert!(check_zone_exists("eu-west", &zones).is_ok());
+        assert!(check_zone_exists("eu-west", &[]).is_ok(), "nobody answers");
+        let message = format!("{:?}", check_zone_exists("shop", &zones).unwrap_err());
+        assert!(message.contains("us-east, eu-west"), "{message}");
     }
 
     #[tokio::test]
-    async fn the_zone_in_use_is_shown_and_may_be_left() {
+    async fn prompt_shows_the_current_zone_until_it_is_cleared() {
         let mut shell = shell();
-        shell.line("use eu-west", false).await.unwrap();
+        shell.run_line("use eu-west", false).await.unwrap();
         assert_eq!(shell.prompt(), "eu-west> ");
-        shell.line("use", false).await.unwrap();
+        shell.run_line("use", false).await.unwrap();
         assert_eq!(shell.prompt(), "kv> ");
     }
 }

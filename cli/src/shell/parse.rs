@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
     /// A comment, an empty line, or a line that is disabled by a leading `!`.
-    Nothing,
+    Blank,
     /// `use [ZONE]`: sends later commands to this zone, or to any zone if `None`.
     Use(Option<String>),
     /// `expect TEXT`: fails unless the output of the previous command contains the text.
@@ -23,22 +23,22 @@ pub(super) enum Line {
 const FAULT_VERBS: [&str; 4] = ["block", "heal", "delay", "loss"];
 
 pub(super) fn parse(line: &str) -> Result<Line, String> {
-    let line = without_prompt(line.trim());
+    let line = strip_prompt(line.trim());
     if line.is_empty() || line.starts_with('#') || line.starts_with('!') {
-        return Ok(Line::Nothing);
+        return Ok(Line::Blank);
     }
     if let Some(text) = line.strip_prefix("expect ") {
-        return Ok(Line::Expect(unquoted(text.trim()).to_owned()));
+        return Ok(Line::Expect(strip_quotes(text.trim()).to_owned()));
     }
     let mut words = shlex::split(line).ok_or("the line has an unclosed quotation mark")?;
     if words.first().is_some_and(|word| word == "kv") {
         words.remove(0);
     }
-    let words_after: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
+    let args: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
     let Some(verb) = words.first().map(String::as_str) else {
-        return Ok(Line::Nothing);
+        return Ok(Line::Blank);
     };
-    match (verb, words_after.as_slice()) {
+    match (verb, args.as_slice()) {
         ("use", []) => Ok(Line::Use(None)),
         ("use", [zone]) if !zone.is_empty() => Ok(Line::Use(Some((*zone).to_owned()))),
         ("use", _) => Err("usage: use ZONE".to_owned()),
@@ -59,11 +59,11 @@ pub(super) fn parse(line: &str) -> Result<Line, String> {
 
 /// Removes a leading prompt (`kv> `, `us-east> ` or `> `), which is often copied from the
 /// documentation along with the command.
-fn without_prompt(line: &str) -> &str {
-    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+fn strip_prompt(line: &str) -> &str {
+    let is_name_char = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     match line.split_once('>') {
-        Some((name, "")) if name.chars().all(is_of_name) => "",
-        Some((name, rest)) if name.chars().all(is_of_name) && rest.starts_with(' ') => {
+        Some((name, "")) if name.chars().all(is_name_char) => "",
+        Some((name, rest)) if name.chars().all(is_name_char) && rest.starts_with(' ') => {
             rest.trim_start()
         }
         Some(_) | None => line,
@@ -71,7 +71,7 @@ fn without_prompt(line: &str) -> &str {
 }
 
 /// Removes quotation marks that enclose the entire text.
-fn unquoted(text: &str) -> &str {
+fn strip_quotes(text: &str) -> &str {
     let inner = |mark: char| {
         text.strip_prefix(mark)
             .and_then(|rest| rest.strip_suffix(mark))
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_lines_put_aside_do_nothing() {
+    fn comments_and_disabled_lines_are_ignored() {
         for line in ["", "   ", "# put a b", "!put a b", "  ! kill n1", "kv"] {
-            assert_eq!(parse(line), Ok(Line::Nothing), "{line:?}");
+            assert_eq!(parse(line), Ok(Line::Blank), "{line:?}");
         }
     }
 
     #[test]
-    fn verbs_of_the_shell_are_recognised() {
+    fn builtin_commands_are_recognized() {
         assert_eq!(
             parse("use eu-west"),
             Ok(Line::Use(Some("eu-west".to_owned())))
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_verbs_stand_alone() {
+    fn fault_verbs_work_without_the_fault_prefix() {
         assert_eq!(
             parse("block a b"),
             Ok(command(&["fault", "block", "a", "b"]))
@@ -125,12 +125,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_was_copied_with_its_prompt_is_read_without_it() {
+    fn copied_prompt_is_stripped() {
         for prompt in ["kv> ", "us-east> ", "> ", "> kv ", "kv> kv "] {
             let line = format!("{prompt}put k 'a> b'");
             assert_eq!(parse(&line), Ok(command(&["put", "k", "a> b"])), "{line}");
         }
-        assert_eq!(parse("kv>"), Ok(Line::Nothing));
+        assert_eq!(parse("kv>"), Ok(Line::Blank));
         assert_eq!(parse("put k> v"), Ok(command(&["put", "k>", "v"])));
         assert_eq!(parse("expect a> b"), Ok(Line::Expect("a> b".to_owned())));
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_lines_are_refused() {
+    fn malformed_lines_are_rejected() {
         for line in [
             "put k 'open",
             "expect",

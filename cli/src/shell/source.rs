@@ -19,7 +19,7 @@ pub(crate) enum Source {
     /// A user types the lines at a terminal.
     Terminal(Terminal),
     /// The lines are piped to standard input.
-    Input(Lines<BufReader<Stdin>>),
+    Stdin(Lines<BufReader<Stdin>>),
     /// The lines of a script file, which was read completely when it was opened.
     Script(std::vec::IntoIter<String>),
 }
@@ -28,22 +28,22 @@ impl Source {
     /// Opens `script` if there is one, and otherwise the terminal or standard input.
     pub(crate) fn open(script: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = script else {
-            let terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-            return Ok(if terminal {
+            let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+            return Ok(if is_terminal {
                 Self::Terminal(Terminal::open()?)
             } else {
-                Self::Input(BufReader::new(tokio::io::stdin()).lines())
+                Self::Stdin(BufReader::new(tokio::io::stdin()).lines())
             });
         };
-        let failed =
+        let read_failure =
             |error| Failure::other(format!("cannot read script {}: {error}", path.display()));
-        if std::fs::metadata(path).map_err(failed)?.len() > SCRIPT_BYTES_MAX {
+        if std::fs::metadata(path).map_err(read_failure)?.len() > SCRIPT_BYTES_MAX {
             return Err(Failure::usage(format!(
                 "script {} is too large: the limit is {SCRIPT_BYTES_MAX} bytes",
                 path.display()
             )));
         }
-        let text = std::fs::read_to_string(path).map_err(failed)?;
+        let text = std::fs::read_to_string(path).map_err(read_failure)?;
         let lines: Vec<_> = text.lines().map(str::to_owned).collect();
         Ok(Self::Script(lines.into_iter()))
     }
@@ -52,8 +52,8 @@ impl Source {
         matches!(self, Self::Terminal(_))
     }
 
-    pub(super) fn is_input(&self) -> bool {
-        matches!(self, Self::Input(_))
+    pub(super) fn is_stdin(&self) -> bool {
+        matches!(self, Self::Stdin(_))
     }
 
     pub(super) fn is_script(&self) -> bool {
@@ -61,10 +61,10 @@ impl Source {
     }
 
     /// Discards the pasted lines that have not run yet.
-    pub(super) fn drop_pasted(&mut self) {
+    pub(super) fn discard_pasted(&mut self) {
         match self {
             Self::Terminal(terminal) => terminal.pasted.clear(),
-            Self::Input(_) | Self::Script(_) => {}
+            Self::Stdin(_) | Self::Script(_) => {}
         }
     }
 
@@ -72,7 +72,7 @@ impl Source {
     pub(crate) async fn next(&mut self, prompt: &str) -> Result<Option<String>, Failure> {
         match self {
             Self::Terminal(terminal) => Ok(terminal.next(prompt).await),
-            Self::Input(lines) => lines
+            Self::Stdin(lines) => lines
                 .next_line()
                 .await
                 .map_err(|error| Failure::other(format!("cannot read standard input: {error}"))),
@@ -96,13 +96,13 @@ impl Terminal {
     fn open() -> Result<Self, Failure> {
         let mut editor = DefaultEditor::new()
             .map_err(|error| Failure::other(format!("cannot open the terminal: {error}")))?;
-        let (prompts, asked) = std::sync::mpsc::channel::<String>();
-        let (typed, lines) = mpsc::channel(1);
+        let (prompts, prompt_receiver) = std::sync::mpsc::channel::<String>();
+        let (line_sender, lines) = mpsc::channel(1);
         std::thread::spawn(move || {
-            for prompt in asked {
-                let line = read(&mut editor, &prompt);
-                let ended = line.is_none();
-                if typed.blocking_send(line).is_err() || ended {
+            for prompt in prompt_receiver {
+                let line = read_line(&mut editor, &prompt);
+                let is_eof = line.is_none();
+                if line_sender.blocking_send(line).is_err() || is_eof {
                     return;
                 }
             }
@@ -122,8 +122,8 @@ impl Terminal {
             return Some(line);
         }
         self.prompts.send(prompt.to_owned()).ok()?;
-        let typed = self.lines.recv().await.flatten()?;
-        let mut lines = lines_of(&typed);
+        let input = self.lines.recv().await.flatten()?;
+        let mut lines = split_lines(&input);
         let first = lines.pop_front();
         self.pasted = lines;
         Some(first.unwrap_or_default())
@@ -132,23 +132,23 @@ impl Terminal {
 
 /// Splits the editor's input into lines. The editor returns a multi-line paste as one string, but
 /// each line is a separate command.
-fn lines_of(typed: &str) -> VecDeque<String> {
-    typed.lines().map(str::to_owned).collect()
+fn split_lines(input: &str) -> VecDeque<String> {
+    input.lines().map(str::to_owned).collect()
 }
 
 /// Reads one input from the editor, or returns `None` at the end of the input. Ctrl-C discards the
 /// line instead of exiting the shell.
-fn read(editor: &mut DefaultEditor, prompt: &str) -> Option<String> {
+fn read_line(editor: &mut DefaultEditor, prompt: &str) -> Option<String> {
     match editor.readline(prompt) {
         Ok(line) => {
-            for line in lines_of(&line) {
+            for line in split_lines(&line) {
                 // A failure to extend the history is harmless.
                 drop(editor.add_history_entry(&line));
             }
             Some(line)
         }
         Err(ReadlineError::Interrupted) => Some(String::new()),
-        Err(_ended) => None,
+        Err(_eof) => None,
     }
 }
 
@@ -157,12 +157,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_pasted_line_is_a_command_of_its_own() {
+    fn each_pasted_line_is_a_separate_command() {
         assert_eq!(
-            lines_of("use eu-west\nput a 1\r\n"),
+            split_lines("use eu-west\nput a 1\r\n"),
             ["use eu-west", "put a 1"]
         );
-        assert_eq!(lines_of("put a 'it is'"), ["put a 'it is'"]);
-        assert!(lines_of("").is_empty());
+        assert_eq!(split_lines("put a 'it is'"), ["put a 'it is'"]);
+        assert!(split_lines("").is_empty());
     }
 }

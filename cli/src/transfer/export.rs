@@ -17,23 +17,23 @@ use indicatif::ProgressBar;
 use meridian_client::{DEFAULT_KEYSPACE, Entry, ScanQuery};
 use serde_json::json;
 
-use super::records::{Record, head, tail, write};
-use super::resume::{ExportProgress, Place, ResumeFile};
-use super::source::{Doubts, END_OF_EXPORT};
-use super::target::{Target, part_of};
+use super::records::{Record, file_footer, file_header, write_record};
+use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile};
+use super::source::{AmbiguityDetector, END_OF_EXPORT};
+use super::target::{Target, part_file_path};
 use crate::app::{App, Session};
-use crate::args::{ExportArgs, Format};
-use crate::exit::{Done, Failure, Outcome};
+use crate::args::{ExportArgs, ExportFormat};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
 const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
-    let format = args.format.or_else(|| super::format_of(&args.file));
-    let format = format.unwrap_or(Format::Jsonl);
-    refuse_packed(&args.file)?;
-    let session = Session::of(&app.settings)?;
+    let format = args.format.or_else(|| super::export_format_for(&args.file));
+    let format = format.unwrap_or(ExportFormat::Jsonl);
+    reject_compressed_name(&args.file)?;
+    let session = Session::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut query = ScanQuery {
         page_size: PAGE_KEYS,
@@ -47,18 +47,18 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
         query.prefix, query.from, query.to
     );
     let mut progress = ExportProgress {
-        place: Place::of(&client, &keyspace).await?,
+        place: KeyspaceIdentity::fetch(&client, &keyspace).await?,
         query: range,
         ..ExportProgress::default()
     };
-    let resume = ResumeFile::at(args.resume_file.as_deref(), &args.file, ".kv-export");
-    if let Some(kept) = earlier(resume.as_ref(), &progress, &args) {
-        query.from = after(&kept.last_key)?;
+    let resume = ResumeFile::locate(args.resume_file.as_deref(), &args.file, ".kv-export");
+    if let Some(saved) = load_progress(resume.as_ref(), &progress, &args) {
+        query.from = key_after(&saved.last_key)?;
         app.out.hint(&format!(
             "resuming the export after {}",
-            human::records(kept.exported)
+            human::records(saved.exported)
         ));
-        progress = kept;
+        progress = saved;
     }
     let mut scan = client.scan(query);
     // Fetch the first page before opening the output, so that a scan that fails immediately
@@ -66,32 +66,32 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
     let first = scan.next_entries().await?;
     let mut export = Export {
         format,
-        doubts: Doubts::new(progress.exported > 0),
+        ambiguity: AmbiguityDetector::new(progress.exported > 0),
         target: Target::open(&args.file, progress.bytes)?,
         resume,
         progress,
         in_conflict: 0,
         expiring: 0,
         maps: 0,
-        begun: Instant::now(),
-        saved: Instant::now(),
+        started_at: Instant::now(),
+        saved_at: Instant::now(),
         bar: super::progress_bar(app.out, None),
     };
     if export.progress.exported == 0 {
-        export.put(app, head(format))?;
+        export.write_bytes(app, file_header(format))?;
     }
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     let mut page = first;
-    while let Some(found) = page {
-        if let Err(why) = export.add(app, found) {
-            return export.stopped(app, why);
+    while let Some(entries) = page {
+        if let Err(failure) = export.write_page(app, entries) {
+            return export.abort(app, failure);
         }
         page = tokio::select! {
             page = scan.next_entries() => match page {
                 Ok(page) => page,
-                Err(error) => return export.stopped(app, error.into()),
+                Err(error) => return export.abort(app, error.into()),
             },
-            _ = &mut interrupted => return export.stopped(app, Failure::other("the export was interrupted")),
+            _ = &mut interrupted => return export.abort(app, Failure::other("the export was interrupted")),
         };
     }
     export.finish(app)
@@ -99,43 +99,48 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
 
 /// Loads the saved progress of an interrupted export, if the user requested a resume and the
 /// progress matches this export.
-fn earlier(
+fn load_progress(
     resume: Option<&ResumeFile>,
-    now: &ExportProgress,
+    current: &ExportProgress,
     args: &ExportArgs,
 ) -> Option<ExportProgress> {
-    let goes_on = (args.resume || args.resume_file.is_some()) && !args.restart;
-    let kept: ExportProgress = resume.filter(|_| goes_on)?.load()?;
-    fits(&kept, now, args).then_some(kept)
+    let should_resume = (args.resume || args.resume_file.is_some()) && !args.restart;
+    let saved: ExportProgress = resume.filter(|_| should_resume)?.load()?;
+    can_resume(&saved, current, args).then_some(saved)
 }
 
 /// Returns whether `saved` belongs to the same export as `current`, and the partial output that it
 /// describes still exists.
-fn fits(kept: &ExportProgress, now: &ExportProgress, args: &ExportArgs) -> bool {
+fn can_resume(saved: &ExportProgress, current: &ExportProgress, args: &ExportArgs) -> bool {
     let path = args
         .file
         .canonicalize()
         .unwrap_or_else(|_| args.file.clone());
-    let written = part_of(&path).and_then(|part| part.metadata().ok());
-    let is_there = written.is_some_and(|written| written.len() >= kept.bytes);
-    is_there && kept.place == now.place && kept.query == now.query && !kept.last_key.is_empty()
+    let written = part_file_path(&path).and_then(|part| part.metadata().ok());
+    let output_exists = written.is_some_and(|written| written.len() >= saved.bytes);
+    output_exists
+        && saved.place == current.place
+        && saved.query == current.query
+        && !saved.last_key.is_empty()
 }
 
 /// Rejects a file name with the extension of a compressed format, because exports are not
 /// compressed.
-fn refuse_packed(file: &Path) -> Result<(), Failure> {
-    let packed = ["gz", "zst", "xz", "bz2", "zip"];
+fn reject_compressed_name(file: &Path) -> Result<(), Failure> {
+    let compressed = ["gz", "zst", "xz", "bz2", "zip"];
     match super::extension(file) {
-        Some(last) if packed.contains(&last.as_str()) => Err(Failure::usage(format!(
-            "`kv export` does not compress files; to write a gzip file, which `kv import` can read, run `kv export - | gzip > {}`",
-            file.display()
-        ))),
+        Some(extension) if compressed.contains(&extension.as_str()) => {
+            Err(Failure::usage(format!(
+                "`kv export` does not compress files; to write a gzip file, which `kv import` can read, run `kv export - | gzip > {}`",
+                file.display()
+            )))
+        }
         Some(_) | None => Ok(()),
     }
 }
 
 /// Returns the smallest key that sorts after `last_key`, which is the last exported key in base64.
-fn after(last_key: &str) -> Result<Bytes, Failure> {
+fn key_after(last_key: &str) -> Result<Bytes, Failure> {
     let mut key = BASE64.decode(last_key).map_err(|error| {
         Failure::other(format!(
             "the resume file of the export is damaged ({error}); use --restart to \
@@ -147,23 +152,23 @@ fn after(last_key: &str) -> Result<Bytes, Failure> {
 }
 
 struct Export {
-    format: Format,
+    format: ExportFormat,
     /// Determines whether a TSV file needs the `END_OF_EXPORT` marker to be imported unambiguously.
-    doubts: Doubts,
+    ambiguity: AmbiguityDetector,
     target: Target,
     resume: Option<ResumeFile>,
     progress: ExportProgress,
     in_conflict: u64,
     expiring: u64,
     maps: u64,
-    begun: Instant,
-    saved: Instant,
+    started_at: Instant,
+    saved_at: Instant,
     bar: ProgressBar,
 }
 
 impl Export {
-    fn put(&mut self, app: &mut App<'_>, bytes: &[u8]) -> Result<(), Failure> {
-        if matches!(self.target, Target::Output) {
+    fn write_bytes(&mut self, app: &mut App<'_>, bytes: &[u8]) -> Result<(), Failure> {
+        if matches!(self.target, Target::Stdout) {
             app.out.bytes(bytes)?;
         }
         let written = self.target.write(bytes);
@@ -173,7 +178,7 @@ impl Export {
         Ok(())
     }
 
-    fn add(&mut self, app: &mut App<'_>, page: Vec<Entry>) -> Result<(), Failure> {
+    fn write_page(&mut self, app: &mut App<'_>, page: Vec<Entry>) -> Result<(), Failure> {
         let mut lines = Vec::new();
         let mut last_key = None;
         for entry in &page {
@@ -181,74 +186,74 @@ impl Export {
             let siblings = u32::try_from(entry.values().count()).unwrap_or(u32::MAX);
             let live = entry.siblings.iter().enumerate();
             let live = live.filter(|(_, sibling)| !sibling.deleted);
-            for (sibling, (place, version)) in (1..).zip(live) {
-                let expiry = entry.expiry(place);
+            for (sibling, (index, version)) in (1..).zip(live) {
+                let expiry = entry.expiry(index);
                 self.expiring += u64::from(expiry.is_some());
-                self.maps += u64::from(entry.map(place).is_some());
+                self.maps += u64::from(entry.map(index).is_some());
                 let record = Record {
                     key: entry.key.clone(),
                     value: version.value.clone(),
-                    fields: entry.map(place).map(|map| map.fields.clone()),
+                    fields: entry.map(index).map(|map| map.fields.clone()),
                     sibling: (sibling, siblings),
                     expires_at_ms: expiry.map(|expiry| expiry.at_ms),
                 };
                 let is_first = self.progress.exported == 0;
-                write(self.format, &record, is_first, &mut lines).map_err(Failure::Usage)?;
-                if self.format == Format::Tsv {
-                    self.doubts.add(&record.key, &record.value);
+                write_record(self.format, &record, is_first, &mut lines).map_err(Failure::Usage)?;
+                if self.format == ExportFormat::Tsv {
+                    self.ambiguity.add(&record.key, &record.value);
                 }
                 self.progress.exported += 1;
             }
             last_key = Some(&entry.key);
         }
-        self.put(app, &lines)?;
+        self.write_bytes(app, &lines)?;
         if let Some(key) = last_key {
             self.progress.last_key = BASE64.encode(key);
         }
         self.bar.set_message(human::records(self.progress.exported));
         self.bar.tick();
-        if self.saved.elapsed() >= SAVE_INTERVAL {
-            self.save()?;
+        if self.saved_at.elapsed() >= SAVE_INTERVAL {
+            self.save_progress()?;
         }
         Ok(())
     }
 
     /// Syncs the partial output to disk and then saves the progress, so that the resume file never
     /// refers to data that is not durable. Returns whether the export can be resumed.
-    fn save(&mut self) -> Result<bool, Failure> {
-        self.saved = Instant::now();
+    fn save_progress(&mut self) -> Result<bool, Failure> {
+        self.saved_at = Instant::now();
         let Some(resume) = &self.resume else {
             return Ok(false);
         };
-        let is_kept = self.target.keep()?;
-        if is_kept {
+        let is_resumable = self.target.sync_for_resume()?;
+        if is_resumable {
             resume.save(&self.progress)?;
         }
-        Ok(is_kept)
+        Ok(is_resumable)
     }
 
-    fn stopped(mut self, app: &mut App<'_>, why: Failure) -> Outcome {
+    fn abort(mut self, app: &mut App<'_>, failure: Failure) -> Outcome {
         self.bar.finish_and_clear();
-        let may_go_on = !matches!(why, Failure::Usage(_)) && self.progress.exported > 0;
-        if may_go_on && self.save().unwrap_or(false) {
+        let is_resumable = !matches!(failure, Failure::Usage(_)) && self.progress.exported > 0;
+        if is_resumable && self.save_progress().unwrap_or(false) {
             app.out
                 .hint("the export is incomplete and the output file is unchanged; run the same command with --resume to continue");
         } else {
-            self.target.give_up();
+            self.target.discard();
             if let Some(resume) = &self.resume {
                 resume.remove();
             }
         }
-        Err(why)
+        Err(failure)
     }
 
     fn finish(mut self, app: &mut App<'_>) -> Outcome {
         self.bar.finish_and_clear();
-        self.put(app, tail(self.format))?;
-        if self.format == Format::Tsv && self.doubts.any() {
-            self.put(app, &[END_OF_EXPORT])?;
+        self.write_bytes(app, file_footer(self.format))?;
+        if self.format == ExportFormat::Tsv && self.ambiguity.is_ambiguous() {
+            self.write_bytes(app, &[END_OF_EXPORT])?;
         }
-        let is_output = matches!(self.target, Target::Output | Target::Stream(_));
+        let is_stream = matches!(self.target, Target::Stdout | Target::Stream(_));
         self.target
             .finish()
             .map_err(|error| Failure::other(format!("cannot write the export file: {error}")))?;
@@ -256,12 +261,12 @@ impl Export {
             resume.remove();
         }
         let exported = self.progress.exported;
-        let seconds = self.begun.elapsed().as_secs_f64();
+        let seconds = self.started_at.elapsed().as_secs_f64();
         let keys = self.in_conflict;
-        for hint in lost(self.format, keys, self.expiring, self.maps) {
+        for hint in data_loss_hints(self.format, keys, self.expiring, self.maps) {
             app.out.hint(&hint);
         }
-        if is_output {
+        if is_stream {
             app.out
                 .hint(&format!("exported {}", human::records(exported)));
         } else if app.out.json {
@@ -277,43 +282,43 @@ impl Export {
                 human::records(exported)
             ))?;
         }
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     }
 }
 
 /// Returns hints about the information that `format` cannot preserve, given the numbers of keys in
 /// conflict, records with a TTL, and maps.
-fn lost(format: Format, conflicts: u64, expiring: u64, maps: u64) -> Vec<String> {
-    let is_whole = matches!(format, Format::Jsonl | Format::Json);
+fn data_loss_hints(format: ExportFormat, conflicts: u64, expiring: u64, maps: u64) -> Vec<String> {
+    let is_lossless = matches!(format, ExportFormat::Jsonl | ExportFormat::Json);
     let mut hints = Vec::new();
     if conflicts > 0 {
-        let lost = if is_whole {
+        let warning = if is_lossless {
             ""
         } else {
             "; importing this file keeps the last value of each key and drops the others \
              (use --format jsonl to preserve all conflicting values)"
         };
         hints.push(format!(
-            "{} conflicting values (siblings), and each value was exported as a separate record{lost}",
-            human::counted(conflicts, "key has", "keys have")
+            "{} conflicting values (siblings), and each value was exported as a separate record{warning}",
+            human::pluralize(conflicts, "key has", "keys have")
         ));
     }
-    if expiring > 0 && !is_whole {
+    if expiring > 0 && !is_lossless {
         hints.push(format!(
             "{} TTL and will not expire if this file is imported; use \
              --format jsonl to preserve TTLs",
-            human::counted(
+            human::pluralize(
                 expiring,
                 "record was exported without its",
                 "records were exported without their"
             )
         ));
     }
-    if maps > 0 && !is_whole {
+    if maps > 0 && !is_lossless {
         hints.push(format!(
             "{} (like Redis hashes), but this export format stores maps as text, so importing the file will \
              create plain strings; use --format jsonl to preserve maps",
-            human::counted(maps, "record is a map", "records are maps")
+            human::pluralize(maps, "record is a map", "records are maps")
         ));
     }
     hints
@@ -324,12 +329,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_say_how_many_records_lose_what_and_json_loses_nothing() {
-        assert!(lost(Format::Tsv, 0, 0, 4)[0].starts_with("4 records are maps"));
-        let told = lost(Format::Csv, 2, 3, 0);
-        assert!(told[0].starts_with("2 keys") && told[0].contains("keeps the last"));
-        assert!(told[1].starts_with("3 records were exported without their TTL"));
-        assert_eq!(lost(Format::Jsonl, 0, 3, 0), [""; 0]);
-        assert!(!lost(Format::Json, 2, 3, 0)[0].contains("keeps the last"));
+    fn hints_report_data_loss_for_tsv_and_csv_but_not_for_json() {
+        assert!(data_loss_hints(ExportFormat::Tsv, 0, 0, 4)[0].starts_with("4 records are maps"));
+        let hints = data_loss_hints(ExportFormat::Csv, 2, 3, 0);
+        assert!(hints[0].starts_with("2 keys") && hints[0].contains("keeps the last"));
+        assert!(hints[1].starts_with("3 records were exported without their TTL"));
+        assert_eq!(data_loss_hints(ExportFormat::Jsonl, 0, 3, 0), [""; 0]);
+        assert!(!data_loss_hints(ExportFormat::Json, 2, 3, 0)[0].contains("keeps the last"));
     }
 }

@@ -23,33 +23,33 @@ use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::args::{Form, Format};
+use crate::args::{ExportFormat, ImportFormat};
 use crate::out::Out;
 
 /// Returns the export format that the file's extension implies, if any.
-fn format_of(file: &Path) -> Option<Format> {
+fn export_format_for(file: &Path) -> Option<ExportFormat> {
     match extension(file)?.as_str() {
-        "jsonl" | "ndjson" => Some(Format::Jsonl),
-        "tsv" | "tab" => Some(Format::Tsv),
-        "csv" => Some(Format::Csv),
+        "jsonl" | "ndjson" => Some(ExportFormat::Jsonl),
+        "tsv" | "tab" => Some(ExportFormat::Tsv),
+        "csv" => Some(ExportFormat::Csv),
         _ => None,
     }
 }
 
 /// Returns the import format that the file's extension implies, if any. A trailing `.gz` is
 /// ignored.
-fn form_of(file: &Path) -> Option<Form> {
-    let is_packed = extension(file).is_some_and(|last| last == "gz");
-    let file = if is_packed {
+fn import_format_for(file: &Path) -> Option<ImportFormat> {
+    let is_gzipped = extension(file).is_some_and(|last| last == "gz");
+    let file = if is_gzipped {
         Path::new(file.file_stem()?)
     } else {
         file
     };
-    Some(match format_of(file)? {
-        Format::Jsonl => Form::Jsonl,
-        Format::Json => Form::Json,
-        Format::Tsv => Form::Tsv,
-        Format::Csv => Form::Csv,
+    Some(match export_format_for(file)? {
+        ExportFormat::Jsonl => ImportFormat::Jsonl,
+        ExportFormat::Json => ImportFormat::Json,
+        ExportFormat::Tsv => ImportFormat::Tsv,
+        ExportFormat::Csv => ImportFormat::Csv,
     })
 }
 
@@ -81,12 +81,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_tells_the_form_however_it_is_written() {
-        assert_eq!(format_of(Path::new("a.TSV")), Some(Format::Tsv));
-        assert_eq!(format_of(Path::new("a.csv")), Some(Format::Csv));
-        assert_eq!(form_of(Path::new("b/a.csv.gz")), Some(Form::Csv));
-        for content in ["-", "a.json", "a.txt", "a.gz", "/dev/fd/63"] {
-            assert_eq!(form_of(Path::new(content)), None);
+    fn extension_determines_the_format_regardless_of_case() {
+        assert_eq!(
+            export_format_for(Path::new("a.TSV")),
+            Some(ExportFormat::Tsv)
+        );
+        assert_eq!(
+            export_format_for(Path::new("a.csv")),
+            Some(ExportFormat::Csv)
+        );
+        assert_eq!(
+            import_format_for(Path::new("b/a.csv.gz")),
+            Some(ImportFormat::Csv)
+        );
+        for name in ["-", "a.json", "a.txt", "a.gz", "/dev/fd/63"] {
+            assert_eq!(import_format_for(Path::new(name)), None);
         }
     }
 }

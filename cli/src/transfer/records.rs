@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use crate::args::Format;
+use crate::args::ExportFormat;
 use crate::human;
 use crate::json::{set_bytes, set_fields, time};
 
@@ -40,19 +40,19 @@ impl Record {
 }
 
 /// Returns the bytes that precede the first record of a file.
-pub(super) const fn head(format: Format) -> &'static [u8] {
+pub(super) const fn file_header(format: ExportFormat) -> &'static [u8] {
     match format {
-        Format::Jsonl | Format::Tsv => b"",
-        Format::Json => b"[",
-        Format::Csv => b"key,value\n",
+        ExportFormat::Jsonl | ExportFormat::Tsv => b"",
+        ExportFormat::Json => b"[",
+        ExportFormat::Csv => b"key,value\n",
     }
 }
 
 /// Returns the bytes that follow the last record of a file.
-pub(super) const fn tail(format: Format) -> &'static [u8] {
+pub(super) const fn file_footer(format: ExportFormat) -> &'static [u8] {
     match format {
-        Format::Jsonl | Format::Tsv | Format::Csv => b"",
-        Format::Json => b"]\n",
+        ExportFormat::Jsonl | ExportFormat::Tsv | ExportFormat::Csv => b"",
+        ExportFormat::Json => b"]\n",
     }
 }
 
@@ -60,36 +60,36 @@ pub(super) const fn tail(format: Format) -> &'static [u8] {
 /// the file.
 ///
 /// Fails if `format` cannot represent the record. The error names a format that can.
-pub(super) fn write(
-    format: Format,
+pub(super) fn write_record(
+    format: ExportFormat,
     record: &Record,
     is_first: bool,
     into: &mut Vec<u8>,
 ) -> Result<(), String> {
     match format {
-        Format::Jsonl | Format::Json => {
-            if format == Format::Json && !is_first {
+        ExportFormat::Jsonl | ExportFormat::Json => {
+            if format == ExportFormat::Json && !is_first {
                 into.push(b',');
             }
-            into.extend_from_slice(object(record).to_string().as_bytes());
+            into.extend_from_slice(record_to_json(record).to_string().as_bytes());
         }
-        Format::Csv => {
-            check_text(record)?;
-            quote(&record.key, into);
+        ExportFormat::Csv => {
+            check_utf8(record)?;
+            write_csv_field(&record.key, into);
             into.push(b',');
-            quote(&record.value, into);
+            write_csv_field(&record.value, into);
         }
-        Format::Tsv => {
-            escape(&record.key, into);
+        ExportFormat::Tsv => {
+            write_tsv_field(&record.key, into);
             into.push(b'\t');
-            escape(&record.value, into);
+            write_tsv_field(&record.value, into);
         }
     }
     into.push(b'\n');
     Ok(())
 }
 
-fn object(record: &Record) -> Value {
+fn record_to_json(record: &Record) -> Value {
     let mut object = Map::new();
     set_bytes(&mut object, "key", &record.key);
     match &record.fields {
@@ -114,12 +114,12 @@ fn object(record: &Record) -> Value {
 
 /// Checks that the key and the value are valid UTF-8, because programs that read CSV would
 /// misinterpret other bytes as characters.
-fn check_text(record: &Record) -> Result<(), String> {
+fn check_utf8(record: &Record) -> Result<(), String> {
     let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
     if is_text(&record.key) && is_text(&record.value) {
         return Ok(());
     }
-    let key = human::line(&record.key);
+    let key = human::escaped(&record.key);
     Err(format!(
         "cannot export key {key} as CSV because its key or value is not valid UTF-8; use --format jsonl, which supports binary data"
     ))
@@ -127,13 +127,13 @@ fn check_text(record: &Record) -> Result<(), String> {
 
 /// Appends a CSV field. A field that contains a possible delimiter, whitespace or a quote is
 /// enclosed in quotes, and quotes inside it are doubled.
-fn quote(field: &[u8], into: &mut Vec<u8>) {
+fn write_csv_field(field: &[u8], into: &mut Vec<u8>) {
     let is_plain = |byte: &u8| !b",;\"\t\r\n\x0b\x0c ".contains(byte);
     // Quote the text `key`, so that the record cannot be mistaken for a header line, even in
     // concatenated files.
-    let is_name = field == b"key" || field.starts_with("\u{feff}".as_bytes());
+    let looks_like_header = field == b"key" || field.starts_with("\u{feff}".as_bytes());
     let is_null = field == b"\\N";
-    if !field.is_empty() && !is_name && !is_null && field.iter().all(is_plain) {
+    if !field.is_empty() && !looks_like_header && !is_null && field.iter().all(is_plain) {
         into.extend_from_slice(field);
         return;
     }
@@ -147,7 +147,7 @@ fn quote(field: &[u8], into: &mut Vec<u8>) {
     into.push(b'"');
 }
 
-fn escape(bytes: &[u8], into: &mut Vec<u8>) {
+fn write_tsv_field(bytes: &[u8], into: &mut Vec<u8>) {
     for byte in bytes {
         match byte {
             b'\t' => into.extend_from_slice(b"\\t"),

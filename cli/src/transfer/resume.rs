@@ -20,24 +20,25 @@ use crate::exit::Failure;
 /// Identifies a keyspace by cluster id and keyspace id. Unlike a keyspace name or a cluster
 /// address, these ids are not reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct KeyspaceIdentity {
     cluster: String,
     keyspace: u64,
 }
 
-impl Place {
-    pub(super) async fn of(client: &Client, keyspace: &str) -> Result<Self, Failure> {
+impl KeyspaceIdentity {
+    pub(super) async fn fetch(client: &Client, keyspace: &str) -> Result<Self, Failure> {
         let admin = client.admin();
         let topology = admin
             .any_node(|node| async move { node.topology(TopologyRequest {}).await })
             .await?;
-        let named = |known: &&meridian_client::proto::admin::v1::Keyspace| known.name == keyspace;
+        let has_name =
+            |candidate: &&meridian_client::proto::admin::v1::Keyspace| candidate.name == keyspace;
         Ok(Self {
             keyspace: topology
                 .keyspaces
                 .iter()
-                .find(named)
-                .map_or(0, |known| known.id),
+                .find(has_name)
+                .map_or(0, |candidate| candidate.id),
             cluster: topology.cluster_id,
         })
     }
@@ -47,7 +48,7 @@ impl Place {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ImportProgress {
     /// Identifies the input file and the destination keyspace.
-    pub(super) input: Input,
+    pub(super) input: ImportIdentity,
     /// Every record up to and including this number has been stored or can never be stored, except
     /// for the records in `left`.
     pub(super) last: u64,
@@ -58,7 +59,7 @@ pub(super) struct ImportProgress {
 
 impl ImportProgress {
     /// Returns whether an earlier run has finished with the record that has this number.
-    pub(super) fn has_done(&self, number: u64) -> bool {
+    pub(super) fn is_done(&self, number: u64) -> bool {
         number <= self.last && !self.left.contains(&number)
     }
 }
@@ -66,8 +67,8 @@ impl ImportProgress {
 /// Identifies an import. It is compared on resume to check that the file, its detected format and
 /// the destination keyspace are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Input {
-    pub(super) place: Place,
+pub(super) struct ImportIdentity {
+    pub(super) place: KeyspaceIdentity,
     /// The `Debug` form of the file's `DetectedFormat`. It must stay the same across releases, or
     /// existing resume files no longer match.
     pub(super) shape: String,
@@ -75,15 +76,19 @@ pub(super) struct Input {
     pub(super) modified_ms: u64,
 }
 
-impl Input {
-    pub(super) fn of(metadata: &std::fs::Metadata, place: Place, shape: String) -> Self {
+impl ImportIdentity {
+    pub(super) fn new(
+        metadata: &std::fs::Metadata,
+        place: KeyspaceIdentity,
+        shape: String,
+    ) -> Self {
         let modified = metadata.modified().ok();
-        let since = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let since_epoch = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         Self {
             place,
             shape,
             bytes: metadata.len(),
-            modified_ms: since.map_or(0, crate::json::millis),
+            modified_ms: since_epoch.map_or(0, crate::json::millis),
         }
     }
 }
@@ -91,7 +96,7 @@ impl Input {
 /// The progress of an export, as stored in its resume file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExportProgress {
-    pub(super) place: Place,
+    pub(super) place: KeyspaceIdentity,
     /// The `Debug` forms of the export `Format` and of the key range. They must stay the same
     /// across releases, or existing resume files no longer match.
     pub(super) query: String,
@@ -110,11 +115,11 @@ pub(super) struct ResumeFile {
 impl ResumeFile {
     /// Returns the resume file at `explicit_path` if given, and otherwise a hidden file next to
     /// `file`. Returns `None` if `file` is a stream and there is no explicit path.
-    pub(super) fn at(wanted: Option<&Path>, file: &Path, suffix: &str) -> Option<Self> {
-        let path = match wanted {
+    pub(super) fn locate(explicit_path: Option<&Path>, file: &Path, suffix: &str) -> Option<Self> {
+        let path = match explicit_path {
             Some(path) => path.to_owned(),
             None if is_stream(file) => return None,
-            None => beside(file, suffix)?,
+            None => hidden_path(file, suffix)?,
         };
         Some(Self { path })
     }
@@ -126,14 +131,15 @@ impl ResumeFile {
     }
 
     pub(super) fn save<T: Serialize>(&self, progress: &T) -> Result<(), Failure> {
-        let text = serde_json::to_vec(progress).map_err(|error| self.failure(&error))?;
-        let mut next = self.path.clone().into_os_string();
-        next.push(".next");
-        let saved = std::fs::write(&next, text).and_then(|()| std::fs::rename(&next, &self.path));
+        let text = serde_json::to_vec(progress).map_err(|error| self.save_error(&error))?;
+        let mut temp_path = self.path.clone().into_os_string();
+        temp_path.push(".next");
+        let saved =
+            std::fs::write(&temp_path, text).and_then(|()| std::fs::rename(&temp_path, &self.path));
         saved.map_err(|error| {
             // A full disk would otherwise leave a partially written temporary file.
-            drop(std::fs::remove_file(&next));
-            self.failure(&error)
+            drop(std::fs::remove_file(&temp_path));
+            self.save_error(&error)
         })
     }
 
@@ -142,7 +148,7 @@ impl ResumeFile {
         drop(std::fs::remove_file(&self.path));
     }
 
-    fn failure(&self, error: &dyn std::fmt::Display) -> Failure {
+    fn save_error(&self, error: &dyn std::fmt::Display) -> Failure {
         Failure::other(format!(
             "cannot save the resume file {}: {error}",
             self.path.display()
@@ -159,7 +165,7 @@ pub(super) fn is_stream(path: &Path) -> bool {
 
 /// Returns the path of a hidden file in the same directory as `file`, named `.` + its name +
 /// `suffix`.
-pub(super) fn beside(file: &Path, suffix: &str) -> Option<PathBuf> {
+pub(super) fn hidden_path(file: &Path, suffix: &str) -> Option<PathBuf> {
     let mut name = OsString::from(".");
     name.push(file.file_name()?);
     name.push(suffix);
@@ -171,10 +177,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_kept_beside_the_file_until_it_is_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("data.jsonl");
-        let resume = ResumeFile::at(None, &file, ".kv-import").unwrap();
+    fn progress_is_stored_next_to_the_file_until_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("data.jsonl");
+        let resume = ResumeFile::locate(None, &file, ".kv-import").unwrap();
         assert_eq!(resume.load::<ImportProgress>(), None);
         let progress = ImportProgress {
             last: 7,
@@ -182,18 +188,18 @@ mod tests {
             ..ImportProgress::default()
         };
         resume.save(&progress).unwrap();
-        assert!(folder.path().join(".data.jsonl.kv-import").exists());
+        assert!(dir.path().join(".data.jsonl.kv-import").exists());
         assert_eq!(resume.load(), Some(progress.clone()));
-        assert!(progress.has_done(7) && !progress.has_done(3) && !progress.has_done(8));
+        assert!(progress.is_done(7) && !progress.is_done(3) && !progress.is_done(8));
         resume.remove();
         assert_eq!(resume.load::<ImportProgress>(), None);
     }
 
     #[test]
-    fn a_damaged_progress_file_and_one_of_an_older_release_count_as_none() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("progress");
-        let resume = ResumeFile::at(Some(&path), Path::new("-"), "").unwrap();
+    fn corrupt_or_outdated_resume_file_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("progress");
+        let resume = ResumeFile::locate(Some(&path), Path::new("-"), "").unwrap();
         let older = r#"{"input":{"keyspace":"default","format":"jsonl","bytes":1,"modified_ms":1},"offset":1,"line":2,"imported":1}"#;
         for text in ["{\"last\":", older] {
             std::fs::write(&path, text).unwrap();
@@ -202,9 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_no_progress_unless_told_where() {
+    fn stream_has_no_resume_file_by_default() {
         for path in ["-", "/dev/null"] {
-            assert!(ResumeFile::at(None, Path::new(path), ".kv-import").is_none());
+            assert!(ResumeFile::locate(None, Path::new(path), ".kv-import").is_none());
         }
     }
 }

@@ -13,9 +13,9 @@ use meridian_client::{Client, Effect, Error, Fields, Intent, OpId, WriteOptions,
 use super::pace::Ticket;
 use super::records::Record;
 
-const TRIES_MAX: u32 = 6;
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const ATTEMPTS_MAX: u32 = 6;
+const BACKOFF_INITIAL: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long an import keeps retrying during an outage. A restarting node is available again within
 /// this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(45);
@@ -26,51 +26,51 @@ const OUTAGE_MAX: Duration = Duration::from_secs(45);
 /// All records share one timer. With a separate timeout for each record, an import could wait for
 /// hours.
 #[derive(Default)]
-pub(super) struct Outage(Option<Instant>);
+pub(super) struct OutageTimer(Option<Instant>);
 
-impl Outage {
+impl OutageTimer {
     /// Returns whether `error` indicates an outage that has lasted less than `OUTAGE_MAX`. Starts
     /// the timer on the first such error.
-    pub(super) fn is_outlasted(&mut self, error: &Error, now: Instant) -> bool {
-        let is_away = is_trouble(error) || error.is_retryable();
-        is_away && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
+    pub(super) fn can_keep_waiting(&mut self, error: &Error, now: Instant) -> bool {
+        let is_transient = is_congestion(error) || error.is_retryable();
+        is_transient && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
     }
 
     /// Records a successful write. The outage ends when a record that had failed before is stored.
-    pub(super) const fn stored(&mut self, sending: &Sending) {
-        if sending.tries > 1 {
+    pub(super) const fn on_stored(&mut self, pending: &PendingWrite) {
+        if pending.attempts > 1 {
             self.0 = None;
         }
     }
 }
 
 /// A record to be written, with the state that is needed to retry the write.
-pub(super) struct Sending {
+pub(super) struct PendingWrite {
     pub(super) number: u64,
     pub(super) record: Record,
     pub(super) intent: Intent,
-    tries: u32,
+    attempts: u32,
     op_id: Option<OpId>,
-    wait: Duration,
+    backoff: Duration,
 }
 
 /// The result of one attempt to write a record.
-pub(super) struct Sent {
-    pub(super) sending: Sending,
+pub(super) struct AttemptResult {
+    pub(super) pending: PendingWrite,
     pub(super) ticket: Ticket,
-    pub(super) took: Duration,
+    pub(super) latency: Duration,
     pub(super) result: Result<(), Error>,
 }
 
-impl Sending {
+impl PendingWrite {
     pub(super) const fn new(number: u64, record: Record, intent: Intent) -> Self {
         Self {
             number,
             record,
             intent,
-            tries: 0,
+            attempts: 0,
             op_id: None,
-            wait: Duration::ZERO,
+            backoff: Duration::ZERO,
         }
     }
 
@@ -78,20 +78,24 @@ impl Sending {
         self.record.key.len() + self.record.value.len()
     }
 
-    pub(super) fn go(mut self, client: Client, ticket: Ticket) -> BoxFuture<'static, Sent> {
-        self.tries += 1;
+    pub(super) fn attempt(
+        mut self,
+        client: Client,
+        ticket: Ticket,
+    ) -> BoxFuture<'static, AttemptResult> {
+        self.attempts += 1;
         async move {
-            if !self.wait.is_zero() {
-                tokio::time::sleep(self.wait).await;
+            if !self.backoff.is_zero() {
+                tokio::time::sleep(self.backoff).await;
             }
             let options = WriteOptions {
                 intent: self.intent.clone(),
-                ttl: time_left(&self.record),
+                ttl: remaining_ttl(&self.record),
                 op_id: self.op_id,
                 ..WriteOptions::default()
             };
             let (key, value) = (self.record.key.clone(), self.record.value.clone());
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let result = match (&self.record.fields, self.record.expires_at_ms) {
                 (Some(fields), at_ms) => {
                     let fields: Fields = fields.iter().collect();
@@ -103,9 +107,9 @@ impl Sending {
                 }
                 (None, None) => client.put(key, value, &options).await.map(drop),
             };
-            Sent {
-                took: begun.elapsed(),
-                sending: self,
+            AttemptResult {
+                latency: started_at.elapsed(),
+                pending: self,
                 ticket,
                 result,
             }
@@ -114,17 +118,17 @@ impl Sending {
     }
 
     /// Returns whether the write has attempts left and a retry may succeed after `error`.
-    pub(super) fn may_go_again(&self, error: &Error) -> bool {
-        self.tries < TRIES_MAX && is_trouble(error)
+    pub(super) fn can_retry(&self, error: &Error) -> bool {
+        self.attempts < ATTEMPTS_MAX && is_congestion(error)
     }
 
     /// Prepares a retry with the same op id, delayed by exponential backoff or by the delay that
     /// `error` specifies, whichever is longer.
-    pub(super) fn again(mut self, error: &Error) -> Self {
+    pub(super) fn into_retry(mut self, error: &Error) -> Self {
         self.op_id = error.op_id().or(self.op_id);
-        let doubled = 2_u32.saturating_pow(self.tries.saturating_sub(1));
-        let wait = FIRST_WAIT.saturating_mul(doubled).min(WAIT_MAX);
-        self.wait = error.retry_after().unwrap_or_default().max(wait);
+        let factor = 2_u32.saturating_pow(self.attempts.saturating_sub(1));
+        let backoff = BACKOFF_INITIAL.saturating_mul(factor).min(BACKOFF_MAX);
+        self.backoff = error.retry_after().unwrap_or_default().max(backoff);
         self
     }
 }
@@ -145,14 +149,14 @@ async fn put_map(
 
 /// Returns whether `error` is a congestion signal: the cluster is overloaded, the deadline passed,
 /// or the outcome is unknown.
-pub(super) fn is_trouble(error: &Error) -> bool {
+pub(super) fn is_congestion(error: &Error) -> bool {
     let reasons = [reason::OVERLOADED, reason::DEADLINE_EXCEEDED];
     error.effect() == Effect::Unknown || reasons.contains(&error.reason())
 }
 
 /// Returns the time until the record expires, according to the local clock, or `None` if it has no
 /// expiry time.
-pub(super) fn time_left(record: &Record) -> Option<Duration> {
+pub(super) fn remaining_ttl(record: &Record) -> Option<Duration> {
     let at = Duration::from_millis(record.expires_at_ms?);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     Some(at.saturating_sub(now.unwrap_or_default()))
@@ -164,9 +168,9 @@ mod tests {
 
     use super::*;
 
-    fn sending() -> Sending {
+    fn pending_write() -> PendingWrite {
         let record = Record::new(Bytes::from_static(b"k"), Bytes::new()).unwrap();
-        Sending::new(1, record, Intent::Blind)
+        PendingWrite::new(1, record, Intent::Blind)
     }
 
     fn error(reason: &str, effect: wire::Effect) -> Error {
@@ -182,42 +186,42 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_is_tried_again_as_the_same_operation() {
+    fn unknown_outcome_is_retried_with_the_same_op_id() {
         let unknown = error("OUTCOME_UNKNOWN", wire::Effect::Unknown);
-        assert!(sending().may_go_again(&unknown));
-        let again = sending().again(&unknown);
-        assert_eq!(again.op_id, unknown.op_id());
-        assert!(again.op_id.is_some() && again.wait >= FIRST_WAIT);
+        assert!(pending_write().can_retry(&unknown));
+        let retry = pending_write().into_retry(&unknown);
+        assert_eq!(retry.op_id, unknown.op_id());
+        assert!(retry.op_id.is_some() && retry.backoff >= BACKOFF_INITIAL);
         let overloaded = error("OVERLOADED", wire::Effect::None);
-        assert!(sending().may_go_again(&overloaded));
+        assert!(pending_write().can_retry(&overloaded));
     }
 
     #[test]
-    fn an_outage_is_waited_for_once_and_again_after_it_was_over() {
-        let (mut outage, begun) = (Outage::default(), Instant::now());
-        let away = Error::from(wire::Error {
+    fn outage_timer_expires_and_restarts_after_recovery() {
+        let (mut outage, started_at) = (OutageTimer::default(), Instant::now());
+        let transient = Error::from(wire::Error {
             retryable: true,
             ..wire::Error::default()
         });
-        assert!(!outage.is_outlasted(&error("NOT_HOME_ZONE", wire::Effect::None), begun));
-        assert!(outage.is_outlasted(&away, begun));
-        assert!(outage.is_outlasted(&away, begun + Duration::from_secs(40)));
-        outage.stored(&sending());
-        assert!(!outage.is_outlasted(&away, begun + OUTAGE_MAX));
-        outage.stored(&Sending {
-            tries: 40,
-            ..sending()
+        assert!(!outage.can_keep_waiting(&error("NOT_HOME_ZONE", wire::Effect::None), started_at));
+        assert!(outage.can_keep_waiting(&transient, started_at));
+        assert!(outage.can_keep_waiting(&transient, started_at + Duration::from_secs(40)));
+        outage.on_stored(&pending_write());
+        assert!(!outage.can_keep_waiting(&transient, started_at + OUTAGE_MAX));
+        outage.on_stored(&PendingWrite {
+            attempts: 40,
+            ..pending_write()
         });
-        assert!(outage.is_outlasted(&away, begun + OUTAGE_MAX));
+        assert!(outage.can_keep_waiting(&transient, started_at + OUTAGE_MAX));
     }
 
     #[test]
-    fn what_was_refused_and_what_never_ends_is_not_tried_again() {
-        let refused = error("NO_QUORUM", wire::Effect::None);
-        assert!(!sending().may_go_again(&refused));
-        let mut tired = sending();
-        tired.tries = TRIES_MAX;
+    fn rejected_write_and_write_without_attempts_left_are_not_retried() {
+        let rejected = error("NO_QUORUM", wire::Effect::None);
+        assert!(!pending_write().can_retry(&rejected));
+        let mut exhausted = pending_write();
+        exhausted.attempts = ATTEMPTS_MAX;
         let unknown = error("OUTCOME_UNKNOWN", wire::Effect::Unknown);
-        assert!(!tired.may_go_again(&unknown));
+        assert!(!exhausted.can_retry(&unknown));
     }
 }

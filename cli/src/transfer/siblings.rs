@@ -10,18 +10,18 @@ use super::records::Record;
 
 /// Tracks the keys that have several siblings in the import file.
 #[derive(Debug, Default)]
-pub(super) struct Siblings {
+pub(super) struct SiblingTracker {
     /// Whether `--if-absent` was given, so that only keys that do not exist yet are written.
     if_absent: bool,
     /// With `--if-absent`, the keys that already existed, or whose first sibling has not been
     /// stored yet. Their other siblings must not be added to the existing value.
-    left_alone: HashSet<Bytes>,
+    existing: HashSet<Bytes>,
     /// The keys whose leading siblings were skipped because they had expired. The next sibling
     /// replaces the existing value instead.
-    headless: HashSet<Bytes>,
+    first_expired: HashSet<Bytes>,
 }
 
-impl Siblings {
+impl SiblingTracker {
     pub(super) fn new(if_absent: bool) -> Self {
         Self {
             if_absent,
@@ -31,17 +31,17 @@ impl Siblings {
 
     /// Returns the intent with which to write `record`. `is_resumed` means that an earlier run has
     /// already started to import this key.
-    pub(super) fn intent(&mut self, record: &Record, is_again: bool) -> Intent {
-        let (place, siblings) = record.sibling;
-        let is_first = place == 1 || self.headless.remove(&record.key);
-        match (if is_first { 1 } else { place }, siblings) {
-            (2.., _) if self.left_alone.contains(&record.key) => Intent::IfAbsent,
+    pub(super) fn intent(&mut self, record: &Record, is_resumed: bool) -> Intent {
+        let (index, siblings) = record.sibling;
+        let is_first = index == 1 || self.first_expired.remove(&record.key);
+        match (if is_first { 1 } else { index }, siblings) {
+            (2.., _) if self.existing.contains(&record.key) => Intent::IfAbsent,
             (2.., _) => Intent::Context(Context::default()),
-            (_, 2..) if is_again => Intent::Context(Context::default()),
+            (_, 2..) if is_resumed => Intent::Context(Context::default()),
             (_, siblings) if self.if_absent => {
                 if siblings > 1 {
                     // Assume that the key exists until this write succeeds.
-                    self.left_alone.insert(record.key.clone());
+                    self.existing.insert(record.key.clone());
                 }
                 Intent::IfAbsent
             }
@@ -50,13 +50,13 @@ impl Siblings {
         }
     }
 
-    pub(super) fn expired(&mut self, record: Record) {
+    pub(super) fn on_expired(&mut self, record: Record) {
         if record.sibling.0 == 1 && record.sibling.1 > 1 {
-            self.headless.insert(record.key);
+            self.first_expired.insert(record.key);
         }
     }
 
-    pub(super) fn stored(&mut self, key: &Bytes) {
-        self.left_alone.remove(key);
+    pub(super) fn on_stored(&mut self, key: &Bytes) {
+        self.existing.remove(key);
     }
 }

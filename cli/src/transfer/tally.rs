@@ -10,7 +10,7 @@ use crate::out::Out;
 
 /// The reason why an import stopped reading its input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum StopReason {
     /// All records were read.
     Complete,
     /// The user interrupted the import.
@@ -19,50 +19,50 @@ pub(super) enum End {
     TooManyFailures,
     /// A stream contained a record that does not match the detected format. Holds the error
     /// message.
-    NotUnderstood(String),
+    FormatMismatch(String),
 }
 
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct ImportStats {
     /// The number of records stored, including those stored by earlier runs.
     pub(super) imported: u64,
     /// The number of records stored by earlier runs.
-    pub(super) before: u64,
+    pub(super) imported_earlier: u64,
     pub(super) failed: u64,
     /// The number of records skipped because their key already existed (`--if-absent`).
     pub(super) skipped: u64,
     pub(super) expired: u64,
     /// The number of records that the options exclude: those with a null value or marked as
     /// deleted.
-    pub(super) passed: u64,
-    begun: Instant,
+    pub(super) excluded: u64,
+    started_at: Instant,
 }
 
-impl Tally {
-    pub(super) fn new(before: u64) -> Self {
+impl ImportStats {
+    pub(super) fn new(imported_earlier: u64) -> Self {
         Self {
-            imported: before,
-            before,
+            imported: imported_earlier,
+            imported_earlier,
             failed: 0,
             skipped: 0,
             expired: 0,
-            passed: 0,
-            begun: Instant::now(),
+            excluded: 0,
+            started_at: Instant::now(),
         }
     }
 
-    pub(super) fn report(&self, out: &mut Out, end: &End) -> Result<(), Failure> {
-        let seconds = self.begun.elapsed().as_secs_f64();
-        let imported = self.imported - self.before;
+    pub(super) fn report(&self, out: &mut Out, end: &StopReason) -> Result<(), Failure> {
+        let seconds = self.started_at.elapsed().as_secs_f64();
+        let imported = self.imported - self.imported_earlier;
         if out.json {
             out.object(&json!({
                 "imported": imported,
                 "failed": self.failed,
                 "skipped": self.skipped,
                 "expired": self.expired,
-                "passed_over": self.passed,
-                "resumed_after": self.before,
-                "complete": *end == End::Complete,
+                "passed_over": self.excluded,
+                "resumed_after": self.imported_earlier,
+                "complete": *end == StopReason::Complete,
                 "seconds": seconds,
             }))?;
             return Ok(());
@@ -73,16 +73,16 @@ impl Tally {
             "imported {} in {seconds:.1} s ({rate:.0}/s), {failed} failed",
             human::records(imported)
         );
-        for (count, what) in [
+        for (count, label) in [
             (self.skipped, "skipped (key already exists)"),
             (self.expired, "skipped (expired)"),
             (
-                self.passed,
+                self.excluded,
                 "skipped (null value, or marked as deleted in the input)",
             ),
         ] {
             if count > 0 {
-                line.extend([", ".to_owned(), count.to_string(), format!(" {what}")]);
+                line.extend([", ".to_owned(), count.to_string(), format!(" {label}")]);
             }
         }
         out.line(&line)?;

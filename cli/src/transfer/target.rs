@@ -6,27 +6,27 @@ use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use super::resume::{beside, is_stream};
+use super::resume::{hidden_path, is_stream};
 use crate::exit::Failure;
 
 /// The paths that refer to standard output. They must not be reopened, because writing would then
 /// restart at offset 0.
-const OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
+const STDOUT_PATHS: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
 pub(super) enum Target {
-    Output,
+    Stdout,
     /// A pipe or a device.
     Stream(File),
     /// A partial file next to the destination, which is renamed to the destination when the export
     /// finishes.
-    Beside {
+    PartFile {
         part: File,
         part_path: PathBuf,
         path: PathBuf,
     },
     /// A temporary file that is copied to the destination when the export finishes. Used if no file
     /// can be created in the destination's directory.
-    Elsewhere {
+    TempFile {
         part: File,
         path: PathBuf,
     },
@@ -36,8 +36,8 @@ impl Target {
     /// Opens the destination. Keeps the first `keep_bytes` bytes of the partial file from an
     /// earlier run, and appends after them.
     pub(super) fn open(path: &Path, keep_bytes: u64) -> Result<Self, Failure> {
-        if OUTPUT.iter().any(|name| path == Path::new(name)) {
-            return Ok(Self::Output);
+        if STDOUT_PATHS.iter().any(|name| path == Path::new(name)) {
+            return Ok(Self::Stdout);
         }
         Self::try_open(path, keep_bytes).map_err(|error| {
             Failure::other(format!("cannot export to {}: {error}", path.display()))
@@ -50,7 +50,7 @@ impl Target {
         }
         // Resolve symlinks, so that the export replaces the link's target and not the link.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let part_path = part_of(&path).ok_or(io::ErrorKind::IsADirectory)?;
+        let part_path = part_file_path(&path).ok_or(io::ErrorKind::IsADirectory)?;
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         let part = match options.open(&part_path) {
@@ -60,7 +60,7 @@ impl Target {
                 // the end.
                 OpenOptions::new().write(true).open(&path)?;
                 let part = tempfile::tempfile()?;
-                return Ok(Self::Elsewhere { part, path });
+                return Ok(Self::TempFile { part, path });
             }
             Err(error) => return Err(error),
         };
@@ -75,7 +75,7 @@ impl Target {
         }
         part.set_len(keep_bytes)?;
         (&part).seek(SeekFrom::Start(keep_bytes))?;
-        Ok(Self::Beside {
+        Ok(Self::PartFile {
             part,
             part_path,
             path,
@@ -85,8 +85,8 @@ impl Target {
     /// Appends `bytes`. Does nothing for standard output, which the caller writes to itself.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Self::Output => Ok(()),
-            Self::Stream(part) | Self::Beside { part, .. } | Self::Elsewhere { part, .. } => {
+            Self::Stdout => Ok(()),
+            Self::Stream(part) | Self::PartFile { part, .. } | Self::TempFile { part, .. } => {
                 part.write_all(bytes)
             }
         }
@@ -94,8 +94,8 @@ impl Target {
 
     /// Syncs the partial file to disk. Returns `false` if this kind of destination does not support
     /// resuming.
-    pub(super) fn keep(&self) -> io::Result<bool> {
-        let Self::Beside { part, .. } = self else {
+    pub(super) fn sync_for_resume(&self) -> io::Result<bool> {
+        let Self::PartFile { part, .. } = self else {
             return Ok(false);
         };
         part.sync_data()?;
@@ -105,8 +105,8 @@ impl Target {
     /// Replaces the destination's old content with the exported data.
     pub(super) fn finish(self) -> io::Result<()> {
         match self {
-            Self::Output | Self::Stream(_) => Ok(()),
-            Self::Beside {
+            Self::Stdout | Self::Stream(_) => Ok(()),
+            Self::PartFile {
                 part,
                 part_path,
                 path,
@@ -120,7 +120,7 @@ impl Target {
                 part.sync_all()?;
                 std::fs::rename(&part_path, &path)
             }
-            Self::Elsewhere { mut part, path } => {
+            Self::TempFile { mut part, path } => {
                 part.seek(SeekFrom::Start(0))?;
                 let mut file = OpenOptions::new().write(true).truncate(true).open(path)?;
                 io::copy(&mut part, &mut file)?;
@@ -130,8 +130,8 @@ impl Target {
     }
 
     /// Abandons the export and deletes its partial file.
-    pub(super) fn give_up(self) {
-        if let Self::Beside { part_path, .. } = self {
+    pub(super) fn discard(self) {
+        if let Self::PartFile { part_path, .. } = self {
             drop(std::fs::remove_file(part_path));
         }
     }
@@ -139,8 +139,8 @@ impl Target {
 
 /// Returns the path of the partial file that an export to `path` writes, and leaves behind if it is
 /// interrupted.
-pub(super) fn part_of(path: &Path) -> Option<PathBuf> {
-    beside(path, ".kv-part")
+pub(super) fn part_file_path(path: &Path) -> Option<PathBuf> {
+    hidden_path(path, ".kv-part")
 }
 
 #[cfg(test)]
@@ -148,9 +148,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_keeps_its_content_until_the_new_one_is_whole_and_its_mode_for_ever() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("all.jsonl");
+    fn file_is_replaced_only_on_finish_and_keeps_its_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("all.jsonl");
         std::fs::write(&path, "old").unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
         let read = || std::fs::read_to_string(&path).unwrap();
@@ -159,22 +159,22 @@ mod tests {
         let mut target = Target::open(&path, 0).unwrap();
         target.write(b"new").unwrap();
         assert!(Target::open(&path, 0).is_err(), "one writes it already");
-        target.give_up();
+        target.discard();
         assert_eq!(read(), "old");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 
         let mut target = Target::open(&path, 0).unwrap();
         target.write(b"new").unwrap();
         target.finish().unwrap();
         assert_eq!((read().as_str(), mode(&path)), ("new", 0o640));
 
-        let fresh = folder.path().join("fresh");
+        let fresh = dir.path().join("fresh");
         Target::open(&fresh, 0).unwrap().finish().unwrap();
         assert_eq!(mode(&fresh), 0o600);
     }
 
     #[test]
-    fn a_device_is_written_and_never_replaced() {
+    fn device_is_written_in_place_and_never_replaced() {
         let mut target = Target::open(Path::new("/dev/null"), 0).unwrap();
         target.write(b"x").unwrap();
         assert!(matches!(target, Target::Stream(_)));
@@ -182,7 +182,7 @@ mod tests {
         assert!(is_stream(Path::new("/dev/null")));
         assert!(matches!(
             Target::open(Path::new("/dev/stdout"), 0),
-            Ok(Target::Output)
+            Ok(Target::Stdout)
         ));
     }
 }

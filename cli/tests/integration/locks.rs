@@ -6,42 +6,38 @@ use meridian_client::proto::kv::v1 as wire;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::Node;
+use crate::support::MockNode;
 
-struct Bench {
-    node: Node,
-    folder: TempDir,
+struct Fixture {
+    node: MockNode,
+    dir: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         Self {
-            node: Node::start().await,
-            folder: tempfile::tempdir().unwrap(),
+            node: MockNode::start().await,
+            dir: tempfile::tempdir().unwrap(),
         }
     }
 
     async fn expect(&self, code: i32, arguments: &[&str]) -> Output {
-        let output = self.node.kv(self.folder.path(), arguments).await;
-        let messages = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(
-            output.status.code(),
-            Some(code),
-            "{arguments:?}: {messages}"
-        );
+        let output = self.node.kv(self.dir.path(), arguments).await;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
         output
     }
 
-    fn standing(&self) -> Option<wire::LeaseRef> {
-        self.node.kept.lock().unwrap().lease.clone()
+    fn current_lease(&self) -> Option<wire::LeaseRef> {
+        self.node.state.lock().unwrap().lease.clone()
     }
 
-    fn stand(&self, token: u64) {
+    fn set_lease(&self, token: u64) {
         let lease = wire::LeaseRef {
             name: "n".into(),
             token,
         };
-        self.node.kept.lock().unwrap().lease = Some(lease);
+        self.node.state.lock().unwrap().lease = Some(lease);
     }
 }
 
@@ -50,42 +46,42 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn a_command_runs_with_name_and_token_and_the_lease_is_given_up_after_it() {
-    let bench = Bench::new().await;
-    let shown = "echo $KV_LOCK_NAME $KV_LOCK_TOKEN";
-    let output = bench
-        .expect(0, &["lock", "n", "--", "sh", "-c", shown])
+async fn command_gets_the_lock_name_and_token_and_the_lease_is_released_afterwards() {
+    let fixture = Fixture::new().await;
+    let script = "echo $KV_LOCK_NAME $KV_LOCK_TOKEN";
+    let output = fixture
+        .expect(0, &["lock", "n", "--", "sh", "-c", script])
         .await;
     assert_eq!(text(&output.stdout), "n 1\n");
-    assert_eq!(bench.standing(), None);
+    assert_eq!(fixture.current_lease(), None);
 }
 
 #[tokio::test]
-async fn the_commands_exit_code_is_passed_on_and_the_lease_given_up() {
-    let bench = Bench::new().await;
-    bench
+async fn exit_code_of_the_command_is_propagated_and_the_lease_is_released() {
+    let fixture = Fixture::new().await;
+    fixture
         .expect(3, &["lock", "n", "--", "sh", "-c", "exit 3"])
         .await;
-    bench
+    fixture
         .expect(143, &["lock", "n", "--", "sh", "-c", "kill -TERM $$"])
         .await;
-    assert_eq!(bench.standing(), None);
+    assert_eq!(fixture.current_lease(), None);
 }
 
 #[tokio::test]
-async fn a_command_that_does_not_exist_exits_with_127_and_keeps_no_lease() {
-    let bench = Bench::new().await;
-    bench
+async fn missing_command_exits_with_127_and_releases_the_lease() {
+    let fixture = Fixture::new().await;
+    fixture
         .expect(127, &["lock", "n", "--", "./no-such-command"])
         .await;
-    assert_eq!(bench.standing(), None);
+    assert_eq!(fixture.current_lease(), None);
 }
 
 #[tokio::test]
-async fn a_lease_that_another_holds_exits_with_four_and_the_command_does_not_run() {
-    let bench = Bench::new().await;
-    bench.stand(9);
-    let output = bench
+async fn lock_held_by_another_client_exits_with_4_without_running_the_command() {
+    let fixture = Fixture::new().await;
+    fixture.set_lease(9);
+    let output = fixture
         .expect(4, &["lock", "n", "--wait", "0s", "--", "echo", "ran"])
         .await;
     assert_eq!(text(&output.stdout), "");
@@ -93,42 +89,42 @@ async fn a_lease_that_another_holds_exits_with_four_and_the_command_does_not_run
 }
 
 #[tokio::test]
-async fn a_command_whose_lease_is_lost_is_killed_and_exits_with_six() {
-    let bench = Bench::new().await;
-    let taken = async {
+async fn losing_the_lease_kills_the_command_and_exits_with_6() {
+    let fixture = Fixture::new().await;
+    let steal_lease = async {
         loop {
-            if bench.standing().is_some() {
-                bench.stand(99);
+            if fixture.current_lease().is_some() {
+                fixture.set_lease(99);
                 return;
             }
             tokio::task::yield_now().await;
         }
     };
     let lock = ["lock", "n", "--ttl", "300ms", "--", "sleep", "600"];
-    let (output, ()) = tokio::join!(bench.expect(6, &lock), taken);
+    let (output, ()) = tokio::join!(fixture.expect(6, &lock), steal_lease);
     assert!(text(&output.stderr).contains("lost"));
-    assert_eq!(bench.standing().unwrap().token, 99);
+    assert_eq!(fixture.current_lease().unwrap().token, 99);
 }
 
 #[tokio::test]
-async fn the_lease_outlives_every_process_of_the_command() {
-    let bench = Bench::new().await;
-    let left = "(sleep 0.3; echo late >> out) & echo soon >> out";
-    bench
-        .expect(0, &["lock", "n", "--", "sh", "-c", left])
+async fn lease_outlives_every_process_of_the_command() {
+    let fixture = Fixture::new().await;
+    let script = "(sleep 0.3; echo late >> out) & echo soon >> out";
+    fixture
+        .expect(0, &["lock", "n", "--", "sh", "-c", script])
         .await;
-    let written = std::fs::read_to_string(bench.folder.path().join("out")).unwrap();
+    let written = std::fs::read_to_string(fixture.dir.path().join("out")).unwrap();
     assert_eq!(written, "soon\nlate\n");
 }
 
 #[tokio::test]
-async fn when_the_lease_is_lost_what_the_command_started_ends_too() {
-    let bench = Bench::new().await;
-    let taken = async {
-        let started = bench.folder.path().join("pid");
+async fn losing_the_lease_also_kills_child_processes() {
+    let fixture = Fixture::new().await;
+    let steal_lease = async {
+        let pid_file = fixture.dir.path().join("pid");
         loop {
-            if std::fs::read_to_string(&started).is_ok_and(|pid| pid.ends_with('\n')) {
-                bench.stand(99);
+            if std::fs::read_to_string(&pid_file).is_ok_and(|pid| pid.ends_with('\n')) {
+                fixture.set_lease(99);
                 return;
             }
             tokio::task::yield_now().await;
@@ -136,26 +132,26 @@ async fn when_the_lease_is_lost_what_the_command_started_ends_too() {
     };
     let script = "sleep 600 & echo $! > pid; wait";
     let lock = ["lock", "n", "--ttl", "300ms", "--", "sh", "-c", script];
-    let (_, ()) = tokio::join!(bench.expect(6, &lock), taken);
-    let pid = std::fs::read_to_string(bench.folder.path().join("pid")).unwrap();
+    let (_, ()) = tokio::join!(fixture.expect(6, &lock), steal_lease);
+    let pid = std::fs::read_to_string(fixture.dir.path().join("pid")).unwrap();
     let process = std::path::Path::new("/proc").join(pid.trim());
     assert!(!process.exists(), "it runs on beside the next holder");
 }
 
 #[tokio::test]
-async fn what_was_not_begun_ends_with_the_code_that_was_chosen() {
-    let bench = Bench::new().await;
-    bench.stand(9);
+async fn failure_to_acquire_the_lock_exits_with_the_configured_code() {
+    let fixture = Fixture::new().await;
+    fixture.set_lease(9);
     let lock = ["lock", "n", "--wait", "0s", "-E", "75", "--", "true"];
-    let output = bench.expect(75, &lock).await;
+    let output = fixture.expect(75, &lock).await;
     assert!(text(&output.stderr).contains("LEASE_HELD"));
 }
 
 #[tokio::test]
-async fn a_lease_is_acquired_shown_renewed_and_ended() {
-    let bench = Bench::new().await;
-    bench.expect(3, &["lease", "show", "n"]).await;
-    let acquired = bench
+async fn lease_can_be_acquired_shown_renewed_and_ended() {
+    let fixture = Fixture::new().await;
+    fixture.expect(3, &["lease", "show", "n"]).await;
+    let acquired = fixture
         .expect(0, &["lease", "acquire", "n", "--ttl", "10s", "--json"])
         .await;
     let acquired: Value = serde_json::from_slice(&acquired.stdout).unwrap();
@@ -163,10 +159,10 @@ async fn a_lease_is_acquired_shown_renewed_and_ended() {
         (&acquired["name"], &acquired["token"], &acquired["ttl_ms"]),
         (&"n".into(), &1.into(), &10_000.into())
     );
-    bench.expect(0, &["lease", "renew", "n:1"]).await;
-    bench.expect(0, &["lease", "show", "n"]).await;
-    bench.expect(4, &["lease", "renew", "n:2"]).await;
-    bench.expect(4, &["lease", "end", "n:2"]).await;
-    bench.expect(0, &["lease", "end", "n:1"]).await;
-    assert_eq!(bench.standing(), None);
+    fixture.expect(0, &["lease", "renew", "n:1"]).await;
+    fixture.expect(0, &["lease", "show", "n"]).await;
+    fixture.expect(4, &["lease", "renew", "n:2"]).await;
+    fixture.expect(4, &["lease", "end", "n:2"]).await;
+    fixture.expect(0, &["lease", "end", "n:1"]).await;
+    assert_eq!(fixture.current_lease(), None);
 }

@@ -8,12 +8,12 @@ use std::time::{Duration, SystemTime};
 use meridian_tls::authority::{Authority, write};
 use meridian_tls::{Identity, Role};
 
-use crate::broken::{expect_unsaid, kinds};
-use crate::support::Node;
+use crate::broken::{assert_not_leaked, broken_keys};
+use crate::support::MockNode;
 
 /// Pairs of a file in the test directory, which is replaced by the malformed key, and a command
 /// that reads that file.
-const READERS: [(&str, &[&str]); 9] = [
+const FILES_AND_COMMANDS: [(&str, &[&str]); 9] = [
     ("alice.key", &["--cert", "alice.crt", "status"]),
     ("alice.crt", &["--cert", "alice.crt", "status", "--json"]),
     ("ca.crt", &["--ca", "ca.crt", "status"]),
@@ -26,55 +26,55 @@ const READERS: [(&str, &[&str]); 9] = [
 ];
 
 /// Creates a CA, and a certificate and key for the user `alice`, in `dir`. Returns the user's key.
-fn prepare(folder: &Path) -> String {
-    let ends = SystemTime::now() + Duration::from_hours(1);
-    let authority = Authority::create(folder, "demo", ends).unwrap();
+fn create_certs(dir: &Path) -> String {
+    let expiry = SystemTime::now() + Duration::from_hours(1);
+    let authority = Authority::create(dir, "demo", expiry).unwrap();
     let identity = Identity::new("demo", Role::User, "alice").unwrap();
-    let made = authority.sign(&identity, &[], ends).unwrap();
-    write(folder, "alice", &made, true).unwrap();
-    std::fs::create_dir(folder.join("meridian")).unwrap();
-    made.key
+    let signed = authority.sign(&identity, &[], expiry).unwrap();
+    write(dir, "alice", &signed, true).unwrap();
+    std::fs::create_dir(dir.join("meridian")).unwrap();
+    signed.key
 }
 
-fn expect_failure_without(output: &Output, what: &str, file: &[u8]) {
-    let said = [output.stdout.as_slice(), &output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(!output.status.success(), "{what}: {said}");
-    assert!(!said.contains("panicked"), "{said}");
-    expect_unsaid(&said, file);
+fn assert_fails_without_leak(output: &Output, case: &str, file: &[u8]) {
+    let printed = [output.stdout.as_slice(), &output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(!output.status.success(), "{case}: {printed}");
+    assert!(!printed.contains("panicked"), "{printed}");
+    assert_not_leaked(&printed, file);
 }
 
 #[tokio::test]
-async fn no_command_prints_what_stands_in_a_key() {
-    let node = Node::start().await;
-    let good = tempfile::tempdir().unwrap();
-    for broken in kinds(&prepare(good.path())) {
+async fn no_command_prints_the_content_of_a_private_key() {
+    let node = MockNode::start().await;
+    let valid_dir = tempfile::tempdir().unwrap();
+    for broken in broken_keys(&create_certs(valid_dir.path())) {
         // An empty file is a valid profile file and a valid session file, so those cases are
         // skipped. Non-UTF-8 files are rejected entirely.
-        let is_nothing = broken.told == "empty";
-        for (file, arguments) in READERS {
-            if is_nothing && ["meridian/kv.toml", "session"].contains(&file) {
+        let is_empty = broken.expected_error == "empty";
+        for (file, arguments) in FILES_AND_COMMANDS {
+            if is_empty && ["meridian/kv.toml", "session"].contains(&file) {
                 continue;
             }
-            let folder = tempfile::tempdir().unwrap();
-            prepare(folder.path());
-            std::fs::write(folder.path().join(file), &broken.bytes).unwrap();
-            let output = node.kv(folder.path(), arguments).await;
-            expect_failure_without(&output, broken.name, &broken.bytes);
+            let dir = tempfile::tempdir().unwrap();
+            create_certs(dir.path());
+            std::fs::write(dir.path().join(file), &broken.bytes).unwrap();
+            let output = node.kv(dir.path(), arguments).await;
+            assert_fails_without_leak(&output, broken.name, &broken.bytes);
         }
     }
 }
 
 #[tokio::test]
-async fn a_key_in_a_variable_that_takes_the_name_of_a_file_is_not_printed() {
-    let node = Node::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    let key = prepare(folder.path());
+async fn key_in_a_variable_that_expects_a_path_is_not_printed() {
+    let node = MockNode::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let key = create_certs(dir.path());
     for variable in ["KV_CERT", "KV_CA"] {
         for content in [key.clone(), key.replace('\n', " ")] {
-            let mut command = node.command(folder.path(), &["status"]);
+            let mut command = node.command(dir.path(), &["status"]);
             let output = command.env(variable, &content).output().await.unwrap();
-            expect_failure_without(&output, variable, content.as_bytes());
+            assert_fails_without_leak(&output, variable, content.as_bytes());
         }
     }
 }

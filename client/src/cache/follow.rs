@@ -7,12 +7,12 @@ use meridian_proto::kv::v1 as wire;
 use tokio::sync::watch;
 use wire::readers_client::ReadersClient;
 
-use super::own::Memory;
+use super::own::CacheState;
 use crate::client::Client;
 use crate::error::Error;
 use crate::options::millis;
-use crate::retry::{attempt_time, backoff};
-use crate::unary::{self, Attempt, Whom};
+use crate::retry::{attempt_timeout, backoff};
+use crate::unary::{self, Attempt, NodeChoice};
 
 /// A poll waits for at most `max_age / WAIT_DIVISOR`, which leaves the rest of `max_age` for the
 /// round trip.
@@ -23,46 +23,46 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The result of the last poll, or `None` until the first poll has finished.
-pub(super) type Told = Option<Result<(), Error>>;
+pub(super) type LastPoll = Option<Result<(), Error>>;
 
 /// Polls for changed keys and evicts them from the cache. Runs until its task is aborted.
-pub(super) async fn follow(
+pub(super) async fn poll_invalidations(
     client: Client,
-    memory: Arc<Memory>,
+    state: Arc<CacheState>,
     max_age: Duration,
-    tell: watch::Sender<Told>,
+    poll_sender: watch::Sender<LastPoll>,
 ) {
     let (inner, wait) = (
         client.inner(),
         (max_age / WAIT_DIVISOR).clamp(WAIT_MIN, WAIT_MAX),
     );
-    let mut asked = wire::TouchedRequest {
+    let mut request = wire::TouchedRequest {
         keyspace: client.keyspace_name().to_owned(),
-        prefix: memory.prefix.clone(),
+        prefix: state.prefix.clone(),
         wait_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
         forward: inner.forward,
         ..wire::TouchedRequest::default()
     };
-    let (mut turn, mut failures) = (inner.next_turn(), 0_u32);
+    let (mut rotation, mut failures) = (inner.next_rotation(), 0_u32);
     loop {
-        let (sent, time) = (Instant::now(), wait + attempt_time(inner.timeout));
-        let call = |attempt| ask(attempt, asked.clone());
-        match unary::once(inner, Whom { name: "", turn }, time, call).await {
-            Ok(touched) => {
-                let waited = Duration::from_millis(touched.waited_ms.into());
-                let keys = (!touched.everything).then_some(touched.keys.as_slice());
-                memory
-                    .held()
-                    .told(keys, (sent + waited).min(Instant::now()));
-                (asked.revision, failures) = (touched.revision, 0);
-                tell.send_replace(Some(Ok(())));
+        let (sent_at, timeout) = (Instant::now(), wait + attempt_timeout(inner.timeout));
+        let call = |attempt| send_poll(attempt, request.clone());
+        match unary::call_once(inner, NodeChoice { name: "", rotation }, timeout, call).await {
+            Ok(response) => {
+                let waited = Duration::from_millis(response.waited_ms.into());
+                let keys = (!response.everything).then_some(response.keys.as_slice());
+                state
+                    .lock_store()
+                    .invalidate(keys, (sent_at + waited).min(Instant::now()));
+                (request.revision, failures) = (response.revision, 0);
+                poll_sender.send_replace(Some(Ok(())));
             }
             Err(error) => {
-                memory.held().doubt();
+                state.lock_store().suspend_hits();
                 tracing::debug!(%error, "the client cache could not fetch the list of changed keys; reads bypass the cache \
                     until a retry succeeds");
-                tell.send_replace(Some(Err(error)));
-                (turn, failures) = (turn.wrapping_add(1), failures.saturating_add(1));
+                poll_sender.send_replace(Some(Err(error)));
+                (rotation, failures) = (rotation.wrapping_add(1), failures.saturating_add(1));
                 inner.refresh_soon();
                 tokio::time::sleep(backoff(failures, rand::random())).await;
             }
@@ -70,10 +70,10 @@ pub(super) async fn follow(
     }
 }
 
-async fn ask(
+async fn send_poll(
     attempt: Attempt,
-    asked: wire::TouchedRequest,
+    message: wire::TouchedRequest,
 ) -> Result<tonic::Response<wire::TouchedResponse>, tonic::Status> {
-    let request = attempt.request(asked);
+    let request = attempt.request(message);
     ReadersClient::new(attempt.channel).touched(request).await
 }

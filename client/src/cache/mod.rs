@@ -24,16 +24,16 @@ use tokio::sync::watch;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, wrong_kind};
+use crate::client::{Client, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::ReadLevel;
 use crate::task::Task;
-use follow::Told;
-use held::Held;
-use own::Memory;
+use follow::LastPoll;
+use held::CacheStore;
+use own::CacheState;
 
 pub use held::CacheStats;
 
@@ -67,8 +67,8 @@ pub struct CacheOptions {
 #[derive(Clone)]
 pub struct Cache {
     client: Client,
-    memory: Arc<Memory>,
-    told: watch::Receiver<Told>,
+    state: Arc<CacheState>,
+    last_poll: watch::Receiver<LastPoll>,
     _task: Arc<Task>,
 }
 
@@ -98,20 +98,25 @@ impl Cache {
     ///
     /// This function must be called within a Tokio runtime.
     pub fn begin(keyspace: &Keyspace, options: CacheOptions) -> Result<Self, Error> {
-        check(keyspace, &options)?;
+        check_options(keyspace, &options)?;
         let client = keyspace.client().clone();
-        let held = Held::new(options.bytes, options.max_age);
-        let memory = client
+        let store = CacheStore::new(options.bytes, options.max_age);
+        let state = client
             .inner()
             .caches
-            .add(client.keyspace_name(), options.prefix, held);
-        let (tell, told) = watch::channel(None);
-        let following = follow::follow(client.clone(), Arc::clone(&memory), options.max_age, tell);
+            .register(client.keyspace_name(), options.prefix, store);
+        let (poll_sender, last_poll) = watch::channel(None);
+        let poller = follow::poll_invalidations(
+            client.clone(),
+            Arc::clone(&state),
+            options.max_age,
+            poll_sender,
+        );
         Ok(Self {
             client,
-            memory,
-            told,
-            _task: Arc::new(Task::spawn(following)),
+            state,
+            last_poll,
+            _task: Arc::new(Task::spawn(poller)),
         })
     }
 
@@ -120,16 +125,16 @@ impl Cache {
     ///
     /// A temporary outage is not an error. While it lasts, reads bypass the cache.
     pub async fn begun(&self) -> Result<(), Error> {
-        drop(self.told.clone().wait_for(Option::is_some).await);
+        drop(self.last_poll.clone().wait_for(Option::is_some).await);
         self.failure()
-            .filter(|error| !error.may_pass())
+            .filter(|error| !error.is_transient())
             .map_or(Ok(()), Err)
     }
 
     /// Returns the error of the last invalidation request, or `None` if that request succeeded or
     /// none has finished yet.
     pub fn failure(&self) -> Option<Error> {
-        self.told.borrow().clone()?.err()
+        self.last_poll.borrow().clone()?.err()
     }
 
     /// Reads a key from memory or, on a miss, from the cluster. Absent keys are cached too.
@@ -138,19 +143,19 @@ impl Cache {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         match self.in_memory(&key) {
             Some(entry) => Ok(entry),
-            None => self.read(bytes_of(key)).await,
+            None => self.read(copy_bytes(key)).await,
         }
     }
 
     /// Returns the cached entry for a key, or `None` on a miss. It never sends a request.
     pub fn in_memory(&self, key: impl AsRef<[u8]>) -> Option<Entry> {
-        let found = self.memory.held().find(key.as_ref(), Instant::now());
-        found.map(|found| found.shown())
+        let hit = self.state.lock_store().lookup(key.as_ref(), Instant::now());
+        hit.map(|hit| hit.to_entry())
     }
 
     /// Returns the cache's hit, miss and memory statistics.
     pub fn stats(&self) -> CacheStats {
-        self.memory.held().stats()
+        self.state.lock_store().stats()
     }
 
     /// Reads a key from the cluster and caches it.
@@ -158,37 +163,43 @@ impl Cache {
     /// The read is linearizable, because a stale read could miss a write whose invalidation has
     /// already been processed.
     async fn read(&self, key: Bytes) -> Result<Entry, Error> {
-        let is_kept = key.starts_with(&self.memory.prefix);
+        let is_cacheable = key.starts_with(&self.state.prefix);
         let ticket = self
-            .memory
-            .held()
-            .ask(is_kept.then_some(&key), Instant::now());
+            .state
+            .lock_store()
+            .reserve(is_cacheable.then_some(&key), Instant::now());
         let get = Operation::Get(wire::Get {
             key: key.clone(),
             level: ReadLevel::Linearizable.to_wire(),
             ..wire::Get::default()
         });
-        let (Outcome::Get(mut get), via) = self.client.operate_named(get).await? else {
-            return Err(wrong_kind());
+        let (Outcome::Get(mut get), via) = self.client.operate_with_node(get).await? else {
+            return Err(wrong_result_type());
         };
         get.served_by.get_or_insert_with(|| via.as_ref().clone());
         // Cache only responses from the client's zone. Another zone may be missing a write whose
         // invalidation this zone has already sent.
         if let Some(ticket) = ticket.filter(|_| via.zone == self.client.zone()) {
-            let (entry, bytes) = held::apart(key.clone(), &get)?;
-            self.memory.held().keep(ticket, entry, bytes);
+            let (entry, bytes) = held::copy_response(key.clone(), &get)?;
+            self.state.lock_store().fill(ticket, entry, bytes);
         }
         Ok(Entry::from_wire(key, get))
     }
 }
 
-fn check(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
+fn check_options(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
     let read = keyspace.read_options();
     let spans_zones = matches!(
         read.level,
         ReadLevel::Session | ReadLevel::Bounded(_) | ReadLevel::Zones(_)
     );
-    if spans_zones || !keyspace.client().bear(&read.session).token.is_empty() {
+    if spans_zones
+        || !keyspace
+            .client()
+            .request_tokens(&read.session)
+            .token
+            .is_empty()
+    {
         let message = "cannot create the cache with these read options: use the read level `linearizable` or `eventual`, and no \
             session token. Session tokens and the levels `session`, `bounded` and `zones` can depend on writes in other zones, but \
             the cache tracks changes in one zone only";

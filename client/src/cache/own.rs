@@ -7,40 +7,45 @@ use meridian_proto::kv::v1 as wire;
 use wire::action::Action;
 use wire::operation::Operation;
 
-use super::held::Held;
+use super::held::CacheStore;
 
 /// The entries of one cache, with its keyspace and key prefix.
-pub(super) struct Memory {
+pub(super) struct CacheState {
     keyspace: String,
     pub(super) prefix: Bytes,
-    held: Mutex<Held>,
+    store: Mutex<CacheStore>,
 }
 
-impl Memory {
-    pub(super) fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+impl CacheState {
+    pub(super) fn lock_store(&self) -> MutexGuard<'_, CacheStore> {
+        self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Weak references to all caches of one client.
 #[derive(Default)]
-pub(crate) struct Caches(RwLock<Vec<Weak<Memory>>>);
+pub(crate) struct CacheRegistry(RwLock<Vec<Weak<CacheState>>>);
 
-impl Caches {
-    pub(super) fn add(&self, keyspace: &str, prefix: Bytes, held: Held) -> Arc<Memory> {
-        let memory = Arc::new(Memory {
+impl CacheRegistry {
+    pub(super) fn register(
+        &self,
+        keyspace: &str,
+        prefix: Bytes,
+        store: CacheStore,
+    ) -> Arc<CacheState> {
+        let state = Arc::new(CacheState {
             keyspace: keyspace.to_owned(),
             prefix,
-            held: Mutex::new(held),
+            store: Mutex::new(store),
         });
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|one| one.strong_count() > 0);
-        all.push(Arc::downgrade(&memory));
-        memory
+        let mut caches = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        caches.retain(|cache| cache.strong_count() > 0);
+        caches.push(Arc::downgrade(&state));
+        state
     }
 
     /// Returns the keys that an operation may write, or an empty list if the client has no caches.
-    pub(crate) fn written_by(&self, operation: &Operation) -> Vec<Bytes> {
+    pub(crate) fn written_keys(&self, operation: &Operation) -> Vec<Bytes> {
         if self
             .0
             .read()
@@ -57,26 +62,26 @@ impl Caches {
             | Operation::ChangeFields(wire::ChangeFields { key, .. }) => vec![key.clone()],
             Operation::Transact(transact) => {
                 let actions = transact.then.iter().chain(&transact.otherwise);
-                actions.filter_map(key_written).cloned().collect()
+                actions.filter_map(written_key).cloned().collect()
             }
             Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => Vec::new(),
         }
     }
 
-    pub(crate) fn forget(&self, keyspace: &str, keys: &[Bytes]) {
+    pub(crate) fn evict(&self, keyspace: &str, keys: &[Bytes]) {
         if keys.is_empty() {
             return;
         }
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        for memory in all.iter().filter_map(Weak::upgrade) {
-            if memory.keyspace == keyspace {
-                memory.held().forget(keys);
+        let caches = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        for state in caches.iter().filter_map(Weak::upgrade) {
+            if state.keyspace == keyspace {
+                state.lock_store().evict(keys);
             }
         }
     }
 }
 
-fn key_written(action: &wire::Action) -> Option<&Bytes> {
+fn written_key(action: &wire::Action) -> Option<&Bytes> {
     match action.action.as_ref()? {
         Action::Put(wire::Put { key, .. })
         | Action::Delete(wire::Delete { key, .. })

@@ -26,11 +26,11 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::failures::Failures;
 use crate::ids::OpId;
-use crate::link::explain;
+use crate::link::status_to_error;
 use crate::options::millis;
 use crate::reason;
 use crate::retry::backoff;
-use crate::routes::{Reach, RouteNode};
+use crate::routes::{RouteNode, RoutingScope};
 
 pub use held::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
@@ -38,7 +38,7 @@ pub use held::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 /// sent again, in case its node has lost the request.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-type Node = KvClient<crate::login::Channel>;
+type NodeClient = KvClient<crate::login::Channel>;
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
@@ -52,54 +52,54 @@ type Node = KvClient<crate::login::Channel>;
 /// for a lock across zones.
 pub struct Lease {
     client: Client,
-    named: LeaseRef,
+    lease_ref: LeaseRef,
     /// The time until which the lease is valid, or `None` once it is lost.
-    good_until: watch::Receiver<Option<Instant>>,
-    renewing: JoinHandle<()>,
+    valid_until: watch::Receiver<Option<Instant>>,
+    renewal_task: JoinHandle<()>,
 }
 
 impl Lease {
-    fn begin(client: Client, held: LeaseHeld) -> Self {
-        let (good, good_until) = watch::channel(Some(held.good_until()));
-        let named = held.lease.clone();
-        let renewing = tokio::spawn(keep(client.clone(), held, good));
+    fn start(client: Client, held: LeaseHeld) -> Self {
+        let (validity_sender, valid_until) = watch::channel(Some(held.good_until()));
+        let lease_ref = held.lease.clone();
+        let renewal_task = tokio::spawn(renew_until_lost(client.clone(), held, validity_sender));
         Self {
             client,
-            named,
-            good_until,
-            renewing,
+            lease_ref,
+            valid_until,
+            renewal_task,
         }
     }
 
     /// Returns the fencing token, which is greater than the token of every earlier holder.
     pub fn token(&self) -> u64 {
-        self.named.token
+        self.lease_ref.token
     }
 
     /// Returns the lease's name and token, for attaching keys through
     /// [`WriteOptions::lease`](crate::WriteOptions::lease).
     pub fn named(&self) -> LeaseRef {
-        self.named.clone()
+        self.lease_ref.clone()
     }
 
     /// Returns whether the lease must be treated as lost. A lost lease never becomes valid again.
     pub fn is_lost(&self) -> bool {
-        self.good_until
+        self.valid_until
             .borrow()
             .is_none_or(|until| Instant::now() >= until)
     }
 
     /// Waits until the lease is lost.
     pub async fn lost(&self) {
-        let mut good = self.good_until.clone();
+        let mut validity = self.valid_until.clone();
         loop {
-            let Some(until) = *good.borrow_and_update() else {
+            let Some(until) = *validity.borrow_and_update() else {
                 return;
             };
             if Instant::now() >= until {
                 return;
             }
-            let changed = tokio::time::timeout_at(until.into(), good.changed()).await;
+            let changed = tokio::time::timeout_at(until.into(), validity.changed()).await;
             if matches!(changed, Ok(Err(_closed))) {
                 tokio::time::sleep_until(until.into()).await;
                 return;
@@ -110,8 +110,8 @@ impl Lease {
     /// Releases the lease, which deletes the keys attached to it. Releasing a lease that is already
     /// lost is not an error.
     pub async fn end(self) -> Result<(), Error> {
-        self.renewing.abort();
-        match self.client.lease_end(&self.named).await {
+        self.renewal_task.abort();
+        match self.client.lease_end(&self.lease_ref).await {
             Err(error) if error.reason() == reason::LEASE_LOST => Ok(()),
             ended => ended,
         }
@@ -120,12 +120,16 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.renewing.abort();
+        self.renewal_task.abort();
     }
 }
 
 /// Renews the lease three times per TTL, and more often after a failure, until it is lost.
-async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<Instant>>) {
+async fn renew_until_lost(
+    client: Client,
+    mut held: LeaseHeld,
+    validity_sender: watch::Sender<Option<Instant>>,
+) {
     let mut failures = 0;
     loop {
         let wait = match failures {
@@ -137,10 +141,10 @@ async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<In
         if Instant::now() >= until {
             break;
         }
-        let left = until.saturating_duration_since(Instant::now());
-        let attempt = left.min(held.ttl / 3);
+        let remaining = until.saturating_duration_since(Instant::now());
+        let timeout = remaining.min(held.ttl / 3);
         match client
-            .lease_renew_once(&held.lease, attempt, failures)
+            .lease_renew_once(&held.lease, timeout, failures)
             .await
         {
             // A renewal whose response arrives after the lease's validity has ended does not make
@@ -148,14 +152,14 @@ async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<In
             Ok(renewed) if Instant::now() < until => {
                 failures = 0;
                 held = renewed;
-                good.send_replace(Some(held.good_until()));
+                validity_sender.send_replace(Some(held.good_until()));
             }
             Ok(_) => break,
             Err(error) if error.reason() == reason::LEASE_LOST => break,
             Err(_) => failures = failures.saturating_add(1),
         }
     }
-    good.send_replace(None);
+    validity_sender.send_replace(None);
 }
 
 impl Client {
@@ -169,7 +173,7 @@ impl Client {
         options: &LeaseOptions,
     ) -> impl Future<Output = Result<Lease, Error>> + Send + use<'_, N> {
         let acquired = self.lease_acquire(name, options);
-        async move { Ok(Lease::begin(self.clone(), acquired.await?)) }
+        async move { Ok(Lease::start(self.clone(), acquired.await?)) }
     }
 
     /// Acquires a lease without renewing it. The caller must call [`Client::lease_renew`] before it
@@ -184,29 +188,37 @@ impl Client {
     ) -> impl Future<Output = Result<LeaseHeld, Error>> + Send + use<'_, N> {
         let (name, options) = (name.into(), options.clone());
         // Box the large retry loop, so that it does not enlarge every future that acquires a lease.
-        async move { Box::pin(self.acquire(name, &options)).await }
+        async move { Box::pin(self.acquire_with_retries(name, &options)).await }
     }
 
-    async fn acquire(&self, name: Bytes, options: &LeaseOptions) -> Result<LeaseHeld, Error> {
-        let began = Instant::now();
-        let waits_until = began + options.wait;
-        let deadline = began + options.wait.max(self.inner().timeout);
+    async fn acquire_with_retries(
+        &self,
+        name: Bytes,
+        options: &LeaseOptions,
+    ) -> Result<LeaseHeld, Error> {
+        let started_at = Instant::now();
+        let wait_deadline = started_at + options.wait;
+        let deadline = started_at + options.wait.max(self.inner().timeout);
         let op_id = match options.op_id {
             Some(op_id) => op_id,
-            None => OpId::fresh(self.stamp_ms(&name, deadline).await?),
+            None => OpId::fresh(self.fetch_stamp_ms(&name, deadline).await?),
         };
         let mut failures = Failures::default();
         let mut attempts = 0;
         loop {
-            let asked = wire::LeaseAcquireRequest {
+            let request = wire::LeaseAcquireRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 name: name.clone(),
                 ttl_ms: millis(options.ttl),
                 op_id: Some(op_id.to_wire()),
-                wait: Instant::now() < waits_until,
+                wait: Instant::now() < wait_deadline,
             };
-            let until = if asked.wait { waits_until } else { deadline };
-            let error = match self.acquire_once(asked, until, attempts).await {
+            let until = if request.wait {
+                wait_deadline
+            } else {
+                deadline
+            };
+            let error = match self.acquire_once(request, until, attempts).await {
                 Ok(held) => return Ok(held),
                 Err(error) => error,
             };
@@ -218,12 +230,12 @@ impl Client {
                 failures = Failures::default();
             }
             failures.record(&error);
-            let again = if held {
-                Instant::now() < waits_until
+            let should_retry = if held {
+                Instant::now() < wait_deadline
             } else {
                 error.is_retryable() && Instant::now() < deadline
             };
-            if !again {
+            if !should_retry {
                 return Err(failures.finish(error).with_op_id(Some(op_id)));
             }
             tokio::time::sleep(backoff(attempts.min(4), rand::random())).await;
@@ -232,27 +244,29 @@ impl Client {
 
     async fn acquire_once(
         &self,
-        asked: wire::LeaseAcquireRequest,
+        message: wire::LeaseAcquireRequest,
         until: Instant,
         attempts: u32,
     ) -> Result<LeaseHeld, Error> {
-        let asked_at = Instant::now();
-        let left = until.saturating_duration_since(asked_at);
-        let patience = left.clamp(Duration::from_millis(250), ATTEMPT_MAX);
-        let waits = asked.wait;
-        let name = asked.name.clone();
-        let call = |mut node: Node, request| async move { node.lease_acquire(request).await };
-        let (held, answered_at) = self.call(&name, asked, patience, attempts, call).await?;
+        let sent_at = Instant::now();
+        let remaining = until.saturating_duration_since(sent_at);
+        let timeout = remaining.clamp(Duration::from_millis(250), ATTEMPT_MAX);
+        let is_waiting = message.wait;
+        let name = message.name.clone();
+        let call = |mut node: NodeClient, request| async move { node.lease_acquire(request).await };
+        let (held, received_at) = self
+            .send_lease_request(&name, message, timeout, attempts, call)
+            .await?;
         // A client that waited for the lease does not know when it was granted, only that this was
         // after the request was sent. After a long wait, renew immediately so that the TTL is
         // measured from now.
-        let held = from_wire(held, asked_at)?;
-        if waits && answered_at.saturating_duration_since(asked_at) > held.ttl / 10 {
-            let renewed = self.lease_renew_once(&held.lease, patience, attempts).await;
+        let held = held_lease_from_wire(held, sent_at)?;
+        if is_waiting && received_at.saturating_duration_since(sent_at) > held.ttl / 10 {
+            let renewed = self.lease_renew_once(&held.lease, timeout, attempts).await;
             // Report a failed renewal as retryable. A retry with the same op id returns this
             // acquisition immediately, or acquires the lease again if it has expired in the
             // meantime.
-            return renewed.map_err(|error| Error::unanswered(error.message()));
+            return renewed.map_err(|error| Error::outcome_unknown(error.message()));
         }
         Ok(held)
     }
@@ -262,8 +276,8 @@ impl Client {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = Failures::default();
         for attempts in 0.. {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match self.lease_renew_once(lease, left / 2, attempts).await {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.lease_renew_once(lease, remaining / 2, attempts).await {
                 Ok(held) => return Ok(held),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     failures.record(&error);
@@ -272,26 +286,26 @@ impl Client {
                 Err(error) => return Err(failures.finish(error)),
             }
         }
-        Err(Error::unanswered("lease renewal timed out"))
+        Err(Error::outcome_unknown("lease renewal timed out"))
     }
 
     async fn lease_renew_once(
         &self,
         lease: &LeaseRef,
-        patience: Duration,
+        timeout: Duration,
         attempts: u32,
     ) -> Result<LeaseHeld, Error> {
-        let asked_at = Instant::now();
-        let asked = wire::LeaseRenewRequest {
+        let sent_at = Instant::now();
+        let message = wire::LeaseRenewRequest {
             keyspace: self.keyspace_name().to_owned(),
             lease: Some(lease.to_wire()),
         };
-        let call = |mut node: Node, request| async move { node.lease_renew(request).await };
-        let answer = self
-            .call(&lease.name, asked, patience, attempts, call)
+        let call = |mut node: NodeClient, request| async move { node.lease_renew(request).await };
+        let response = self
+            .send_lease_request(&lease.name, message, timeout, attempts, call)
             .await;
-        let (held, _) = answer.map_err(Error::without_effect)?;
-        from_wire(held, asked_at)
+        let (held, _) = response.map_err(Error::without_effect)?;
+        held_lease_from_wire(held, sent_at)
     }
 
     /// Releases a lease, which deletes the keys attached to it.
@@ -299,20 +313,22 @@ impl Client {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = Failures::default();
         for attempts in 0.. {
-            let asked = wire::LeaseEndRequest {
+            let message = wire::LeaseEndRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 lease: Some(lease.to_wire()),
             };
-            let left = deadline.saturating_duration_since(Instant::now());
-            let call = |mut node: Node, request| async move { node.lease_end(request).await };
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let call = |mut node: NodeClient, request| async move { node.lease_end(request).await };
             let error = match self
-                .call(&lease.name, asked, left / 2, attempts, call)
+                .send_lease_request(&lease.name, message, remaining / 2, attempts, call)
                 .await
             {
                 Ok(_ended) => return Ok(()),
                 // The lease is no longer held, either because an earlier attempt released it or
                 // because something else ended it.
-                Err(error) if failures.is_unknown() && error.reason() == reason::LEASE_LOST => {
+                Err(error)
+                    if failures.is_outcome_unknown() && error.reason() == reason::LEASE_LOST =>
+                {
                     return Ok(());
                 }
                 Err(error) => error,
@@ -333,14 +349,17 @@ impl Client {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = Failures::default();
         for attempts in 0.. {
-            let asked = wire::LeaseGetRequest {
+            let message = wire::LeaseGetRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 name: name.clone(),
             };
-            let left = deadline.saturating_duration_since(Instant::now());
-            let call = |mut node: Node, request| async move { node.lease_get(request).await };
-            match self.call(&name, asked, left / 2, attempts, call).await {
-                Ok((shown, _)) => return Ok(shown_from_wire(shown)),
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let call = |mut node: NodeClient, request| async move { node.lease_get(request).await };
+            match self
+                .send_lease_request(&name, message, remaining / 2, attempts, call)
+                .await
+            {
+                Ok((response, _)) => return Ok(lease_state_from_wire(response)),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     failures.record(&error.without_effect());
                     tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
@@ -356,54 +375,57 @@ impl Client {
     ///
     /// The first attempt goes to the presumed leader, and later attempts go to the other nodes
     /// round-robin.
-    async fn call<Q, A, F>(
+    async fn send_lease_request<Q, A, F>(
         &self,
         name: &Bytes,
         request: Q,
-        patience: Duration,
+        timeout: Duration,
         attempts: u32,
-        call: impl FnOnce(Node, tonic::Request<Q>) -> F,
+        call: impl FnOnce(NodeClient, tonic::Request<Q>) -> F,
     ) -> Result<(A, Instant), Error>
     where
         F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,
     {
-        let patience = patience.max(Duration::from_millis(20));
+        let timeout = timeout.max(Duration::from_millis(20));
         let routes = self.inner().routes();
         let shard = routes.shard(self.keyspace_name(), name);
-        let turn = usize::try_from(attempts).unwrap_or(0);
-        let order = routes.order(self.keyspace_name(), shard, &Reach::Home, 0);
-        let fit: Vec<&RouteNode> = order
+        let rotation = usize::try_from(attempts).unwrap_or(0);
+        let order = routes.candidates(self.keyspace_name(), shard, &RoutingScope::Local, 0);
+        let healthy: Vec<&RouteNode> = order
             .iter()
             .copied()
-            .filter(|node| !node.link.is_shunned())
+            .filter(|node| !node.link.is_suspect())
             .collect();
-        let among = if fit.is_empty() { &order } else { &fit };
-        let place = turn.checked_rem(among.len()).unwrap_or(0);
-        let Some(node) = among.get(place) else {
-            return Err(Error::no_node_in(&routes.home));
+        let candidates = if healthy.is_empty() { &order } else { &healthy };
+        let index = rotation.checked_rem(candidates.len()).unwrap_or(0);
+        let Some(node) = candidates.get(index) else {
+            return Err(Error::no_node_in(&routes.local_zone));
         };
         let mut request = tonic::Request::new(request);
-        request.set_timeout(patience);
+        request.set_timeout(timeout);
         let client = KvClient::new(node.link.channel());
-        let answer = tokio::time::timeout(patience, call(client, request)).await;
-        let error = match answer {
-            Ok(Ok(answer)) => return Ok((answer.into_inner(), Instant::now())),
-            Ok(Err(status)) => explain(&node.addr, &status),
-            Err(_elapsed) => Error::unanswered(format!("request to {} timed out", node.addr)),
+        let response = tokio::time::timeout(timeout, call(client, request)).await;
+        let error = match response {
+            Ok(Ok(response)) => return Ok((response.into_inner(), Instant::now())),
+            Ok(Err(status)) => status_to_error(&node.addr, &status),
+            Err(_elapsed) => Error::outcome_unknown(format!("request to {} timed out", node.addr)),
         };
-        if error.is_unanswered() {
-            node.link.shun();
+        if error.has_no_response() {
+            node.link.mark_suspect();
             self.inner().refresh_soon();
         }
         Err(error)
     }
 
-    async fn stamp_ms(&self, name: &Bytes, deadline: Instant) -> Result<u64, Error> {
-        let patience = self.inner().timeout / 2;
+    async fn fetch_stamp_ms(&self, name: &Bytes, deadline: Instant) -> Result<u64, Error> {
+        let timeout = self.inner().timeout / 2;
         for attempts in 0.. {
-            let call = |mut node: Node, request| async move { node.hello(request).await };
+            let call = |mut node: NodeClient, request| async move { node.hello(request).await };
             let hello = wire::HelloRequest {};
-            match self.call(name, hello, patience, attempts, call).await {
+            match self
+                .send_lease_request(name, hello, timeout, attempts, call)
+                .await
+            {
                 Ok((hello, _)) => return Ok(hello.stamp_ms),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
@@ -415,9 +437,12 @@ impl Client {
     }
 }
 
-fn from_wire(held: wire::LeaseResponse, asked_at: Instant) -> Result<LeaseHeld, Error> {
-    let lease = held.lease.ok_or_else(|| {
-        Error::bad_answer("invalid response from the node: the response to a lease request does not include the lease's name and \
+fn held_lease_from_wire(
+    response: wire::LeaseResponse,
+    sent_at: Instant,
+) -> Result<LeaseHeld, Error> {
+    let lease = response.lease.ok_or_else(|| {
+        Error::bad_response("invalid response from the node: the response to a lease request does not include the lease's name and \
             fencing token")
     })?;
     Ok(LeaseHeld {
@@ -425,19 +450,19 @@ fn from_wire(held: wire::LeaseResponse, asked_at: Instant) -> Result<LeaseHeld, 
             name: lease.name,
             token: lease.token,
         },
-        ttl: Duration::from_millis(held.ttl_ms),
-        asked_at,
+        ttl: Duration::from_millis(response.ttl_ms),
+        asked_at: sent_at,
     })
 }
 
-fn shown_from_wire(shown: wire::LeaseGetResponse) -> Option<LeaseShown> {
-    let lease = shown.lease?;
+fn lease_state_from_wire(response: wire::LeaseGetResponse) -> Option<LeaseShown> {
+    let lease = response.lease?;
     Some(LeaseShown {
         lease: LeaseRef {
             name: lease.name,
             token: lease.token,
         },
-        ttl: Duration::from_millis(shown.ttl_ms),
-        acquired_at_ms: shown.acquired_at_ms,
+        ttl: Duration::from_millis(response.ttl_ms),
+        acquired_at_ms: response.acquired_at_ms,
     })
 }

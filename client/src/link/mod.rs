@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::MESSAGE_BYTES_MAX_KEY;
 use meridian_proto::kv::v1 as wire;
-use meridian_tls::Trouble;
+use meridian_tls::HandshakeError;
 use tokio::time::timeout_at;
 use tonic::metadata::MetadataValue;
 
@@ -26,20 +26,20 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::channel::Dialer;
 use crate::error::Error;
 use crate::login::Channel;
-use crate::place::{Place, Wire};
-use session::Session;
+use crate::place::{NodeAddress, Transport};
+use session::OperateStream;
 
-pub(crate) use session::size_of;
+pub(crate) use session::payload_size;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long a node is suspect after a failure. Other nodes are preferred during this time.
-const SHUN_TIME: Duration = Duration::from_millis(500);
+const SUSPECT_TIME: Duration = Duration::from_millis(500);
 /// How long a failure to open the stream is cached. During this time, other callers receive the
 /// same error without a new attempt.
-const FAILURE_SHARED: Duration = Duration::from_millis(100);
+const FAILURE_CACHE_TIME: Duration = Duration::from_millis(100);
 
 /// Creates a request whose metadata declares the largest response that the client accepts.
-pub(crate) fn taking_large_answers<T>(message: T) -> tonic::Request<T> {
+pub(crate) fn request_with_size_limit<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     let limit = MetadataValue::from(MESSAGE_SIZE_BYTES_MAX);
     request.metadata_mut().insert(MESSAGE_BYTES_MAX_KEY, limit);
@@ -61,39 +61,43 @@ struct LastFailure {
 
 /// The connection to one node, with its stream if one is open.
 pub(crate) struct Link {
-    place: Place,
-    wire: Wire,
+    address: NodeAddress,
+    transport: Transport,
     dialer: Arc<Dialer>,
     channel: Channel,
-    session: RwLock<Option<Arc<Session>>>,
+    stream: RwLock<Option<Arc<OperateStream>>>,
     opening: tokio::sync::Mutex<Option<LastFailure>>,
-    born: Instant,
+    created_at: Instant,
     /// The time until which the node is suspect and other nodes are preferred, in milliseconds
     /// since `created_at`.
-    shunned_until_ms: AtomicU64,
+    suspect_until_ms: AtomicU64,
 }
 
 impl Link {
-    pub(crate) fn new(place: &Place, wire: &Wire) -> Result<Self, Error> {
-        Ok(Self::over(wire.dialer(place)?, place, wire))
+    pub(crate) fn new(address: &NodeAddress, transport: &Transport) -> Result<Self, Error> {
+        Ok(Self::with_dialer(
+            transport.dialer(address)?,
+            address,
+            transport,
+        ))
     }
 
     /// Returns a link to `address` that shares this link's connection. Both links must have the
     /// same host and port.
-    pub(crate) fn renamed(&self, place: &Place) -> Self {
-        Self::over(Arc::clone(&self.dialer), place, &self.wire)
+    pub(crate) fn share_connection(&self, address: &NodeAddress) -> Self {
+        Self::with_dialer(Arc::clone(&self.dialer), address, &self.transport)
     }
 
-    fn over(dialer: Arc<Dialer>, place: &Place, wire: &Wire) -> Self {
+    fn with_dialer(dialer: Arc<Dialer>, address: &NodeAddress, transport: &Transport) -> Self {
         Self {
-            place: place.clone(),
-            wire: wire.clone(),
-            channel: wire.channel_over(Arc::clone(&dialer), place),
+            address: address.clone(),
+            transport: transport.clone(),
+            channel: transport.channel_with_dialer(Arc::clone(&dialer), address),
             dialer,
-            session: RwLock::new(None),
+            stream: RwLock::new(None),
             opening: tokio::sync::Mutex::new(None),
-            born: Instant::now(),
-            shunned_until_ms: AtomicU64::new(0),
+            created_at: Instant::now(),
+            suspect_until_ms: AtomicU64::new(0),
         }
     }
 
@@ -102,28 +106,28 @@ impl Link {
     }
 
     /// Returns a channel to the same node that uses a separate connection.
-    pub(crate) fn another_channel(&self) -> Result<Channel, Error> {
-        self.wire.channel(&self.place)
+    pub(crate) fn dedicated_channel(&self) -> Result<Channel, Error> {
+        self.transport.channel(&self.address)
     }
 
     /// Returns whether the node failed recently, so that other nodes should be tried first.
-    pub(crate) fn is_shunned(&self) -> bool {
-        let until = self.shunned_until_ms.load(Ordering::Relaxed);
+    pub(crate) fn is_suspect(&self) -> bool {
+        let until = self.suspect_until_ms.load(Ordering::Relaxed);
         until != 0 && self.elapsed_ms() < until
     }
 
-    pub(crate) fn shun(&self) {
-        let until = self.elapsed_ms() + crate::options::millis(SHUN_TIME);
-        self.shunned_until_ms.store(until, Ordering::Relaxed);
+    pub(crate) fn mark_suspect(&self) {
+        let until = self.elapsed_ms() + crate::options::millis(SUSPECT_TIME);
+        self.suspect_until_ms.store(until, Ordering::Relaxed);
     }
 
     fn elapsed_ms(&self) -> u64 {
-        crate::options::millis(self.born.elapsed())
+        crate::options::millis(self.created_at.elapsed())
     }
 
     /// Returns the current time of the node's zone, as the timestamp for a new op id.
     pub(crate) async fn stamp_ms(&self, until: Instant) -> Result<u64, Error> {
-        Ok(self.session(until).await?.stamp_ms())
+        Ok(self.get_or_open_stream(until).await?.stamp_ms())
     }
 
     /// Sends one operation and waits for its result, at most until `until`.
@@ -133,28 +137,28 @@ impl Link {
         operation: wire::Operation,
         until: Instant,
     ) -> Result<Reply, Error> {
-        let session = self.session(until).await?;
-        let waiting = session.submit(keyspace, operation, until).await?;
-        match timeout_at(until.into(), waiting).await {
+        let stream = self.get_or_open_stream(until).await?;
+        let receiver = stream.submit(keyspace, operation, until).await?;
+        match timeout_at(until.into(), receiver).await {
             Ok(Ok(Ok(outcome))) => Ok(Reply {
                 outcome,
-                via: session.served_by(),
+                via: stream.served_by(),
             }),
-            Ok(Ok(Err(broken))) => Err(broken),
-            Ok(Err(_dropped)) => Err(Error::unanswered(format!(
+            Ok(Ok(Err(error))) => Err(error),
+            Ok(Err(_dropped)) => Err(Error::outcome_unknown(format!(
                 "the gRPC stream to {} closed before the response arrived",
-                self.place.addr
+                self.address.addr
             ))),
-            Err(_elapsed) => Err(Error::unanswered(format!(
+            Err(_elapsed) => Err(Error::outcome_unknown(format!(
                 "request to {} timed out",
-                self.place.addr
+                self.address.addr
             ))),
         }
     }
 
-    async fn session(&self, until: Instant) -> Result<Arc<Session>, Error> {
-        if let Some(session) = self.open_session() {
-            return Ok(session);
+    async fn get_or_open_stream(&self, until: Instant) -> Result<Arc<OperateStream>, Error> {
+        if let Some(stream) = self.current_stream() {
+            return Ok(stream);
         }
         let limit = until.min(Instant::now() + OPEN_TIME_MAX);
         match timeout_at(limit.into(), self.open()).await {
@@ -163,30 +167,30 @@ impl Link {
         }
     }
 
-    fn open_session(&self) -> Option<Arc<Session>> {
-        let session = self.session.read().unwrap_or_else(PoisonError::into_inner);
-        session.as_ref().filter(|open| !open.is_closed()).cloned()
+    fn current_stream(&self) -> Option<Arc<OperateStream>> {
+        let stream = self.stream.read().unwrap_or_else(PoisonError::into_inner);
+        stream.as_ref().filter(|open| !open.is_closed()).cloned()
     }
 
-    async fn open(&self) -> Result<Arc<Session>, Error> {
+    async fn open(&self) -> Result<Arc<OperateStream>, Error> {
         let mut last_failure = self.opening.lock().await;
-        if let Some(session) = self.open_session() {
-            return Ok(session);
+        if let Some(stream) = self.current_stream() {
+            return Ok(stream);
         }
         if let Some(failure) = last_failure.as_ref()
-            && failure.at.elapsed() < FAILURE_SHARED
+            && failure.at.elapsed() < FAILURE_CACHE_TIME
         {
             return Err(failure.error.clone());
         }
-        match Session::open(self.channel()).await {
-            Ok(session) => {
+        match OperateStream::open(self.channel()).await {
+            Ok(stream) => {
                 *last_failure = None;
-                let mut current = self.session.write().unwrap_or_else(PoisonError::into_inner);
-                *current = Some(Arc::clone(&session));
-                Ok(session)
+                let mut current = self.stream.write().unwrap_or_else(PoisonError::into_inner);
+                *current = Some(Arc::clone(&stream));
+                Ok(stream)
             }
             Err(status) => {
-                let error = self.unreachable(&describe(&status));
+                let error = self.unreachable(&root_cause_message(&status));
                 *last_failure = Some(LastFailure {
                     at: Instant::now(),
                     error: error.clone(),
@@ -196,24 +200,25 @@ impl Link {
         }
     }
 
-    fn unreachable(&self, why: &str) -> Error {
-        Error::unreachable(format!("cannot reach {}: {why}", self.place.addr))
+    fn unreachable(&self, cause: &str) -> Error {
+        Error::unreachable(format!("cannot reach {}: {cause}", self.address.addr))
     }
 }
 
 /// Converts the status of a failed unary call to `addr` into an `Error`. A failure to connect
 /// becomes `UNREACHABLE`; a connection that broke later does not.
-pub(crate) fn explain(addr: &str, status: &tonic::Status) -> Error {
-    let cause = describe(status);
-    let was_never_made = causes(status).any(<dyn std::error::Error>::is::<tonic::ConnectError>);
-    let error = if was_never_made {
+pub(crate) fn status_to_error(addr: &str, status: &tonic::Status) -> Error {
+    let cause = root_cause_message(status);
+    let is_connect_failure = causes(status).any(<dyn std::error::Error>::is::<tonic::ConnectError>);
+    let error = if is_connect_failure {
         Error::unreachable(format!("cannot reach {addr}: {cause}"))
     } else {
         Error::from_status(status)
     };
-    let mut troubles = causes(status).filter_map(|cause| Trouble::of(cause.downcast_ref()?));
-    let error = match troubles.next() {
-        Some(trouble) if !trouble.may_pass() => error.lasting(),
+    let mut handshake_errors =
+        causes(status).filter_map(|cause| HandshakeError::from_io(cause.downcast_ref()?));
+    let error = match handshake_errors.next() {
+        Some(handshake_error) if !handshake_error.is_transient() => error.into_permanent(),
         Some(_) | None => error,
     };
     error.with_metadata("addr", addr)
@@ -226,13 +231,13 @@ fn causes(status: &tonic::Status) -> impl Iterator<Item = &(dyn std::error::Erro
 
 /// Returns the message of the innermost cause, which is the most specific: "connection refused"
 /// instead of "transport error".
-pub(crate) fn describe(status: &tonic::Status) -> String {
+pub(crate) fn root_cause_message(status: &tonic::Status) -> String {
     let mut cause: &dyn std::error::Error = status;
     let mut depth = 0;
-    while let Some(deeper) = cause.source()
+    while let Some(source) = cause.source()
         && depth < 16
     {
-        cause = deeper;
+        cause = source;
         depth += 1;
     }
     if depth == 0 {

@@ -21,7 +21,7 @@ use tokio::time::timeout_at;
 use tonic::{Status, Streaming};
 use wire::operation::Operation;
 
-use super::taking_large_answers;
+use super::request_with_size_limit;
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
 use crate::login::Channel;
@@ -37,11 +37,11 @@ const BATCH_OPERATIONS_MAX: usize = 128;
 const BATCH_BYTES: usize = 256 << 10;
 /// If fewer operations than this are queued, the sender yields once so that more can join the
 /// batch.
-const BATCH_WORTH_SENDING: usize = 16;
+const BATCH_YIELD_THRESHOLD: usize = 16;
 
-type Answer = Result<wire::outcome::Outcome, Error>;
+type OperationResult = Result<wire::outcome::Outcome, Error>;
 
-struct Queued {
+struct QueuedOperation {
     keyspace: Arc<str>,
     operation: wire::Operation,
     waiter: Waiter,
@@ -49,7 +49,7 @@ struct Queued {
 
 /// A caller that is waiting for a response, and the slots that its operation occupies until then.
 struct Waiter {
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<OperationResult>,
     _slots: OwnedSemaphorePermit,
 }
 
@@ -59,15 +59,15 @@ struct InFlight {
     waiters: HashMap<u64, Waiter>,
 }
 
-struct Shared {
+struct StreamState {
     closed: AtomicBool,
     in_flight: Mutex<InFlight>,
-    born: Instant,
+    created_at: Instant,
     /// The offset to add to the milliseconds since `created_at` to get the zone's time.
     stamp_offset_ms: AtomicU64,
 }
 
-impl Shared {
+impl StreamState {
     fn in_flight(&self) -> MutexGuard<'_, InFlight> {
         self.in_flight
             .lock()
@@ -75,66 +75,66 @@ impl Shared {
     }
 
     fn elapsed_ms(&self) -> u64 {
-        crate::options::millis(self.born.elapsed())
+        crate::options::millis(self.created_at.elapsed())
     }
 
-    fn note_stamp(&self, stamp_ms: u64) {
+    fn record_stamp(&self, stamp_ms: u64) {
         if stamp_ms != 0 {
             let offset = stamp_ms.wrapping_sub(self.elapsed_ms());
             self.stamp_offset_ms.store(offset, Ordering::Relaxed);
         }
     }
 
-    fn close(&self, why: &str) {
+    fn close(&self, cause: &str) {
         self.closed.store(true, Ordering::Release);
         let waiters = std::mem::take(&mut self.in_flight().waiters);
         for waiter in waiters.into_values() {
-            answer(waiter, Err(Error::unanswered(why)));
+            complete_waiter(waiter, Err(Error::outcome_unknown(cause)));
         }
     }
 }
 
 /// Delivers a result to a caller. The result is discarded if the caller has stopped waiting.
-fn answer(waiter: Waiter, answer: Answer) {
-    drop(waiter.reply.send(answer));
+fn complete_waiter(waiter: Waiter, result: OperationResult) {
+    drop(waiter.reply.send(result));
 }
 
 /// An open `Operate` stream.
-pub(super) struct Session {
-    queue: mpsc::UnboundedSender<Queued>,
+pub(super) struct OperateStream {
+    queue: mpsc::UnboundedSender<QueuedOperation>,
     slots: Arc<Semaphore>,
-    shared: Arc<Shared>,
+    shared: Arc<StreamState>,
     served_by: Arc<wire::ServedBy>,
 }
 
-impl Session {
+impl OperateStream {
     /// Opens the stream and waits for the node's first message, which contains the zone's time.
     pub(super) async fn open(channel: Channel) -> Result<Arc<Self>, Status> {
         let (queue, queued) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(StreamState {
             closed: AtomicBool::new(false),
             in_flight: Mutex::default(),
-            born: Instant::now(),
+            created_at: Instant::now(),
             stamp_offset_ms: AtomicU64::new(0),
         });
         let outbound = Outbound {
-            greeted: false,
-            lingered: false,
+            sent_first_message: false,
+            has_yielded: false,
             queued,
-            held: None,
+            carried_over: None,
             shared: Arc::clone(&shared),
         };
         let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
         let mut inbound = client
-            .operate(taking_large_answers(outbound))
+            .operate(request_with_size_limit(outbound))
             .await?
             .into_inner();
         let first = inbound.message().await?;
         let first = first.ok_or_else(|| {
             Status::unavailable("the node closed the gRPC stream before sending its first message")
         })?;
-        shared.note_stamp(first.stamp_ms);
-        tokio::spawn(read(inbound, Arc::clone(&shared)));
+        shared.record_stamp(first.stamp_ms);
+        tokio::spawn(read_responses(inbound, Arc::clone(&shared)));
         Ok(Arc::new(Self {
             queue,
             slots: Arc::new(Semaphore::new(
@@ -164,10 +164,10 @@ impl Session {
         keyspace: &Arc<str>,
         operation: wire::Operation,
         until: Instant,
-    ) -> Result<oneshot::Receiver<Answer>, Error> {
-        let slots = self.take_slots(&operation, until).await?;
-        let (reply, answer) = oneshot::channel();
-        let queued = Queued {
+    ) -> Result<oneshot::Receiver<OperationResult>, Error> {
+        let slots = self.acquire_slots(&operation, until).await?;
+        let (reply, receiver) = oneshot::channel();
+        let queued = QueuedOperation {
             keyspace: Arc::clone(keyspace),
             operation,
             waiter: Waiter {
@@ -176,21 +176,22 @@ impl Session {
             },
         };
         match self.queue.send(queued) {
-            Ok(()) => Ok(answer),
+            Ok(()) => Ok(receiver),
             Err(_closed) => Err(Error::unreachable(
                 "the gRPC stream to the node is closed; the request was not sent",
             )),
         }
     }
 
-    async fn take_slots(
+    async fn acquire_slots(
         &self,
         operation: &wire::Operation,
         until: Instant,
     ) -> Result<OwnedSemaphorePermit, Error> {
-        let large = u32::try_from(bytes_of(operation) / SLOT_BYTES).unwrap_or(SLOTS_MAX);
-        let wanted = large.saturating_add(1).min(SLOTS_MAX);
-        let acquiring = Arc::clone(&self.slots).acquire_many_owned(wanted);
+        let extra_slots =
+            u32::try_from(wire_payload_size(operation) / SLOT_BYTES).unwrap_or(SLOTS_MAX);
+        let slot_count = extra_slots.saturating_add(1).min(SLOTS_MAX);
+        let acquiring = Arc::clone(&self.slots).acquire_many_owned(slot_count);
         match timeout_at(until.into(), acquiring).await {
             Ok(Ok(slots)) => Ok(slots),
             Ok(Err(_closed)) => Err(Error::unreachable(
@@ -209,12 +210,12 @@ impl Session {
     }
 }
 
-async fn read(mut inbound: Streaming<wire::OperateResponse>, shared: Arc<Shared>) {
+async fn read_responses(mut inbound: Streaming<wire::OperateResponse>, shared: Arc<StreamState>) {
     let why = loop {
         match inbound.message().await {
             Ok(Some(message)) => deliver(message, &shared),
             Ok(None) => break "the node closed the gRPC stream before responding".to_owned(),
-            Err(status) => break super::describe(&status),
+            Err(status) => break super::root_cause_message(&status),
         }
         if shared.closed.load(Ordering::Acquire) {
             break "the client closed the gRPC stream before the response arrived".to_owned();
@@ -224,33 +225,33 @@ async fn read(mut inbound: Streaming<wire::OperateResponse>, shared: Arc<Shared>
     shared.close(&why);
 }
 
-fn deliver(message: wire::OperateResponse, shared: &Shared) {
-    shared.note_stamp(message.stamp_ms);
-    let mut answered = Vec::with_capacity(message.outcomes.len());
+fn deliver(message: wire::OperateResponse, shared: &StreamState) {
+    shared.record_stamp(message.stamp_ms);
+    let mut completed = Vec::with_capacity(message.outcomes.len());
     {
         let mut in_flight = shared.in_flight();
         for outcome in message.outcomes {
             if let Some(waiter) = in_flight.waiters.remove(&outcome.id) {
-                answered.push((waiter, outcome.outcome));
+                completed.push((waiter, outcome.outcome));
             }
         }
     }
-    for (waiter, outcome) in answered {
+    for (waiter, outcome) in completed {
         let outcome = outcome.ok_or_else(|| {
-            Error::bad_answer(
+            Error::bad_response(
                 "invalid response from the node: the result of the operation is empty",
             )
         });
-        answer(waiter, outcome);
+        complete_waiter(waiter, outcome);
     }
 }
 
-fn bytes_of(operation: &wire::Operation) -> usize {
-    operation.operation.as_ref().map_or(0, size_of)
+fn wire_payload_size(operation: &wire::Operation) -> usize {
+    operation.operation.as_ref().map_or(0, payload_size)
 }
 
 /// Returns the size of an operation's variable-length fields, in bytes.
-pub(crate) fn size_of(operation: &Operation) -> usize {
+pub(crate) fn payload_size(operation: &Operation) -> usize {
     let sum = |parts: &[&Bytes]| parts.iter().map(|part| part.len()).sum();
     match operation {
         Operation::Put(put) => {
@@ -278,27 +279,27 @@ pub(crate) fn size_of(operation: &Operation) -> usize {
 
 /// The stream of request messages that the transport polls.
 struct Outbound {
-    greeted: bool,
+    sent_first_message: bool,
     /// Whether the sender has already yielded once for the current batch.
-    lingered: bool,
-    queued: mpsc::UnboundedReceiver<Queued>,
+    has_yielded: bool,
+    queued: mpsc::UnboundedReceiver<QueuedOperation>,
     /// An operation that was already dequeued and starts the next message.
-    held: Option<Queued>,
-    shared: Arc<Shared>,
+    carried_over: Option<QueuedOperation>,
+    shared: Arc<StreamState>,
 }
 
 impl Stream for Outbound {
     type Item = wire::OperateRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if !self.greeted {
-            self.greeted = true;
+        if !self.sent_first_message {
+            self.sent_first_message = true;
             return Poll::Ready(Some(wire::OperateRequest::default()));
         }
         if self.shared.closed.load(Ordering::Acquire) {
             return Poll::Ready(None);
         }
-        let first = match self.held.take() {
+        let first = match self.carried_over.take() {
             Some(first) => first,
             None => match self.queued.poll_recv(cx) {
                 Poll::Ready(Some(first)) => first,
@@ -306,31 +307,31 @@ impl Stream for Outbound {
                 Poll::Pending => return Poll::Pending,
             },
         };
-        if !self.lingered && self.queued.len() < BATCH_WORTH_SENDING {
-            self.lingered = true;
-            self.held = Some(first);
+        if !self.has_yielded && self.queued.len() < BATCH_YIELD_THRESHOLD {
+            self.has_yielded = true;
+            self.carried_over = Some(first);
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        self.lingered = false;
-        Poll::Ready(Some(self.gather(first)))
+        self.has_yielded = false;
+        Poll::Ready(Some(self.build_batch(first)))
     }
 }
 
 impl Outbound {
-    fn gather(&mut self, first: Queued) -> wire::OperateRequest {
+    fn build_batch(&mut self, first: QueuedOperation) -> wire::OperateRequest {
         let keyspace = Arc::clone(&first.keyspace);
-        let mut bytes = bytes_of(&first.operation);
+        let mut bytes = wire_payload_size(&first.operation);
         let mut batch = vec![first];
         while batch.len() < BATCH_OPERATIONS_MAX && bytes < BATCH_BYTES {
             let Ok(next) = self.queued.try_recv() else {
                 break;
             };
             if next.keyspace != keyspace {
-                self.held = Some(next);
+                self.carried_over = Some(next);
                 break;
             }
-            bytes += bytes_of(&next.operation);
+            bytes += wire_payload_size(&next.operation);
             batch.push(next);
         }
         let operations = self.register(batch);
@@ -348,7 +349,7 @@ impl Outbound {
 
     /// Assigns ids to the operations and records them as in flight. Operations whose callers have
     /// stopped waiting are dropped.
-    fn register(&self, batch: Vec<Queued>) -> Vec<wire::Operation> {
+    fn register(&self, batch: Vec<QueuedOperation>) -> Vec<wire::Operation> {
         let mut in_flight = self.shared.in_flight();
         let mut operations = Vec::with_capacity(batch.len());
         for mut queued in batch {
@@ -371,13 +372,13 @@ impl Drop for Outbound {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::Release);
         self.queued.close();
-        let held = self.held.take();
+        let carried_over = self.carried_over.take();
         let rest = std::iter::from_fn(|| self.queued.try_recv().ok());
-        for queued in held.into_iter().chain(rest) {
+        for queued in carried_over.into_iter().chain(rest) {
             let error = Error::unreachable(
                 "the gRPC stream to the node closed before the request was sent",
             );
-            answer(queued.waiter, Err(error));
+            complete_waiter(queued.waiter, Err(error));
         }
     }
 }

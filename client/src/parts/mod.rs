@@ -51,7 +51,7 @@ pub struct Parts {
     client: Client,
     moment: wire::Moment,
     all: Vec<Part>,
-    _keeper: Task,
+    _renewal_task: Task,
 }
 
 impl Keyspace {
@@ -69,14 +69,14 @@ impl Keyspace {
             return Err(Error::invalid(message));
         }
         let client = self.client().clone();
-        let opened = match open(&client, query.moment == Moment::Any).await {
-            Err(error) if query.moment == Moment::Preferred && error.may_pass() => {
-                open(&client, true).await
+        let opened = match open_parts(&client, query.moment == Moment::Any).await {
+            Err(error) if query.moment == Moment::Preferred && error.is_transient() => {
+                open_parts(&client, true).await
             }
             opened => opened,
         }?;
         let moment = opened.moment.ok_or_else(|| {
-            Error::bad_answer(
+            Error::bad_response(
                 "invalid response from the node: the node opened a snapshot for the parallel read but did not return the snapshot's \
                  identifier",
             )
@@ -89,15 +89,15 @@ impl Keyspace {
             to: query.range.to.clone(),
             ..wire::PartReadRequest::default()
         };
-        let keeper = Task::spawn(rows::keep(client.clone(), request.clone()));
+        let renewal_task = Task::spawn(rows::keep_snapshot_alive(client.clone(), request.clone()));
         let shards = (0..).zip(opened.nodes);
         let shards = shards.map(|(shard, node)| Part::new(&request, shard, node, query.moment));
-        let all = split::each(&client, shards.collect(), query.per_shard).await?;
+        let all = split::split_shards(&client, shards.collect(), query.per_shard).await?;
         Ok(Parts {
             client,
             moment,
             all,
-            _keeper: keeper,
+            _renewal_task: renewal_task,
         })
     }
 }
@@ -125,7 +125,7 @@ impl Parts {
     }
 }
 
-async fn open(client: &Client, any_time: bool) -> Result<wire::PartsOpenResponse, Error> {
+async fn open_parts(client: &Client, any_time: bool) -> Result<wire::PartsOpenResponse, Error> {
     let call = |attempt: Attempt| async move {
         let keyspace = client.keyspace_name().to_owned();
         let request = attempt.request(wire::PartsOpenRequest { keyspace, any_time });
@@ -133,5 +133,5 @@ async fn open(client: &Client, any_time: bool) -> Result<wire::PartsOpenResponse
             .parts_open(request)
             .await
     };
-    unary::until_answered(client.inner(), "", call).await
+    unary::call_with_retries(client.inner(), "", call).await
 }

@@ -44,7 +44,7 @@ pub(super) struct Described {
 
 impl Part {
     pub(super) fn new(
-        all: &wire::PartReadRequest,
+        base_request: &wire::PartReadRequest,
         shard: u32,
         node: String,
         moment: Moment,
@@ -52,7 +52,7 @@ impl Part {
         Self(Described {
             request: wire::PartReadRequest {
                 shard,
-                ..all.clone()
+                ..base_request.clone()
             },
             node,
             goes_on: moment != Moment::Required,
@@ -77,9 +77,9 @@ impl Part {
 
     /// Deserializes a part from the output of [`Part::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
-        let described = Described::decode(bytes).ok();
-        let described = described.filter(|described| described.request.moment.is_some());
-        described.map(Self).ok_or_else(|| {
+        let descriptor = Described::decode(bytes).ok();
+        let descriptor = descriptor.filter(|descriptor| descriptor.request.moment.is_some());
+        descriptor.map(Self).ok_or_else(|| {
             Error::invalid(
                 "the bytes are not a valid serialized `Part`: pass the unchanged output of `Part::to_bytes`",
             )

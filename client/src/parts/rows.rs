@@ -19,10 +19,10 @@ const PAGES_AHEAD: usize = 8;
 
 /// Interval between snapshot renewals. Nodes keep a view for 30 seconds, so two consecutive
 /// renewals may fail.
-const KEEP_EVERY: Duration = Duration::from_secs(8);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(8);
 
 /// How long to retry a page while the node responds with `RATE_LIMITED`.
-const TURN_WAIT_MAX: Duration = Duration::from_mins(10);
+const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// One page of a part, with rows in key order. All versions of a key are in the same page.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +37,7 @@ pub struct RowPage {
 /// A reader for the pages of one part, returned by [`Client::read_part`].
 pub struct PartRows {
     pages: mpsc::Receiver<Result<Option<RowPage>, Error>>,
-    ended: Option<Result<(), Error>>,
+    final_result: Option<Result<(), Error>>,
     _task: Task,
 }
 
@@ -48,26 +48,26 @@ impl Client {
     /// created.
     pub fn read_part(&self, part: &Part) -> PartRows {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
-        let keeping = keep(self.clone(), part.0.request.clone());
-        let mut reading = Reading {
+        let renewing = keep_snapshot_alive(self.clone(), part.0.request.clone());
+        let mut fetcher = PageFetcher {
             client: self.clone(),
-            left: Some(part.0.clone()),
+            remaining: Some(part.0.clone()),
         };
         let fetching = async move {
             loop {
-                let page = reading.next().await;
-                let goes_on = matches!(page, Ok(Some(_)));
-                if sender.send(page).await.is_err() || !goes_on {
+                let page = fetcher.next().await;
+                let has_more = matches!(page, Ok(Some(_)));
+                if sender.send(page).await.is_err() || !has_more {
                     return;
                 }
             }
         };
         let task = Task::spawn(async move {
-            tokio::select! { () = fetching => {}, () = keeping => {} }
+            tokio::select! { () = fetching => {}, () = renewing => {} }
         });
         PartRows {
             pages,
-            ended: None,
+            final_result: None,
             _task: task,
         }
     }
@@ -77,8 +77,8 @@ impl PartRows {
     /// Returns the next page, or `None` after the last page. An error ends the read, and later
     /// calls return the same error.
     pub async fn next_page(&mut self) -> Result<Option<RowPage>, Error> {
-        if let Some(ended) = &self.ended {
-            return ended.clone().map(|()| None);
+        if let Some(final_result) = &self.final_result {
+            return final_result.clone().map(|()| None);
         }
         let page = self.pages.recv().await;
         let page = page.unwrap_or_else(|| {
@@ -87,30 +87,34 @@ impl PartRows {
             ))
         });
         if !matches!(page, Ok(Some(_))) {
-            self.ended = Some(page.clone().map(drop));
+            self.final_result = Some(page.clone().map(drop));
         }
         page
     }
 }
 
-struct Reading {
+struct PageFetcher {
     client: Client,
     /// The unread remainder of the part, or `None` after the last page.
-    left: Option<Described>,
+    remaining: Option<Described>,
 }
 
-impl Reading {
+impl PageFetcher {
     async fn next(&mut self) -> Result<Option<RowPage>, Error> {
-        let Some(mut part) = self.left.take() else {
+        let Some(mut part) = self.remaining.take() else {
             return Ok(None);
         };
-        let (page, node) = match page(&self.client, &part).await {
-            Err(error) if part.goes_on && is_lost(&error) && leave_moment(&mut part.request) => {
-                page(&self.client, &part).await
+        let (page, node) = match fetch_page(&self.client, &part).await {
+            Err(error)
+                if part.goes_on
+                    && is_snapshot_lost(&error)
+                    && clear_snapshot(&mut part.request) =>
+            {
+                fetch_page(&self.client, &part).await
             }
             page => page,
         }?;
-        let is_of_moment = part.request.moment.as_ref().is_some_and(is_fixed);
+        let is_of_moment = part.request.moment.as_ref().is_some_and(has_snapshot);
         if !is_of_moment {
             // Without a snapshot, any replica can serve the part. Continue with the node that
             // responded, because the preferred node may be unresponsive.
@@ -118,12 +122,12 @@ impl Reading {
         }
         if !page.next.is_empty() {
             if page.next <= part.request.from {
-                return Err(Error::bad_answer(
+                return Err(Error::bad_response(
                     "invalid response from the node: the next page of the parallel read does not start after the current page",
                 ));
             }
             part.request.from = page.next;
-            self.left = Some(part);
+            self.remaining = Some(part);
         }
         let rows = page.rows;
         Ok(Some(RowPage { rows, is_of_moment }))
@@ -132,18 +136,22 @@ impl Reading {
 
 /// Returns whether an error may mean that the snapshot is lost. If the node that held it is down,
 /// no node reports `VIEW_LOST`.
-fn is_lost(error: &Error) -> bool {
+fn is_snapshot_lost(error: &Error) -> bool {
     error.reason() == reason::VIEW_LOST
-        || (error.may_pass() && error.reason() != reason::RATE_LIMITED)
+        || (error.is_transient() && error.reason() != reason::RATE_LIMITED)
 }
 
-fn is_fixed(moment: &wire::Moment) -> bool {
+fn has_snapshot(moment: &wire::Moment) -> bool {
     !moment.view.is_empty() || moment.generation > 0
 }
 
 /// Removes the snapshot from a request. Returns false if the request had none.
-fn leave_moment(request: &mut wire::PartReadRequest) -> bool {
-    let Some(moment) = request.moment.as_mut().filter(|moment| is_fixed(moment)) else {
+fn clear_snapshot(request: &mut wire::PartReadRequest) -> bool {
+    let Some(moment) = request
+        .moment
+        .as_mut()
+        .filter(|moment| has_snapshot(moment))
+    else {
         return false;
     };
     moment.view.clear();
@@ -152,7 +160,7 @@ fn leave_moment(request: &mut wire::PartReadRequest) -> bool {
 }
 
 /// Fetches one page, and returns it with the name of the node that served it.
-async fn page(
+async fn fetch_page(
     client: &Client,
     part: &Described,
 ) -> Result<(wire::PartReadResponse, String), Error> {
@@ -163,38 +171,39 @@ async fn page(
         let page = readers.part_read(request).await?;
         Ok(page.map(|page| (page, attempt.node)))
     };
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
-        match unary::until_answered(client.inner(), &part.node, call).await {
+        match unary::call_with_retries(client.inner(), &part.node, call).await {
             // Retry without a delay, because the node has already made the request wait.
             Err(error)
-                if error.reason() == reason::RATE_LIMITED && began.elapsed() < TURN_WAIT_MAX => {}
-            answer => return answer,
+                if error.reason() == reason::RATE_LIMITED
+                    && started_at.elapsed() < RATE_LIMIT_WAIT_MAX => {}
+            result => return result,
         }
     }
 }
 
 /// Renews the snapshot periodically and never returns. If renewal fails, readers get an error on a
 /// later read.
-pub(super) async fn keep(client: Client, of: wire::PartReadRequest) {
-    let moment = of.moment.filter(|moment| !moment.view.is_empty());
+pub(super) async fn keep_snapshot_alive(client: Client, part_request: wire::PartReadRequest) {
+    let moment = part_request.moment.filter(|moment| !moment.view.is_empty());
     if moment.is_none() {
         return std::future::pending().await;
     }
-    let keyspace = of.keyspace;
-    let asked = &wire::PartsKeepRequest { keyspace, moment };
+    let keyspace = part_request.keyspace;
+    let message = &wire::PartsKeepRequest { keyspace, moment };
     let call = |attempt: Attempt| async move {
-        let request = attempt.request(asked.clone());
+        let request = attempt.request(message.clone());
         ReadersClient::new(attempt.channel)
             .parts_keep(request)
             .await
     };
     loop {
-        let next = tokio::time::sleep(KEEP_EVERY);
-        let kept = unary::until_answered(client.inner(), "", call);
-        if let Ok(Err(error)) = tokio::time::timeout(KEEP_EVERY, kept).await {
+        let interval = tokio::time::sleep(RENEWAL_INTERVAL);
+        let renewal = unary::call_with_retries(client.inner(), "", call);
+        if let Ok(Err(error)) = tokio::time::timeout(RENEWAL_INTERVAL, renewal).await {
             tracing::debug!(%error, "failed to extend the lifetime of the snapshot that a parallel read uses; will retry");
         }
-        next.await;
+        interval.await;
     }
 }

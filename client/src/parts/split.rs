@@ -14,7 +14,7 @@ const SAMPLES_PER_PART: usize = 32;
 
 /// Splits every shard. Consecutive parts belong to different shards, so that reading a few at a
 /// time spreads the load over nodes.
-pub(super) async fn each(
+pub(super) async fn split_shards(
     client: &Client,
     shards: Vec<Part>,
     per_shard: u32,
@@ -22,16 +22,16 @@ pub(super) async fn each(
     let Some(first) = shards.first().filter(|_| per_shard > 1) else {
         return Ok(shards);
     };
-    let mut sample = Sample::new(usize::try_from(per_shard).unwrap_or(1));
-    let mut keys = first.clone();
-    keys.0.request.keys_only = true;
-    let mut rows = client.read_part(&keys);
+    let mut sample = KeySample::new(usize::try_from(per_shard).unwrap_or(1));
+    let mut keys_only_part = first.clone();
+    keys_only_part.0.request.keys_only = true;
+    let mut rows = client.read_part(&keys_only_part);
     while let Some(page) = rows.next_page().await? {
-        page.rows.iter().for_each(|row| sample.take(&row.key));
+        page.rows.iter().for_each(|row| sample.observe(&row.key));
     }
-    let (inner, whole) = (sample.borders(), &first.0.request);
-    let starts = std::iter::once(&whole.from).chain(&inner);
-    let ranges = starts.zip(inner.iter().chain([&whole.to]));
+    let (split_points, full_range) = (sample.split_points(), &first.0.request);
+    let starts = std::iter::once(&full_range.from).chain(&split_points);
+    let ranges = starts.zip(split_points.iter().chain([&full_range.to]));
     let parts = ranges.flat_map(|(from, to)| {
         shards.iter().cloned().map(|mut part| {
             (part.0.request.from, part.0.request.to) = (from.clone(), to.clone());
@@ -42,14 +42,14 @@ pub(super) async fn each(
 }
 
 /// A bounded sample of every n-th key in a sorted sequence of unknown length.
-struct Sample {
+struct KeySample {
     parts: usize,
     keys: Vec<Bytes>,
     stride: u64,
     seen: u64,
 }
 
-impl Sample {
+impl KeySample {
     const fn new(parts: usize) -> Self {
         Self {
             parts,
@@ -59,7 +59,7 @@ impl Sample {
         }
     }
 
-    fn take(&mut self, key: &[u8]) {
+    fn observe(&mut self, key: &[u8]) {
         if self.seen.is_multiple_of(self.stride) {
             self.keys.push(Bytes::copy_from_slice(key));
         }
@@ -71,9 +71,9 @@ impl Sample {
     }
 
     /// Returns the first key of every part except the first, in ascending order.
-    fn borders(&self) -> Vec<Bytes> {
-        let places = (1..self.parts).map(|part| part * self.keys.len() / self.parts);
-        let borders = places.filter_map(|place| self.keys.get(place));
+    fn split_points(&self) -> Vec<Bytes> {
+        let indexes = (1..self.parts).map(|part| part * self.keys.len() / self.parts);
+        let borders = indexes.filter_map(|index| self.keys.get(index));
         let mut borders: Vec<Bytes> = borders
             .filter(|key| Some(*key) != self.keys.first())
             .cloned()
@@ -88,11 +88,11 @@ mod tests {
     use super::*;
 
     fn borders(keys: u32, parts: usize) -> Vec<u32> {
-        let mut sample = Sample::new(parts);
-        (0..keys).for_each(|key| sample.take(&key.to_be_bytes()));
+        let mut sample = KeySample::new(parts);
+        (0..keys).for_each(|key| sample.observe(&key.to_be_bytes()));
         assert!(sample.keys.len() < parts * SAMPLES_PER_PART);
         let number = |key: &Bytes| u32::from_be_bytes(key.as_ref().try_into().unwrap());
-        sample.borders().iter().map(number).collect()
+        sample.split_points().iter().map(number).collect()
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_make_fewer_parts() {
+    fn few_keys_produce_fewer_parts() {
         assert_eq!(borders(3, 8), [1, 2]);
         assert!(borders(1, 8).is_empty() && borders(0, 8).is_empty());
     }

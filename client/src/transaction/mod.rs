@@ -31,7 +31,7 @@ mod txn;
 mod view;
 mod writes;
 
-pub(crate) use anchor::{Place, place_of_compare, place_of_transact};
+pub(crate) use anchor::{ShardRef, shard_for_compare, shard_for_transact};
 pub use once::{Action, Compare, Transaction};
 pub use options::TxnOptions;
 pub use outcome::{ActionOutcome, Committed, TransactionOutcome};

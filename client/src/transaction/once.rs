@@ -10,12 +10,12 @@ use wire::outcome::Outcome;
 
 use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
-use super::run::{begin_anew, is_conflict};
+use super::run::{is_conflict, wait_before_restart};
 use super::writes::add_action;
-use crate::client::{Client, wrong_kind};
+use crate::client::{Client, wrong_result_type};
 use crate::error::Error;
 use crate::ids::{Context, OpId};
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::options::Intent;
 
 /// A condition on one key in a [`Transaction`].
@@ -85,7 +85,7 @@ impl Compare {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         match self {
             Self::Absent(key) | Self::Exists(key) => key.len(),
             Self::Value { key, value } => key.len() + value.len(),
@@ -176,11 +176,11 @@ impl Action {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         match self {
             Self::Get(key) => key.len(),
-            Self::Put { key, value, intent } => key.len() + value.len() + intent.bytes(),
-            Self::Delete { key, intent } => key.len() + intent.bytes(),
+            Self::Put { key, value, intent } => key.len() + value.len() + intent.size_bytes(),
+            Self::Delete { key, intent } => key.len() + intent.size_bytes(),
         }
     }
 }
@@ -224,7 +224,7 @@ impl Transaction {
     /// actions.
     #[must_use]
     pub fn then_add(mut self, key: impl AsRef<[u8]>, by: i64) -> Self {
-        self.adds.push((bytes_of(key), by));
+        self.adds.push((copy_bytes(key), by));
         self
     }
 
@@ -250,10 +250,10 @@ impl Transaction {
         self
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check_limits(&self) -> Result<(), Error> {
         let actions = || self.then.iter().chain(&self.otherwise);
-        let bytes = self.compare.iter().map(Compare::bytes).sum::<usize>()
-            + actions().map(Action::bytes).sum::<usize>()
+        let bytes = self.compare.iter().map(Compare::size_bytes).sum::<usize>()
+            + actions().map(Action::size_bytes).sum::<usize>()
             + self.adds.iter().map(|(key, _)| key.len()).sum::<usize>();
         let operations = self.compare.len() + actions().count() + self.adds.len();
         self.options.check(operations, bytes)
@@ -285,20 +285,20 @@ impl Client {
     /// comparisons, `CONFLICT` is returned to the caller, because it can mean that a comparison was
     /// false.
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionOutcome, Error> {
-        transaction.check()?;
+        transaction.check_limits()?;
         let wire = transaction.to_wire();
         if !wire.compare.is_empty() {
             return self.transact_wire(wire).await;
         }
         let options = TxnOptions::default();
-        let until = Instant::now() + options.duration_max;
+        let deadline = Instant::now() + options.duration_max;
         let mut attempts = 1;
         loop {
             match self.transact_wire(wire.clone()).await {
                 Err(error) if is_conflict(&error) => {
-                    attempts = begin_anew(error, attempts, &options, until).await?;
+                    attempts = wait_before_restart(error, attempts, &options, deadline).await?;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -308,14 +308,14 @@ impl Client {
         transact: wire::Transact,
     ) -> Result<TransactionOutcome, Error> {
         let operation = Operation::Transact(transact);
-        let (outcome, via) = self.operate_named(operation).await?;
+        let (outcome, via) = self.operate_with_node(operation).await?;
         match outcome {
-            Outcome::Transact(done) => TransactionOutcome::from_wire(done, &via),
+            Outcome::Transact(response) => TransactionOutcome::from_wire(response, &via),
             Outcome::Get(_)
             | Outcome::Write(_)
             | Outcome::Scan(_)
             | Outcome::Validate(_)
-            | Outcome::Error(_) => Err(wrong_kind()),
+            | Outcome::Error(_) => Err(wrong_result_type()),
         }
     }
 }

@@ -86,23 +86,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_inclusive_and_never_above_those_of_a_node() {
+    fn limits_are_inclusive_and_capped_at_the_node_limits() {
         let options = TxnOptions::default();
         assert!(options.check(128, 2 << 20).is_ok());
         let reason = |options: TxnOptions, operations, bytes| {
-            let refused = options.check(operations, bytes).unwrap_err();
-            assert_eq!(refused.effect(), crate::Effect::None);
-            refused.reason().to_owned()
+            let error = options.check(operations, bytes).unwrap_err();
+            assert_eq!(error.effect(), crate::Effect::None);
+            error.reason().to_owned()
         };
         assert_eq!(reason(options, 129, 0), "TXN_TOO_MANY_OPERATIONS");
         assert_eq!(reason(options, 0, (2 << 20) + 1), "TRANSACTION_TOO_LARGE");
-        let boundless = TxnOptions {
+        let unlimited = TxnOptions {
             operations_max: usize::MAX,
             bytes_max: usize::MAX,
             ..options
         };
-        assert!(boundless.check(4096, 2 << 20).is_ok());
-        assert_eq!(reason(boundless, 4097, 0), "TXN_TOO_MANY_OPERATIONS");
-        assert_eq!(reason(boundless, 0, (2 << 20) + 1), "TRANSACTION_TOO_LARGE");
+        assert!(unlimited.check(4096, 2 << 20).is_ok());
+        assert_eq!(reason(unlimited, 4097, 0), "TXN_TOO_MANY_OPERATIONS");
+        assert_eq!(reason(unlimited, 0, (2 << 20) + 1), "TRANSACTION_TOO_LARGE");
     }
 }

@@ -95,7 +95,7 @@ impl ActionOutcome {
                 key: wire.key,
                 receipt: receipt.into(),
             }),
-            None => Err(Error::bad_answer(
+            None => Err(Error::bad_response(
                 "invalid response from the node: one of the transaction's reads or writes has an empty result",
             )),
         }

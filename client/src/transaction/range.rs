@@ -43,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_holds_its_first_key_and_not_its_end() {
+    fn range_includes_its_start_and_excludes_its_end() {
         let range = KeyRange::between("b", "d");
-        let held = ["a", "b", "c", "d"].map(|key| range.contains(key.as_bytes()));
-        assert_eq!(held, [false, true, true, false]);
+        let contained = ["a", "b", "c", "d"].map(|key| range.contains(key.as_bytes()));
+        assert_eq!(contained, [false, true, true, false]);
         assert!(KeyRange::default().contains(b"anything"));
         let prefix = KeyRange::prefix("ab");
         assert!(prefix.contains(b"abc") && !prefix.contains(b"b") && !prefix.contains(b"a"));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use super::together::Together;
+use super::together::ReadInterval;
 use crate::entry::Entry;
 use crate::error::Error;
 
@@ -16,28 +16,28 @@ pub(super) struct ReadSet {
     ranges: Vec<wire::RangeStamp>,
     /// The entries returned by gets and scans. An entry is added after the earlier reads have been
     /// validated.
-    seen: BTreeMap<Bytes, Entry>,
+    entries: BTreeMap<Bytes, Entry>,
     /// The number of reads that have not been validated against the earlier reads yet.
-    unchecked: usize,
+    unvalidated: usize,
     /// The log interval in which all reads are valid. It tracks whether the responses alone prove
     /// that the reads are consistent.
-    together: Together,
+    interval: ReadInterval,
 }
 
 impl ReadSet {
     /// Returns the entry that the transaction has already read for `key`, if any.
-    pub(super) fn seen(&self, key: &[u8]) -> Option<&Entry> {
-        self.seen.get(key)
+    pub(super) fn entry(&self, key: &[u8]) -> Option<&Entry> {
+        self.entries.get(key)
     }
 
     /// Returns whether the commit validates `key`.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
-        self.stamps.contains_key(key) || self.seen.contains_key(key)
+        self.stamps.contains_key(key) || self.entries.contains_key(key)
     }
 
     /// Returns whether a read was canceled before it was validated against the other reads.
-    pub(super) const fn is_unchecked(&self) -> bool {
-        self.unchecked > 0
+    pub(super) const fn has_unvalidated_reads(&self) -> bool {
+        self.unvalidated > 0
     }
 
     /// Returns the number of keys and ranges in the set.
@@ -46,15 +46,15 @@ impl ReadSet {
     }
 
     /// Returns the size of the comparisons, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         let keys = self.stamps.keys().map(Bytes::len).sum::<usize>();
-        keys + self.ranges.iter().map(bytes_of_range).sum::<usize>()
+        keys + self.ranges.iter().map(range_size_bytes).sum::<usize>()
     }
 
     /// Returns whether the responses alone prove that all reads are consistent with one point in
     /// time.
-    pub(super) fn stood_together(&self) -> bool {
-        self.together.is_shown()
+    pub(super) fn is_proven_consistent(&self) -> bool {
+        self.interval.proves_consistency()
     }
 
     /// Adds a key. Fails with `CONFLICT` if a concurrent read of the same key returned a different
@@ -66,19 +66,19 @@ impl ReadSet {
         span: Option<wire::HeldSpan>,
     ) -> Result<(), Error> {
         match self.stamps.get(&key) {
-            Some(before) if *before != stamp => return Err(changed()),
+            Some(previous) if *previous != stamp => return Err(read_conflict_error()),
             Some(_) | None => {}
         }
         self.stamps.insert(key, stamp);
-        self.together.add(span);
-        self.unchecked += 1;
+        self.interval.intersect(span);
+        self.unvalidated += 1;
         Ok(())
     }
 
     /// Adds the ranges that one scan has read.
     pub(super) fn add_ranges(&mut self, ranges: Vec<wire::RangeStamp>) {
-        self.unchecked += 1;
-        self.together.add(None);
+        self.unvalidated += 1;
+        self.interval.intersect(None);
         for range in ranges {
             if !self.ranges.contains(&range) {
                 self.ranges.push(range);
@@ -87,15 +87,15 @@ impl ReadSet {
     }
 
     /// Stores the entries of one read, after the earlier reads have been validated.
-    pub(super) fn see(&mut self, read: &[Entry]) {
-        self.unchecked = self.unchecked.saturating_sub(1);
+    pub(super) fn record_entries(&mut self, read: &[Entry]) {
+        self.unvalidated = self.unvalidated.saturating_sub(1);
         for entry in read {
-            self.seen.insert(entry.key.clone(), entry.clone());
+            self.entries.insert(entry.key.clone(), entry.clone());
         }
     }
 
     /// Returns the comparisons that validate all reads.
-    pub(super) fn compare(&self) -> Vec<wire::Compare> {
+    pub(super) fn comparisons(&self) -> Vec<wire::Compare> {
         use wire::compare::Compare;
         let unchanged = |(key, stamp): (&Bytes, &Bytes)| {
             Compare::Unchanged(wire::Unchanged {
@@ -112,12 +112,12 @@ impl ReadSet {
     }
 }
 
-pub(super) fn bytes_of_range(range: &wire::RangeStamp) -> usize {
+pub(super) fn range_size_bytes(range: &wire::RangeStamp) -> usize {
     range.from.len() + range.to.len()
 }
 
 /// Returns the `CONFLICT` error for a transaction whose reads are no longer valid.
-pub(super) fn changed() -> Error {
+pub(super) fn read_conflict_error() -> Error {
     Error::conflict(
         "a key or range that the transaction read has since changed; nothing was written, so retry the transaction",
     )

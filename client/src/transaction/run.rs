@@ -16,8 +16,8 @@ impl Client {
     /// Starts a transaction that the caller must commit. Unlike [`Client::txn`], it is not retried
     /// after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
-        let until = Instant::now() + options.duration_max;
-        Txn::new(self.clone(), *options, until)
+        let deadline = Instant::now() + options.duration_max;
+        Txn::new(self.clone(), *options, deadline)
     }
 
     /// Runs `body` in an optimistic transaction and commits it.
@@ -54,10 +54,10 @@ where
     F: FnOnce(Txn) -> Fut + Clone,
     Fut: Future<Output = Result<T, Error>>,
 {
-    let until = Instant::now() + options.duration_max;
+    let deadline = Instant::now() + options.duration_max;
     let mut attempts = 1;
     loop {
-        let txn = Txn::new(client.clone(), options, until);
+        let txn = Txn::new(client.clone(), options, deadline);
         let conflict = match attempt(txn, body.clone()).await {
             Ok(committed) => {
                 return Ok(Committed {
@@ -68,20 +68,20 @@ where
             Err(error) if is_conflict(&error) => error,
             Err(error) => return Err(error),
         };
-        attempts = begin_anew(conflict, attempts, &options, until).await?;
+        attempts = wait_before_restart(conflict, attempts, &options, deadline).await?;
     }
 }
 
 /// Waits before the next attempt and returns its number. Returns the conflict error if the limits
 /// allow no further attempt.
-pub(super) async fn begin_anew(
+pub(super) async fn wait_before_restart(
     conflict: Error,
     attempts: u32,
     options: &TxnOptions,
-    until: Instant,
+    deadline: Instant,
 ) -> Result<u32, Error> {
-    let wait = wait_after(attempts, rand::random());
-    let in_time = Instant::now() + wait < until;
+    let wait = conflict_backoff(attempts, rand::random());
+    let in_time = Instant::now() + wait < deadline;
     if attempts >= options.attempts_max || !in_time {
         return Err(conflict.with_metadata("attempts", attempts.to_string()));
     }
@@ -111,12 +111,12 @@ pub(super) fn is_conflict(error: &Error) -> bool {
 
 /// Returns an exponential backoff with full jitter, so that conflicting transactions are unlikely
 /// to collide again.
-fn wait_after(attempts: u32, chance: f64) -> Duration {
+fn conflict_backoff(attempts: u32, jitter: f64) -> Duration {
     let doublings = attempts.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST
         .saturating_mul(1_u32 << doublings)
         .min(BACKOFF_MAX);
-    full.mul_f64(chance.clamp(0.0, 1.0))
+    full.mul_f64(jitter.clamp(0.0, 1.0))
 }
 
 #[cfg(test)]
@@ -124,17 +124,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_doubles_up_to_its_bound_and_may_be_nothing() {
-        assert_eq!(wait_after(1, 1.0), Duration::from_millis(5));
-        assert_eq!(wait_after(3, 1.0), Duration::from_millis(20));
-        assert_eq!(wait_after(3, 0.0), Duration::ZERO);
+    fn backoff_doubles_up_to_its_cap_and_can_be_zero() {
+        assert_eq!(conflict_backoff(1, 1.0), Duration::from_millis(5));
+        assert_eq!(conflict_backoff(3, 1.0), Duration::from_millis(20));
+        assert_eq!(conflict_backoff(3, 0.0), Duration::ZERO);
         for attempts in [0, 16, 17, u32::MAX] {
-            assert!(wait_after(attempts, 2.0) <= BACKOFF_MAX);
+            assert!(conflict_backoff(attempts, 2.0) <= BACKOFF_MAX);
         }
     }
 
     #[test]
-    fn only_a_conflict_without_effect_begins_anew() {
+    fn only_conflict_without_effect_restarts_the_transaction() {
         let conflict = Error::conflict("met another");
         assert!(is_conflict(&conflict));
         assert!(!is_conflict(&conflict.after_unknown_attempt()));

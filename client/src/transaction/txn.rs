@@ -20,14 +20,14 @@ use wire::outcome::Outcome;
 use super::options::TxnOptions;
 use super::outcome::{Committed, TransactionOutcome};
 use super::range::KeyRange;
-use super::reads::{ReadSet, bytes_of_range, changed};
-use super::writes::{Own, WriteSet};
-use crate::client::{Client, wrong_kind};
+use super::reads::{ReadSet, range_size_bytes, read_conflict_error};
+use super::writes::{BufferedWrite, WriteSet};
+use crate::client::{Client, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::{Error, ErrorKind};
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::reason;
-use crate::results::{Versions, entries_of};
+use crate::results::{Versions, parse_scan_response};
 
 /// Page size of a transactional scan. It is the maximum that a node allows, because each page needs
 /// its own comparisons.
@@ -40,12 +40,12 @@ const PAGE_KEYS: u32 = 1000;
 #[derive(Clone)]
 pub struct Txn {
     client: Client,
-    shared: Arc<Shared>,
+    shared: Arc<TxnShared>,
 }
 
-struct Shared {
+struct TxnShared {
     options: TxnOptions,
-    until: Instant,
+    deadline: Instant,
     state: Mutex<State>,
 }
 
@@ -54,15 +54,15 @@ struct State {
     reads: ReadSet,
     writes: WriteSet,
     /// The error that every further call returns once the transaction has ended.
-    over: Option<Error>,
+    end_error: Option<Error>,
 }
 
 impl Txn {
-    pub(super) fn new(client: Client, options: TxnOptions, until: Instant) -> Self {
+    pub(super) fn new(client: Client, options: TxnOptions, deadline: Instant) -> Self {
         let state = Mutex::default();
-        let shared = Shared {
+        let shared = TxnShared {
             options,
-            until,
+            deadline,
             state,
         };
         Self {
@@ -77,12 +77,12 @@ impl Txn {
     }
 
     /// Locks the state, or fails if the transaction has ended or exceeded its time limit.
-    fn open(&self) -> Result<MutexGuard<'_, State>, Error> {
+    fn lock_if_active(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state();
-        if let Some(error) = &state.over {
+        if let Some(error) = &state.end_error {
             return Err(error.clone());
         }
-        if Instant::now() >= self.shared.until {
+        if Instant::now() >= self.shared.deadline {
             let message = format!(
                 "the transaction exceeded its time limit of {:?} and was not committed",
                 self.shared.options.duration_max
@@ -101,47 +101,49 @@ impl Txn {
     ///
     /// Fails with `CONFLICT` if data that the transaction read earlier has changed.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
-        let entry = self.read(bytes_of(key)).await?;
+        let entry = self.read(copy_bytes(key)).await?;
         Ok(entry.versions)
     }
 
     /// Reads a key like [`Txn::get`], but includes expiry times and map fields.
     pub async fn entry(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
-        self.read(bytes_of(key)).await
+        self.read(copy_bytes(key)).await
     }
 
     async fn read(&self, key: Bytes) -> Result<Entry, Error> {
-        let entry = self.read_there(key).await?;
-        self.state().writes.upon(entry)
+        let entry = self.read_before_adds(key).await?;
+        self.state().writes.apply_add(entry)
     }
 
-    async fn read_there(&self, key: Bytes) -> Result<Entry, Error> {
-        if let Some(known) = self.known(&key)? {
-            return Ok(known);
+    async fn read_before_adds(&self, key: Bytes) -> Result<Entry, Error> {
+        if let Some(local_entry) = self.local_entry(&key)? {
+            return Ok(local_entry);
         }
         let (entry, stamp, span) = self.stamped_get(key).await?;
         let earlier = {
-            let mut state = self.open()?;
+            let mut state = self.lock_if_active()?;
             state.check_read(&self.shared.options, 1, entry.key.len())?;
-            let earlier = state.reads.compare();
+            let earlier = state.reads.comparisons();
             let added = state.reads.add_key(entry.key.clone(), stamp, span);
             added.map_err(|conflict| state.end(conflict))?;
-            if state.reads.stood_together() {
+            if state.reads.is_proven_consistent() {
                 Vec::new()
             } else {
                 earlier
             }
         };
-        self.check(earlier).await?;
-        self.state().reads.see(std::slice::from_ref(&entry));
+        self.validate_reads(earlier).await?;
+        self.state()
+            .reads
+            .record_entries(std::slice::from_ref(&entry));
         Ok(entry)
     }
 
     /// Returns the entry for a key from the write set or the read set, if it is in either.
-    fn known(&self, key: &[u8]) -> Result<Option<Entry>, Error> {
-        let state = self.open()?;
-        let own = state.writes.own(key);
-        Ok(own.or_else(|| state.reads.seen(key).cloned()))
+    fn local_entry(&self, key: &[u8]) -> Result<Option<Entry>, Error> {
+        let state = self.lock_if_active()?;
+        let buffered = state.writes.entry(key);
+        Ok(buffered.or_else(|| state.reads.entry(key).cloned()))
     }
 
     async fn stamped_get(
@@ -153,13 +155,13 @@ impl Txn {
             stamped: true,
             ..wire::Get::default()
         });
-        let (outcome, via) = self.client.operate_named(operation).await?;
+        let (outcome, via) = self.client.operate_with_node(operation).await?;
         let Outcome::Get(mut get) = outcome else {
-            return Err(wrong_kind());
+            return Err(wrong_result_type());
         };
         let stamp = std::mem::take(&mut get.stamp);
         if stamp.is_empty() {
-            return Err(Error::bad_answer(
+            return Err(Error::bad_response(
                 "invalid response from the node: a read did not return the key's version, which the transaction needs to detect \
                  conflicts",
             ));
@@ -180,26 +182,26 @@ impl Txn {
 
     /// Reads a range like [`Txn::scan`], but includes expiry times and map fields.
     pub async fn entries(&self, range: &KeyRange) -> Result<Vec<Entry>, Error> {
-        drop(self.open()?);
+        drop(self.lock_if_active()?);
         let (entries, ranges) = self.stamped_scan(range).await?;
         let earlier = {
-            let mut state = self.open()?;
-            let bytes = ranges.iter().map(bytes_of_range).sum();
+            let mut state = self.lock_if_active()?;
+            let bytes = ranges.iter().map(range_size_bytes).sum();
             state.check_read(&self.shared.options, ranges.len(), bytes)?;
-            let several = ranges.len() > 1;
-            let mut earlier = state.reads.compare();
+            let has_several_ranges = ranges.len() > 1;
+            let mut earlier = state.reads.comparisons();
             state.reads.add_ranges(ranges);
-            if several {
+            if has_several_ranges {
                 // The shards and pages of this scan were read at different times, so its own ranges
                 // must be validated too.
-                earlier = state.reads.compare();
+                earlier = state.reads.comparisons();
             }
             earlier
         };
-        self.check(earlier).await?;
+        self.validate_reads(earlier).await?;
         let mut state = self.state();
-        state.reads.see(&entries);
-        state.writes.over(entries, range)
+        state.reads.record_entries(&entries);
+        state.writes.merge_into_scan(entries, range)
     }
 
     async fn stamped_scan(
@@ -218,19 +220,19 @@ impl Txn {
         loop {
             let mut response = self.client.scan_page(scan.clone(), None).await?;
             ranges.append(&mut response.range_stamps);
-            let (page, next) = entries_of(response);
+            let (page, next) = parse_scan_response(response);
             entries.extend(page);
             if next.is_empty() {
                 return Ok((entries, ranges));
             }
             if next == scan.page_token {
-                return Err(Error::bad_answer(
+                return Err(Error::bad_response(
                     "invalid response from the node: the scan returned the same page token twice",
                 ));
             }
             // Fail as soon as the scan exceeds the transaction's limits, instead of after its last
             // page.
-            self.open()?
+            self.lock_if_active()?
                 .check_read(&self.shared.options, ranges.len(), 0)?;
             scan.page_token = next;
         }
@@ -238,55 +240,57 @@ impl Txn {
 
     /// Buffers a put, which is applied at the commit.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.write(bytes_of(key), |_| Ok(Own::Put(bytes_of(value))))
+        self.write(copy_bytes(key), |_| {
+            Ok(BufferedWrite::Put(copy_bytes(value)))
+        })
     }
 
     /// Buffers an add to a counter, which is applied at the commit.
     ///
     /// Unless the transaction also reads the key, concurrent adds do not cause a conflict.
     pub fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
-        let key = bytes_of(key);
-        self.write(key.clone(), |writes| writes.added(&key, by))
+        let key = copy_bytes(key);
+        self.write(key.clone(), |writes| writes.combine_add(&key, by))
     }
 
     /// Buffers a delete, which is applied at the commit.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.write(bytes_of(key), |_| Ok(Own::Delete))
+        self.write(copy_bytes(key), |_| Ok(BufferedWrite::Delete))
     }
 
     fn write(
         &self,
         key: Bytes,
-        own: impl FnOnce(&WriteSet) -> Result<Own, Error>,
+        write: impl FnOnce(&WriteSet) -> Result<BufferedWrite, Error>,
     ) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::invalid("the key must not be empty"));
         }
-        let mut state = self.open()?;
-        let own = own(&state.writes)?;
-        let (keys, bytes) = state.writes.with(&key, &own);
+        let mut state = self.lock_if_active()?;
+        let write = write(&state.writes)?;
+        let (keys, bytes) = state.writes.size_with(&key, &write);
         let operations = state.reads.len() + keys;
-        let bytes = state.reads.bytes() + bytes;
+        let bytes = state.reads.size_bytes() + bytes;
         self.shared.options.check(operations, bytes)?;
-        state.writes.set(key, own);
+        state.writes.set(key, write);
         Ok(())
     }
 
     /// Validates earlier reads, and ends the transaction with `CONFLICT` if any of them has
     /// changed.
-    async fn check(&self, earlier: Vec<wire::Compare>) -> Result<(), Error> {
+    async fn validate_reads(&self, earlier: Vec<wire::Compare>) -> Result<(), Error> {
         if earlier.is_empty() {
             return Ok(());
         }
         let validate = Operation::Validate(wire::Validate { compare: earlier });
-        let Outcome::Validate(answer) = self.client.operate(validate).await? else {
-            return Err(wrong_kind());
+        let Outcome::Validate(response) = self.client.operate(validate).await? else {
+            return Err(wrong_result_type());
         };
-        if answer.holds {
+        if response.holds {
             return Ok(());
         }
-        self.state().end(changed());
-        Err(changed())
+        self.state().end(read_conflict_error());
+        Err(read_conflict_error())
     }
 
     /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data
@@ -298,11 +302,11 @@ impl Txn {
     /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`]
     /// then identifies the commit.
     pub async fn commit(self) -> Result<Committed<()>, Error> {
-        let unchecked = self.open()?.reads.is_unchecked();
+        let needs_validation = self.lock_if_active()?.reads.has_unvalidated_reads();
         let transact = self.finish()?;
         if transact.then.is_empty() {
-            if unchecked {
-                self.check(transact.compare).await?;
+            if needs_validation {
+                self.validate_reads(transact.compare).await?;
             }
             return Ok(committed(None));
         }
@@ -312,21 +316,21 @@ impl Txn {
         if outcome.succeeded || outcome.repeated {
             Ok(committed(Some(outcome)))
         } else {
-            Err(changed())
+            Err(read_conflict_error())
         }
     }
 
     /// Aborts the transaction and discards its buffered writes.
     pub fn abort(self) {
-        self.state().end(ended());
+        self.state().end(ended_error());
     }
 
     /// Marks the transaction as ended and returns the commit request.
     fn finish(&self) -> Result<wire::Transact, Error> {
-        let mut state = self.open()?;
-        state.over = Some(ended());
+        let mut state = self.lock_if_active()?;
+        state.end_error = Some(ended_error());
         Ok(wire::Transact {
-            compare: state.reads.compare(),
+            compare: state.reads.comparisons(),
             then: state.writes.actions(&state.reads),
             otherwise: Vec::new(),
             op_id: None,
@@ -337,19 +341,24 @@ impl Txn {
 impl State {
     /// Ends the transaction with an error. If it has already ended, the earlier error is kept and
     /// returned.
-    fn end(&mut self, why: Error) -> Error {
-        self.over.get_or_insert(why).clone()
+    fn end(&mut self, error: Error) -> Error {
+        self.end_error.get_or_insert(error).clone()
     }
 
     /// Rejects a read that would make the transaction exceed its size limits.
-    fn check_read(&self, options: &TxnOptions, more: usize, bytes: usize) -> Result<(), Error> {
-        let operations = self.reads.len() + self.writes.len() + more;
-        let bytes = self.reads.bytes() + self.writes.bytes() + bytes;
+    fn check_read(
+        &self,
+        options: &TxnOptions,
+        extra_operations: usize,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        let operations = self.reads.len() + self.writes.len() + extra_operations;
+        let bytes = self.reads.size_bytes() + self.writes.size_bytes() + bytes;
         options.check(operations, bytes)
     }
 }
 
-fn ended() -> Error {
+fn ended_error() -> Error {
     Error::invalid(
         "the transaction has ended (commit or abort was already called): start a new transaction",
     )

@@ -12,14 +12,14 @@ use meridian_proto::kv::v1::kv_client::KvClient;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, Inner, wrong_kind};
+use crate::client::{Client, Inner, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::bytes_of;
+use crate::keys::copy_bytes;
 use crate::options::{ScanQuery, millis};
 use crate::results::Versions;
 use crate::scan::Scan;
-use crate::unary::{self, Attempt, Whom};
+use crate::unary::{self, Attempt, NodeChoice};
 
 /// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when
 /// dropped.
@@ -61,13 +61,13 @@ impl View {
 
     /// Reads a key as it was when the view was opened.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
-        let entry = self.read(bytes_of(key)).await?;
+        let entry = self.read(copy_bytes(key)).await?;
         Ok(entry.versions)
     }
 
     /// Reads a key like [`View::get`], but includes expiry times and map fields.
     pub async fn entry(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
-        self.read(bytes_of(key)).await
+        self.read(copy_bytes(key)).await
     }
 
     async fn read(&self, key: Bytes) -> Result<Entry, Error> {
@@ -76,9 +76,9 @@ impl View {
             view: self.token.clone(),
             ..wire::Get::default()
         });
-        let (outcome, via) = self.client.operate_named(operation).await?;
+        let (outcome, via) = self.client.operate_with_node(operation).await?;
         let Outcome::Get(mut get) = outcome else {
-            return Err(wrong_kind());
+            return Err(wrong_result_type());
         };
         get.served_by.get_or_insert_with(|| via.as_ref().clone());
         Ok(Entry::from_wire(key, get))
@@ -89,7 +89,7 @@ impl View {
     /// The read level of the query is ignored. The view must stay open until the last page has been
     /// fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
-        Scan::of_view(self.client.clone(), query, self.token.clone())
+        Scan::from_view(self.client.clone(), query, self.token.clone())
     }
 
     /// Closes the view. If the call fails, the nodes release the view when it expires.
@@ -122,13 +122,13 @@ async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenRespon
     let call = |attempt: Attempt| async move {
         let request = attempt.request(wire::ViewOpenRequest {
             keyspace: keyspace.to_owned(),
-            deadline_ms: u32::try_from(millis(attempt.time))
+            deadline_ms: u32::try_from(millis(attempt.timeout))
                 .unwrap_or(u32::MAX)
                 .max(1),
         });
         KvClient::new(attempt.channel).view_open(request).await
     };
-    unary::until_answered(inner, "", call).await
+    unary::call_with_retries(inner, "", call).await
 }
 
 /// Sends one request to close a view. It is not retried, because the view expires anyway.
@@ -137,11 +137,11 @@ pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> 
         let request = attempt.request(wire::ViewCloseRequest { view });
         KvClient::new(attempt.channel).view_close(request).await
     };
-    let whom = Whom {
+    let choice = NodeChoice {
         name: "",
-        turn: inner.next_turn(),
+        rotation: inner.next_rotation(),
     };
-    unary::once(inner, whom, inner.timeout, call)
+    unary::call_once(inner, choice, inner.timeout, call)
         .await
         .map(drop)
 }

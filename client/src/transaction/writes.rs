@@ -9,7 +9,7 @@ use meridian_proto::kv::v1 as wire;
 
 use super::range::KeyRange;
 use super::reads::ReadSet;
-use crate::entry::{Entry, not_a_number, number_of};
+use crate::entry::{Entry, not_a_number, parse_counter};
 use crate::error::{Error, ErrorKind};
 use crate::ids::{Context, SessionToken};
 use crate::options::ReadLevel;
@@ -18,15 +18,15 @@ use crate::results::{ServedBy, Sibling, Versions};
 
 /// A buffered write to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Own {
+pub(super) enum BufferedWrite {
     Put(Bytes),
     Delete,
     /// An add to the stored counter, which the transaction need not have read.
     Add(i64),
 }
 
-impl Own {
-    fn bytes(&self) -> usize {
+impl BufferedWrite {
+    fn size_bytes(&self) -> usize {
         match self {
             Self::Put(value) => value.len(),
             Self::Delete | Self::Add(_) => 0,
@@ -36,23 +36,23 @@ impl Own {
 
 /// The last buffered write for each key.
 #[derive(Debug, Default)]
-pub(super) struct WriteSet(BTreeMap<Bytes, Own>);
+pub(super) struct WriteSet(BTreeMap<Bytes, BufferedWrite>);
 
 impl WriteSet {
-    pub(super) fn set(&mut self, key: Bytes, own: Own) {
-        self.0.insert(key, own);
+    pub(super) fn set(&mut self, key: Bytes, write: BufferedWrite) {
+        self.0.insert(key, write);
     }
 
     /// Returns the write that results from combining an add with the buffered write for `key`.
-    pub(super) fn added(&self, key: &[u8], by: i64) -> Result<Own, Error> {
+    pub(super) fn combine_add(&self, key: &[u8], by: i64) -> Result<BufferedWrite, Error> {
         let sum = |number: i64| number.checked_add(by).ok_or_else(out_of_range);
-        let text = |number: i64| Own::Put(number.to_string().into());
+        let text = |number: i64| BufferedWrite::Put(number.to_string().into());
         match self.0.get(key) {
-            None => Ok(Own::Add(by)),
-            Some(Own::Add(before)) => sum(*before).map(Own::Add),
-            Some(Own::Delete) => Ok(text(by)),
-            Some(Own::Put(value)) => {
-                let number = number_of(value).ok_or_else(not_a_number)?;
+            None => Ok(BufferedWrite::Add(by)),
+            Some(BufferedWrite::Add(before)) => sum(*before).map(BufferedWrite::Add),
+            Some(BufferedWrite::Delete) => Ok(text(by)),
+            Some(BufferedWrite::Put(value)) => {
+                let number = parse_counter(value).ok_or_else(not_a_number)?;
                 sum(number).map(text)
             }
         }
@@ -63,65 +63,77 @@ impl WriteSet {
     }
 
     /// Returns the number of keys and bytes that the set would have with this write.
-    pub(super) fn with(&self, key: &[u8], own: &Own) -> (usize, usize) {
-        let added = key.len() + own.bytes();
+    pub(super) fn size_with(&self, key: &[u8], write: &BufferedWrite) -> (usize, usize) {
+        let added = key.len() + write.size_bytes();
         match self.0.get_key_value(key) {
-            Some((key, old)) => (self.len(), self.bytes() - key.len() - old.bytes() + added),
-            None => (self.len() + 1, self.bytes() + added),
+            Some((key, old)) => (
+                self.len(),
+                self.size_bytes() - key.len() - old.size_bytes() + added,
+            ),
+            None => (self.len() + 1, self.size_bytes() + added),
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        let bytes = |(key, own): (&Bytes, &Own)| key.len() + own.bytes();
+    pub(super) fn size_bytes(&self) -> usize {
+        let bytes = |(key, write): (&Bytes, &BufferedWrite)| key.len() + write.size_bytes();
         self.0.iter().map(bytes).sum()
     }
 
     /// Returns the entry that the buffered write produces, or `None` if there is no write or it is
     /// an add.
-    pub(super) fn own(&self, key: &[u8]) -> Option<Entry> {
-        let (key, own) = self.0.get_key_value(key)?;
-        match own {
-            Own::Put(value) => Some(own_entry(key.clone(), Some(value.clone()))),
-            Own::Delete => Some(own_entry(key.clone(), None)),
-            Own::Add(_) => None,
+    pub(super) fn entry(&self, key: &[u8]) -> Option<Entry> {
+        let (key, write) = self.0.get_key_value(key)?;
+        match write {
+            BufferedWrite::Put(value) => Some(buffered_entry(key.clone(), Some(value.clone()))),
+            BufferedWrite::Delete => Some(buffered_entry(key.clone(), None)),
+            BufferedWrite::Add(_) => None,
         }
     }
 
     /// Applies the buffered add, if there is one, to an entry that was read.
-    pub(super) fn upon(&self, read: Entry) -> Result<Entry, Error> {
-        let Some(Own::Add(by)) = self.0.get(&read.key) else {
+    pub(super) fn apply_add(&self, read: Entry) -> Result<Entry, Error> {
+        let Some(BufferedWrite::Add(by)) = self.0.get(&read.key) else {
             return Ok(read);
         };
         let number = if read.found {
-            read.value().and_then(number_of).ok_or_else(not_a_number)?
+            read.value()
+                .and_then(parse_counter)
+                .ok_or_else(not_a_number)?
         } else {
             0
         };
         let sum = number.checked_add(*by).ok_or_else(out_of_range)?;
-        Ok(own_entry(read.key.clone(), Some(sum.to_string().into())))
+        Ok(buffered_entry(
+            read.key.clone(),
+            Some(sum.to_string().into()),
+        ))
     }
 
     /// Merges the buffered writes within `range` into the result of a scan.
-    pub(super) fn over(&self, entries: Vec<Entry>, range: &KeyRange) -> Result<Vec<Entry>, Error> {
-        let mut shown: BTreeMap<Bytes, Entry> = entries
+    pub(super) fn merge_into_scan(
+        &self,
+        entries: Vec<Entry>,
+        range: &KeyRange,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut merged: BTreeMap<Bytes, Entry> = entries
             .into_iter()
             .map(|entry| (entry.key.clone(), entry))
             .collect();
-        for (key, own) in self.0.iter().filter(|(key, _)| range.contains(key)) {
-            let entry = match own {
-                Own::Delete => {
-                    shown.remove(key);
+        for (key, write) in self.0.iter().filter(|(key, _)| range.contains(key)) {
+            let entry = match write {
+                BufferedWrite::Delete => {
+                    merged.remove(key);
                     continue;
                 }
-                Own::Put(value) => own_entry(key.clone(), Some(value.clone())),
-                Own::Add(_) => {
-                    let read = shown.remove(key);
-                    self.upon(read.unwrap_or_else(|| own_entry(key.clone(), None)))?
+                BufferedWrite::Put(value) => buffered_entry(key.clone(), Some(value.clone())),
+                BufferedWrite::Add(_) => {
+                    let read = merged.remove(key);
+                    self.apply_add(read.unwrap_or_else(|| buffered_entry(key.clone(), None)))?
                 }
             };
-            shown.insert(key.clone(), entry);
+            merged.insert(key.clone(), entry);
         }
-        Ok(shown.into_values().collect())
+        Ok(merged.into_values().collect())
     }
 
     /// Converts the buffered writes into the actions of a commit request.
@@ -129,28 +141,28 @@ impl WriteSet {
     /// A write to a key that was read replaces all siblings, because the commit validates that
     /// read. Any other write replaces the same versions as a plain put.
     pub(super) fn actions(&self, reads: &ReadSet) -> Vec<wire::Action> {
-        let action = |(key, own): (&Bytes, &Own)| {
+        let action = |(key, write): (&Bytes, &BufferedWrite)| {
             let intent = if reads.covers(key) {
                 wire::Intent::Overwrite
             } else {
                 wire::Intent::Blind
             };
-            action(key.clone(), own.clone(), intent)
+            build_action(key.clone(), write.clone(), intent)
         };
         self.0.iter().map(action).collect()
     }
 }
 
-fn action(key: Bytes, own: Own, intent: wire::Intent) -> wire::Action {
-    let action = match own {
-        Own::Add(by) => return add_action(key, by),
-        Own::Put(value) => wire::action::Action::Put(wire::Put {
+fn build_action(key: Bytes, write: BufferedWrite, intent: wire::Intent) -> wire::Action {
+    let action = match write {
+        BufferedWrite::Add(by) => return add_action(key, by),
+        BufferedWrite::Put(value) => wire::action::Action::Put(wire::Put {
             key,
             value,
             intent: intent.into(),
             ..wire::Put::default()
         }),
-        Own::Delete => wire::action::Action::Delete(wire::Delete {
+        BufferedWrite::Delete => wire::action::Action::Delete(wire::Delete {
             key,
             intent: intent.into(),
             ..wire::Delete::default()
@@ -167,7 +179,7 @@ fn out_of_range() -> Error {
 }
 
 /// Builds the entry for a buffered write. It has no dot, because no node has applied it yet.
-fn own_entry(key: Bytes, value: Option<Bytes>) -> Entry {
+fn buffered_entry(key: Bytes, value: Option<Bytes>) -> Entry {
     let sibling = |value| Sibling {
         value,
         deleted: false,
@@ -215,68 +227,77 @@ mod tests {
         Bytes::from_static(text.as_bytes())
     }
 
-    fn shown(versions: &[Entry]) -> Vec<(String, String)> {
+    fn key_value_pairs(versions: &[Entry]) -> Vec<(String, String)> {
         let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         versions
             .iter()
-            .map(|one| (text(&one.key), text(one.value().unwrap())))
+            .map(|entry| (text(&entry.key), text(entry.value().unwrap())))
             .collect()
     }
 
     #[test]
-    fn a_scan_shows_own_writes_in_place_of_what_was_read() {
-        let read = ["a", "b", "c"].map(|key| own_entry(key.into(), Some(value("old"))));
+    fn buffered_writes_override_scan_results() {
+        let read = ["a", "b", "c"].map(|key| buffered_entry(key.into(), Some(value("old"))));
         let mut writes = WriteSet::default();
-        writes.set("b".into(), Own::Put(value("new")));
-        writes.set("c".into(), Own::Delete);
-        writes.set("d".into(), Own::Add(3));
-        writes.set("z".into(), Own::Put(value("outside")));
+        writes.set("b".into(), BufferedWrite::Put(value("new")));
+        writes.set("c".into(), BufferedWrite::Delete);
+        writes.set("d".into(), BufferedWrite::Add(3));
+        writes.set("z".into(), BufferedWrite::Put(value("outside")));
         let merged = writes
-            .over(read.into(), &KeyRange::between("a", "e"))
+            .merge_into_scan(read.into(), &KeyRange::between("a", "e"))
             .unwrap();
         let expected = [("a", "old"), ("b", "new"), ("d", "3")];
         let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(shown(&merged), expected);
+        assert_eq!(key_value_pairs(&merged), expected);
     }
 
     #[test]
-    fn the_last_write_of_a_key_counts_alone() {
+    fn only_last_write_of_a_key_counts() {
         let mut writes = WriteSet::default();
-        writes.set("k".into(), Own::Put(value("long value")));
-        assert_eq!(writes.with(b"k", &Own::Put(value("v"))), (1, 2));
-        assert_eq!(writes.with(b"other", &Own::Delete), (2, 16));
-        writes.set("k".into(), Own::Delete);
-        assert_eq!((writes.len(), writes.bytes()), (1, 1));
-        assert!(!writes.own(b"k").unwrap().found);
-        assert!(writes.own(b"other").is_none());
+        writes.set("k".into(), BufferedWrite::Put(value("long value")));
+        assert_eq!(
+            writes.size_with(b"k", &BufferedWrite::Put(value("v"))),
+            (1, 2)
+        );
+        assert_eq!(writes.size_with(b"other", &BufferedWrite::Delete), (2, 16));
+        writes.set("k".into(), BufferedWrite::Delete);
+        assert_eq!((writes.len(), writes.size_bytes()), (1, 1));
+        assert!(!writes.entry(b"k").unwrap().found);
+        assert!(writes.entry(b"other").is_none());
     }
 
     #[test]
-    fn adds_to_own_writes_are_summed_up_before_they_are_sent() {
+    fn adds_are_combined_with_buffered_writes() {
         let mut writes = WriteSet::default();
-        assert_eq!(writes.added(b"k", 2).unwrap(), Own::Add(2));
-        writes.set("k".into(), Own::Add(2));
-        assert_eq!(writes.added(b"k", -5).unwrap(), Own::Add(-3));
-        let read = writes.upon(own_entry("k".into(), Some(value("40"))));
+        assert_eq!(writes.combine_add(b"k", 2).unwrap(), BufferedWrite::Add(2));
+        writes.set("k".into(), BufferedWrite::Add(2));
+        assert_eq!(
+            writes.combine_add(b"k", -5).unwrap(),
+            BufferedWrite::Add(-3)
+        );
+        let read = writes.apply_add(buffered_entry("k".into(), Some(value("40"))));
         assert_eq!(read.unwrap().value().unwrap(), "42");
-        writes.set("k".into(), Own::Put(value("7")));
-        assert_eq!(writes.added(b"k", 1).unwrap(), Own::Put(value("8")));
-        writes.set("k".into(), Own::Put(value("text")));
-        let refused = writes.added(b"k", 1).unwrap_err();
-        assert_eq!(refused.reason(), reason::NOT_A_NUMBER);
+        writes.set("k".into(), BufferedWrite::Put(value("7")));
+        assert_eq!(
+            writes.combine_add(b"k", 1).unwrap(),
+            BufferedWrite::Put(value("8"))
+        );
+        writes.set("k".into(), BufferedWrite::Put(value("text")));
+        let error = writes.combine_add(b"k", 1).unwrap_err();
+        assert_eq!(error.reason(), reason::NOT_A_NUMBER);
     }
 
     #[test]
-    fn a_write_of_what_was_read_replaces_all_of_it() {
+    fn write_to_a_key_that_was_read_overwrites_all_siblings() {
         let mut reads = ReadSet::default();
         reads
             .add_key("read".into(), Bytes::from_static(&[0]), None)
             .unwrap();
-        reads.see(&[own_entry("scanned".into(), Some(value("1")))]);
+        reads.record_entries(&[buffered_entry("scanned".into(), Some(value("1")))]);
         let mut writes = WriteSet::default();
-        writes.set("read".into(), Own::Put(value("2")));
-        writes.set("scanned".into(), Own::Put(value("2")));
-        writes.set("unread".into(), Own::Delete);
+        writes.set("read".into(), BufferedWrite::Put(value("2")));
+        writes.set("scanned".into(), BufferedWrite::Put(value("2")));
+        writes.set("unread".into(), BufferedWrite::Delete);
         let intents: Vec<_> = writes.actions(&reads).into_iter().map(intent).collect();
         let (overwrite, blind) = (wire::Intent::Overwrite, wire::Intent::Blind);
         assert_eq!(intents, [overwrite, overwrite, blind]);

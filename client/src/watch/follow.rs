@@ -14,8 +14,8 @@ use futures::stream;
 use tokio::time::sleep;
 
 use super::event::Followed;
-use super::outage::Outage;
-use super::shown::Shown;
+use super::outage::ReconnectBudget;
+use super::shown::WatchDedup;
 use super::{Watch, WatchQuery};
 use crate::client::Client;
 use crate::error::Error;
@@ -28,112 +28,119 @@ use crate::streams::Follow;
 /// Maximum number of consecutive restarts after `COMPACTED`.
 const RESETS_MAX: u32 = 8;
 
-struct Following {
+struct FollowState {
     client: Client,
     query: ScanQuery,
     /// The scan of the existing entries, or `None` once it has finished.
     scan: Option<Scan>,
     /// The watch, or `None` until it has started.
     watch: Option<Watch>,
-    began: Instant,
-    shown: Shown,
+    started_at: Instant,
+    dedup: WatchDedup,
     /// The items of the current page or batch that have not been delivered yet.
-    next: VecDeque<Followed>,
-    outage: Outage,
+    pending: VecDeque<Followed>,
+    reconnect: ReconnectBudget,
     resets: u32,
 }
 
 /// Returns the stream of entries and changes for a query, whose read level must be linearizable.
 pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
-    let following = Following::new(client, query);
-    Follow::new(stream::unfold(Some(following), |following| async move {
-        let mut following = following?;
-        match following.next().await {
-            Ok(shown) => Some((Ok(shown), Some(following))),
+    let state = FollowState::new(client, query);
+    Follow::new(stream::unfold(Some(state), |state| async move {
+        let mut state = state?;
+        match state.next().await {
+            Ok(item) => Some((Ok(item), Some(state))),
             Err(error) => Some((Err(error), None)),
         }
     }))
 }
 
-impl Following {
+impl FollowState {
     fn new(client: Client, query: ScanQuery) -> Self {
         Self {
             client,
             query,
             scan: None,
             watch: None,
-            began: Instant::now(),
-            shown: Shown::default(),
-            next: VecDeque::new(),
-            outage: Outage::default(),
+            started_at: Instant::now(),
+            dedup: WatchDedup::default(),
+            pending: VecDeque::new(),
+            reconnect: ReconnectBudget::default(),
             resets: 0,
         }
     }
 
     async fn next(&mut self) -> Result<Followed, Error> {
         loop {
-            if let Some(next) = self.next.pop_front() {
+            if let Some(next) = self.pending.pop_front() {
                 return Ok(next);
             }
             if self.watch.is_none() {
-                self.begin().await?;
+                self.start().await?;
             } else if self.scan.is_some() {
-                self.read().await?;
+                self.read_page().await?;
             } else {
-                self.watch().await?;
+                self.read_changes().await?;
             }
         }
     }
 
     /// Obtains the revision from which to watch, and creates the scan.
-    async fn begin(&mut self) -> Result<(), Error> {
-        self.began = Instant::now();
+    async fn start(&mut self) -> Result<(), Error> {
+        self.started_at = Instant::now();
         let mut watch = self
             .client
             .watch(WatchQuery::prefix(self.query.prefix.clone()));
         watch.next_batch().await?;
         // Close the stream during the scan, because a node drops a watch whose events are not
         // consumed for a long time.
-        watch.rest();
+        watch.close_stream();
         self.watch = Some(watch);
-        let home = self.client.zone();
-        self.scan = Some(Scan::in_zone(self.client.clone(), self.query.clone(), home));
+        let local_zone = self.client.zone();
+        self.scan = Some(Scan::in_zone(
+            self.client.clone(),
+            self.query.clone(),
+            local_zone,
+        ));
         Ok(())
     }
 
     /// Reads the next page of existing entries.
-    async fn read(&mut self) -> Result<(), Error> {
+    async fn read_page(&mut self) -> Result<(), Error> {
         let Some(scan) = &mut self.scan else {
             return Ok(());
         };
         match scan.next_entries().await {
             Ok(Some(page)) => {
-                self.outage = Outage::default();
-                let watched = self.began.elapsed();
+                self.reconnect = ReconnectBudget::default();
+                let watch_age = self.started_at.elapsed();
                 for entry in &page {
-                    self.shown.note(entry, watched);
+                    self.dedup.record_entry(entry, watch_age);
                 }
-                self.next.extend(page.into_iter().map(Followed::Entry));
+                self.pending.extend(page.into_iter().map(Followed::Entry));
             }
             Ok(None) => {
                 self.scan = None;
-                self.next.push_back(Followed::Ready);
+                self.pending.push_back(Followed::Ready);
             }
-            Err(error) => self.wait_after(error).await?,
+            Err(error) => self.wait_before_retry(error).await?,
         }
         Ok(())
     }
 
     /// Waits before a page is retried, or returns the error if it must not be retried.
-    async fn wait_after(&mut self, error: Error) -> Result<(), Error> {
-        if !self.outage.outlasts(&error, Instant::now(), Duration::MAX) {
+    async fn wait_before_retry(&mut self, error: Error) -> Result<(), Error> {
+        if !self
+            .reconnect
+            .try_retry(&error, Instant::now(), Duration::MAX)
+        {
             return Err(error);
         }
-        sleep(backoff(self.outage.failures(), rand::random())).await;
+        sleep(backoff(self.reconnect.failures(), rand::random())).await;
         Ok(())
     }
 
-    async fn watch(&mut self) -> Result<(), Error> {
+    async fn read_changes(&mut self) -> Result<(), Error> {
         let Some(watch) = &mut self.watch else {
             return Ok(());
         };
@@ -141,8 +148,8 @@ impl Following {
             Ok(batch) => {
                 self.resets = 0;
                 let events = batch.events.into_iter();
-                let news = events.filter(|event| !self.shown.holds(event));
-                self.next.extend(news.map(Followed::Change));
+                let new_events = events.filter(|event| !self.dedup.is_duplicate(event));
+                self.pending.extend(new_events.map(Followed::Change));
             }
             // The next call resumes the watch from its revision.
             Err(error) if error.reason() == reason::WATCH_TOO_SLOW => {}
@@ -158,7 +165,7 @@ impl Following {
         let resets = self.resets + 1;
         *self = Self {
             resets,
-            next: VecDeque::from([Followed::Reset]),
+            pending: VecDeque::from([Followed::Reset]),
             ..Self::new(self.client.clone(), self.query.clone())
         };
     }

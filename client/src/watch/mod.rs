@@ -32,12 +32,12 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::client::{Client, Inner};
 use crate::error::Error;
 use crate::ids::Revision;
-use crate::link::{explain, taking_large_answers};
+use crate::link::{request_with_size_limit, status_to_error};
 use crate::reason;
 use crate::retry::backoff;
-use crate::routes::{Reach, RouteNode};
+use crate::routes::{RouteNode, RoutingScope};
 use crate::streams::Changes;
-use outage::Outage;
+use outage::ReconnectBudget;
 
 pub use event::{Followed, WatchBatch, WatchEvent};
 pub(crate) use follow::follow;
@@ -48,7 +48,7 @@ const OPEN_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The watch moves to another node after this long without a message. A healthy node reports its
 /// revision every 5 seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(12);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A subscription to the changes of a key or prefix, returned by
 /// [`Client::watch`](crate::Client::watch).
@@ -60,13 +60,13 @@ pub struct Watch {
     keyspace: Arc<str>,
     keys: WatchKeys,
     revision: Revision,
-    open: Option<Streaming<wire::WatchResponse>>,
+    stream: Option<Streaming<wire::WatchResponse>>,
     /// Whether the open stream has delivered a message.
-    heard: bool,
+    has_received: bool,
     /// The round-robin offset that selects the node. It is incremented after each failure.
-    turn: usize,
-    outage: Outage,
-    patience: Duration,
+    rotation: usize,
+    reconnect: ReconnectBudget,
+    outage_timeout: Duration,
 }
 
 impl Client {
@@ -82,17 +82,17 @@ impl Client {
 
 impl Watch {
     pub(crate) fn new(inner: Arc<Inner>, keyspace: Arc<str>, query: WatchQuery) -> Self {
-        let turn = inner.next_turn();
+        let rotation = inner.next_rotation();
         Self {
             inner,
             keyspace,
             keys: query.keys,
             revision: query.from,
-            open: None,
-            heard: false,
-            turn,
-            outage: Outage::default(),
-            patience: Duration::MAX,
+            stream: None,
+            has_received: false,
+            rotation,
+            reconnect: ReconnectBudget::default(),
+            outage_timeout: Duration::MAX,
         }
     }
 
@@ -103,7 +103,10 @@ impl Watch {
     /// until the outage ends.
     #[must_use]
     pub fn patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+        Self {
+            outage_timeout: patience,
+            ..self
+        }
     }
 
     /// Returns the revision from which to resume after all batches returned so far.
@@ -120,13 +123,13 @@ impl Watch {
     /// error.
     pub async fn next_batch(&mut self) -> Result<WatchBatch, Error> {
         loop {
-            match self.message().await {
+            match self.next_message().await {
                 Ok(message) => {
-                    if let Some(batch) = self.take(message.into()) {
+                    if let Some(batch) = self.accept_batch(message.into()) {
                         return Ok(batch);
                     }
                 }
-                Err(error) => self.give_way(error).await?,
+                Err(error) => self.handle_failure(error).await?,
             }
         }
     }
@@ -134,8 +137,8 @@ impl Watch {
     /// Converts the watch into a stream of single changes. A slow consumer misses no change that
     /// the zone still retains.
     pub fn events(self) -> Changes {
-        let nothing = Vec::new().into_iter();
-        Changes::new(stream::unfold(Some((self, nothing)), |state| async move {
+        let empty = Vec::new().into_iter();
+        Changes::new(stream::unfold(Some((self, empty)), |state| async move {
             let (mut watch, mut events) = state?;
             loop {
                 if let Some(event) = events.next() {
@@ -152,75 +155,79 @@ impl Watch {
     }
 
     /// Closes the stream to the node. The next call to `next_batch` opens a new one.
-    pub(crate) fn rest(&mut self) {
-        self.open = None;
-        self.heard = false;
+    pub(crate) fn close_stream(&mut self) {
+        self.stream = None;
+        self.has_received = false;
     }
 
     /// Records the revision of a batch, and returns the batch unless it has neither events nor a
     /// new revision.
-    fn take(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
-        let has_moved = batch.revision != self.revision;
+    fn accept_batch(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
+        let has_advanced = batch.revision != self.revision;
         // The first message of a stream counts as progress only if it changes the revision. Without
         // this, a watch whose streams always end after one message would keep resetting its
         // reconnect budget.
-        let goes_on = std::mem::replace(&mut self.heard, true);
-        if has_moved || goes_on {
-            self.outage = Outage::default();
+        let had_received = std::mem::replace(&mut self.has_received, true);
+        if has_advanced || had_received {
+            self.reconnect = ReconnectBudget::default();
         }
         self.revision = batch.revision.clone();
-        (has_moved || !batch.events.is_empty()).then_some(batch)
+        (has_advanced || !batch.events.is_empty()).then_some(batch)
     }
 
-    async fn message(&mut self) -> Result<wire::WatchResponse, Error> {
-        if self.open.is_none() {
-            self.open = Some(self.begin().await?);
+    async fn next_message(&mut self) -> Result<wire::WatchResponse, Error> {
+        if self.stream.is_none() {
+            self.stream = Some(self.open_stream().await?);
         }
-        let Some(stream) = &mut self.open else {
-            return Err(Error::unanswered("the watch stream is not open"));
+        let Some(stream) = &mut self.stream else {
+            return Err(Error::outcome_unknown("the watch stream is not open"));
         };
-        match timeout(SILENCE_MAX, stream.message()).await {
+        match timeout(IDLE_TIMEOUT, stream.message()).await {
             Ok(Ok(Some(message))) => Ok(message),
-            Ok(Ok(None)) => Err(Error::unanswered("the node closed the watch stream")),
+            Ok(Ok(None)) => Err(Error::outcome_unknown("the node closed the watch stream")),
             Ok(Err(status)) => Err(Error::from_status(&status)),
-            Err(_) => Err(Error::unanswered(format!(
-                "the watch received no message from the node for {SILENCE_MAX:?}"
+            Err(_) => Err(Error::outcome_unknown(format!(
+                "the watch received no message from the node for {IDLE_TIMEOUT:?}"
             ))),
         }
     }
 
     /// Opens a watch stream on the next node of the client's zone.
-    async fn begin(&self) -> Result<Streaming<wire::WatchResponse>, Error> {
+    async fn open_stream(&self) -> Result<Streaming<wire::WatchResponse>, Error> {
         let routes = self.inner.routes();
-        let order = routes.order(&self.keyspace, None, &Reach::Home, self.turn);
-        let fit = order.iter().find(|node| !node.link.is_shunned());
-        let Some(node) = fit.or(order.first()) else {
-            return Err(Error::no_node_in(&routes.home));
+        let candidates =
+            routes.candidates(&self.keyspace, None, &RoutingScope::Local, self.rotation);
+        let healthy = candidates.iter().find(|node| !node.link.is_suspect());
+        let Some(node) = healthy.or(candidates.first()) else {
+            return Err(Error::no_node_in(&routes.local_zone));
         };
-        let opened = self.open(node).await;
+        let opened = self.open_stream_on(node).await;
         // Mark the node as suspect only if it did not respond. A node that rejects a watch can
         // still serve other requests.
         opened.inspect_err(|error| {
-            if error.is_unanswered() {
-                node.link.shun();
+            if error.has_no_response() {
+                node.link.mark_suspect();
             }
         })
     }
 
     /// Opens a watch stream on a separate connection, so that a slow consumer cannot fill the
     /// HTTP/2 window that other operations use.
-    async fn open(&self, node: &RouteNode) -> Result<Streaming<wire::WatchResponse>, Error> {
-        let mut client = KvClient::new(node.link.another_channel()?)
+    async fn open_stream_on(
+        &self,
+        node: &RouteNode,
+    ) -> Result<Streaming<wire::WatchResponse>, Error> {
+        let mut client = KvClient::new(node.link.dedicated_channel()?)
             .max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
-        let request = taking_large_answers(wire::WatchRequest {
+        let request = request_with_size_limit(wire::WatchRequest {
             keyspace: self.keyspace.to_string(),
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
         });
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(explain(&node.addr, &status)),
-            Err(_) => Err(Error::unanswered(format!(
+            Ok(Err(status)) => Err(status_to_error(&node.addr, &status)),
+            Err(_) => Err(Error::outcome_unknown(format!(
                 "watch request to {} timed out",
                 node.addr
             ))),
@@ -229,14 +236,17 @@ impl Watch {
 
     /// Closes the stream and waits before the next node is tried, or returns the error if it must
     /// not be retried.
-    async fn give_way(&mut self, error: Error) -> Result<(), Error> {
-        self.rest();
-        self.turn = self.turn.wrapping_add(1);
-        if !self.outage.outlasts(&error, Instant::now(), self.patience) {
-            self.outage = Outage::default();
+    async fn handle_failure(&mut self, error: Error) -> Result<(), Error> {
+        self.close_stream();
+        self.rotation = self.rotation.wrapping_add(1);
+        if !self
+            .reconnect
+            .try_retry(&error, Instant::now(), self.outage_timeout)
+        {
+            self.reconnect = ReconnectBudget::default();
             return Err(error.without_effect());
         }
-        let attempt = self.outage.failures();
+        let attempt = self.reconnect.failures();
         tracing::debug!(%error, attempt, "watch failed; resuming on the next node");
         self.inner.refresh_soon();
         sleep(backoff(attempt, rand::random())).await;

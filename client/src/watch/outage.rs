@@ -8,57 +8,61 @@ use crate::retry::ATTEMPTS_MAX;
 
 /// Counts the failures since a watch last made progress, and decides whether the watch reconnects.
 #[derive(Debug, Default)]
-pub(super) struct Outage {
+pub(super) struct ReconnectBudget {
     failures: u32,
     /// The number of those failures whose error may be permanent.
-    doubtful: u32,
-    began: Option<Instant>,
+    maybe_permanent_failures: u32,
+    first_failure_at: Option<Instant>,
 }
 
 /// Classifies an error by whether retrying can fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Prospect {
+enum ErrorClass {
     /// A transient error, caused for example by a restart, a broken connection or a leader change.
-    Passes,
+    Transient,
     /// An error that may be permanent, but may not occur at another node.
-    Doubtful,
+    MaybePermanent,
     /// A permanent error, or one that the caller must receive.
-    Stays,
+    Permanent,
 }
 
-impl Outage {
+impl ReconnectBudget {
     pub(super) const fn failures(&self) -> u32 {
         self.failures
     }
 
     /// Records a failure and returns whether to retry. Transient errors are retried until `timeout`
     /// has elapsed. Possibly permanent errors are also limited to `ATTEMPTS_MAX` attempts.
-    pub(super) fn outlasts(&mut self, error: &Error, now: Instant, patience: Duration) -> bool {
+    pub(super) fn try_retry(&mut self, error: &Error, now: Instant, timeout: Duration) -> bool {
         self.failures = self.failures.saturating_add(1);
-        let began = *self.began.get_or_insert(now);
-        let is_patient = now.saturating_duration_since(began) < patience;
-        match prospect(error) {
-            Prospect::Passes => is_patient,
-            Prospect::Doubtful => {
-                self.doubtful = self.doubtful.saturating_add(1);
-                is_patient && self.doubtful < ATTEMPTS_MAX
+        let first_failure_at = *self.first_failure_at.get_or_insert(now);
+        let has_time_left = now.saturating_duration_since(first_failure_at) < timeout;
+        match classify_error(error) {
+            ErrorClass::Transient => has_time_left,
+            ErrorClass::MaybePermanent => {
+                self.maybe_permanent_failures = self.maybe_permanent_failures.saturating_add(1);
+                has_time_left && self.maybe_permanent_failures < ATTEMPTS_MAX
             }
-            Prospect::Stays => false,
+            ErrorClass::Permanent => false,
         }
     }
 }
 
-fn prospect(error: &Error) -> Prospect {
+fn classify_error(error: &Error) -> ErrorClass {
     match error.reason() {
-        reason::WATCH_TOO_SLOW => Prospect::Stays,
+        reason::WATCH_TOO_SLOW => ErrorClass::Permanent,
         // `NO_REPLICA` is permanent if no node has all shards. A broken connection can be reported
         // under several different reasons.
-        reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => Prospect::Doubtful,
+        reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => {
+            ErrorClass::MaybePermanent
+        }
         // Another node may have an intact copy of the value.
-        reason::CORRUPTION => Prospect::Doubtful,
-        _ if error.may_pass() && error.kind() == ErrorKind::Unavailable => Prospect::Passes,
-        _ if error.is_retryable() => Prospect::Doubtful,
-        _ => Prospect::Stays,
+        reason::CORRUPTION => ErrorClass::MaybePermanent,
+        _ if error.is_transient() && error.kind() == ErrorKind::Unavailable => {
+            ErrorClass::Transient
+        }
+        _ if error.is_retryable() => ErrorClass::MaybePermanent,
+        _ => ErrorClass::Permanent,
     }
 }
 
@@ -68,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    fn refusal(reason: &str, code: i32, retryable: bool) -> Error {
+    fn node_error(reason: &str, code: i32, retryable: bool) -> Error {
         Error::from(wire::Error {
             reason: reason.to_owned(),
             code,
@@ -78,47 +82,47 @@ mod tests {
     }
 
     /// Returns how many failures, one per second, are retried, up to 1,000.
-    fn outlasted(error: &Error, patience: Duration) -> usize {
-        let (begin, mut outage) = (Instant::now(), Outage::default());
+    fn count_retries(error: &Error, timeout: Duration) -> usize {
+        let (start, mut budget) = (Instant::now(), ReconnectBudget::default());
         let seconds = (0..1_000).map(Duration::from_secs);
         seconds
-            .take_while(|passed| outage.outlasts(error, begin + *passed, patience))
+            .take_while(|elapsed| budget.try_retry(error, start + *elapsed, timeout))
             .count()
     }
 
     #[test]
-    fn a_zone_that_does_not_answer_is_waited_for_however_long_it_takes() {
+    fn transient_errors_are_retried_until_the_timeout() {
         for error in [
             Error::unreachable("connection refused"),
-            Error::unanswered("the node fell silent"),
-            refusal("DRAINING", 14, true),
+            Error::outcome_unknown("the node fell silent"),
+            node_error("DRAINING", 14, true),
         ] {
-            assert_eq!(outlasted(&error, Duration::MAX), 1_000, "{error}");
-            assert_eq!(outlasted(&error, Duration::from_mins(1)), 60, "{error}");
+            assert_eq!(count_retries(&error, Duration::MAX), 1_000, "{error}");
+            assert_eq!(count_retries(&error, Duration::from_mins(1)), 60, "{error}");
         }
     }
 
     #[test]
-    fn what_may_last_for_ever_is_given_back_after_some_attempts() {
+    fn possibly_permanent_errors_are_retried_a_limited_number_of_times() {
         for error in [
-            refusal("NO_REPLICA", 14, true),
-            refusal("OVERLOADED", 8, true),
-            refusal("UNIMPLEMENTED", 12, false),
-            refusal("CORRUPTION", 15, false),
-            Error::unreachable("the certificate has expired").lasting(),
+            node_error("NO_REPLICA", 14, true),
+            node_error("OVERLOADED", 8, true),
+            node_error("UNIMPLEMENTED", 12, false),
+            node_error("CORRUPTION", 15, false),
+            Error::unreachable("the certificate has expired").into_permanent(),
         ] {
-            assert_eq!(outlasted(&error, Duration::MAX), 23, "{error}");
+            assert_eq!(count_retries(&error, Duration::MAX), 23, "{error}");
         }
     }
 
     #[test]
-    fn what_waiting_does_not_mend_is_given_back_at_once() {
+    fn permanent_errors_are_not_retried() {
         for error in [
-            refusal("COMPACTED", 11, false),
-            refusal("WATCH_TOO_SLOW", 8, true),
-            refusal("KEYSPACE_NOT_FOUND", 5, false),
+            node_error("COMPACTED", 11, false),
+            node_error("WATCH_TOO_SLOW", 8, true),
+            node_error("KEYSPACE_NOT_FOUND", 5, false),
         ] {
-            assert_eq!(outlasted(&error, Duration::MAX), 0, "{error}");
+            assert_eq!(count_retries(&error, Duration::MAX), 0, "{error}");
         }
     }
 }

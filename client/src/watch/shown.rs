@@ -16,21 +16,21 @@ use crate::entry::Entry;
 
 /// Maximum lag assumed for a node. A write made up to this long before the watch started may still
 /// be delivered as an event.
-const BEHIND_MAX: Duration = Duration::from_secs(10);
+const NODE_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The dots of recently written entries, by key. A key is removed when a later change to it is
 /// delivered.
 #[derive(Debug, Default)]
-pub(super) struct Shown(HashMap<Bytes, Vec<String>>);
+pub(super) struct WatchDedup(HashMap<Bytes, Vec<String>>);
 
-impl Shown {
+impl WatchDedup {
     /// Records the dots of an entry that the watch may deliver again. `watch_age` is the time since
     /// the watch started.
-    pub(super) fn note(&mut self, entry: &Entry, watched: Duration) {
-        let since = watched.saturating_add(BEHIND_MAX);
+    pub(super) fn record_entry(&mut self, entry: &Entry, watch_age: Duration) {
+        let age_max = watch_age.saturating_add(NODE_LAG_MAX);
         let siblings = entry.siblings.iter();
-        let young = siblings.filter(|sibling| sibling.age <= since);
-        let dots = young.flat_map(|sibling| sibling.dots.iter().chain([&sibling.dot]));
+        let recent = siblings.filter(|sibling| sibling.age <= age_max);
+        let dots = recent.flat_map(|sibling| sibling.dots.iter().chain([&sibling.dot]));
         let dots: Vec<String> = dots.cloned().collect();
         if !dots.is_empty() {
             self.0.insert(entry.key.clone(), dots);
@@ -38,29 +38,32 @@ impl Shown {
     }
 
     /// Returns whether the event is already included in the entry that was delivered for its key.
-    pub(super) fn holds(&mut self, event: &WatchEvent) -> bool {
+    pub(super) fn is_duplicate(&mut self, event: &WatchEvent) -> bool {
         let Some(dots) = self.0.get(&event.key) else {
             return false;
         };
         // An expiry event carries the dot of the version that expired, so it must not be treated as
         // a duplicate of that version.
-        let holds = !event.expired && dots.iter().any(|dot| is_no_later(&event.dot, dot));
-        if !holds {
+        let is_duplicate =
+            !event.expired && dots.iter().any(|dot| is_at_or_before(&event.dot, dot));
+        if !is_duplicate {
             self.0.remove(&event.key);
         }
-        holds
+        is_duplicate
     }
 }
 
 /// Returns whether `dot`, of the form `INCARNATION:NUMBER`, equals `other` or precedes it in the
 /// same incarnation.
-fn is_no_later(dot: &str, other: &str) -> bool {
+fn is_at_or_before(dot: &str, other: &str) -> bool {
     let parts = |dot: &str| {
         let (incarnation, number) = dot.rsplit_once(':')?;
         Some((incarnation.to_owned(), number.parse::<u64>().ok()?))
     };
     match (parts(dot), parts(other)) {
-        (Some((one, number)), Some((same, newer))) => one == same && number <= newer,
+        (Some((actor, number)), Some((other_actor, other_number))) => {
+            actor == other_actor && number <= other_number
+        }
         _ => false,
     }
 }
@@ -101,45 +104,45 @@ mod tests {
     }
 
     /// Returns which of the events are skipped after an entry with the dot `a.1:5`.
-    fn left_out<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
-        let mut shown = Shown::default();
-        shown.note(&entry("a.1:5", 0), Duration::ZERO);
-        events.map(|event| shown.holds(&event))
+    fn skipped<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
+        let mut dedup = WatchDedup::default();
+        dedup.record_entry(&entry("a.1:5", 0), Duration::ZERO);
+        events.map(|event| dedup.is_duplicate(&event))
     }
 
     #[test]
-    fn what_an_entry_holds_is_left_out_until_something_later_comes() {
+    fn events_covered_by_an_entry_are_skipped_until_a_later_event() {
         let events = ["a.1:4", "a.1:5", "a.1:6", "a.1:5"].map(|dot| event(dot, false));
-        assert_eq!(left_out(events), [true, true, false, false]);
+        assert_eq!(skipped(events), [true, true, false, false]);
     }
 
     #[test]
-    fn after_a_change_of_another_incarnation_everything_is_shown() {
+    fn all_events_are_delivered_after_one_from_another_incarnation() {
         let events = ["b.2:1", "a.1:5"].map(|dot| event(dot, false));
-        assert_eq!(left_out(events), [false, false]);
+        assert_eq!(skipped(events), [false, false]);
     }
 
     #[test]
-    fn the_end_of_a_version_is_shown_though_it_bears_its_dot() {
-        assert_eq!(left_out([event("a.1:5", true)]), [false]);
+    fn expiry_is_delivered_although_it_has_the_dot_of_the_entry() {
+        assert_eq!(skipped([event("a.1:5", true)]), [false]);
     }
 
     #[test]
-    fn what_was_written_long_before_the_watch_is_not_kept_in_memory() {
-        let mut shown = Shown::default();
-        shown.note(&entry("a.1:5", 60_000), Duration::from_secs(1));
-        assert!(shown.0.is_empty());
+    fn entries_written_long_before_the_watch_are_not_recorded() {
+        let mut dedup = WatchDedup::default();
+        dedup.record_entry(&entry("a.1:5", 60_000), Duration::from_secs(1));
+        assert!(dedup.0.is_empty());
     }
 
     #[test]
-    fn a_dot_of_another_form_is_never_taken_for_an_earlier_one() {
+    fn malformed_or_later_dot_is_never_treated_as_earlier() {
         for (dot, other) in [
             ("", ""),
             ("a.1", "a.1"),
             ("a.1:x", "a.1:x"),
             ("a.1:6", "a.1:5"),
         ] {
-            assert!(!is_no_later(dot, other), "{dot} {other}");
+            assert!(!is_at_or_before(dot, other), "{dot} {other}");
         }
     }
 }

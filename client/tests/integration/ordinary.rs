@@ -19,24 +19,24 @@ use meridian_client::{
 
 use crate::support;
 
-type Done = Result<(), Error>;
+type UnitResult = Result<(), Error>;
 
 /// Sends a put with each string and byte type that is accepted as a key and as a value.
-async fn keys(client: &Client, text: String) -> Done {
+async fn put_with_every_key_type(client: &Client, text: String) -> UnitResult {
     let keyspace = client.open("default");
-    let (lent, options) = (text.as_str(), WriteOptions::default());
+    let (borrowed, options) = (text.as_str(), WriteOptions::default());
     keyspace.put(&text, &text).await?;
-    keyspace.put(lent, lent).await?;
+    keyspace.put(borrowed, borrowed).await?;
     keyspace.put(text.as_bytes(), text.as_bytes()).await?;
     keyspace.put(b"k/7", b"k/7").await?;
     keyspace.put(*b"k/7", *b"k/7").await?;
     keyspace.put(format!("k/{}", 7), "k/7".to_owned()).await?;
     keyspace.put_with(&text, &text, &options).await?;
-    keyspace.put_with(lent, lent, &options).await?;
+    keyspace.put_with(borrowed, borrowed, &options).await?;
     client.put(&b"k/7"[..], &b"k/7"[..], &options).await?;
     client
         .put(
-            Cow::from(lent).into_owned(),
+            Cow::from(borrowed).into_owned(),
             text.clone().into_bytes(),
             &options,
         )
@@ -53,22 +53,24 @@ async fn keys(client: &Client, text: String) -> Done {
 }
 
 #[tokio::test]
-async fn a_key_is_the_same_in_whatever_it_comes() {
+async fn every_key_and_value_type_is_sent_as_the_same_bytes() {
     let [a1, _a2, _b1] = support::cluster(&[]).await;
     let client = Client::builder().endpoints([a1.addr.to_string()]).zone("a");
     let client = client.connect().await.unwrap();
-    keys(&client, "k/7".to_owned()).await.unwrap();
-    let asked = a1.asked();
-    assert_eq!(asked.len(), 12);
-    for asked in asked {
-        let Some(kv::operation::Operation::Put(put)) = asked.operation else {
-            panic!("{asked:?}");
+    put_with_every_key_type(&client, "k/7".to_owned())
+        .await
+        .unwrap();
+    let received = a1.received();
+    assert_eq!(received.len(), 12);
+    for received in received {
+        let Some(kv::operation::Operation::Put(put)) = received.operation else {
+            panic!("{received:?}");
         };
         assert_eq!((&put.key[..], &put.value[..]), (&b"k/7"[..], &b"k/7"[..]));
     }
 }
 
-async fn update_with_a_callers_text(users: &Keyspace, id: &str, name: &str) -> Done {
+async fn update_with_borrowed_strings(users: &Keyspace, id: &str, name: &str) -> UnitResult {
     users.update(id, |_| name).await?;
     users.update(id, |_| Some(name)).await?;
     users.update(id, |_| name.to_uppercase()).await?;
@@ -79,7 +81,7 @@ async fn update_with_a_callers_text(users: &Keyspace, id: &str, name: &str) -> D
     Ok(())
 }
 
-async fn update_with_an_owned_text(users: &Keyspace, id: String, name: String) -> Done {
+async fn update_with_owned_strings(users: &Keyspace, id: String, name: String) -> UnitResult {
     users.update(&id, |_| &name).await?;
     users.update(&id, |_| name.as_str()).await?;
     users.update(&id, |_| name.clone()).await?;
@@ -91,29 +93,29 @@ async fn update_with_an_owned_text(users: &Keyspace, id: String, name: String) -
     Ok(())
 }
 
-async fn update_that_tells_what_it_has_read(ids: &Keyspace) -> Result<u64, Error> {
+async fn update_with_a_mutable_capture(ids: &Keyspace) -> Result<u64, Error> {
     let mut next = 0;
     ids.update("last", |last| {
-        next = number(last).unwrap_or(0) + 1;
+        next = parse_number(last).unwrap_or(0) + 1;
         next.to_string()
     })
     .await?;
     Ok(next)
 }
 
-fn number(entry: &Entry) -> Option<u64> {
+fn parse_number(entry: &Entry) -> Option<u64> {
     str::from_utf8(entry.value()?).ok()?.parse().ok()
 }
 
-async fn update_with_a_function(users: &Keyspace) -> Done {
-    fn counted(entry: &Entry) -> String {
+async fn update_with_a_function(users: &Keyspace) -> UnitResult {
+    fn count_values(entry: &Entry) -> String {
         entry.values().count().to_string()
     }
-    users.update("count", counted).await?;
+    users.update("count", count_values).await?;
     Ok(())
 }
 
-async fn options_that_end_before_the_await(client: &Client, id: &str) -> Done {
+async fn options_dropped_before_the_await(client: &Client, id: &str) -> UnitResult {
     let put = client.put(id.to_owned(), "1", &WriteOptions::default());
     let get = client.get(id.to_owned(), &ReadOptions::level(ReadLevel::Eventual));
     let txn = client.txn(&TxnOptions::default(), async |txn| txn.put(id, "2"));
@@ -124,7 +126,7 @@ async fn options_that_end_before_the_await(client: &Client, id: &str) -> Done {
     lease.await?.end().await
 }
 
-async fn many_at_once(client: &Client, names: &[String]) -> Done {
+async fn concurrent_calls(client: &Client, names: &[String]) -> UnitResult {
     let options = || WriteOptions::default();
     let put = |name: &String| client.put(name.clone(), "x", &options());
     try_join_all(names.iter().map(put)).await?;
@@ -134,39 +136,43 @@ async fn many_at_once(client: &Client, names: &[String]) -> Done {
     Ok(())
 }
 
-async fn transaction_with_a_callers_text(client: &Client, id: &str, items: &[String]) -> Done {
-    let done = client.txn(&TxnOptions::default(), |txn| async move {
+async fn transaction_with_borrowed_strings(
+    client: &Client,
+    id: &str,
+    items: &[String],
+) -> UnitResult {
+    let commit = client.txn(&TxnOptions::default(), |txn| async move {
         for item in items {
             txn.put(format!("{id}/{item}"), item)?;
         }
         txn.put(id, items.len().to_string())?;
         txn.delete(id)
     });
-    done.await?;
+    commit.await?;
     Ok(())
 }
 
-async fn transaction_with_an_owned_text(client: &Client, id: String) -> Result<usize, Error> {
-    let done = client.txn(&TxnOptions::default(), async |txn| {
+async fn transaction_with_an_owned_string(client: &Client, id: String) -> Result<usize, Error> {
+    let commit = client.txn(&TxnOptions::default(), async |txn| {
         let entry = txn.get(&id).await?;
         txn.put(&id, b"bytes")?;
         txn.put("copy", entry.value().cloned().unwrap_or_default())?;
         Ok(id.len())
     });
-    Ok(done.await?.value)
+    Ok(commit.await?.value)
 }
 
-async fn transaction_that_takes_what_it_uses(client: &Client, id: u64, item: String) -> Done {
+async fn transaction_with_moved_captures(client: &Client, id: u64, item: String) -> UnitResult {
     let key = format!("order/{id}");
-    let done = client.txn(&TxnOptions::default(), |txn| async move {
+    let commit = client.txn(&TxnOptions::default(), |txn| async move {
         txn.put(&key, &item)?;
         txn.delete(item)
     });
-    done.await?;
+    commit.await?;
     Ok(())
 }
 
-async fn transaction_of_a_keyspace(shop: &Keyspace, id: String, item: String) -> Done {
+async fn transaction_on_a_keyspace(shop: &Keyspace, id: String, item: String) -> UnitResult {
     shop.txn(async |txn| txn.put(&id, &item)).await?;
     shop.txn(|txn| async move {
         if txn.entry(&id).await?.found {
@@ -184,7 +190,7 @@ async fn transaction_in_a_function(shop: &Keyspace) -> Result<bool, Error> {
     shop.txn(body).await
 }
 
-async fn transaction_sent_whole(client: &Client, id: &str, from: &str) -> Result<bool, Error> {
+async fn one_shot_transaction(client: &Client, id: &str, from: &str) -> Result<bool, Error> {
     let moved = Transaction::new()
         .when(Compare::value(id.to_owned(), from.to_owned()))
         .then(Action::put(id.to_owned(), format!("{from}, moved")))
@@ -192,7 +198,7 @@ async fn transaction_sent_whole(client: &Client, id: &str, from: &str) -> Result
     Ok(client.transact(moved).await?.succeeded)
 }
 
-async fn conditions(users: &Keyspace, id: &str, expected: &str) -> Done {
+async fn conditional_put(users: &Keyspace, id: &str, expected: &str) -> UnitResult {
     let options = WriteOptions {
         intent: Intent::IfValue(Bytes::copy_from_slice(expected.as_bytes())),
         ..WriteOptions::default()
@@ -201,10 +207,10 @@ async fn conditions(users: &Keyspace, id: &str, expected: &str) -> Done {
     Ok(())
 }
 
-async fn a_cache(shop: Keyspace, prefix: String) -> Done {
+async fn follow_into_a_cache(shop: Keyspace, prefix: String) -> UnitResult {
     let mut cache = BTreeMap::new();
-    let mut shown = shop.follow(&prefix);
-    while let Some(next) = shown.next().await {
+    let mut events = shop.follow(&prefix);
+    while let Some(next) = events.next().await {
         match next? {
             Followed::Entry(entry) => cache.insert(entry.key.clone(), entry.value().cloned()),
             Followed::Change(change) => cache.insert(change.key, change.value),
@@ -219,7 +225,7 @@ async fn a_cache(shop: Keyspace, prefix: String) -> Done {
     Ok(())
 }
 
-async fn changes(client: &Client, key: &str) -> Done {
+async fn watch_changes(client: &Client, key: &str) -> UnitResult {
     let mut all = client.open("shop").watch(key);
     let mut one = client.watch(WatchQuery::key(key.to_owned())).events();
     tokio::select! {
@@ -229,7 +235,11 @@ async fn changes(client: &Client, key: &str) -> Done {
     Ok(())
 }
 
-async fn one_at_a_time(jobs: &Keyspace, name: &str, work: impl Future<Output = ()>) -> Done {
+async fn run_under_a_lease(
+    jobs: &Keyspace,
+    name: &str,
+    work: impl Future<Output = ()>,
+) -> UnitResult {
     let lease: Lease = jobs.lease(name, &LeaseOptions::default()).await?;
     tokio::select! {
         () = work => lease.end().await,
@@ -237,14 +247,14 @@ async fn one_at_a_time(jobs: &Keyspace, name: &str, work: impl Future<Output = (
     }
 }
 
-async fn a_view(shop: &Keyspace, id: &str) -> Done {
+async fn read_from_a_view(shop: &Keyspace, id: &str) -> UnitResult {
     let view = shop.view().await?;
     view.get(id).await?;
     view.entry(id).await?;
     view.close().await
 }
 
-async fn a_range(client: &Client, year: u16) -> Result<usize, Error> {
+async fn scan_in_a_transaction(client: &Client, year: u16) -> Result<usize, Error> {
     let txn = client.begin(&TxnOptions::default());
     let orders = txn
         .scan(&KeyRange::prefix(format!("order/{year}/")))
@@ -255,14 +265,14 @@ async fn a_range(client: &Client, year: u16) -> Result<usize, Error> {
     Ok(orders.len() + more.len())
 }
 
-fn is_spawned(task: impl Future<Output = Done> + Send + 'static) {
+fn spawn_task(task: impl Future<Output = UnitResult> + Send + 'static) {
     drop(tokio::spawn(task));
 }
 
 /// Spawns tasks as a server does for each request: a task borrows nothing from outside itself.
-fn tasks(client: Client, id: String, name: String) {
+fn calls_in_spawned_tasks(client: Client, id: String, name: String) {
     let (users, session) = (client.open("users"), Session::new());
-    is_spawned({
+    spawn_task({
         let (users, id, name) = (users.clone(), id.clone(), name.clone());
         async move {
             users.update(&id, |_| &name).await?;
@@ -273,26 +283,26 @@ fn tasks(client: Client, id: String, name: String) {
             users.txn(async |txn| txn.get(&id).await.map(drop)).await
         }
     });
-    is_spawned({
+    spawn_task({
         let (client, id, name) = (client.clone(), id.clone(), name.clone());
         async move {
             let options = TxnOptions::default();
             client
                 .txn(&options, async |txn| txn.put(&id, &name))
                 .await?;
-            transaction_that_takes_what_it_uses(&client, 7, name.clone()).await?;
+            transaction_with_moved_captures(&client, 7, name.clone()).await?;
             client
                 .batch_get(vec![id.into()], &ReadOptions::default())
                 .await;
             let names = [name];
-            many_at_once(&client, &names).await
+            concurrent_calls(&client, &names).await
         }
     });
-    is_spawned(a_cache(users.clone(), name.clone()));
-    is_spawned(async move {
+    spawn_task(follow_into_a_cache(users.clone(), name.clone()));
+    spawn_task(async move {
         let users = users.in_session(&session);
-        transaction_of_a_keyspace(&users, id, name).await?;
-        one_at_a_time(&users, "job", async {}).await
+        transaction_on_a_keyspace(&users, id, name).await?;
+        run_under_a_lease(&users, "job", async {}).await
     });
-    is_spawned(async move { changes(&client, "k").await });
+    spawn_task(async move { watch_changes(&client, "k").await });
 }

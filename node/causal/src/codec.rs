@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Creates a reader whose values are slices of `source` rather than copies.
-    pub(crate) fn sharing(source: &'a Bytes) -> Self {
+    pub(crate) fn zero_copy(source: &'a Bytes) -> Self {
         Self {
             rest: source,
             source: Some(source),
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the number of items that follow. Fails if the remaining input is too short for that
     /// many items of at least `item_bytes_min` bytes each.
-    pub(crate) fn count(&mut self, item_bytes_min: usize) -> Result<usize, DecodeError> {
+    pub(crate) fn item_count(&mut self, item_bytes_min: usize) -> Result<usize, DecodeError> {
         let declared = self.varint()?;
         let left = self.rest.len();
         let count = usize::try_from(declared).unwrap_or(usize::MAX);
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn value(&mut self) -> Result<Bytes, DecodeError> {
-        let len = self.count(1)?;
+        let len = self.item_count(1)?;
         let taken = self.take(len)?;
         Ok(self.source.map_or_else(
             || Bytes::copy_from_slice(taken),
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
 
 /// Initial buffer capacity for encoding, enough for a vector or context of a few zones. These are
 /// encoded several times per write, so the buffer should not have to grow.
-pub(crate) const ENCODED_BYTES: usize = 64;
+pub(crate) const ENCODE_BUFFER_BYTES: usize = 64;
 
 /// Implements serde for a type through its canonical encoding, so that deserialized values are
 /// validated in the same way as values read from storage.
@@ -176,7 +176,7 @@ macro_rules! serde_by_bytes {
     ($type:ty) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let mut bytes = Vec::with_capacity($crate::codec::ENCODED_BYTES);
+                let mut bytes = Vec::with_capacity($crate::codec::ENCODE_BUFFER_BYTES);
                 self.encode(&mut bytes);
                 serializer.serialize_bytes(&bytes)
             }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_spelling_of_an_integer_is_refused() {
+    fn overlong_varint_is_rejected() {
         assert_eq!(varint(&[0x05]), Ok(5));
         assert_eq!(varint(&[0x00]), Ok(0));
         assert_eq!(
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_past_64_bits_is_refused() {
+    fn varint_over_64_bits_is_rejected() {
         let mut bytes = vec![0xff; 9];
         bytes.push(0x01);
         assert_eq!(varint(&bytes), Ok(u64::MAX));
@@ -251,11 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn a_count_beyond_what_is_left_is_refused_before_it_is_allocated() {
+    fn item_count_exceeding_the_input_is_rejected_before_allocation() {
         let mut bytes = Vec::new();
         put_varint(&mut bytes, u64::MAX);
         assert_eq!(
-            Reader::new(&bytes).count(8),
+            Reader::new(&bytes).item_count(8),
             Err(DecodeError::Truncated {
                 needed: usize::MAX,
                 left: 0
@@ -265,14 +265,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn integers_read_back(value: u64) {
+        fn varints_round_trip(value: u64) {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);
             prop_assert_eq!(varint(&bytes), Ok(value));
         }
 
         #[test]
-        fn incarnations_read_back(zone: u16, nonce: u64) {
+        fn incarnations_round_trip(zone: u16, nonce: u64) {
             let incarnation = Incarnation::new(ZoneId(zone), nonce);
             let mut bytes = Vec::new();
             put_incarnation(&mut bytes, incarnation);

@@ -72,8 +72,8 @@ impl CausalContext {
         if dot.counter == end + 1 {
             self.vector.advance(dot.incarnation, dot.counter);
             self.absorb(|_| false);
-        } else if let Err(place) = self.dots.binary_search(&dot) {
-            self.dots.insert(place, dot);
+        } else if let Err(index) = self.dots.binary_search(&dot) {
+            self.dots.insert(index, dot);
         }
     }
 
@@ -107,17 +107,17 @@ impl CausalContext {
     }
 
     /// Returns whether `vector` covers every write that this context covers.
-    pub fn within(&self, vector: &VersionVector) -> bool {
+    pub fn is_within(&self, vector: &VersionVector) -> bool {
         vector.includes(&self.vector) && self.dots.iter().all(|dot| vector.covers(*dot))
     }
 
     /// Moves a dot into the vector if the vector covers it, if it is adjacent to its entry, or if
     /// `should_fold` returns `true` for it. One pass suffices because the dots are sorted.
-    fn absorb(&mut self, folds: impl Fn(Dot) -> bool) {
+    fn absorb(&mut self, should_fold: impl Fn(Dot) -> bool) {
         let vector = &mut self.vector;
         self.dots.retain(|dot| {
             let end = vector.get(dot.incarnation);
-            let absorbed = dot.counter <= end.saturating_add(1) || folds(*dot);
+            let absorbed = dot.counter <= end.saturating_add(1) || should_fold(*dot);
             if absorbed {
                 vector.advance(dot.incarnation, dot.counter);
             }
@@ -166,11 +166,11 @@ impl CausalContext {
             put_incarnation(out, incarnation);
             put_varint(out, end);
             put_len(out, dots.len());
-            let mut skipped = NEXT_AFTER_ENTRY;
+            let mut min_step = MIN_STEP_AFTER_ENTRY;
             for dot in dots {
-                put_varint(out, dot.counter - end - skipped);
+                put_varint(out, dot.counter - end - min_step);
                 end = dot.counter;
-                skipped = NEXT_AFTER_DOT;
+                min_step = MIN_STEP_AFTER_DOT;
             }
         }
     }
@@ -186,7 +186,7 @@ impl CausalContext {
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut context = Self::new();
         let mut previous = None;
-        for _ in 0..reader.count(ENTRY_BYTES_MIN)? {
+        for _ in 0..reader.item_count(ENTRY_BYTES_MIN)? {
             let incarnation = reader.incarnation()?;
             if previous.replace(incarnation) >= Some(incarnation) {
                 return Err(DecodeError::Malformed("incarnations out of order"));
@@ -202,7 +202,7 @@ impl CausalContext {
         incarnation: Incarnation,
     ) -> Result<(), DecodeError> {
         let mut end = reader.varint()?;
-        let dots = reader.count(1)?;
+        let dots = reader.item_count(1)?;
         if end == 0 && dots == 0 {
             return Err(DecodeError::Malformed(
                 "the causal context (the set of writes already seen) has an entry that lists no writes",
@@ -210,15 +210,15 @@ impl CausalContext {
         }
         self.vector.advance(incarnation, end);
         self.dots.reserve(dots);
-        let mut skipped = NEXT_AFTER_ENTRY;
+        let mut min_step = MIN_STEP_AFTER_ENTRY;
         for _ in 0..dots {
             let distance = reader.varint()?;
             end = distance
-                .checked_add(skipped)
+                .checked_add(min_step)
                 .and_then(|step| end.checked_add(step))
                 .ok_or(DecodeError::Malformed("counter exceeds 64 bits"))?;
             self.dots.push(Dot::new(incarnation, end));
-            skipped = NEXT_AFTER_DOT;
+            min_step = MIN_STEP_AFTER_DOT;
         }
         Ok(())
     }
@@ -227,9 +227,9 @@ impl CausalContext {
 /// Minimum encoded size of an entry: zone, nonce, sequence number and number of dots.
 const ENTRY_BYTES_MIN: usize = 9;
 /// Minimum distance between a vector entry and the first dot after it.
-const NEXT_AFTER_ENTRY: u64 = 2;
+const MIN_STEP_AFTER_ENTRY: u64 = 2;
 /// Minimum distance between consecutive dots.
-const NEXT_AFTER_DOT: u64 = 1;
+const MIN_STEP_AFTER_DOT: u64 = 1;
 
 serde_by_bytes!(CausalContext);
 
@@ -253,7 +253,7 @@ mod tests {
     }
 
     /// Returns the explicit set of dots that `context` covers.
-    fn spelled(context: &CausalContext) -> BTreeSet<Dot> {
+    fn covered_dots(context: &CausalContext) -> BTreeSet<Dot> {
         (0..4)
             .flat_map(|zone| (1..20).map(move |counter| dot(zone, counter)))
             .filter(|d| context.covers(*d))
@@ -274,21 +274,21 @@ mod tests {
     }
 
     #[test]
-    fn a_later_dot_does_not_cover_an_earlier_one() {
+    fn later_dot_does_not_cover_an_earlier_one() {
         let seen = context(&[(1, 6)]);
         assert!(seen.covers(dot(1, 6)));
         assert!(!seen.covers(dot(1, 5)));
     }
 
     #[test]
-    fn dots_that_close_a_gap_become_the_vector() {
+    fn dots_that_close_a_gap_are_absorbed_into_the_vector() {
         let seen = context(&[(1, 3), (1, 2), (1, 1), (1, 5)]);
         assert_eq!(seen.vector().get(dot(1, 1).incarnation), 3);
         assert_eq!(seen.dots(), [dot(1, 5)]);
     }
 
     #[test]
-    fn folding_takes_in_received_dots_and_leaves_those_in_flight() {
+    fn fold_absorbs_received_dots_and_leaves_those_in_flight() {
         let mut seen = context(&[(1, 5), (1, 9), (2, 4)]);
         seen.fold(&std::iter::once((dot(1, 1).incarnation, 6)).collect());
         assert!(seen.covers(dot(1, 2)));
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_no_context_encodes_to_are_refused() {
+    fn non_canonical_bytes_are_rejected() {
         let mut good = Vec::new();
         context(&[(1, 1), (2, 7)]).encode(&mut good);
         let (first, second) = (&good[1..10], &good[10..]);
@@ -305,9 +305,9 @@ mod tests {
             context(&[(1, 1), (2, 7)])
         );
         let swapped = [&[2], second, first].concat();
-        let nothing = [&[1], &first[..7], &[0, 0]].concat();
+        let empty_entry = [&[1], &first[..7], &[0, 0]].concat();
         let overflow = [&[1], &first[..7], &[1, 1], &[0xff; 9][..], &[1]].concat();
-        for bad in [swapped, nothing, overflow] {
+        for bad in [swapped, empty_entry, overflow] {
             assert!(
                 matches!(CausalContext::decode(&bad), Err(DecodeError::Malformed(_))),
                 "{bad:?}"
@@ -323,18 +323,18 @@ mod tests {
         fn join_is_the_union_and_inclusion_the_subset(a in any_context(), b in any_context()) {
             let mut join = a.clone();
             join.join(&b);
-            let union: BTreeSet<Dot> = spelled(&a).union(&spelled(&b)).copied().collect();
-            prop_assert_eq!(spelled(&join), union);
-            prop_assert_eq!(a.includes(&b), spelled(&b).is_subset(&spelled(&a)));
+            let union: BTreeSet<Dot> = covered_dots(&a).union(&covered_dots(&b)).copied().collect();
+            prop_assert_eq!(covered_dots(&join), union);
+            prop_assert_eq!(a.includes(&b), covered_dots(&b).is_subset(&covered_dots(&a)));
             let mut reverse = b.clone();
             reverse.join(&a);
             prop_assert_eq!(join, reverse);
         }
 
         #[test]
-        fn equal_coverage_is_equal_bytes(a in any_context()) {
+        fn equal_coverage_gives_equal_bytes(a in any_context()) {
             let mut again = CausalContext::new();
-            for dot in spelled(&a).into_iter().rev() {
+            for dot in covered_dots(&a).into_iter().rev() {
                 again.insert(dot);
             }
             prop_assert_eq!(&again, &a);
@@ -345,19 +345,19 @@ mod tests {
 
         #[test]
         fn within_means_every_dot_is_covered(a in any_context(), v in any_vector()) {
-            prop_assert_eq!(a.within(&v), spelled(&a).into_iter().all(|d| v.covers(d)));
+            prop_assert_eq!(a.is_within(&v), covered_dots(&a).into_iter().all(|d| v.covers(d)));
         }
 
         #[test]
-        fn folding_adds_only_what_was_received(a in any_context(), v in any_vector()) {
+        fn fold_adds_only_received_dots(a in any_context(), v in any_vector()) {
             let mut folded = a.clone();
             folded.fold(&v);
             prop_assert!(folded.includes(&a));
-            prop_assert!(spelled(&folded).into_iter().all(|d| a.covers(d) || v.covers(d)));
+            prop_assert!(covered_dots(&folded).into_iter().all(|d| a.covers(d) || v.covers(d)));
         }
 
         #[test]
-        fn foreign_bytes_are_refused_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn arbitrary_bytes_are_rejected_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             if let Ok(context) = CausalContext::decode(&bytes) {
                 let mut again = Vec::new();
                 context.encode(&mut again);

@@ -4,7 +4,7 @@
 //! because contexts differ between zones while replication is incomplete. A key without a live
 //! sibling has no digest, because zones drop its tombstones at different times.
 
-use crate::{Content, SiblingSet, Tally};
+use crate::{Content, CounterState, SiblingSet};
 
 /// The BLAKE3 key that separates content digests from all other hashes.
 const CONTENT_KEY: &[u8; 32] = b"meridian digest of what is shown";
@@ -28,18 +28,18 @@ impl SiblingSet {
                 Content::Tombstone => {
                     hasher.update(&[0]);
                 }
-                Content::ValueOver(value, seen) => {
+                Content::ValueWithReset(value, record) => {
                     update_sized(hasher.update(&[2]), value);
-                    update_tally(&mut hasher, seen);
+                    update_counter(&mut hasher, record);
                 }
-                Content::TombstoneOver(seen) => update_tally(hasher.update(&[3]), seen),
-                Content::Count(count) => update_tally(hasher.update(&[4]), count),
-                Content::CountEnded(count) => update_tally(hasher.update(&[5]), count),
+                Content::TombstoneWithReset(record) => update_counter(hasher.update(&[3]), record),
+                Content::Counter(counter) => update_counter(hasher.update(&[4]), counter),
+                Content::CounterExpired(counter) => update_counter(hasher.update(&[5]), counter),
                 Content::Map(map) => update_sized(hasher.update(&[6]), map.text()),
                 // These variants never occur in a set.
                 Content::Add(_)
                 | Content::AddAndExpire(_)
-                | Content::Same
+                | Content::SetExpiry
                 | Content::Fields(_)
                 | Content::Nothing => {}
             }
@@ -69,9 +69,9 @@ pub fn content_digest(key: &[u8], mut versions: Vec<(Option<&[u8]>, u64)>) -> u1
     u128::from_be_bytes(digest)
 }
 
-fn update_tally(hasher: &mut blake3::Hasher, tally: &Tally) {
-    let mut bytes = Vec::with_capacity(tally.size_bytes());
-    tally.encode(&mut bytes);
+fn update_counter(hasher: &mut blake3::Hasher, state: &CounterState) {
+    let mut bytes = Vec::with_capacity(state.size_bytes());
+    state.encode(&mut bytes);
     update_sized(hasher, &bytes);
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contents_are_told_apart_and_their_order_is_not() {
+    fn content_digest_depends_on_contents_but_not_on_their_order() {
         let (ada, eve): (Option<&[u8]>, Option<&[u8]>) = (Some(b"Ada"), Some(b"Eve"));
         let both = content_digest(b"k", vec![(ada, 0), (eve, 9)]);
         assert_eq!(both, content_digest(b"k", vec![(eve, 9), (ada, 0)]));

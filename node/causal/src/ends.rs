@@ -15,15 +15,15 @@
 //! expiry. For them, the latest expiry time wins (see `resolve_write` and
 //! [`SiblingSet::overdue_counters`]).
 
-use crate::count::number_of;
-use crate::life::{Ends, Life};
-use crate::over::is_text;
+use crate::count::parse_integer;
+use crate::life::{CounterLifetime, ExpiryByActor};
+use crate::over::is_non_integer;
 use crate::version::NEVER_MS;
-use crate::{CausalContext, Content, Dot, Hlc, Sibling, SiblingSet, Tally};
+use crate::{CausalContext, Content, CounterState, Dot, Hlc, Sibling, SiblingSet};
 
 /// The properties of a write that are recorded in a counter's lifetime.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct CounterWrite {
     /// The write's dot.
     pub dot: Dot,
     /// The time of the write, in Unix milliseconds.
@@ -32,13 +32,13 @@ pub struct Moment {
     /// that of a write which this write has seen.
     pub written_ms: u64,
     /// The expiry time that the write sets, if any.
-    pub ends_ms: Option<u64>,
+    pub expires_at_ms: Option<u64>,
 }
 
 /// A write that replaces counter siblings which have outlived their effective expiry with one
 /// sibling that carries this expiry.
 #[derive(Clone, Debug)]
-pub struct Overdue {
+pub struct OverdueCounter {
     /// The merged state of the overdue siblings.
     pub content: Content,
     /// A context that covers exactly the overdue siblings.
@@ -50,14 +50,19 @@ pub struct Overdue {
 }
 
 /// Returns whether any of `siblings` records a counter lifetime.
-pub(crate) fn are_known<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> bool {
-    let mut tallies = siblings.into_iter().filter_map(|one| one.content.tally());
-    tallies.any(|tally| tally.life.is_known())
+pub(crate) fn has_lifetimes<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> bool {
+    let mut states = siblings
+        .into_iter()
+        .filter_map(|sibling| sibling.content.counter_state());
+    states.any(|state| state.lifetime.is_known())
 }
 
-fn began_ms(live: &Sibling) -> u64 {
-    let known = live.content.tally().map(|tally| tally.life.began_ms);
-    let known = known.filter(|began| *began > 0);
+fn start_time_ms(live: &Sibling) -> u64 {
+    let known = live
+        .content
+        .counter_state()
+        .map(|state| state.lifetime.started_ms);
+    let known = known.filter(|started| *started > 0);
     known.unwrap_or_else(|| live.written_at.wall_ms())
 }
 
@@ -65,48 +70,55 @@ fn began_ms(live: &Sibling) -> u64 {
 ///
 /// Zero is excluded because it has no value to lose. Resetting a counter to 0 therefore keeps the
 /// counter's expiry.
-fn is_to_stay(sibling: &Sibling) -> bool {
-    let number = sibling.content.value().and_then(|value| number_of(value));
+fn is_persistent_integer(sibling: &Sibling) -> bool {
+    let number = sibling
+        .content
+        .value()
+        .and_then(|value| parse_integer(value));
     sibling.expires_at_ms.is_none() && number.is_some_and(|number| number != 0)
 }
 
 /// Returns the expiry times recorded in `sibling` itself, ignoring the key's other siblings.
-fn own(sibling: &Sibling) -> Ends {
+fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
     let written_ms = sibling.written_at.wall_ms();
-    if is_to_stay(sibling) {
-        return Ends::stays_since(written_ms);
+    if is_persistent_integer(sibling) {
+        return ExpiryByActor::persisted_at(written_ms);
     }
     match &sibling.content {
-        Content::Count(count) | Content::CountEnded(count) if count.life.is_known() => {
-            count.life.ends.clone()
+        Content::Counter(counter) | Content::CounterExpired(counter)
+            if counter.lifetime.is_known() =>
+        {
+            counter.lifetime.expiries.clone()
         }
         Content::Value(_)
         | Content::Tombstone
-        | Content::Count(_)
-        | Content::CountEnded(_)
-        | Content::ValueOver(..)
-        | Content::TombstoneOver(_)
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::ValueWithReset(..)
+        | Content::TombstoneWithReset(_)
         | Content::Add(_)
         | Content::AddAndExpire(_)
-        | Content::Same
+        | Content::SetExpiry
         | Content::Fields(_)
         | Content::Map(_)
-        | Content::Nothing => Ends::given_by(sibling.dot, written_ms, sibling.expires_at_ms),
+        | Content::Nothing => {
+            ExpiryByActor::from_write(sibling.dot, written_ms, sibling.expires_at_ms)
+        }
     }
 }
 
 /// Returns the reset record of `sibling`, which includes the expiry times of the counters that it
 /// replaced.
-fn remembered(sibling: &Sibling) -> Option<&Tally> {
+fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
     match &sibling.content {
-        Content::ValueOver(_, seen) | Content::TombstoneOver(seen) => Some(seen),
+        Content::ValueWithReset(_, record) | Content::TombstoneWithReset(record) => Some(record),
         Content::Value(_)
         | Content::Tombstone
-        | Content::Count(_)
-        | Content::CountEnded(_)
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
         | Content::Add(_)
         | Content::AddAndExpire(_)
-        | Content::Same
+        | Content::SetExpiry
         | Content::Fields(_)
         | Content::Map(_)
         | Content::Nothing => None,
@@ -115,151 +127,169 @@ fn remembered(sibling: &Sibling) -> Option<&Tally> {
 
 /// Returns whether `counter` has an actor total that `other` also has or has reset, or that
 /// predates the same actor's total or reset point in `other`.
-fn goes_on_from(count: &Sibling, other: &Sibling) -> bool {
-    let (Some(count), Some(other)) = (count.content.tally(), other.content.tally()) else {
+fn continues_totals(counter: &Sibling, other: &Sibling) -> bool {
+    let (Some(counter), Some(other)) = (
+        counter.content.counter_state(),
+        other.content.counter_state(),
+    ) else {
         return false;
     };
-    count.lines.iter().any(|(group, line)| {
-        let line_there = other.lines.get(group).map(|other| other.since);
-        let end_there = other.ended.get(group).map(|other| other.since);
-        let mut there = line_there.into_iter().chain(end_there);
-        there.any(|since| since == line.since || since > line.upto)
+    counter.totals.iter().any(|(actor, entry)| {
+        let total_start = other.totals.get(actor).map(|other| other.first_seq);
+        let reset_start = other.resets.get(actor).map(|other| other.first_seq);
+        let mut starts = total_start.into_iter().chain(reset_start);
+        starts.any(|first_seq| first_seq == entry.first_seq || first_seq > entry.last_seq)
     })
 }
 
 /// Returns whether `counter` and `other`, which ended at `ended_ms`, are the same counter. They are
 /// if `counter` started before that time or continues `other`.
-fn is_same(count: &Sibling, other: &Sibling, over_ms: Option<u64>) -> bool {
-    over_ms > Some(began_ms(count)) || goes_on_from(count, other)
+fn is_same_counter(counter: &Sibling, other: &Sibling, ended_ms: Option<u64>) -> bool {
+    ended_ms > Some(start_time_ms(counter)) || continues_totals(counter, other)
 }
 
 /// Joins the expiry times among `siblings` that apply to the live sibling `counter`.
-fn ends_of<'a>(count: &Sibling, siblings: impl IntoIterator<Item = &'a Sibling>) -> Ends {
-    let mut ends = Ends::default();
-    for other in siblings.into_iter().filter(|other| !is_text(other)) {
-        if other.is_live() || is_same(count, other, other.expires_at_ms) {
-            ends.join(&own(other));
+fn effective_expiries<'a>(
+    counter: &Sibling,
+    siblings: impl IntoIterator<Item = &'a Sibling>,
+) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    for other in siblings.into_iter().filter(|other| !is_non_integer(other)) {
+        if other.is_live() || is_same_counter(counter, other, other.expires_at_ms) {
+            expiries.join(&own_expiries(other));
         }
-        if let Some(seen) = remembered(other).map(|seen| &seen.life.ends) {
-            let over_ms = seen.last_ms().min(Some(other.written_at.wall_ms()));
-            if is_same(count, other, over_ms) {
-                ends.join(seen);
+        if let Some(recorded) = reset_record(other).map(|recorded| &recorded.lifetime.expiries) {
+            let ended_ms = recorded.latest_ms().min(Some(other.written_at.wall_ms()));
+            if is_same_counter(counter, other, ended_ms) {
+                expiries.join(recorded);
             }
         }
     }
-    ends
+    expiries
 }
 
 /// Joins the expiry times that apply to the live counters and integers among `siblings`.
-pub(crate) fn ends_of_live<'a>(siblings: impl IntoIterator<Item = &'a Sibling> + Clone) -> Ends {
-    let mut ends = Ends::default();
-    let live = siblings.clone().into_iter().filter(|one| one.is_live());
-    for one in live.filter(|one| !is_text(one)) {
-        ends.join(&match one.content {
-            Content::Count(_) => ends_of(one, siblings.clone()),
+pub(crate) fn live_expiries<'a>(
+    siblings: impl IntoIterator<Item = &'a Sibling> + Clone,
+) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    let live = siblings
+        .clone()
+        .into_iter()
+        .filter(|sibling| sibling.is_live());
+    for sibling in live.filter(|sibling| !is_non_integer(sibling)) {
+        expiries.join(&match sibling.content {
+            Content::Counter(_) => effective_expiries(sibling, siblings.clone()),
             Content::Value(_)
             | Content::Tombstone
-            | Content::CountEnded(_)
-            | Content::ValueOver(..)
-            | Content::TombstoneOver(_)
+            | Content::CounterExpired(_)
+            | Content::ValueWithReset(..)
+            | Content::TombstoneWithReset(_)
             | Content::Add(_)
             | Content::AddAndExpire(_)
-            | Content::Same
+            | Content::SetExpiry
             | Content::Fields(_)
             | Content::Map(_)
-            | Content::Nothing => own(one),
+            | Content::Nothing => own_expiries(sibling),
         });
     }
-    ends
+    expiries
 }
 
 /// Returns whether the expired counter sibling `expired` was given a later expiry in another zone.
 /// If so, its increments still count.
-pub(crate) fn lives_on<'a>(
-    ended: &Sibling,
+pub(crate) fn is_extended<'a>(
+    expired: &Sibling,
     siblings: impl IntoIterator<Item = &'a Sibling> + Clone,
 ) -> bool {
     let mut live = siblings.clone().into_iter();
-    ended.expires_at_ms.is_some()
-        && live.any(|one| {
-            matches!(one.content, Content::Count(_))
-                && is_same(one, ended, ended.expires_at_ms)
-                && ends_of(one, siblings.clone()).last_ms() > ended.expires_at_ms
+    expired.expires_at_ms.is_some()
+        && live.any(|sibling| {
+            matches!(sibling.content, Content::Counter(_))
+                && is_same_counter(sibling, expired, expired.expires_at_ms)
+                && effective_expiries(sibling, siblings.clone()).latest_ms() > expired.expires_at_ms
         })
 }
 
 impl SiblingSet {
     /// Adds lifetime information to `resolved`, which is the result of
     /// [`SiblingSet::resolve_write`]. Returns the final content and its expiry time.
-    pub fn living(
+    pub fn resolve_lifetime(
         &self,
-        asked: &Content,
+        requested: &Content,
         replaced: &CausalContext,
-        left: Content,
-        write: Moment,
+        resolved: Content,
+        write: CounterWrite,
     ) -> (Content, Option<u64>) {
         let covered = self.siblings().iter();
         let covered = covered.filter(|sibling| replaced.covers(sibling.dot));
-        match left {
-            Content::Count(mut count) => {
-                count.life = life_left_by(asked, covered, write);
-                let was_given = !count.life.ends.given.is_empty();
-                let expires_at_ms = count.life.ends.last_ms().filter(|_| was_given);
-                (Content::Count(count), expires_at_ms)
+        match resolved {
+            Content::Counter(mut counter) => {
+                counter.lifetime = lifetime_after_write(requested, covered, write);
+                let has_expiry = !counter.lifetime.expiries.entries.is_empty();
+                let expires_at_ms = counter.lifetime.expiries.latest_ms().filter(|_| has_expiry);
+                (Content::Counter(counter), expires_at_ms)
             }
-            Content::ValueOver(value, mut seen) => {
+            Content::ValueWithReset(value, mut record) => {
                 // `SetExpiry` keeps the integer and replaces its expiry, so the expiry times of
                 // live siblings are not recorded.
-                let stays = *asked == Content::Same;
-                seen.life.ends = ends_ended(covered.filter(|one| !stays || !one.is_live()));
-                (Content::ValueOver(value, seen), write.ends_ms)
+                let keeps_value = *requested == Content::SetExpiry;
+                record.lifetime.expiries = expiries_of_replaced(
+                    covered.filter(|candidate| !keeps_value || !candidate.is_live()),
+                );
+                (Content::ValueWithReset(value, record), write.expires_at_ms)
             }
-            Content::TombstoneOver(mut seen) => {
-                seen.life.ends = ends_ended(covered);
-                (Content::TombstoneOver(seen), write.ends_ms)
+            Content::TombstoneWithReset(mut record) => {
+                record.lifetime.expiries = expiries_of_replaced(covered);
+                (Content::TombstoneWithReset(record), write.expires_at_ms)
             }
             other @ (Content::Value(_)
             | Content::Tombstone
-            | Content::CountEnded(_)
+            | Content::CounterExpired(_)
             | Content::Add(_)
             | Content::AddAndExpire(_)
-            | Content::Same
+            | Content::SetExpiry
             | Content::Fields(_)
             | Content::Map(_)
-            | Content::Nothing) => (other, write.ends_ms),
+            | Content::Nothing) => (other, write.expires_at_ms),
         }
     }
 
     /// Returns the effective expiry time and the dot of each live counter sibling that other
     /// siblings cause to expire before its own expiry time.
-    pub(crate) fn overdue(&self) -> Vec<(u64, Dot)> {
+    pub(crate) fn overdue_by_lifetime(&self) -> Vec<(u64, Dot)> {
         let live = self.siblings().iter();
-        let counts = live.filter(|one| matches!(one.content, Content::Count(_)));
-        let ends = counts.filter_map(|count| {
-            let last_ms = ends_of(count, self.siblings()).last_ms()?;
-            let own_ms = count.expires_at_ms.unwrap_or(NEVER_MS);
-            (last_ms < own_ms).then_some((last_ms, count.dot))
+        let counters = live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));
+        let expiries = counters.filter_map(|counter| {
+            let last_ms = effective_expiries(counter, self.siblings()).latest_ms()?;
+            let own_ms = counter.expires_at_ms.unwrap_or(NEVER_MS);
+            (last_ms < own_ms).then_some((last_ms, counter.dot))
         });
-        ends.collect()
+        expiries.collect()
     }
 
     /// Merges the counter siblings `dots` into one write that carries their effective expiry time.
     /// Returns `None` if that time is unknown.
-    pub fn with_their_end(&self, dots: &[Dot]) -> Option<Overdue> {
-        let counts = self.siblings().iter();
-        let counts = counts.filter(|one| dots.contains(&one.dot));
-        let written_at = counts.clone().map(|one| one.written_at).max()?;
-        let (mut ends, mut replaced) = (Ends::default(), CausalContext::new());
-        for count in counts.clone() {
-            ends.join(&ends_of(count, self.siblings()));
-            replaced.insert(count.dot);
+    pub fn merge_overdue(&self, dots: &[Dot]) -> Option<OverdueCounter> {
+        let counters = self.siblings().iter();
+        let counters = counters.filter(|sibling| dots.contains(&sibling.dot));
+        let written_at = counters.clone().map(|sibling| sibling.written_at).max()?;
+        let (mut expiries, mut replaced) = (ExpiryByActor::default(), CausalContext::new());
+        for counter in counters.clone() {
+            expiries.join(&effective_expiries(counter, self.siblings()));
+            replaced.insert(counter.dot);
         }
-        let mut tally = Tally::of(counts.clone());
-        let began_ms = counts.map(began_ms).min()?;
-        let expires_at_ms = ends.last_ms().filter(|_| are_known(self.siblings()))?;
-        tally.life = Life { began_ms, ends };
-        Some(Overdue {
-            content: Content::Count(Box::new(tally)),
+        let mut state = CounterState::from_siblings(counters.clone());
+        let began_ms = counters.map(start_time_ms).min()?;
+        let expires_at_ms = expiries
+            .latest_ms()
+            .filter(|_| has_lifetimes(self.siblings()))?;
+        state.lifetime = CounterLifetime {
+            started_ms: began_ms,
+            expiries,
+        };
+        Some(OverdueCounter {
+            content: Content::Counter(Box::new(state)),
             replaced,
             written_at,
             expires_at_ms,
@@ -269,51 +299,58 @@ impl SiblingSet {
 
 /// Computes a counter's lifetime after a write. A plain increment keeps the existing expiry times,
 /// and any other write replaces them.
-fn life_left_by<'a>(
-    asked: &Content,
+fn lifetime_after_write<'a>(
+    requested: &Content,
     covered: impl Iterator<Item = &'a Sibling> + Clone,
-    write: Moment,
-) -> Life {
-    let live = covered.clone().filter(|one| one.is_live() && !is_text(one));
-    let began_ms = live.clone().map(began_ms).min();
-    let known = ends_of_live(covered);
-    let ends = match asked {
-        Content::Add(_) if began_ms.is_some() => known,
-        Content::Add(_) => Ends::given_by(write.dot, 0, write.ends_ms),
+    write: CounterWrite,
+) -> CounterLifetime {
+    let live = covered
+        .clone()
+        .filter(|sibling| sibling.is_live() && !is_non_integer(sibling));
+    let began_ms = live.clone().map(start_time_ms).min();
+    let existing = live_expiries(covered);
+    let expiries = match requested {
+        Content::Add(_) if began_ms.is_some() => existing,
+        Content::Add(_) => ExpiryByActor::from_write(write.dot, 0, write.expires_at_ms),
         Content::Value(_)
         | Content::Tombstone
-        | Content::Count(_)
-        | Content::CountEnded(_)
-        | Content::ValueOver(..)
-        | Content::TombstoneOver(_)
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::ValueWithReset(..)
+        | Content::TombstoneWithReset(_)
         | Content::AddAndExpire(_)
-        | Content::Same
+        | Content::SetExpiry
         | Content::Fields(_)
         | Content::Map(_)
         | Content::Nothing => {
-            let mut counts = live.filter(|one| matches!(one.content, Content::Count(_)));
-            let stays = counts.next().map(|_| NEVER_MS);
-            known.replaced_by(write.dot, write.written_ms, write.ends_ms.or(stays))
+            let mut counters =
+                live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));
+            let persistent = counters.next().map(|_| NEVER_MS);
+            existing.replaced_by(
+                write.dot,
+                write.written_ms,
+                write.expires_at_ms.or(persistent),
+            )
         }
     };
-    Life {
-        began_ms: began_ms.unwrap_or(write.at_ms).max(1),
-        ends,
+    CounterLifetime {
+        started_ms: began_ms.unwrap_or(write.at_ms).max(1),
+        expiries,
     }
 }
 
 /// Returns the expiry times of the counters that a write resets, so that concurrent increments
 /// inherit them. The result is empty if the counter was persistent.
-fn ends_ended<'a>(covered: impl Iterator<Item = &'a Sibling>) -> Ends {
-    let mut ends = Ends::default();
-    for one in covered.filter(|one| !is_text(one)) {
-        ends.join(&own(one));
-        if let Some(seen) = remembered(one) {
-            ends.join(&seen.life.ends);
+fn expiries_of_replaced<'a>(covered: impl Iterator<Item = &'a Sibling>) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    for sibling in covered.filter(|sibling| !is_non_integer(sibling)) {
+        expiries.join(&own_expiries(sibling));
+        if let Some(record) = reset_record(sibling) {
+            expiries.join(&record.lifetime.expiries);
         }
     }
-    if ends.last_ms().is_none_or(|last| last == NEVER_MS) {
-        return Ends::default();
+    if expiries.latest_ms().is_none_or(|last| last == NEVER_MS) {
+        return ExpiryByActor::default();
     }
-    ends
+    expiries
 }

@@ -47,8 +47,8 @@ impl Hlc {
     /// `other` is ignored if it is more than `max_ahead_ms` ahead of `now_ms`. Otherwise one fast
     /// clock would drag every zone's clock forward.
     pub fn observe(self, other: Self, now_ms: u64, max_ahead_ms: u64) -> Self {
-        let followed = other.wall_ms() <= now_ms.saturating_add(max_ahead_ms);
-        let base = if followed { self.max(other) } else { self };
+        let is_in_bounds = other.wall_ms() <= now_ms.saturating_add(max_ahead_ms);
+        let base = if is_in_bounds { self.max(other) } else { self };
         base.tick(now_ms)
     }
 }
@@ -65,34 +65,34 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_wall_clock_set_back_does_not_take_the_reading_back() {
-        let reading = Hlc::new(1_000, 0);
-        assert_eq!(reading.tick(400), Hlc::new(1_000, 1));
+    fn timestamp_advances_when_the_wall_clock_goes_back() {
+        let timestamp = Hlc::new(1_000, 0);
+        assert_eq!(timestamp.tick(400), Hlc::new(1_000, 1));
     }
 
     #[test]
-    fn a_full_millisecond_runs_into_the_next() {
+    fn logical_overflow_carries_into_the_next_millisecond() {
         assert_eq!(Hlc::new(1_000, u16::MAX).tick(1_000), Hlc::new(1_001, 0));
     }
 
     #[test]
-    fn a_far_future_clock_is_not_followed() {
-        let reading = Hlc::new(1_000, 0);
+    fn clock_too_far_ahead_is_ignored() {
+        let timestamp = Hlc::new(1_000, 0);
         let poisoned = Hlc::new(u64::MAX, u16::MAX);
-        assert_eq!(reading.observe(poisoned, 1_000, 500), Hlc::new(1_000, 1));
+        assert_eq!(timestamp.observe(poisoned, 1_000, 500), Hlc::new(1_000, 1));
         assert_eq!(
-            reading.observe(Hlc::new(1_500, 3), 1_000, 500),
+            timestamp.observe(Hlc::new(1_500, 3), 1_000, 500),
             Hlc::new(1_500, 4)
         );
         assert_eq!(
-            reading.observe(Hlc::new(1_501, 0), 1_000, 500),
+            timestamp.observe(Hlc::new(1_501, 0), 1_000, 500),
             Hlc::new(1_000, 1)
         );
     }
 
     proptest! {
         #[test]
-        fn a_tick_is_later_and_not_before_now(ms in 0..1u64 << 47, logical: u16, now in 0..1u64 << 47) {
+        fn tick_advances_and_is_not_before_now(ms in 0..1u64 << 47, logical: u16, now in 0..1u64 << 47) {
             let before = Hlc::new(ms, logical);
             let after = before.tick(now);
             prop_assert!(after > before);
@@ -101,7 +101,7 @@ mod tests {
         }
 
         #[test]
-        fn an_observed_clock_moves_the_reading_at_most_by_the_bound(
+        fn remote_clock_advances_the_timestamp_at_most_by_the_bound(
             ms in 0..1u64 << 40, other: u64, now in 0..1u64 << 40, ahead in 0..1u64 << 20,
         ) {
             let before = Hlc::new(ms, 0);

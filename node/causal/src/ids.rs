@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incarnation_keeps_its_zone_and_masks_its_nonce() {
+    fn incarnation_keeps_its_zone_and_masks_its_nonce() {
         let incarnation = Incarnation::new(ZoneId(0xabcd), u64::MAX);
         assert_eq!(incarnation.zone(), ZoneId(0xabcd));
         assert_eq!(incarnation.nonce(), (1 << 48) - 1);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn zone_zero_is_shown_as_global() {
+    fn zone_zero_is_displayed_as_global() {
         assert_eq!(ZoneId::GLOBAL.to_string(), "global");
         assert_eq!(
             Dot::new(Incarnation::new(ZoneId(3), 255), 9).to_string(),

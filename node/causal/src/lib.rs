@@ -50,20 +50,23 @@ mod version;
 
 pub use codec::DecodeError;
 pub use context::CausalContext;
-pub use count::{Tally, number_of};
+pub use count::{CounterState, parse_integer};
 pub use digest::content_digest;
-pub use ends::{Moment, Overdue};
+pub use ends::{CounterWrite, OverdueCounter};
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
-pub use map::{Field, FieldChange, Gathering, Map, MapChange};
+pub use map::{Field, FieldChange, Map, MapBuilder, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
-pub use over::NotCounted;
-pub use part::{Label, PART_NAME_BYTES, PARTS_FROM, PARTS_TO, Part, key_of, parts_of};
-pub use rename::{Parted, Renaming};
+pub use over::UpdateError;
+pub use part::{
+    SUBKEY_OVERHEAD_BYTES, SUBKEY_PREFIX, SUBKEY_RANGE_END, Subkey, SubkeyKind, parent_key,
+    subkey_prefix,
+};
+pub use rename::{CounterSplit, Renaming};
 pub use replace::{Replace, put_context};
 pub use session::SessionVector;
 pub use set::SiblingSet;
 pub use sibling::{Content, Sibling, TransactionTag};
 pub use token::{TokenError, TokenKey, TokenScope};
 pub use vector::VersionVector;
-pub use version::{NEVER_MS, Sameness, Version};
+pub use version::{NEVER_MS, SiblingDedup, Version};

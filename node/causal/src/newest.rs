@@ -7,45 +7,45 @@
 
 use std::borrow::Cow;
 
-use crate::{CausalContext, Dot, Hlc, Sameness, Sibling, SiblingSet};
+use crate::{CausalContext, Dot, Hlc, Sibling, SiblingDedup, SiblingSet};
 
 impl SiblingSet {
     /// Returns the set without its live LWW losers: the newest version, plus all siblings that are
     /// not live.
     ///
     /// If there are such losers, the context of the result covers only the remaining siblings.
-    pub fn newest(&self, sameness: Sameness) -> Cow<'_, Self> {
-        let lost = self.lost(sameness);
-        if lost.is_empty() {
+    pub fn lww_view(&self, dedup: SiblingDedup) -> Cow<'_, Self> {
+        let losers = self.lww_losers(dedup);
+        if losers.is_empty() {
             return Cow::Borrowed(self);
         }
-        let is_shown = |sibling: &&Sibling| !lost.contains(&sibling.dot);
-        let shown: Vec<Sibling> = self.siblings().iter().filter(is_shown).cloned().collect();
+        let is_visible = |sibling: &&Sibling| !losers.contains(&sibling.dot);
+        let visible: Vec<Sibling> = self.siblings().iter().filter(is_visible).cloned().collect();
         let mut context = CausalContext::new();
-        for sibling in &shown {
+        for sibling in &visible {
             context.insert(sibling.dot);
         }
-        Cow::Owned(Self::of_parts(context, shown).covering_map())
+        Cow::Owned(Self::from_valid_parts(context, visible).with_map_context())
     }
 
     /// Like `lww_view`, but also omits deleted and expired siblings if a live version remains, for
     /// readers that expect a single version.
     ///
     /// The context still covers the omitted siblings, so the next write replaces them too.
-    pub fn newest_alone(&self, sameness: Sameness) -> Cow<'_, Self> {
-        let newest = self.newest(sameness);
-        let is_alone = newest.siblings().iter().all(Sibling::is_live);
-        if is_alone || !newest.has_live() {
+    pub fn lww_live_view(&self, dedup: SiblingDedup) -> Cow<'_, Self> {
+        let newest = self.lww_view(dedup);
+        let all_live = newest.siblings().iter().all(Sibling::is_live);
+        if all_live || !newest.has_live() {
             return newest;
         }
         // A counter's value is its actor totals minus the resets in other siblings, so those
         // siblings must stay with the counter.
-        let versions = newest.versions_by(sameness);
+        let versions = newest.versions_by(dedup);
         let live = versions.iter().filter(|version| version.is_live());
         let live = live.flat_map(|version| version.siblings().iter().copied());
         let mut live: Vec<Sibling> = live.cloned().collect();
-        live.sort_unstable_by_key(|one| one.dot);
-        Cow::Owned(Self::of_parts(newest.context().clone(), live))
+        live.sort_unstable_by_key(|sibling| sibling.dot);
+        Cow::Owned(Self::from_valid_parts(newest.context().clone(), live))
     }
 
     /// Returns the one version that a client reads, or no live version if a delete is the newest.
@@ -54,57 +54,67 @@ impl SiblingSet {
     /// none of them is an LWW loser. If their expiry times differ they are still separate versions,
     /// so this method keeps only the newest, whose expiry applies to the key. The context covers
     /// them all.
-    pub fn newest_only(&self, sameness: Sameness) -> Cow<'_, Self> {
-        let alone = self.newest_alone(sameness);
-        if alone.siblings().len() < 2 {
-            return alone;
+    pub fn lww_winner(&self, dedup: SiblingDedup) -> Cow<'_, Self> {
+        let view = self.lww_live_view(dedup);
+        if view.siblings().len() < 2 {
+            return view;
         }
-        let versions = alone.versions_by(match sameness {
-            Sameness::Operation => Sameness::Operation,
-            Sameness::Content | Sameness::Value => Sameness::Content,
+        let versions = view.versions_by(match dedup {
+            SiblingDedup::Operation => SiblingDedup::Operation,
+            SiblingDedup::Content | SiblingDedup::Value => SiblingDedup::Content,
         });
         let live = versions.iter().filter(|version| version.is_live());
-        let newest =
-            live.max_by_key(|version| version.newest().map(|one| (one.written_at, one.dot)));
+        let newest = live.max_by_key(|version| {
+            version
+                .newest()
+                .map(|sibling| (sibling.written_at, sibling.dot))
+        });
         let Some(newest) = newest.filter(|_| versions.len() > 1) else {
-            return alone;
+            return view;
         };
         let siblings = newest.siblings().iter().copied().cloned().collect();
-        Cow::Owned(Self::of_parts(alone.context().clone(), siblings))
+        Cow::Owned(Self::from_valid_parts(view.context().clone(), siblings))
     }
 
     /// Returns the dots of the live siblings that are LWW losers, oldest first.
-    pub fn lost(&self, sameness: Sameness) -> Vec<Dot> {
-        self.beside_newest(sameness, Sibling::is_live)
+    pub fn lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
+        self.losers_matching(dedup, Sibling::is_live)
     }
 
     /// Like `lww_losers`, but also includes deleted and expired siblings that are LWW losers.
     /// Returns no dots if the set has no live sibling.
-    pub fn lost_or_over(&self, sameness: Sameness) -> Vec<Dot> {
-        self.beside_newest(sameness, |_| true)
+    pub fn all_lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
+        self.losers_matching(dedup, |_| true)
     }
 
-    fn beside_newest(&self, sameness: Sameness, is_meant: impl Fn(&Sibling) -> bool) -> Vec<Dot> {
+    fn losers_matching(
+        &self,
+        dedup: SiblingDedup,
+        predicate: impl Fn(&Sibling) -> bool,
+    ) -> Vec<Dot> {
         if self.siblings().len() < 2 || !self.has_live() {
             return Vec::new();
         }
-        let versions = self.versions_by(sameness);
-        let age = |sibling: &Sibling| (sibling.written_at, sibling.dot);
+        let versions = self.versions_by(dedup);
+        let lww_order = |sibling: &Sibling| (sibling.written_at, sibling.dot);
         let newest = versions
             .iter()
             .enumerate()
-            .max_by_key(|(_, version)| version.newest().map(age));
-        let shown = newest.map(|(place, _)| place);
+            .max_by_key(|(_, version)| version.newest().map(lww_order));
+        let winner = newest.map(|(index, _)| index);
         let others = versions.iter().enumerate();
-        let others = others.filter(|(place, _)| Some(*place) != shown);
+        let others = others.filter(|(index, _)| Some(*index) != winner);
         let siblings = others.flat_map(|(_, version)| version.siblings().iter().copied());
-        let mut lost: Vec<(Hlc, Dot)> = siblings.filter(|one| is_meant(one)).map(age).collect();
-        lost.sort_unstable();
-        lost.into_iter().map(|(_, dot)| dot).collect()
+        let mut losers: Vec<(Hlc, Dot)> = siblings
+            .filter(|one| predicate(one))
+            .map(lww_order)
+            .collect();
+        losers.sort_unstable();
+        losers.into_iter().map(|(_, dot)| dot).collect()
     }
 
     /// Returns the timestamp of the newest sibling.
-    pub fn written_last(&self) -> Option<Hlc> {
+    pub fn last_written_at(&self) -> Option<Hlc> {
         self.siblings()
             .iter()
             .map(|sibling| sibling.written_at)

@@ -96,7 +96,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn any_other_text_is_hashed_and_has_no_stamp() {
+    fn custom_text_is_hashed_and_has_no_timestamp() {
         let named: OpId = "order-17".parse().unwrap();
         assert_eq!(named, OpId::from_text("order-17", 0));
         assert_ne!(named, "order-18".parse().unwrap());
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_spelling_of_a_compact_id_is_another_text() {
+    fn non_canonical_compact_form_is_a_different_op_id() {
         let op_id = OpId {
             stamp_ms: 171,
             id: 0xa7,
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_and_oversized_texts_are_refused() {
+    fn empty_and_oversized_texts_are_rejected() {
         assert_eq!("".parse::<OpId>(), Err(OpIdError::Empty));
         assert!("x".repeat(128).parse::<OpId>().is_ok());
         assert_eq!(
@@ -133,13 +133,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_displayed_form_reads_back(stamp_ms: u64, id: u128) {
+        fn compact_form_round_trips(stamp_ms: u64, id: u128) {
             let op_id = OpId { stamp_ms, id };
             prop_assert_eq!(op_id.to_string().parse(), Ok(op_id));
         }
 
         #[test]
-        fn no_text_panics(text in ".{0,200}") {
+        fn parsing_arbitrary_text_never_panics(text in ".{0,200}") {
             prop_assert_eq!(text.parse::<OpId>().is_ok(), (1..=OP_ID_TEXT_BYTES_MAX).contains(&text.len()));
         }
     }

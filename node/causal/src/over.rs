@@ -7,14 +7,14 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::count::number_of;
+use crate::count::parse_integer;
 use crate::ends;
 use crate::version::NEVER_MS;
-use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, Tally};
+use crate::{CausalContext, Content, CounterState, Dot, Sibling, SiblingSet};
 
 /// The reason why an update cannot be applied to a key's current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
-pub enum NotCounted {
+pub enum UpdateError {
     /// The key has a value that is not an integer.
     #[error("the key's value is not an integer, so it cannot be incremented")]
     NotANumber,
@@ -33,61 +33,69 @@ pub enum NotCounted {
     #[error(
         "wrong type for this operation: map operations work only on maps, and value and counter operations do not work on maps"
     )]
-    OtherKind,
+    WrongType,
 }
 
 impl SiblingSet {
     /// Returns the content that the write `dot` stores, given its `requested` content and the
     /// context of the siblings that it replaces.
-    pub fn left_by(
+    pub fn resolve_write(
         &self,
-        asked: &Content,
+        requested: &Content,
         replaced: &CausalContext,
         dot: Dot,
-    ) -> Result<Content, NotCounted> {
+    ) -> Result<Content, UpdateError> {
         let covered = self.siblings().iter();
         let covered = covered.filter(|sibling| replaced.covers(sibling.dot));
-        match asked {
+        match requested {
             Content::Add(by) | Content::AddAndExpire(by) => {
-                if covered.clone().any(is_text) {
-                    return Err(NotCounted::NotANumber);
+                if covered.clone().any(is_non_integer) {
+                    return Err(UpdateError::NotANumber);
                 }
-                let sum = Tally::of(covered).plus(*by, dot);
-                let sum = sum.ok_or(NotCounted::OutOfRange)?;
-                Ok(Content::Count(Box::new(sum)))
+                let sum = CounterState::from_siblings(covered).incremented(*by, dot);
+                let sum = sum.ok_or(UpdateError::OutOfRange)?;
+                Ok(Content::Counter(Box::new(sum)))
             }
-            Content::Same => {
+            Content::SetExpiry => {
                 let mut live = covered.clone().filter(|sibling| sibling.is_live());
-                if live.any(|sibling| matches!(sibling.content, Content::Count(_))) {
-                    return Ok(Content::Count(Box::new(Tally::of(covered))));
+                if live.any(|sibling| matches!(sibling.content, Content::Counter(_))) {
+                    return Ok(Content::Counter(Box::new(CounterState::from_siblings(
+                        covered,
+                    ))));
                 }
                 let live = covered.clone().filter(|sibling| sibling.is_live());
                 let newest = live.max_by_key(|sibling| (sibling.written_at, sibling.dot));
                 let value = newest.and_then(|newest| newest.content.value());
                 let mut others = covered.clone().filter(|sibling| sibling.is_live());
                 if others.any(|other| other.content.value() != value) {
-                    return Err(NotCounted::Conflict);
+                    return Err(UpdateError::Conflict);
                 }
-                let value = Content::Value(value.ok_or(NotCounted::Absent)?.clone());
-                Ok(value.over(seen(covered)))
+                let value = Content::Value(value.ok_or(UpdateError::Absent)?.clone());
+                Ok(value.with_reset_record(reset_record_for(covered)))
             }
             Content::Value(_)
             | Content::Tombstone
-            | Content::Count(_)
-            | Content::CountEnded(_)
-            | Content::ValueOver(..)
-            | Content::TombstoneOver(_)
+            | Content::Counter(_)
+            | Content::CounterExpired(_)
+            | Content::ValueWithReset(..)
+            | Content::TombstoneWithReset(_)
             | Content::Fields(_)
             | Content::Map(_)
-            | Content::Nothing => Ok(asked.clone().over(seen(covered))),
+            | Content::Nothing => Ok(requested
+                .clone()
+                .with_reset_record(reset_record_for(covered))),
         }
     }
 
     /// Returns a context that covers the siblings an increment can build on: all except non-integer
     /// values.
-    pub fn numbers(&self) -> CausalContext {
+    pub fn numeric_context(&self) -> CausalContext {
         let mut context = CausalContext::new();
-        for sibling in self.siblings().iter().filter(|sibling| !is_text(sibling)) {
+        for sibling in self
+            .siblings()
+            .iter()
+            .filter(|sibling| !is_non_integer(sibling))
+        {
             context.insert(sibling.dot);
         }
         context
@@ -99,23 +107,23 @@ impl SiblingSet {
     /// A plain increment keeps the existing expiry time, or the latest one if there are several.
     /// Removing a counter's TTL yields `NEVER_MS`, which overrides any expiry that is set
     /// concurrently.
-    pub fn expiry_left_by(
+    pub fn resolve_expiry(
         &self,
-        asked: &Content,
+        requested: &Content,
         replaced: &CausalContext,
         given: Option<u64>,
     ) -> Option<u64> {
         let live = self.siblings().iter().filter(|sibling| sibling.is_live());
         let mut covered = live.filter(|sibling| replaced.covers(sibling.dot));
-        if let Content::Add(_) = asked {
+        if let Content::Add(_) = requested {
             let mut covered = covered.peekable();
             if covered.peek().is_none() {
                 return given;
             }
             return covered.filter_map(|sibling| sibling.expires_at_ms).max();
         }
-        let stays = asked.goes_on();
-        if stays && covered.any(|one| matches!(one.content, Content::Count(_))) {
+        let is_update = requested.is_update();
+        if is_update && covered.any(|other| matches!(other.content, Content::Counter(_))) {
             return given.or(Some(NEVER_MS));
         }
         given
@@ -124,50 +132,52 @@ impl SiblingSet {
     /// Returns the counter siblings that would outlive their key, because one zone incremented the
     /// counter while another set an expiry. Each item is the key's expiry time and the sibling's
     /// dot.
-    pub fn outlived(&self) -> Vec<(u64, Dot)> {
+    pub fn overdue_counters(&self) -> Vec<(u64, Dot)> {
         if self.siblings().len() < 2 {
             // A sibling that has seen an expiry already carries it.
             Vec::new()
-        } else if ends::are_known(self.siblings()) {
-            self.overdue()
+        } else if ends::has_lifetimes(self.siblings()) {
+            self.overdue_by_lifetime()
         } else {
-            self.untimed()
+            self.overdue_legacy_counters()
         }
     }
 
     /// Returns the counter siblings that have no TTL although their key has expired. Used for
     /// counters written by an earlier release, which record no lifetime.
-    fn untimed(&self) -> Vec<(u64, Dot)> {
+    fn overdue_legacy_counters(&self) -> Vec<(u64, Dot)> {
         let siblings = self.siblings().iter();
         let expired = siblings.filter(|sibling| sibling.is_expired());
-        let Some(passed_ms) = expired.filter_map(|sibling| sibling.expires_at_ms).max() else {
+        let Some(expired_ms) = expired.filter_map(|sibling| sibling.expires_at_ms).max() else {
             return Vec::new();
         };
         let live = self.siblings().iter().filter(|sibling| sibling.is_live());
         if live.clone().any(|sibling| sibling.expires_at_ms.is_some()) {
             return Vec::new();
         }
-        let is_left = |sibling: &&Sibling| {
-            let counts = matches!(sibling.content, Content::Count(_));
-            counts && sibling.written_at.wall_ms() < passed_ms
+        let is_overdue = |sibling: &&Sibling| {
+            let is_counter = matches!(sibling.content, Content::Counter(_));
+            is_counter && sibling.written_at.wall_ms() < expired_ms
         };
-        let left = live.filter(is_left);
-        left.map(|left| (passed_ms, left.dot)).collect()
+        let overdue = live.filter(is_overdue);
+        overdue.map(|overdue| (expired_ms, overdue.dot)).collect()
     }
 }
 
 /// Returns the reset record for a write that replaces these siblings, or `None` if it needs none.
-fn seen<'a>(replaced: impl Iterator<Item = &'a Sibling> + Clone) -> Option<Box<Tally>> {
-    let mut known = replaced
+fn reset_record_for<'a>(
+    replaced: impl Iterator<Item = &'a Sibling> + Clone,
+) -> Option<Box<CounterState>> {
+    let mut states = replaced
         .clone()
-        .filter_map(|sibling| sibling.content.tally());
-    known.next()?;
-    Tally::of(replaced).seen()
+        .filter_map(|sibling| sibling.content.counter_state());
+    states.next()?;
+    CounterState::from_siblings(replaced).to_reset_record()
 }
 
 /// Returns whether `sibling` has a value that is not an integer and therefore cannot be
 /// incremented.
-pub(crate) fn is_text(sibling: &Sibling) -> bool {
+pub(crate) fn is_non_integer(sibling: &Sibling) -> bool {
     let value = sibling.content.value();
-    value.is_some_and(|value| number_of(value).is_none())
+    value.is_some_and(|value| parse_integer(value).is_none())
 }

@@ -6,9 +6,11 @@
 //! consistently in sets, contexts and effects, the writes keep their identity and their causal
 //! relationship to all other writes.
 
-use crate::count::{End, Line};
-use crate::life::{Ends, Given};
-use crate::{CausalContext, Content, Dot, Incarnation, Sibling, SiblingSet, Tally, VersionVector};
+use crate::count::{ActorTotal, ResetPoint};
+use crate::life::{ActorExpiry, ExpiryByActor};
+use crate::{
+    CausalContext, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet, VersionVector,
+};
 
 /// A mapping that moves the later writes of one actor to a new actor. It is injective as long as no
 /// other write uses `to`.
@@ -24,17 +26,17 @@ pub struct Renaming {
 
 /// The point at which a renaming splits the old actor's counter total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Parted {
+pub struct CounterSplit {
     /// The old actor's total at the split point.
     pub total: i64,
     /// Whether the renamed increments continue that total, rather than start a new one after a
     /// reset.
-    pub goes_on: bool,
+    pub continues: bool,
 }
 
 impl Renaming {
     /// Returns the dot that identifies the same write after the renaming.
-    pub fn dot(self, dot: Dot) -> Dot {
+    pub fn rename_dot(self, dot: Dot) -> Dot {
         match dot.counter.checked_sub(self.above) {
             Some(counter) if counter > 0 && dot.incarnation == self.from => {
                 Dot::new(self.to, counter)
@@ -44,10 +46,10 @@ impl Renaming {
     }
 
     /// Returns a vector that covers the same writes as `vector`, under their new dots.
-    pub fn vector(self, vector: &VersionVector) -> VersionVector {
+    pub fn rename_vector(self, vector: &VersionVector) -> VersionVector {
         let mut renamed = VersionVector::new();
         for (incarnation, counter) in vector.iter() {
-            let dot = self.dot(Dot::new(incarnation, counter));
+            let dot = self.rename_dot(Dot::new(incarnation, counter));
             renamed.advance(dot.incarnation, dot.counter);
             if dot.incarnation != incarnation && self.above > 0 {
                 renamed.advance(incarnation, self.above);
@@ -57,10 +59,10 @@ impl Renaming {
     }
 
     /// Returns a context that covers the same writes as `context`, under their new dots.
-    pub fn context(self, context: &CausalContext) -> CausalContext {
-        let mut renamed = CausalContext::from_vector(self.vector(context.vector()));
+    pub fn rename_context(self, context: &CausalContext) -> CausalContext {
+        let mut renamed = CausalContext::from_vector(self.rename_vector(context.vector()));
         for dot in context.dots() {
-            renamed.insert(self.dot(*dot));
+            renamed.insert(self.rename_dot(*dot));
         }
         renamed
     }
@@ -69,127 +71,133 @@ impl Renaming {
     ///
     /// `split` is the point at which the old actor's total ends. Pass `None` if that is no longer
     /// known; only the latest increment is then attributed to the new actor.
-    pub fn content(self, content: &Content, parted: Option<Parted>) -> Content {
-        let tally = |tally: &Tally| Box::new(self.tally(tally, parted));
+    pub fn rename_content(self, content: &Content, split: Option<CounterSplit>) -> Content {
+        let tally = |tally: &CounterState| Box::new(self.rename_counter(tally, split));
         match content {
-            Content::Count(count) => Content::Count(tally(count)),
-            Content::CountEnded(count) => Content::CountEnded(tally(count)),
-            Content::ValueOver(value, seen) => Content::ValueOver(value.clone(), tally(seen)),
-            Content::TombstoneOver(seen) => Content::TombstoneOver(tally(seen)),
+            Content::Counter(counter) => Content::Counter(tally(counter)),
+            Content::CounterExpired(counter) => Content::CounterExpired(tally(counter)),
+            Content::ValueWithReset(value, record) => {
+                Content::ValueWithReset(value.clone(), tally(record))
+            }
+            Content::TombstoneWithReset(record) => Content::TombstoneWithReset(tally(record)),
             Content::Value(_)
             | Content::Tombstone
             | Content::Add(_)
             | Content::AddAndExpire(_)
-            | Content::Same
+            | Content::SetExpiry
             | Content::Fields(_)
             | Content::Map(_)
             | Content::Nothing => content.clone(),
         }
     }
 
-    fn tally(self, old: &Tally, parted: Option<Parted>) -> Tally {
+    fn rename_counter(self, old: &CounterState, split: Option<CounterSplit>) -> CounterState {
         let mut renamed = old.clone();
         if let Some(base) = &mut renamed.base {
-            base.dot = self.dot(base.dot);
+            base.dot = self.rename_dot(base.dot);
         }
-        renamed.life.ends = self.ends(&old.life.ends);
-        let line = old.lines.get(&self.from);
-        let end = old.ended.get(&self.from);
-        let line = line.filter(|line| line.upto > self.above);
-        let end = end.filter(|end| end.upto > self.above);
-        if line.is_none() && end.is_none() {
+        renamed.lifetime.expiries = self.rename_expiries(&old.lifetime.expiries);
+        let entry = old.totals.get(&self.from);
+        let reset = old.resets.get(&self.from);
+        let entry = entry.filter(|entry| entry.last_seq > self.above);
+        let reset = reset.filter(|reset| reset.last_seq > self.above);
+        if entry.is_none() && reset.is_none() {
             return renamed;
         }
-        let guessed = Parted {
-            total: line.map_or(0, |line| line.total.wrapping_sub(line.last)),
-            goes_on: line.is_some_and(|line| line.since <= self.above),
+        let guessed = CounterSplit {
+            total: entry.map_or(0, |entry| entry.total.wrapping_sub(entry.last_delta)),
+            continues: entry.is_some_and(|entry| entry.first_seq <= self.above),
         };
-        let parted = parted.unwrap_or(guessed);
-        let before = if parted.goes_on { parted.total } else { 0 };
+        let split = split.unwrap_or(guessed);
+        let before = if split.continues { split.total } else { 0 };
         let before = |since: u64| if since <= self.above { before } else { 0 };
         let since = |since: u64| since.saturating_sub(self.above).max(1);
-        renamed.lines.remove(&self.from);
-        if let Some(line) = line {
-            let moved = Line {
-                since: since(line.since),
-                upto: line.upto - self.above,
-                total: line.total.wrapping_sub(before(line.since)),
-                last: line.last,
+        renamed.totals.remove(&self.from);
+        if let Some(entry) = entry {
+            let moved = ActorTotal {
+                first_seq: since(entry.first_seq),
+                last_seq: entry.last_seq - self.above,
+                total: entry.total.wrapping_sub(before(entry.first_seq)),
+                last_delta: entry.last_delta,
             };
-            renamed.lines.insert(self.to, moved);
+            renamed.totals.insert(self.to, moved);
         }
-        if let Some(end) = end {
-            let moved = End {
-                since: since(end.since),
-                upto: end.upto - self.above,
-                total: end.total.wrapping_sub(before(end.since)),
+        if let Some(reset) = reset {
+            let moved = ResetPoint {
+                first_seq: since(reset.first_seq),
+                last_seq: reset.last_seq - self.above,
+                total: reset.total.wrapping_sub(before(reset.first_seq)),
             };
-            renamed.ended.insert(self.to, moved);
-            renamed.ended.remove(&self.from);
+            renamed.resets.insert(self.to, moved);
+            renamed.resets.remove(&self.from);
         }
-        let goes_on = line.filter(|line| line.since <= self.above);
-        if let Some(line) = goes_on {
-            let (upto, total) = (self.above, before(line.since));
-            let kept = Line {
-                upto,
+        let continued = entry.filter(|entry| entry.first_seq <= self.above);
+        if let Some(entry) = continued {
+            let (last_seq, total) = (self.above, before(entry.first_seq));
+            let kept = ActorTotal {
+                last_seq,
                 total,
-                ..*line
+                ..*entry
             };
-            renamed.lines.insert(self.from, kept);
+            renamed.totals.insert(self.from, kept);
         } else if self.above > 0 {
-            let known = End {
-                since: 1,
-                upto: self.above,
-                total: parted.total,
+            let known = ResetPoint {
+                first_seq: 1,
+                last_seq: self.above,
+                total: split.total,
             };
-            renamed.ended.entry(self.from).or_insert(known);
+            renamed.resets.entry(self.from).or_insert(known);
         }
-        renamed.settled()
+        renamed.normalized()
     }
 
     /// Applies the renaming to expiry times. If the old actor's entry moves, any expiry that it had
     /// set before is no longer known.
-    fn ends(self, old: &Ends) -> Ends {
-        let renamed = old.given.iter().map(|(group, given)| {
-            let dot = self.dot(Dot::new(*group, given.by));
-            let by = dot.counter;
-            (dot.incarnation, Given { by, ..*given })
+    fn rename_expiries(self, old: &ExpiryByActor) -> ExpiryByActor {
+        let renamed = old.entries.iter().map(|(actor, expiry)| {
+            let dot = self.rename_dot(Dot::new(*actor, expiry.seq));
+            let seq = dot.counter;
+            (dot.incarnation, ActorExpiry { seq, ..*expiry })
         });
-        Ends {
-            given: renamed.collect(),
+        ExpiryByActor {
+            entries: renamed.collect(),
             ..*old
         }
     }
 
     /// Derives the split point of a key's counter from `first`, the content of the old actor's
     /// first write to the key beyond `above`.
-    pub fn parted(self, first: &Content) -> Option<Parted> {
-        let tally = first.tally()?;
-        let line = tally.lines.get(&self.from);
-        if let Some(line) = line.filter(|line| line.since <= self.above) {
-            let since = if line.upto > self.above { line.last } else { 0 };
-            return Some(Parted {
-                total: line.total.wrapping_sub(since),
-                goes_on: true,
+    pub fn find_split(self, first: &Content) -> Option<CounterSplit> {
+        let state = first.counter_state()?;
+        let entry = state.totals.get(&self.from);
+        if let Some(entry) = entry.filter(|entry| entry.first_seq <= self.above) {
+            let delta = if entry.last_seq > self.above {
+                entry.last_delta
+            } else {
+                0
+            };
+            return Some(CounterSplit {
+                total: entry.total.wrapping_sub(delta),
+                continues: true,
             });
         }
-        Some(Parted {
-            total: tally.ended.get(&self.from).map_or(0, |end| end.total),
-            goes_on: false,
+        Some(CounterSplit {
+            total: state.resets.get(&self.from).map_or(0, |reset| reset.total),
+            continues: false,
         })
     }
 
     /// Returns a set with the same writes under their new dots. See [`Renaming::rename_content`]
     /// for `split`.
-    pub fn set(self, set: &SiblingSet, parted: Option<Parted>) -> SiblingSet {
+    pub fn rename_set(self, set: &SiblingSet, split: Option<CounterSplit>) -> SiblingSet {
         let siblings = set.siblings().iter().map(|sibling| Sibling {
-            dot: self.dot(sibling.dot),
-            content: self.content(&sibling.content, parted),
+            dot: self.rename_dot(sibling.dot),
+            content: self.rename_content(&sibling.content, split),
             ..sibling.clone()
         });
         let mut siblings: Vec<Sibling> = siblings.collect();
         siblings.sort_by_key(|sibling| sibling.dot);
-        SiblingSet::of_parts(self.context(set.context()), siblings)
+        SiblingSet::from_valid_parts(self.rename_context(set.context()), siblings)
     }
 }
 
@@ -208,29 +216,32 @@ mod tests {
     };
 
     #[test]
-    fn writes_above_are_counted_anew_and_all_others_keep_their_names() {
-        assert_eq!(RENAMING.dot(Dot::new(A, 6)), Dot::new(NEW, 1));
+    fn only_writes_above_the_threshold_are_renumbered() {
+        assert_eq!(RENAMING.rename_dot(Dot::new(A, 6)), Dot::new(NEW, 1));
         for kept in [Dot::new(A, 5), Dot::new(A, 1), Dot::new(B, 6)] {
-            assert_eq!(RENAMING.dot(kept), kept);
+            assert_eq!(RENAMING.rename_dot(kept), kept);
         }
     }
 
     #[test]
-    fn a_context_covers_the_same_writes_by_their_new_names() {
+    fn renamed_context_covers_the_same_writes() {
         let mut context = CausalContext::from_vector(VersionVector::from_iter([(A, 3), (B, 9)]));
         for counter in [5, 6, 8] {
             context.insert(Dot::new(A, counter));
         }
-        let renamed = RENAMING.context(&context);
+        let renamed = RENAMING.rename_context(&context);
         for counter in 1..12 {
             for incarnation in [A, B] {
                 let dot = Dot::new(incarnation, counter);
-                assert_eq!(renamed.covers(RENAMING.dot(dot)), context.covers(dot));
+                assert_eq!(
+                    renamed.covers(RENAMING.rename_dot(dot)),
+                    context.covers(dot)
+                );
             }
         }
-        let whole = CausalContext::from_vector(VersionVector::from_iter([(A, 8)]));
+        let contiguous = CausalContext::from_vector(VersionVector::from_iter([(A, 8)]));
         assert_eq!(
-            RENAMING.context(&whole),
+            RENAMING.rename_context(&contiguous),
             CausalContext::from_vector(VersionVector::from_iter([(A, 5), (NEW, 3)]))
         );
         let from_start = Renaming {
@@ -238,13 +249,13 @@ mod tests {
             ..RENAMING
         };
         assert_eq!(
-            from_start.context(&whole),
+            from_start.rename_context(&contiguous),
             CausalContext::from_vector(VersionVector::from_iter([(NEW, 8)]))
         );
     }
 
     #[test]
-    fn siblings_stay_sorted_by_their_new_names() {
+    fn renamed_siblings_stay_sorted_by_dot() {
         let to = Incarnation::new(ZoneId(0), 0);
         let mut set = SiblingSet::new();
         for dot in [Dot::new(A, 4), Dot::new(A, 7), Dot::new(B, 1)] {
@@ -258,7 +269,7 @@ mod tests {
             };
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
         }
-        let renamed = Renaming { to, ..RENAMING }.set(&set, None);
+        let renamed = Renaming { to, ..RENAMING }.rename_set(&set, None);
         let dots: Vec<Dot> = renamed.siblings().iter().map(|s| s.dot).collect();
         assert_eq!(dots, [Dot::new(to, 2), Dot::new(A, 4), Dot::new(B, 1)]);
     }

@@ -1,6 +1,6 @@
 //! Determines the context that a write replaces, and the context that is returned to the writer.
 
-use crate::version::{Sameness, Version};
+use crate::version::{SiblingDedup, Version};
 use crate::{CausalContext, Dot, SiblingSet, ZoneId};
 
 /// Specifies the siblings that a write replaces.
@@ -24,15 +24,15 @@ impl SiblingSet {
     /// If the key has no siblings, the result always includes the set's own context. There is no
     /// version to preserve, and tombstones that were dropped here must also be replaced in other
     /// zones ([`SiblingSet::absent`]).
-    pub fn replaced_by(
+    pub fn replaced_context(
         &self,
         zone: ZoneId,
         replace: &Replace,
-        sameness: Sameness,
+        dedup: SiblingDedup,
     ) -> CausalContext {
         match replace {
             Replace::All => self.read_context(),
-            Replace::Newest if self.is_conflict_by(sameness) => self.newest_of(zone, sameness),
+            Replace::Newest if self.is_conflict_by(dedup) => self.newest_in_zone(zone, dedup),
             Replace::Newest => self.read_context(),
             Replace::Exactly(context) if self.is_empty() => {
                 let mut replaced = context.clone();
@@ -47,12 +47,12 @@ impl SiblingSet {
     ///
     /// If other zones also wrote that version, by a retry or with the same content, their dots are
     /// included so that the version is replaced as a unit.
-    fn newest_of(&self, zone: ZoneId, sameness: Sameness) -> CausalContext {
-        let versions = self.versions_by(sameness);
+    fn newest_in_zone(&self, zone: ZoneId, dedup: SiblingDedup) -> CausalContext {
+        let versions = self.versions_by(dedup);
         let own = versions
             .iter()
-            .filter_map(|version| Some((version.age_in(zone)?, version)));
-        own.max_by_key(|(age, _)| *age)
+            .filter_map(|version| Some((version.last_write_in(zone)?, version)));
+        own.max_by_key(|(order, _)| *order)
             .map(|(_, version)| Version::context(version))
             .unwrap_or_default()
     }
@@ -64,12 +64,12 @@ impl SiblingSet {
     /// A writer that has seen all siblings has also seen every write that they superseded, so the
     /// two contexts are equivalent. Without this step, a writer that passes each put's context to
     /// its next put would accumulate one dot per put.
-    pub fn condensed(&self, exact: CausalContext) -> CausalContext {
-        let nothing_unseen = self
+    pub fn condense_context(&self, exact: CausalContext) -> CausalContext {
+        let covers_all = self
             .siblings()
             .iter()
             .all(|sibling| exact.covers(sibling.dot));
-        if nothing_unseen && self.context().includes(&exact) {
+        if covers_all && self.context().includes(&exact) {
             self.read_context()
         } else {
             exact

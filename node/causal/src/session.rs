@@ -42,7 +42,7 @@ impl SessionVector {
 
     /// Returns the session's vector for `shard`, which is empty if the session has seen no writes
     /// there.
-    pub fn of(&self, shard: u16) -> VersionVector {
+    pub fn for_shard(&self, shard: u16) -> VersionVector {
         self.shards.get(&shard).cloned().unwrap_or_default()
     }
 
@@ -77,7 +77,9 @@ impl SessionVector {
     /// Removes the entries for whose shard and incarnation `keep` returns `false`.
     pub fn retain(&mut self, keep: impl Fn(u16, Incarnation) -> bool) {
         for (shard, seen) in &mut self.shards {
-            let kept = seen.iter().filter(|(one, _)| keep(*shard, *one));
+            let kept = seen
+                .iter()
+                .filter(|(incarnation, _)| keep(*shard, *incarnation));
             *seen = kept.collect();
         }
         self.shards.retain(|_, seen| !seen.is_empty());
@@ -95,7 +97,7 @@ impl SessionVector {
             put_len(&mut token, vector.len());
             token.extend_from_slice(&vector);
         }
-        let code = code(key, scope, &token);
+        let code = compute_mac(key, scope, &token);
         token.extend_from_slice(&code);
         token.into()
     }
@@ -113,7 +115,7 @@ impl SessionVector {
         if *version != TOKEN_VERSION {
             return Err(TokenError::Version { found: *version });
         }
-        if !constant_time_eq_16(claimed, &code(key, scope, signed)) {
+        if !constant_time_eq_16(claimed, &compute_mac(key, scope, signed)) {
             return Err(TokenError::NotAuthentic);
         }
         Ok(Self::decode(body)?)
@@ -123,9 +125,9 @@ impl SessionVector {
         let mut reader = Reader::new(body);
         let mut shards = BTreeMap::new();
         let mut previous = None;
-        for _ in 0..reader.count(SHARD_BYTES_MIN)? {
+        for _ in 0..reader.item_count(SHARD_BYTES_MIN)? {
             let shard = u16::from_be_bytes(reader.array()?);
-            let len = reader.count(1)?;
+            let len = reader.item_count(1)?;
             let seen = VersionVector::decode(reader.take(len)?)?;
             if previous.replace(shard) >= Some(shard) || seen.is_empty() {
                 return Err(DecodeError::Malformed(
@@ -144,15 +146,15 @@ const SHARD_BYTES_MIN: usize = 12;
 
 /// Computes the token's MAC. Fixed-size fields are hashed first, so that the boundaries between
 /// inputs are unambiguous.
-fn code(key: &TokenKey, scope: TokenScope, signed: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(key: &TokenKey, scope: TokenScope, signed: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(key.as_bytes());
     hasher.update(DOMAIN);
     hasher.update(&scope.cluster.to_be_bytes());
     hasher.update(&scope.keyspace.to_be_bytes());
     hasher.update(signed);
-    let mut code = [0; MAC_BYTES];
-    hasher.finalize_xof().fill(&mut code);
-    code
+    let mut mac = [0; MAC_BYTES];
+    hasher.finalize_xof().fill(&mut mac);
+    mac
 }
 
 #[cfg(test)]
@@ -180,30 +182,30 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_where_it_was_issued_and_nowhere_else() {
+    fn token_opens_only_with_its_own_scope_and_secret() {
         let session = session(&[(0, 1, 5), (3, 2, 7)]);
         let token = session.seal(&KEY, SCOPE);
         assert_eq!(SessionVector::open(&KEY, SCOPE, &token), Ok(session));
-        let elsewhere = TokenScope {
+        let other_scope = TokenScope {
             keyspace: 3,
             ..SCOPE
         };
-        let refused = Err(TokenError::NotAuthentic);
-        assert_eq!(SessionVector::open(&KEY, elsewhere, &token), refused);
+        let rejected = Err(TokenError::NotAuthentic);
+        assert_eq!(SessionVector::open(&KEY, other_scope, &token), rejected);
         assert_eq!(
             SessionVector::open(&TokenKey::new([8; 32]), SCOPE, &token),
-            refused
+            rejected
         );
     }
 
     #[test]
-    fn a_context_token_is_no_session_token() {
+    fn context_token_is_rejected_as_a_session_token() {
         let token = crate::token::seal(&KEY, SCOPE, b"k", &CausalContext::from_dot(dot(1, 1)));
         assert!(SessionVector::open(&KEY, SCOPE, &token).is_err());
     }
 
     #[test]
-    fn every_flipped_bit_and_every_truncation_is_refused() {
+    fn every_flipped_bit_and_every_truncation_is_rejected() {
         let token = session(&[(0, 1, 5), (3, 2, 7)]).seal(&KEY, SCOPE).to_vec();
         for bit in 0..token.len() * 8 {
             let mut forged = token.clone();
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_token_is_refused_unread() {
+    fn oversized_token_is_rejected_before_decoding() {
         let bytes = TOKEN_SIZE_BYTES_MAX + 1;
         assert_eq!(
             SessionVector::open(&KEY, SCOPE, &vec![1; bytes]),
@@ -225,19 +227,19 @@ mod tests {
     }
 
     #[test]
-    fn a_session_keeps_the_furthest_of_what_it_saw_per_shard() {
+    fn session_keeps_the_highest_sequence_numbers_per_shard() {
         let mut seen = session(&[(1, 1, 5)]);
         seen.join_dot(1, dot(1, 3));
         seen.join_context(2, &CausalContext::from_dot(dot(2, 8)));
         assert_eq!(seen, session(&[(1, 1, 5), (2, 2, 8)]));
-        assert!(seen.of(7).is_empty());
+        assert!(seen.for_shard(7).is_empty());
         seen.retain(|shard, _| shard == 2);
         assert_eq!(seen, session(&[(2, 2, 8)]));
     }
 
     proptest! {
         #[test]
-        fn tokens_read_back(dots in prop::collection::vec((0..9u16, 0..4u16, 1..99u64), 0..20)) {
+        fn tokens_round_trip(dots in prop::collection::vec((0..9u16, 0..4u16, 1..99u64), 0..20)) {
             let session = session(&dots);
             prop_assert_eq!(SessionVector::open(&KEY, SCOPE, &session.seal(&KEY, SCOPE)), Ok(session));
         }

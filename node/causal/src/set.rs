@@ -61,9 +61,9 @@ impl SiblingSet {
 
     /// Creates a set from parts that come from another set and therefore satisfy the invariants.
     /// Panics if they do not.
-    pub(crate) fn of_parts(context: CausalContext, siblings: Vec<Sibling>) -> Self {
+    pub(crate) fn from_valid_parts(context: CausalContext, siblings: Vec<Sibling>) -> Self {
         let set = Self { context, siblings };
-        set.check();
+        set.assert_valid();
         set
     }
 
@@ -89,7 +89,7 @@ impl SiblingSet {
     }
 
     /// Returns whether the set has at least one sibling and all siblings are tombstones.
-    pub fn all_tombstones(&self) -> bool {
+    pub fn has_only_tombstones(&self) -> bool {
         !self.is_empty() && !self.has_live()
     }
 
@@ -110,13 +110,13 @@ impl SiblingSet {
         self.siblings
             .retain(|other| other.dot == dot || !replaced.covers(other.dot));
         if !self.context.covers(dot) && sibling.content != Content::Nothing {
-            let place = self.siblings.partition_point(|other| other.dot < dot);
-            self.siblings.insert(place, sibling);
+            let index = self.siblings.partition_point(|other| other.dot < dot);
+            self.siblings.insert(index, sibling);
         }
         self.context.join(replaced);
         self.context.insert(dot);
         self.context.fold(received);
-        self.check();
+        self.assert_valid();
     }
 
     /// Merges another replica's set for the same key. The operation is commutative, associative and
@@ -125,8 +125,8 @@ impl SiblingSet {
         if self.map().or(other.map()).is_some() {
             return self.merge_maps(other);
         }
-        let nothing = VersionVector::new();
-        self.join_at(other, &nothing, &nothing);
+        let empty = VersionVector::new();
+        self.join_at(other, &empty, &empty);
     }
 
     /// Joins the complete state of a key from another replica. `other` was read from a view with
@@ -173,7 +173,7 @@ impl SiblingSet {
         self.context.join(&other.context);
         self.context.fold(ours_seen);
         self.context.fold(theirs_seen);
-        self.check();
+        self.assert_valid();
     }
 
     /// Copies the tombstones of `other` that this replica has dropped or never received.
@@ -182,16 +182,16 @@ impl SiblingSet {
     /// of its tombstones has been replaced.
     pub fn keep_tombstones(&mut self, other: &Self) {
         for tombstone in other.siblings.iter().filter(|sibling| !sibling.is_live()) {
-            let place = self.siblings.partition_point(|own| own.dot < tombstone.dot);
-            let is_held = self
+            let index = self.siblings.partition_point(|own| own.dot < tombstone.dot);
+            let is_present = self
                 .siblings
-                .get(place)
+                .get(index)
                 .is_some_and(|own| own.dot == tombstone.dot);
-            if !is_held {
-                self.siblings.insert(place, tombstone.clone());
+            if !is_present {
+                self.siblings.insert(index, tombstone.clone());
             }
         }
-        self.check();
+        self.assert_valid();
     }
 
     /// If this set is empty, inserts the last sibling of `superseded` as a tombstone, provided that
@@ -206,15 +206,15 @@ impl SiblingSet {
             .filter(|_| self.siblings.is_empty());
         let covered = newest.filter(|newest| self.context.covers(newest.dot));
         self.siblings.extend(covered.map(|newest| Sibling {
-            content: newest.content.clone().ended(),
+            content: newest.content.clone().into_expired(),
             ..newest.clone()
         }));
-        self.check();
+        self.assert_valid();
     }
 
     /// Returns the set with the expiry time of every sibling removed.
     #[must_use]
-    pub fn without_ends(mut self) -> Self {
+    pub fn without_expiry(mut self) -> Self {
         for sibling in &mut self.siblings {
             sibling.expires_at_ms = None;
         }
@@ -233,35 +233,35 @@ impl SiblingSet {
         let changed = due
             .map(|sibling| {
                 let content = mem::replace(&mut sibling.content, Content::Tombstone);
-                sibling.content = content.ended();
+                sibling.content = content.into_expired();
             })
             .is_some();
-        self.check();
+        self.assert_valid();
         changed
     }
 
     /// Restores each expired sibling from its live copy in `source`, if `is_early` returns `true`
     /// for that copy.
-    pub fn revive(&mut self, living: &Self, is_early: impl Fn(&Sibling) -> bool) {
+    pub fn revive(&mut self, source: &Self, is_early: impl Fn(&Sibling) -> bool) {
         let expired = self.siblings.iter_mut().filter(|own| own.is_expired());
         for own in expired {
-            let mut others = living.siblings.iter();
-            let living = others.find(|other| other.dot == own.dot && other.is_live());
-            if let Some(living) = living.filter(|living| is_early(living)) {
-                own.content = living.content.clone();
+            let mut others = source.siblings.iter();
+            let source = others.find(|other| other.dot == own.dot && other.is_live());
+            if let Some(source) = source.filter(|source| is_early(source)) {
+                own.content = source.content.clone();
             }
         }
-        self.check();
+        self.assert_valid();
     }
 
     /// Replaces the value of the sibling `dot`, if it has one. The store uses this to repair a
     /// damaged value.
     pub fn replace_value(&mut self, dot: Dot, value: Bytes) {
         let sibling = self.siblings.iter_mut().find(|sibling| sibling.dot == dot);
-        if let Some(Content::Value(held) | Content::ValueOver(held, _)) =
+        if let Some(Content::Value(stored) | Content::ValueWithReset(stored, _)) =
             sibling.map(|sibling| &mut sibling.content)
         {
-            *held = value;
+            *stored = value;
         }
     }
 
@@ -269,7 +269,7 @@ impl SiblingSet {
     pub fn clear_map(&mut self) {
         for sibling in &mut self.siblings {
             if let Content::Map(map) = &mut sibling.content {
-                *map = map.bare().into();
+                *map = map.without_fields().into();
             }
         }
     }
@@ -279,10 +279,10 @@ impl SiblingSet {
             && self
                 .siblings
                 .iter()
-                .all(|s| self.context.covers(s.dot) && s.content.may_stand())
+                .all(|s| self.context.covers(s.dot) && s.content.is_allowed_in_set())
     }
 
-    fn check(&self) {
+    fn assert_valid(&self) {
         assert!(
             self.is_valid(),
             "internal error: the set of versions of a key is inconsistent: {self:?}"

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, put_len, put_varint};
 use crate::{
-    CausalContext, Content, Dot, Hlc, Map, OpId, Sibling, SiblingSet, Tally, TransactionTag,
+    CausalContext, Content, CounterState, Dot, Hlc, Map, OpId, Sibling, SiblingSet, TransactionTag,
 };
 
 const TOMBSTONE: u8 = 1 << 0;
@@ -16,13 +16,13 @@ const EXPIRES: u8 = 1 << 1;
 const OPERATION: u8 = 1 << 2;
 const TRANSACTION: u8 = 1 << 3;
 /// Flag: a counter state or reset record follows the value, if there is a value.
-const TALLY: u8 = 1 << 4;
+const COUNTER_STATE: u8 = 1 << 4;
 /// Flag: the sibling is a counter, which has a counter state and no value.
-const COUNT: u8 = 1 << 5;
+const COUNTER: u8 = 1 << 5;
 /// Flag: the sibling is a map, and its fields are encoded in place of a value. This occurs when
 /// nodes exchange read results.
 const MAP: u8 = 1 << 6;
-const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | TALLY | COUNT | MAP;
+const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | COUNTER_STATE | COUNTER | MAP;
 
 /// Minimum encoded size of a sibling: incarnation index, sequence number, flags and timestamp.
 const SIBLING_BYTES_MIN: usize = 11;
@@ -46,13 +46,13 @@ impl SiblingSet {
     /// Like [`SiblingSet::decode`], but the values are slices of `bytes` and keep that buffer
     /// alive.
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, DecodeError> {
-        read_set(Reader::sharing(bytes))
+        read_set(Reader::zero_copy(bytes))
     }
 }
 
 fn read_set(mut reader: Reader<'_>) -> Result<SiblingSet, DecodeError> {
     let context = CausalContext::read(&mut reader)?;
-    let count = reader.count(SIBLING_BYTES_MIN)?;
+    let count = reader.item_count(SIBLING_BYTES_MIN)?;
     let mut siblings = Vec::with_capacity(count);
     for _ in 0..count {
         siblings.push(read_sibling(&mut reader, &context)?);
@@ -64,11 +64,11 @@ fn read_set(mut reader: Reader<'_>) -> Result<SiblingSet, DecodeError> {
 }
 
 fn put_sibling(out: &mut Vec<u8>, context: &CausalContext, sibling: &Sibling) {
-    let place = context
+    let index = context
         .incarnations()
         .take_while(|incarnation| *incarnation < sibling.dot.incarnation)
         .count();
-    put_len(out, place);
+    put_len(out, index);
     put_varint(out, sibling.dot.counter);
     out.push(flags(sibling));
     out.extend_from_slice(&sibling.written_at.0.to_be_bytes());
@@ -89,8 +89,8 @@ fn put_sibling(out: &mut Vec<u8>, context: &CausalContext, sibling: &Sibling) {
         put_len(out, value.len());
         out.extend_from_slice(value);
     }
-    if let Some(tally) = sibling.content.tally() {
-        tally.encode(out);
+    if let Some(state) = sibling.content.counter_state() {
+        state.encode(out);
     }
 }
 
@@ -100,19 +100,22 @@ fn flags(sibling: &Sibling) -> u8 {
         | flag(sibling.expires_at_ms.is_some(), EXPIRES)
         | flag(sibling.op_id.is_some(), OPERATION)
         | flag(sibling.transaction.is_some(), TRANSACTION)
-        | flag(sibling.content.tally().is_some(), TALLY)
+        | flag(sibling.content.counter_state().is_some(), COUNTER_STATE)
         | flag(sibling.content.map().is_some(), MAP)
         | flag(
-            matches!(sibling.content, Content::Count(_) | Content::CountEnded(_)),
-            COUNT,
+            matches!(
+                sibling.content,
+                Content::Counter(_) | Content::CounterExpired(_)
+            ),
+            COUNTER,
         )
 }
 
 fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibling, DecodeError> {
-    let place = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+    let index = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
     let incarnation = context
         .incarnations()
-        .nth(place)
+        .nth(index)
         .ok_or(DecodeError::Malformed(
             "a version of a key has a writer id that is missing from the key's version vector",
         ))?;
@@ -142,23 +145,27 @@ fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibl
 fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeError> {
     let has = |bit: u8| flags & bit != 0;
     if has(MAP) {
-        if has(TOMBSTONE | TALLY | COUNT) {
+        if has(TOMBSTONE | COUNTER_STATE | COUNTER) {
             return Err(DecodeError::Malformed("unknown sibling flags"));
         }
         return Ok(Content::Map(Map::read(reader)?.into()));
     }
-    let value = (!has(TOMBSTONE) && !has(COUNT))
+    let value = (!has(TOMBSTONE) && !has(COUNTER))
         .then(|| reader.value())
         .transpose()?;
-    let tally = has(TALLY).then(|| Tally::read(reader)).transpose()?;
-    let tally = tally.map(Box::new);
-    Ok(match (value, tally) {
-        (None, Some(count)) if has(COUNT) && has(TOMBSTONE) => Content::CountEnded(count),
-        (None, Some(count)) if has(COUNT) => Content::Count(count),
+    let state = has(COUNTER_STATE)
+        .then(|| CounterState::read(reader))
+        .transpose()?;
+    let state = state.map(Box::new);
+    Ok(match (value, state) {
+        (None, Some(counter)) if has(COUNTER) && has(TOMBSTONE) => Content::CounterExpired(counter),
+        (None, Some(counter)) if has(COUNTER) => Content::Counter(counter),
         (Some(value), None) => Content::Value(value),
-        (None, None) if !has(COUNT) => Content::Tombstone,
-        (Some(value), Some(seen)) if seen.is_memory() => Content::ValueOver(value, seen),
-        (None, Some(seen)) if seen.is_memory() => Content::TombstoneOver(seen),
+        (None, None) if !has(COUNTER) => Content::Tombstone,
+        (Some(value), Some(record)) if record.is_reset_record() => {
+            Content::ValueWithReset(value, record)
+        }
+        (None, Some(record)) if record.is_reset_record() => Content::TombstoneWithReset(record),
         (_, _) => {
             return Err(DecodeError::Malformed(
                 "a version of a key contains invalid counter data",

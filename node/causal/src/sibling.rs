@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Dot, Hlc, Map, MapChange, NEVER_MS, OpId, Tally};
+use crate::{CounterState, Dot, Hlc, Map, MapChange, NEVER_MS, OpId};
 
 /// The content of a write, as requested by a client, replicated in an effect or stored in a
 /// sibling.
@@ -20,20 +20,20 @@ pub enum Content {
     /// A delete, or a value that has expired.
     Tombstone,
     /// A counter, which every zone can increment.
-    Count(Box<Tally>),
+    Counter(Box<CounterState>),
     /// A counter that has expired.
-    CountEnded(Box<Tally>),
+    CounterExpired(Box<CounterState>),
     /// A value that replaced counters, with the reset record of the increments that it has seen.
-    ValueOver(Bytes, Box<Tally>),
+    ValueWithReset(Bytes, Box<CounterState>),
     /// A tombstone that replaced counters, with the reset record of the increments that it has
     /// seen.
-    TombstoneOver(Box<Tally>),
+    TombstoneWithReset(Box<CounterState>),
     /// A request to add this amount to the existing integer. Never stored in a set.
     Add(i64),
     /// Like `Add`, but also replaces the counter's TTL with that of this write.
     AddAndExpire(i64),
     /// A request to keep the existing content and change its TTL. Never stored in a set.
-    Same,
+    SetExpiry,
     /// An effect that removes the siblings it replaces and adds none. Never stored in a set.
     Nothing,
     /// A request to change fields of a map. Never stored in a set.
@@ -48,14 +48,14 @@ impl Content {
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Map(map) => Some(map.text()),
-            Self::Value(value) | Self::ValueOver(value, _) => Some(value),
+            Self::Value(value) | Self::ValueWithReset(value, _) => Some(value),
             Self::Tombstone
-            | Self::Count(_)
-            | Self::CountEnded(_)
-            | Self::TombstoneOver(_)
+            | Self::Counter(_)
+            | Self::CounterExpired(_)
+            | Self::TombstoneWithReset(_)
             | Self::Add(_)
             | Self::AddAndExpire(_)
-            | Self::Same
+            | Self::SetExpiry
             | Self::Fields(_)
             | Self::Nothing => None,
         }
@@ -81,27 +81,31 @@ impl Content {
 
     /// Returns whether the write increments a counter or a map field, and would therefore count
     /// twice if applied twice.
-    pub fn adds(&self) -> bool {
-        self.added().is_some() || self.fields().and_then(MapChange::added_to).is_some()
+    pub fn is_increment(&self) -> bool {
+        self.delta().is_some()
+            || self
+                .fields()
+                .and_then(MapChange::last_incremented)
+                .is_some()
     }
 
     /// Returns whether the write only deletes: the key, or fields of a map.
-    pub fn only_deletes(&self) -> bool {
-        *self == Self::Tombstone || self.fields().is_some_and(MapChange::only_deletes)
+    pub fn is_delete_only(&self) -> bool {
+        *self == Self::Tombstone || self.fields().is_some_and(MapChange::is_delete_only)
     }
 
     /// Returns the variant's rank in the sort order. Live stored variants come first.
-    const fn kind(&self) -> u8 {
+    const fn sort_rank(&self) -> u8 {
         match self {
             Self::Value(_) => 0,
-            Self::ValueOver(..) => 1,
-            Self::Count(_) => 2,
+            Self::ValueWithReset(..) => 1,
+            Self::Counter(_) => 2,
             Self::Tombstone => 3,
-            Self::TombstoneOver(_) => 4,
-            Self::CountEnded(_) => 5,
+            Self::TombstoneWithReset(_) => 4,
+            Self::CounterExpired(_) => 5,
             Self::Add(_) => 6,
             Self::AddAndExpire(_) => 7,
-            Self::Same => 8,
+            Self::SetExpiry => 8,
             Self::Nothing => 9,
             Self::Fields(_) => 10,
             Self::Map(_) => 11,
@@ -109,7 +113,7 @@ impl Content {
     }
 
     /// Returns the amount to add, if the content is a request to increment a counter.
-    pub const fn added(&self) -> Option<i64> {
+    pub const fn delta(&self) -> Option<i64> {
         if let Self::Add(by) | Self::AddAndExpire(by) = self {
             Some(*by)
         } else {
@@ -118,17 +122,17 @@ impl Content {
     }
 
     /// Returns the counter state or reset record, if the content has one.
-    pub(crate) fn tally(&self) -> Option<&Tally> {
+    pub(crate) fn counter_state(&self) -> Option<&CounterState> {
         match self {
-            Self::Count(tally)
-            | Self::CountEnded(tally)
-            | Self::ValueOver(_, tally)
-            | Self::TombstoneOver(tally) => Some(tally),
+            Self::Counter(state)
+            | Self::CounterExpired(state)
+            | Self::ValueWithReset(_, state)
+            | Self::TombstoneWithReset(state) => Some(state),
             Self::Value(_)
             | Self::Tombstone
             | Self::Add(_)
             | Self::AddAndExpire(_)
-            | Self::Same
+            | Self::SetExpiry
             | Self::Fields(_)
             | Self::Map(_)
             | Self::Nothing => None,
@@ -136,9 +140,9 @@ impl Content {
     }
 
     /// Returns the value that a read would return if this were the key's only sibling.
-    pub fn shown(&self) -> Option<Bytes> {
-        if let Self::Count(count) = self {
-            Some(count.text())
+    pub fn visible_value(&self) -> Option<Bytes> {
+        if let Self::Counter(counter) = self {
+            Some(counter.to_text())
         } else {
             self.value().cloned()
         }
@@ -148,65 +152,67 @@ impl Content {
     pub const fn is_live(&self) -> bool {
         matches!(
             self,
-            Self::Value(_) | Self::ValueOver(..) | Self::Count(_) | Self::Map(_)
+            Self::Value(_) | Self::ValueWithReset(..) | Self::Counter(_) | Self::Map(_)
         )
     }
 
     /// Returns whether the write builds on the existing state: an increment, a change of map fields
     /// or a TTL change.
-    pub const fn goes_on(&self) -> bool {
+    pub const fn is_update(&self) -> bool {
         matches!(
             self,
-            Self::Add(_) | Self::AddAndExpire(_) | Self::Same | Self::Fields(_)
+            Self::Add(_) | Self::AddAndExpire(_) | Self::SetExpiry | Self::Fields(_)
         )
     }
 
     /// Returns whether a client may request a write with this content.
-    pub const fn may_be_asked(&self) -> bool {
-        self.goes_on() || matches!(self, Self::Value(_) | Self::Tombstone)
+    pub const fn is_client_writable(&self) -> bool {
+        self.is_update() || matches!(self, Self::Value(_) | Self::Tombstone)
     }
 
     /// Returns whether a replicated effect may carry this content.
-    pub const fn may_be_left(&self) -> bool {
-        !self.goes_on() && !matches!(self, Self::Map(_))
+    pub const fn is_allowed_in_effect(&self) -> bool {
+        !self.is_update() && !matches!(self, Self::Map(_))
     }
 
     /// Returns whether a sibling in a set may have this content.
-    pub(crate) const fn may_stand(&self) -> bool {
-        !self.goes_on() && !matches!(self, Self::Nothing)
+    pub(crate) const fn is_allowed_in_set(&self) -> bool {
+        !self.is_update() && !matches!(self, Self::Nothing)
     }
 
     /// Returns the approximate number of bytes that the content adds to a key.
     pub fn size_bytes(&self) -> usize {
         let fields = self.fields().map_or(0, MapChange::size_bytes);
         let fields = fields + self.map().map_or(0, Map::size_bytes);
-        fields + self.tally().map_or(0, Tally::size_bytes) + self.value().map_or(0, Bytes::len)
+        fields
+            + self.counter_state().map_or(0, CounterState::size_bytes)
+            + self.value().map_or(0, Bytes::len)
     }
 
     /// Attaches the reset record `record`, if any, to a value or tombstone. Other variants are
     /// returned unchanged.
     #[must_use]
-    pub(crate) fn over(self, seen: Option<Box<Tally>>) -> Self {
-        match (self, seen) {
-            (Self::Value(value), Some(seen)) => Self::ValueOver(value, seen),
-            (Self::Tombstone, Some(seen)) => Self::TombstoneOver(seen),
+    pub(crate) fn with_reset_record(self, record: Option<Box<CounterState>>) -> Self {
+        match (self, record) {
+            (Self::Value(value), Some(record)) => Self::ValueWithReset(value, record),
+            (Self::Tombstone, Some(record)) => Self::TombstoneWithReset(record),
             (other, _) => other,
         }
     }
 
     /// Returns the content without its reset record. Used by injected bugs.
     #[must_use]
-    pub fn without_memory(self) -> Self {
+    pub fn without_reset_record(self) -> Self {
         match self {
-            Self::ValueOver(value, _) => Self::Value(value),
-            Self::TombstoneOver(_) => Self::Tombstone,
+            Self::ValueWithReset(value, _) => Self::Value(value),
+            Self::TombstoneWithReset(_) => Self::Tombstone,
             Self::Value(_)
             | Self::Tombstone
-            | Self::Count(_)
-            | Self::CountEnded(_)
+            | Self::Counter(_)
+            | Self::CounterExpired(_)
             | Self::Add(_)
             | Self::AddAndExpire(_)
-            | Self::Same
+            | Self::SetExpiry
             | Self::Fields(_)
             | Self::Map(_)
             | Self::Nothing => self,
@@ -215,17 +221,17 @@ impl Content {
 
     /// Returns the content that remains after expiry.
     #[must_use]
-    pub(crate) fn ended(self) -> Self {
+    pub(crate) fn into_expired(self) -> Self {
         match self {
             Self::Value(_) | Self::Map(_) => Self::Tombstone,
-            Self::ValueOver(_, seen) => Self::TombstoneOver(seen),
-            Self::Count(count) => Self::CountEnded(count),
+            Self::ValueWithReset(_, record) => Self::TombstoneWithReset(record),
+            Self::Counter(counter) => Self::CounterExpired(counter),
             Self::Tombstone
-            | Self::CountEnded(_)
-            | Self::TombstoneOver(_)
+            | Self::CounterExpired(_)
+            | Self::TombstoneWithReset(_)
             | Self::Add(_)
             | Self::AddAndExpire(_)
-            | Self::Same
+            | Self::SetExpiry
             | Self::Fields(_)
             | Self::Nothing => self,
         }
@@ -233,9 +239,9 @@ impl Content {
 
     /// Returns whether both contents have the same plain value, or both have none. Always `false`
     /// if either is a live counter or a map.
-    pub(crate) fn says_as(&self, other: &Self) -> bool {
-        let is_made = |one: &&Self| matches!(one, Self::Count(_) | Self::Map(_));
-        ![self, other].iter().any(is_made) && self.value() == other.value()
+    pub(crate) fn has_same_value(&self, other: &Self) -> bool {
+        let is_derived = |content: &&Self| matches!(content, Self::Counter(_) | Self::Map(_));
+        ![self, other].iter().any(is_derived) && self.value() == other.value()
     }
 }
 
@@ -247,14 +253,14 @@ impl PartialOrd for Content {
 
 impl Ord for Content {
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_kind = self.kind().cmp(&other.kind());
+        let by_rank = self.sort_rank().cmp(&other.sort_rank());
         let by_value = || self.value().cmp(&other.value());
-        let by_tally = || self.tally().cmp(&other.tally());
-        let by_number = || self.added().cmp(&other.added());
-        by_kind
+        let by_counter = || self.counter_state().cmp(&other.counter_state());
+        let by_delta = || self.delta().cmp(&other.delta());
+        by_rank
             .then_with(by_value)
-            .then_with(by_tally)
-            .then_with(by_number)
+            .then_with(by_counter)
+            .then_with(by_delta)
             .then_with(|| (self.fields(), self.map()).cmp(&(other.fields(), other.map())))
     }
 }
@@ -297,7 +303,7 @@ impl Sibling {
 
     /// Returns whether the sibling was live until a logged expiry turned it into a tombstone.
     pub const fn is_expired(&self) -> bool {
-        let ends = matches!(self.expires_at_ms, Some(at_ms) if at_ms != NEVER_MS);
-        ends && !self.is_live()
+        let has_expiry = matches!(self.expires_at_ms, Some(at_ms) if at_ms != NEVER_MS);
+        has_expiry && !self.is_live()
     }
 }

@@ -97,7 +97,7 @@ pub fn seal(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], context: &Causa
     let mut token = Vec::with_capacity(64);
     token.push(TOKEN_VERSION);
     context.encode(&mut token);
-    let code = code(key, scope, key_bytes, &token);
+    let code = compute_mac(key, scope, key_bytes, &token);
     token.extend_from_slice(&code);
     token.into()
 }
@@ -120,7 +120,7 @@ pub fn open(
     if *version != TOKEN_VERSION {
         return Err(TokenError::Version { found: *version });
     }
-    if !constant_time_eq_16(claimed, &code(key, scope, key_bytes, signed)) {
+    if !constant_time_eq_16(claimed, &compute_mac(key, scope, key_bytes, signed)) {
         return Err(TokenError::NotAuthentic);
     }
     Ok(CausalContext::decode(body)?)
@@ -128,7 +128,12 @@ pub fn open(
 
 /// Computes the token's MAC. Fixed-size fields come first and the key is length-prefixed, so that
 /// the boundaries between inputs are unambiguous.
-fn code(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], signed: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(
+    key: &TokenKey,
+    scope: TokenScope,
+    key_bytes: &[u8],
+    signed: &[u8],
+) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&key.0);
     hasher.update(DOMAIN);
     hasher.update(&scope.cluster.to_be_bytes());
@@ -136,9 +141,9 @@ fn code(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], signed: &[u8]) -> [
     hasher.update(&(key_bytes.len() as u64).to_be_bytes());
     hasher.update(key_bytes);
     hasher.update(signed);
-    let mut code = [0; MAC_BYTES];
-    hasher.finalize_xof().fill(&mut code);
-    code
+    let mut mac = [0; MAC_BYTES];
+    hasher.finalize_xof().fill(&mut mac);
+    mac
 }
 
 #[cfg(test)]
@@ -162,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_where_it_was_issued() {
+    fn token_round_trips() {
         let token = seal(&KEY, SCOPE, b"k", &context([1, 2, 9]));
         assert_eq!(open(&KEY, SCOPE, b"k", &token), Ok(context([1, 2, 9])));
         let empty = seal(&KEY, SCOPE, b"k", &CausalContext::new());
@@ -170,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_refused_for_another_key_keyspace_cluster_or_secret() {
+    fn token_is_rejected_for_another_key_keyspace_cluster_or_secret() {
         let token = seal(&KEY, SCOPE, b"k", &context([5]));
-        let refused = Err(TokenError::NotAuthentic);
-        assert_eq!(open(&KEY, SCOPE, b"other", &token), refused);
+        let rejected = Err(TokenError::NotAuthentic);
+        assert_eq!(open(&KEY, SCOPE, b"other", &token), rejected);
         assert_eq!(
             open(
                 &KEY,
@@ -184,7 +189,7 @@ mod tests {
                 b"k",
                 &token
             ),
-            refused
+            rejected
         );
         assert_eq!(
             open(
@@ -196,13 +201,13 @@ mod tests {
                 b"k",
                 &token
             ),
-            refused
+            rejected
         );
-        assert_eq!(open(&TokenKey::new([8; 32]), SCOPE, b"k", &token), refused);
+        assert_eq!(open(&TokenKey::new([8; 32]), SCOPE, b"k", &token), rejected);
     }
 
     #[test]
-    fn every_truncation_is_refused() {
+    fn every_truncation_is_rejected() {
         let token = seal(&KEY, SCOPE, b"k", &context([5, 8]));
         for end in 0..token.len() {
             assert!(
@@ -213,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_refused() {
+    fn every_flipped_bit_is_rejected() {
         let token = seal(&KEY, SCOPE, b"k", &context([5, 8])).to_vec();
         for bit in 0..token.len() * 8 {
             let mut forged = token.clone();
@@ -223,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_token_is_refused_unread_and_the_largest_is_not() {
+    fn oversized_token_is_rejected_and_large_token_is_accepted() {
         let spaced = |dots: u64| seal(&KEY, SCOPE, b"k", &context((1..=dots).map(|n| n * 2)));
         let bytes = TOKEN_SIZE_BYTES_MAX + 1;
         assert_eq!(
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn unsupported_version_is_reported_in_the_error() {
         let mut token = seal(&KEY, SCOPE, b"k", &context([5])).to_vec();
         token[0] = 2;
         assert_eq!(
@@ -248,13 +253,13 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_is_not_printed() {
+    fn debug_output_hides_the_secret() {
         assert_eq!(format!("{KEY:?}"), "TokenKey(secret)");
     }
 
     proptest! {
         #[test]
-        fn foreign_bytes_never_open(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
             prop_assert!(open(&KEY, SCOPE, b"k", &bytes).is_err());
         }
     }

@@ -28,11 +28,11 @@ impl VersionVector {
     /// Returns the highest covered sequence number of `incarnation`, or 0 if it has no entry.
     pub fn get(&self, incarnation: Incarnation) -> u64 {
         let mut entries = self.entries.iter();
-        let entry = entries.find(|(named, _)| *named >= incarnation);
+        let entry = entries.find(|(actor, _)| *actor >= incarnation);
         entry.map_or(
             0,
-            |(named, counter)| {
-                if *named == incarnation { *counter } else { 0 }
+            |(actor, counter)| {
+                if *actor == incarnation { *counter } else { 0 }
             },
         )
     }
@@ -47,17 +47,17 @@ impl VersionVector {
         if counter == 0 {
             return;
         }
-        let is_behind = |(of, _): &(Incarnation, u64)| *of < incarnation;
-        if self.entries.last().is_none_or(is_behind) {
+        let sorts_before = |(actor, _): &(Incarnation, u64)| *actor < incarnation;
+        if self.entries.last().is_none_or(sorts_before) {
             // Fast path for entries that arrive in ascending order, as they do when decoding.
             self.entries.push((incarnation, counter));
             return;
         }
-        let place = self.entries.iter().take_while(|entry| is_behind(entry));
-        let place = place.count();
-        match self.entries.get_mut(place) {
-            Some((of, covered)) if *of == incarnation => *covered = counter.max(*covered),
-            Some(_) | None => self.entries.insert(place, (incarnation, counter)),
+        let index = self.entries.iter().take_while(|entry| sorts_before(entry));
+        let index = index.count();
+        match self.entries.get_mut(index) {
+            Some((actor, covered)) if *actor == incarnation => *covered = counter.max(*covered),
+            Some(_) | None => self.entries.insert(index, (incarnation, counter)),
         }
     }
 
@@ -100,8 +100,11 @@ impl VersionVector {
 
     /// Removes the entry of `incarnation`. Returns its sequence number, or 0 if there was no entry.
     pub fn remove(&mut self, incarnation: Incarnation) -> u64 {
-        let place = self.entries.iter().position(|(of, _)| *of == incarnation);
-        place.map_or(0, |place| self.entries.remove(place).1)
+        let index = self
+            .entries
+            .iter()
+            .position(|(actor, _)| *actor == incarnation);
+        index.map_or(0, |index| self.entries.remove(index).1)
     }
 
     /// Appends the canonical encoding.
@@ -116,7 +119,7 @@ impl VersionVector {
     /// Decodes the output of [`VersionVector::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let count = reader.count(ENTRY_BYTES_MIN)?;
+        let count = reader.item_count(ENTRY_BYTES_MIN)?;
         let mut vector = Self {
             entries: Vec::with_capacity(count),
         };
@@ -185,13 +188,13 @@ mod tests {
         clock
     }
 
-    fn same(vector: &VersionVector, clock: &VClock<Incarnation>) -> bool {
-        let entries = clock.dots.iter().map(|(of, counter)| (*of, *counter));
+    fn is_equivalent(vector: &VersionVector, clock: &VClock<Incarnation>) -> bool {
+        let entries = clock.dots.iter().map(|(actor, counter)| (*actor, *counter));
         vector.iter().eq(entries)
     }
 
     #[test]
-    fn advancing_never_goes_back_and_zero_names_nobody() {
+    fn advance_never_lowers_an_entry_and_ignores_zero() {
         let mut v = vector(&[(1, 5)]);
         v.advance(incarnation(1), 3);
         v.advance(incarnation(2), 0);
@@ -201,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_out_of_order_doubled_or_empty_are_refused() {
+    fn unsorted_duplicate_or_zero_entries_are_rejected() {
         let mut good = Vec::new();
         vector(&[(1, 5), (2, 6)]).encode(&mut good);
         let (first, second) = (&good[1..9], &good[9..17]);
         let swapped = [&[2], second, first].concat();
-        let doubled = [&[2], first, first].concat();
+        let duplicated = [&[2], first, first].concat();
         let zero = [&[1], &first[..7], &[0]].concat();
-        for bad in [swapped, doubled, zero] {
+        for bad in [swapped, duplicated, zero] {
             assert!(
                 matches!(VersionVector::decode(&bad), Err(DecodeError::Malformed(_))),
                 "{bad:?}"
@@ -223,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn join_is_the_least_and_meet_the_greatest(a in any_vector(), b in any_vector(), probe in any_vector()) {
+        fn join_is_the_least_upper_bound_and_meet_the_greatest_lower_bound(a in any_vector(), b in any_vector(), probe in any_vector()) {
             let (mut join, mut meet) = (a.clone(), a.clone());
             join.join(&b);
             meet.meet(&b);
@@ -234,23 +237,23 @@ mod tests {
         }
 
         #[test]
-        fn it_is_the_clock_of_crdts(
+        fn vector_matches_crdts_vclock(
             a in prop::collection::vec((0..5u16, 0..9u64), 0..9),
             b in prop::collection::vec((0..5u16, 0..9u64), 0..9),
         ) {
             let (mut v, mut c) = (vector(&a), clock(&a));
-            prop_assert!(same(&v, &c));
+            prop_assert!(is_equivalent(&v, &c));
             for zone in 0..5 {
                 prop_assert_eq!(v.get(incarnation(zone)), c.get(&incarnation(zone)));
             }
             prop_assert_eq!(v.includes(&vector(&b)), c >= clock(&b));
             v.join(&vector(&b));
             c.merge(clock(&b));
-            prop_assert!(same(&v, &c));
+            prop_assert!(is_equivalent(&v, &c));
         }
 
         #[test]
-        fn bytes_read_back(v in any_vector()) {
+        fn vectors_round_trip(v in any_vector()) {
             let mut bytes = Vec::new();
             v.encode(&mut bytes);
             prop_assert_eq!(VersionVector::decode(&bytes), Ok(v.clone()));
@@ -259,7 +262,7 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_are_refused_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn arbitrary_bytes_are_rejected_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
             if let Ok(v) = VersionVector::decode(&bytes) {
                 let mut again = Vec::new();
                 v.encode(&mut again);

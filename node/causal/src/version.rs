@@ -15,11 +15,13 @@
 use bytes::Bytes;
 
 use crate::ends;
-use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, Tally, ZoneId, number_of};
+use crate::{
+    CausalContext, Content, CounterState, Dot, Sibling, SiblingSet, ZoneId, parse_integer,
+};
 
 /// The rule that decides which siblings are grouped into one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sameness {
+pub enum SiblingDedup {
     /// Groups only the attempts of one operation.
     Operation,
     /// Also groups writes with the same content and expiry time. Reads normally use this rule.
@@ -40,7 +42,7 @@ pub const NEVER_MS: u64 = u64::MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version<'a> {
     siblings: Vec<&'a Sibling>,
-    counts: bool,
+    is_counter: bool,
 }
 
 impl<'a> Version<'a> {
@@ -63,8 +65,8 @@ impl<'a> Version<'a> {
     /// Returns the version's value, or `None` if it is not live. For a counter, this is the sum as
     /// decimal text.
     pub fn value(&self) -> Option<Bytes> {
-        if self.counts {
-            return Some(self.tally().text());
+        if self.is_counter {
+            return Some(self.counter_state().to_text());
         }
         let contents = self.siblings.iter().map(|sibling| &sibling.content);
         contents.min()?.value().cloned()
@@ -78,19 +80,19 @@ impl<'a> Version<'a> {
     /// Returns the integer that an increment would add to, or `None` if the version is neither a
     /// counter nor an integer.
     pub fn number(&self) -> Option<i64> {
-        if self.counts {
-            return Some(self.tally().number());
+        if self.is_counter {
+            return Some(self.counter_state().number());
         }
-        self.value().as_deref().and_then(number_of)
+        self.value().as_deref().and_then(parse_integer)
     }
 
-    fn tally(&self) -> Tally {
-        Tally::of(self.siblings.iter().copied())
+    fn counter_state(&self) -> CounterState {
+        CounterState::from_siblings(self.siblings.iter().copied())
     }
 
     /// Returns whether the version is a counter.
-    pub const fn is_count(&self) -> bool {
-        self.counts
+    pub const fn is_counter(&self) -> bool {
+        self.is_counter
     }
 
     /// Returns the newest sibling, ordered by timestamp and then by dot.
@@ -112,7 +114,7 @@ impl<'a> Version<'a> {
 
     /// Returns the timestamp and dot of the latest write of this version by `zone`, if any. Blind
     /// writes use this to find their own zone's newest version.
-    pub(crate) fn age_in(&self, zone: ZoneId) -> Option<(crate::Hlc, Dot)> {
+    pub(crate) fn last_write_in(&self, zone: ZoneId) -> Option<(crate::Hlc, Dot)> {
         let own = self
             .siblings
             .iter()
@@ -120,11 +122,11 @@ impl<'a> Version<'a> {
         own.map(|sibling| (sibling.written_at, sibling.dot)).max()
     }
 
-    fn takes(&self, sibling: &Sibling, sameness: Sameness) -> bool {
+    fn can_include(&self, sibling: &Sibling, dedup: SiblingDedup) -> bool {
         let mut members = self.siblings.iter();
-        let joins =
-            |member: &&Sibling| is_retry(member, sibling) || sameness.joins(member, sibling);
-        !self.counts && members.all(joins)
+        let is_match =
+            |member: &&Sibling| is_retry(member, sibling) || dedup.is_duplicate(member, sibling);
+        !self.is_counter && members.all(is_match)
     }
 
     /// Returns the latest expiry time of the version's live siblings, or `None` if one of them
@@ -134,10 +136,10 @@ impl<'a> Version<'a> {
     /// the other siblings.
     pub fn expires_at_ms(&self) -> Option<u64> {
         let live = self.siblings.iter().filter(|sibling| sibling.is_live());
-        if self.counts {
+        if self.is_counter {
             let siblings = self.siblings.iter().copied();
-            let last = if ends::are_known(siblings.clone()) {
-                ends::ends_of_live(siblings).last_ms()
+            let last = if ends::has_lifetimes(siblings.clone()) {
+                ends::live_expiries(siblings).latest_ms()
             } else {
                 live.filter_map(|sibling| sibling.expires_at_ms).max()
             };
@@ -148,60 +150,60 @@ impl<'a> Version<'a> {
     }
 }
 
-impl Sameness {
-    fn joins(self, a: &Sibling, b: &Sibling) -> bool {
-        let alike = a.content.says_as(&b.content);
+impl SiblingDedup {
+    fn is_duplicate(self, a: &Sibling, b: &Sibling) -> bool {
+        let same_value = a.content.has_same_value(&b.content);
         match self {
             Self::Operation => false,
-            Self::Content => alike && a.expires_at_ms == b.expires_at_ms,
-            Self::Value => alike,
+            Self::Content => same_value && a.expires_at_ms == b.expires_at_ms,
+            Self::Value => same_value,
         }
     }
 }
 
 /// Returns whether two siblings are attempts of the same operation.
 fn is_retry(a: &Sibling, b: &Sibling) -> bool {
-    let same = a.content.says_as(&b.content) || a.is_expired() || b.is_expired();
+    let same = a.content.has_same_value(&b.content) || a.is_expired() || b.is_expired();
     a.op_id.is_some() && a.op_id == b.op_id && same
 }
 
 /// Returns whether `sibling` belongs to the same version as a concurrent counter. An integer does
 /// because it is the counter's base, and a tombstone does because it resets the increments that it
 /// has seen.
-fn is_number(sibling: &Sibling) -> bool {
+fn is_counter_input(sibling: &Sibling) -> bool {
     let value = sibling.content.value();
-    value.is_none_or(|value| number_of(value).is_some())
+    value.is_none_or(|value| parse_integer(value).is_some())
 }
 
 impl SiblingSet {
-    pub(crate) fn has_count(&self) -> bool {
-        let is_count = |sibling: &Sibling| matches!(sibling.content, Content::Count(_));
-        self.siblings().iter().any(is_count)
+    pub(crate) fn has_counter(&self) -> bool {
+        let is_counter = |sibling: &Sibling| matches!(sibling.content, Content::Counter(_));
+        self.siblings().iter().any(is_counter)
     }
 
     /// Groups the siblings into versions as readers see them, sorted by the smallest dot of each.
     pub fn versions(&self) -> Vec<Version<'_>> {
-        self.versions_by(Sameness::Content)
+        self.versions_by(SiblingDedup::Content)
     }
 
     /// Groups the siblings into versions according to `dedup`, sorted by the smallest dot of each.
-    pub fn versions_by(&self, sameness: Sameness) -> Vec<Version<'_>> {
+    pub fn versions_by(&self, dedup: SiblingDedup) -> Vec<Version<'_>> {
         let mut versions: Vec<Version<'_>> = Vec::with_capacity(self.siblings().len());
-        let counts = self.has_count();
+        let has_counter = self.has_counter();
         for sibling in self.siblings() {
-            let is_counted = counts && is_number(sibling);
-            let takes = |version: &&mut Version<'_>| {
-                if is_counted {
-                    version.counts
+            let in_counter = has_counter && is_counter_input(sibling);
+            let accepts = |version: &&mut Version<'_>| {
+                if in_counter {
+                    version.is_counter
                 } else {
-                    version.takes(sibling, sameness)
+                    version.can_include(sibling, dedup)
                 }
             };
-            match versions.iter_mut().find(takes) {
+            match versions.iter_mut().find(accepts) {
                 Some(version) => version.siblings.push(sibling),
                 None => versions.push(Version {
                     siblings: vec![sibling],
-                    counts: is_counted,
+                    is_counter: in_counter,
                 }),
             }
         }
@@ -224,11 +226,11 @@ impl SiblingSet {
     /// Returns whether the key is in conflict: it has more than one version, and at least one is
     /// live. A tombstone with a live sibling is a conflict, but tombstones alone are not.
     pub fn is_conflict(&self) -> bool {
-        self.is_conflict_by(Sameness::Content)
+        self.is_conflict_by(SiblingDedup::Content)
     }
 
     /// Like `is_conflict`, but groups siblings into versions according to `dedup`.
-    pub fn is_conflict_by(&self, sameness: Sameness) -> bool {
-        self.siblings().len() > 1 && self.has_live() && self.versions_by(sameness).len() > 1
+    pub fn is_conflict_by(&self, dedup: SiblingDedup) -> bool {
+        self.siblings().len() > 1 && self.has_live() && self.versions_by(dedup).len() > 1
     }
 }

@@ -4,7 +4,7 @@ use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::level::Announcement;
+use crate::catalog::level::VersionAnnouncement;
 use crate::catalog::policy::Policy;
 use crate::ids::{GroupId, NodeId};
 
@@ -63,13 +63,13 @@ pub struct Timing {
     /// The maximum time that a node with an existing store waits at startup for other nodes to
     /// confirm that this store is the registered one. It allows for a few intercontinental round
     /// trips. After that, a partitioned node serves without confirmation.
-    pub clearance_ms: u64,
+    pub store_validation_ms: u64,
 }
 
 impl Timing {
     /// Returns the factor by which the timeouts of group `id` are longer than those of a data
     /// group.
-    pub(crate) fn factor_of(&self, id: GroupId) -> usize {
+    pub(crate) fn timeout_factor(&self, id: GroupId) -> usize {
         if id == GroupId::CONTROL {
             self.control_factor
         } else {
@@ -87,7 +87,7 @@ impl Default for Timing {
             control_factor: 2,
             exchange_interval_ms: 100,
             upgrade_wait_ms: 3_600_000,
-            clearance_ms: 1_500,
+            store_validation_ms: 1_500,
         }
     }
 }
@@ -136,7 +136,7 @@ impl Default for Bounds {
 ///
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PlantedBugs {
+pub struct InjectedBugs {
     /// A merge keeps only the newest sibling.
     pub lose_sibling_in_merge: BugSwitch,
     /// Responses are sent before the batch that they depend on is durable.
@@ -154,7 +154,7 @@ pub struct PlantedBugs {
     /// Session reads ignore the session token in shard 0.
     pub session_ignores_a_shard: BugSwitch,
     /// A replica ignores the last of the other zones when it computes its staleness.
-    pub age_ignores_a_zone: BugSwitch,
+    pub staleness_ignores_a_zone: BugSwitch,
     /// The leader of a multi-zone group commits entries that are durable only in its own zone.
     pub commit_in_one_zone: BugSwitch,
     /// A mirror switches to a new generation before the last shard has arrived.
@@ -175,18 +175,18 @@ pub struct PlantedBugs {
     pub adopt_stale_round: BugSwitch,
     /// The cluster raises its feature level although a node is unreachable or runs an older
     /// release.
-    pub rise_without_all: BugSwitch,
+    pub raise_level_early: BugSwitch,
     /// A write without a context treats siblings of equal length as having equal content.
-    pub alike_by_length: BugSwitch,
+    pub dedup_by_length: BugSwitch,
     /// New op ids are stamped with the wall clock of the node that the client contacts. The
     /// simulator's nodes implement this bug, because a core does not issue stamps.
     pub stamps_by_wall_clock: BugSwitch,
     /// Other nodes keep using the readings that a node's wall clock gave before it was adjusted.
     /// The simulator's nodes implement this bug.
-    pub old_readings_count: BugSwitch,
+    pub keep_old_clock_samples: BugSwitch,
     /// A node erases a replica as soon as it is no longer a target member, even if its group still
     /// needs it.
-    pub erase_before_left: BugSwitch,
+    pub erase_before_removal: BugSwitch,
     /// A replica rejoins its group with its previous id.
     pub reuse_replica_ids: BugSwitch,
     /// Leaders count learners toward the quorum.
@@ -195,52 +195,52 @@ pub struct PlantedBugs {
     pub mirror_moves_empty: BugSwitch,
     /// A group is considered lost as soon as one of its replicas is empty, even if others still
     /// have the data.
-    pub found_anew_early: BugSwitch,
+    pub recreate_group_early: BugSwitch,
     /// Messages from a retired zone are still processed, and its writes are accepted.
-    pub heed_retired: BugSwitch,
+    pub accept_retired_zone: BugSwitch,
     /// Groups skip anti-entropy when a zone is retired.
-    pub retire_without_comparing: BugSwitch,
+    pub retire_skips_anti_entropy: BugSwitch,
     /// Anti-entropy does not copy subkeys, such as the fields of maps.
-    pub join_drops_parts: BugSwitch,
+    pub anti_entropy_drops_subkeys: BugSwitch,
     /// Deleting a map field also removes concurrent writes to that field.
-    pub deletes_unseen: BugSwitch,
+    pub delete_concurrent_fields: BugSwitch,
     /// Keys changed by anti-entropy are not invalidated in client caches.
-    pub compare_in_silence: BugSwitch,
+    pub anti_entropy_skips_invalidation: BugSwitch,
     /// Replicas are reported as complete as soon as the catalog places them.
-    pub copies_by_plan: BugSwitch,
+    pub report_planned_replicas: BugSwitch,
     /// Messages for an unreachable node are not relayed through other nodes.
-    pub no_detours: BugSwitch,
+    pub no_relays: BugSwitch,
     /// A node serves from any store that it finds, even if a different store is registered.
     pub old_disk_serves: BugSwitch,
     /// A shard does not log the keys deleted since a backup, but reports that its deletion log is
     /// complete.
-    pub forget_gone_keys: BugSwitch,
+    pub skip_deletion_log: BugSwitch,
     /// Users and roles are kept only in memory.
     pub forget_users: BugSwitch,
     /// A key that has expired in this zone is purged although it is still live in another zone.
     pub forget_expired_early: BugSwitch,
     /// A counter returns the largest per-zone total instead of the sum over all zones.
-    pub counts_by_maximum: BugSwitch,
+    pub counters_use_maximum: BugSwitch,
     /// A retried counter increment is applied twice.
     pub recount_retries: BugSwitch,
     /// A write that resets a counter does not record which increments it replaced.
     pub resets_forget: BugSwitch,
     /// Writes still see an expired value until the next expiry sweep.
-    pub ended_lives_on: BugSwitch,
+    pub writes_see_expired: BugSwitch,
     /// The retention period of an LWW loser starts when it was written instead of when it lost.
-    pub losers_by_age: BugSwitch,
+    pub retain_losers_by_write_time: BugSwitch,
     /// A group that has lost its disks grants leases that clients may still hold.
-    pub lend_forgotten: BugSwitch,
+    pub regrant_lost_leases: BugSwitch,
     /// A group that has lost its disks applies retried writes a second time.
-    pub redo_forgotten: BugSwitch,
+    pub reapply_lost_ops: BugSwitch,
     /// A counter TTL set in one zone does not apply to increments from other zones.
-    pub ends_stay_here: BugSwitch,
+    pub counter_ttl_stays_local: BugSwitch,
     /// Records reach the disk before the large values that they reference. The simulator's disks
     /// implement this bug.
     pub record_before_value: BugSwitch,
     /// Garbage collection deletes value log files that records still reference. The simulator's
     /// disks implement this bug.
-    pub collect_what_is_named: BugSwitch,
+    pub collect_referenced_values: BugSwitch,
     /// The placeholder for a damaged value is stored as if it were the real value.
     pub store_stand_ins: BugSwitch,
 }
@@ -254,7 +254,7 @@ pub struct CoreConfig {
     pub seed: ClusterSeed,
     /// Whether the node joins an existing cluster. Such a node never bootstraps a cluster, whatever
     /// the seed contains.
-    pub joins: bool,
+    pub is_joining: bool,
     /// The index of this core on its node. Core 0 also runs the control group and the bootstrap.
     pub core_index: u32,
     /// The number of cores on the node. A shard is assigned to core `shard % core_count`.
@@ -272,9 +272,9 @@ pub struct CoreConfig {
     /// The configurable limits.
     pub bounds: Bounds,
     /// The information about its release that this node announces to other nodes.
-    pub announcement: Announcement,
+    pub announcement: VersionAnnouncement,
     /// Whether to emit [`Observation`](crate::api::output::Observation)s for checkers.
     pub observe: bool,
     /// The bugs that an experiment has injected.
-    pub planted: PlantedBugs,
+    pub injected_bugs: InjectedBugs,
 }

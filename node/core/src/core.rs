@@ -16,54 +16,54 @@ use crate::api::output::{Input, Outputs};
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
 use crate::config::CoreConfig;
-use crate::consensus::snapshots::Snapshots;
-use crate::consensus::telling::Untold;
+use crate::consensus::snapshots::SnapshotSenders;
+use crate::consensus::telling::PendingCommitNotices;
 use crate::consensus::{Group, Proposer};
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::{Error, OpenError};
-use crate::ids::{GroupId, NodeId, ShardId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide, ShardId};
 use crate::limits::VIEWS_MAX;
-use crate::membership::Members;
-use crate::membership::admission::Admission;
-use crate::membership::fitness::{is_merged, is_stored};
+use crate::membership::Membership;
+use crate::membership::admission::Bootstrap;
+use crate::membership::fitness::{is_logged_by_leader, is_stored_by_receiver};
 use crate::mirror::Mirrors;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::reads::levels::ZoneReads;
 use crate::replica::Replica;
 use crate::replica::groups::Groups;
-use crate::replication::rhythm::Rhythm;
-use crate::replication::{Arrived, ReplicationContext, Replicator};
+use crate::replication::rhythm::SendBatcher;
+use crate::replication::{InboundMessage, ReplicationContext, Replicator};
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
-use crate::time::clocks::TimeTold;
+use crate::time::clocks::DriverClockState;
 use crate::transactions::attempts::Coordinations;
 use crate::transactions::views::Views;
 
 /// The state machine of a node. A node may run several cores, each of which owns different shards.
 pub struct Core {
-    pub(crate) node: Node,
-    pub(crate) desk: Desk,
+    pub(crate) node: NodeContext,
+    pub(crate) tracker: RequestTracker,
     pub(crate) groups: Groups,
     /// The views that this core is opening, or for which it has pinned a shard.
     pub(crate) views: Views,
     /// The cuts of `snapshot` keyspaces, and the generations that this core mirrors.
     pub(crate) mirrors: Mirrors,
-    pub(crate) members: Members,
+    pub(crate) members: Membership,
     pub(crate) coordinations: Coordinations,
     pub(crate) zone_reads: ZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
-    pub(crate) snapshots: Snapshots,
+    pub(crate) snapshots: SnapshotSenders,
     /// Schedules when groups send their effects to other zones.
-    pub(crate) rhythm: Rhythm,
-    pub(crate) untold: Untold,
-    pub(crate) records: RecordCache,
+    pub(crate) send_batcher: SendBatcher,
+    pub(crate) commit_notices: PendingCommitNotices,
+    pub(crate) record_cache: RecordCache,
     pub(crate) rng: StdRng,
     /// The groups that take part in the turn whose batch is being written.
-    pub(crate) writing: Vec<GroupId>,
+    pub(crate) groups_in_turn: Vec<GroupId>,
     /// The number of expired versions and tombstones that may still be cleaned up in this tick.
-    pub(crate) clears_left: usize,
+    pub(crate) cleanup_budget: usize,
     /// The key ranges of removed groups, which the next turn deletes.
-    pub(crate) dropped: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) ranges_to_delete: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether the core has stopped serving permanently, for example because a write failed.
     pub(crate) poisoned: bool,
 }
@@ -84,8 +84,8 @@ impl Core {
         }
         let mut rng = StdRng::from_seed(config.entropy);
         let boot = rng.random();
-        let admission = match config.core_index {
-            0 => Some(Admission::open(
+        let bootstrap = match config.core_index {
+            0 => Some(Bootstrap::open(
                 &*engine as &dyn Read,
                 engine.synced_to(),
                 &config,
@@ -93,42 +93,42 @@ impl Core {
             )?),
             _ => None,
         };
-        let records = RecordCache::of_bytes(config.bounds.record_cache_bytes);
+        let record_cache = RecordCache::with_capacity(config.bounds.record_cache_bytes);
         let mut core = Self {
-            node: Node {
+            node: NodeContext {
                 config,
                 engine,
-                boot,
+                boot_id: boot,
                 catalog: Arc::new(Catalog::default()),
                 users: Arc::default(),
                 now,
-                time_told: TimeTold::default(),
+                clock_state: DriverClockState::default(),
                 read_error: Cell::default(),
             },
-            desk: Desk::of_start(boot),
+            tracker: RequestTracker::new(boot),
             rng,
             groups: Groups::default(),
             zone_reads: ZoneReads::default(),
-            rhythm: Rhythm::default(),
-            untold: Untold::default(),
-            records,
-            writing: Vec::new(),
-            clears_left: 0,
-            snapshots: Snapshots::default(),
-            dropped: Vec::new(),
+            send_batcher: SendBatcher::default(),
+            commit_notices: PendingCommitNotices::default(),
+            record_cache,
+            groups_in_turn: Vec::new(),
+            cleanup_budget: 0,
+            snapshots: SnapshotSenders::default(),
+            ranges_to_delete: Vec::new(),
             poisoned: false,
             mirrors: Mirrors::default(),
             coordinations: Coordinations::default(),
             views: Views::default(),
-            members: Members::of(admission),
+            members: Membership::new(bootstrap),
         };
         core.open_groups()?;
-        core.members.begin_clearance(&core.node)?;
-        core.members.begin_upgrade(&core.node);
+        core.members.init_store_validity(&core.node)?;
+        core.members.init_upgrade_tracker(&core.node);
         // No peer is connected yet, so discard the outputs. The first ticks resend the ones that
         // matter.
-        core.desk.out = Outputs::default();
-        core.desk.take_inner();
+        core.tracker.out = Outputs::default();
+        core.tracker.take_internal_responses();
         Ok(core)
     }
 
@@ -145,39 +145,39 @@ impl Core {
 
     /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
     /// See `time::op_id_clock`.
-    pub fn stamp_ms(&self) -> u64 {
-        self.node.stamp_ms()
+    pub fn max_op_id_stamp_ms(&self) -> u64 {
+        self.node.max_op_id_stamp_ms()
     }
 
     /// Processes one input.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
-        self.saying(now, out, |core| core.take_input(input));
+        self.with_outputs(now, out, |core| core.handle_input(input));
     }
 
     /// Runs `action` with `out` installed as the core's output buffer, then reports any read error
     /// that was recorded meanwhile.
-    pub(crate) fn saying<T>(
+    pub(crate) fn with_outputs<T>(
         &mut self,
         now: Now,
         out: &mut Outputs,
-        act: impl FnOnce(&mut Self) -> T,
+        action: impl FnOnce(&mut Self) -> T,
     ) -> T {
         self.node.now = now;
-        std::mem::swap(&mut self.desk.out, out);
-        let done = act(self);
+        std::mem::swap(&mut self.tracker.out, out);
+        let result = action(self);
         if let Some(error) = self.node.read_error.take() {
-            self.desk.out.unreadable(&error);
+            self.tracker.out.report_read_error(&error);
         }
-        std::mem::swap(&mut self.desk.out, out);
-        done
+        std::mem::swap(&mut self.tracker.out, out);
+        result
     }
 
-    fn take_input(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         match input {
             // A tick could send state that was applied but could not be written.
             Input::Tick if self.poisoned => {}
             Input::Tick => self.tick(),
-            Input::Peer { from, message } => self.peer(from, message),
+            Input::Peer { from, message } => self.handle_peer_message(from, message),
             Input::Request {
                 id,
                 deadline_ns,
@@ -185,9 +185,9 @@ impl Core {
             } => {
                 let origin = Origin::Driver(id);
                 if self.poisoned {
-                    self.desk.out.replies.push((id, Err(Error::Poisoned)));
+                    self.tracker.out.replies.push((id, Err(Error::Poisoned)));
                 } else {
-                    self.request(
+                    self.handle_request(
                         Requester {
                             origin,
                             deadline_ns,
@@ -197,44 +197,51 @@ impl Core {
                 }
             }
             Input::ReadFailed { read, error } if self.poisoned => {
-                self.desk.out.replies.push((read.id, Err(error)));
+                self.tracker.out.replies.push((read.id, Err(error)));
             }
             Input::ReadFailed { read, error } => {
-                self.read_failed(Origin::Driver(read.id), *read, error);
+                self.handle_failed_read(Origin::Driver(read.id), *read, error);
             }
-            Input::Catalog(catalog) => self.adopt(catalog),
-            Input::Clearance(clearance) => self.learn_clearance(clearance),
-            Input::OldCopy => {
-                self.members
-                    .distrust_store(&self.node, &mut self.desk, &mut self.groups);
+            Input::Catalog(catalog) => self.adopt_catalog(catalog),
+            Input::StoreValidity(validity) => self.update_store_validity(validity),
+            Input::StoreRolledBack => {
+                self.members.mark_store_rolled_back(
+                    &self.node,
+                    &mut self.tracker,
+                    &mut self.groups,
+                );
             }
-            Input::Announced { node, said } => self.members.announced(node, said),
-            Input::Fitness { node, fitness } => {
-                self.members.learn_fitness(node, fitness);
-                self.members.share_fitness(&self.node, &mut self.groups);
+            Input::Announced { node, announcement } => {
+                self.members.record_announcement(node, announcement)
             }
-            Input::Detours(detours) => self.members.detours = detours,
+            Input::NodeCondition { node, condition } => {
+                self.members.record_condition(node, condition);
+                self.members.share_conditions(&self.node, &mut self.groups);
+            }
+            Input::RelayRoutes(relays) => self.members.relays = relays,
         }
-        self.take_inner();
-        self.members.take_detours(&self.node, &mut self.desk);
+        self.drain_internal_responses();
+        self.members.relay_outgoing(&self.node, &mut self.tracker);
     }
 
-    pub(crate) fn peer(&mut self, from: NodeId, message: PeerMessage) {
-        if self.poisoned || (self.members.is_full(&self.node) && is_stored(&message)) {
+    pub(crate) fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
+        if self.poisoned
+            || (self.members.is_disk_full(&self.node) && is_stored_by_receiver(&message))
+        {
             return;
         }
         match message {
-            PeerMessage::Raft { group, message } => self.raft_message(group, *message),
+            PeerMessage::Raft { group, message } => self.handle_raft_message(group, *message),
             PeerMessage::Forward {
                 id,
                 deadline_ms,
                 request,
             } => {
-                if !self.desk.is_new(from, id) {
+                if !self.tracker.is_first_delivery(from, id) {
                     return;
                 }
                 let origin = Origin::Peer(from, id);
-                self.request(
+                self.handle_request(
                     Requester {
                         origin,
                         deadline_ns: self.node.now.after_ms(deadline_ms),
@@ -242,9 +249,11 @@ impl Core {
                     *request,
                 );
             }
-            PeerMessage::Forwarded { id, result } => {
-                if let Some((waiter, result)) = self.desk.forwarded(&self.node, id, *result) {
-                    self.conclude(waiter, result);
+            PeerMessage::ForwardResponse { id, result } => {
+                if let Some((waiter, result)) =
+                    self.tracker.on_forward_response(&self.node, id, *result)
+                {
+                    self.complete_waiter(waiter, result);
                 }
             }
             PeerMessage::Replication {
@@ -252,30 +261,33 @@ impl Core {
                 from,
                 to,
                 reply_to,
-                passed,
+                forwarded: was_forwarded,
                 body,
             } => {
-                let arrived = Arrived {
+                let incoming = InboundMessage {
                     from,
                     reply_to,
                     body,
                 };
-                self.replicated(shard, to, passed, arrived);
+                self.route_replication(shard, to, was_forwarded, incoming);
             }
             PeerMessage::RaftSnapshot { group, body } => {
-                let (node, desk, local) =
-                    (&self.node, &mut self.desk, self.groups.group_mut(group));
-                if self.snapshots.take(node, desk, local, from, group, body) {
+                let (node, tracker, local) =
+                    (&self.node, &mut self.tracker, self.groups.group_mut(group));
+                if self
+                    .snapshots
+                    .handle_message(node, tracker, local, from, group, body)
+                {
                     self.groups.active.insert(group);
                 }
             }
-            PeerMessage::Admission(message) => self.admission_message(from, message),
-            PeerMessage::Detour(detour) => {
+            PeerMessage::Admission(message) => self.handle_bootstrap_message(from, message),
+            PeerMessage::Relayed(relayed) => {
                 if let Some((from, message)) =
                     self.members
-                        .detoured(&self.node, &mut self.desk, from, detour)
+                        .receive_relayed(&self.node, &mut self.tracker, from, relayed)
                 {
-                    self.peer(from, message);
+                    self.handle_peer_message(from, message);
                 }
             }
         }
@@ -284,43 +296,59 @@ impl Core {
     /// Routes a replication message from a shard's group in another zone. The message is delivered
     /// if this core leads the receiving group. Otherwise it is forwarded to the leader, at most
     /// once.
-    fn replicated(&mut self, shard: ShardId, to: Side, passed: bool, arrived: Arrived) {
+    fn route_replication(
+        &mut self,
+        shard: ShardId,
+        to: ReplicationSide,
+        was_forwarded: bool,
+        incoming: InboundMessage,
+    ) {
         let Some(record) = self.node.catalog.group_of(to.keyspace, shard, to.zone) else {
-            self.mirrors
-                .seed_asked(&self.node, &mut self.desk, shard, to, passed, arrived);
+            self.mirrors.handle_seed_request(
+                &self.node,
+                &mut self.tracker,
+                shard,
+                to,
+                was_forwarded,
+                incoming,
+            );
             return;
         };
         let group = record.id;
-        if self.groups.group(group).is_some_and(Group::established) {
-            if !(self.members.is_full(&self.node) && is_merged(&arrived.body)) {
-                self.replication_arrived(group, arrived);
+        if self
+            .groups
+            .group(group)
+            .is_some_and(Group::has_committed_in_term)
+        {
+            if !(self.members.is_disk_full(&self.node) && is_logged_by_leader(&incoming.body)) {
+                self.deliver_replication(group, incoming);
             }
             return;
         }
-        let leader = self.desk.leader_elsewhere(&self.node, group);
-        if let Some(leader) = leader.filter(|_| !passed) {
+        let leader = self.tracker.remote_leader(&self.node, group);
+        if let Some(leader) = leader.filter(|_| !was_forwarded) {
             let message = PeerMessage::Replication {
                 shard,
-                from: arrived.from,
+                from: incoming.from,
                 to,
-                reply_to: arrived.reply_to,
-                passed: true,
-                body: arrived.body,
+                reply_to: incoming.reply_to,
+                forwarded: true,
+                body: incoming.body,
             };
-            self.desk.out.messages.push((leader, message));
+            self.tracker.out.messages.push((leader, message));
         }
     }
 
-    fn raft_message(&mut self, id: GroupId, message: raft::eraftpb::Message) {
+    fn handle_raft_message(&mut self, id: GroupId, message: raft::eraftpb::Message) {
         let Some(group) = self.groups.group_mut(id) else {
             return;
         };
         if message.to != group.replica.0 {
             return;
         }
-        let snapshot = message.msg_type == i32::from(raft::eraftpb::MessageType::MsgSnapshot);
-        if snapshot && !group.is_past(&message) {
-            self.desk
+        let is_snapshot = message.msg_type == i32::from(raft::eraftpb::MessageType::MsgSnapshot);
+        if is_snapshot && !group.is_snapshot_obsolete(&message) {
+            self.tracker
                 .out
                 .messages
                 .extend(group.begin_install(message, self.node.now));
@@ -340,33 +368,33 @@ impl Core {
         if group.has_work() || group.download.has_pages() {
             self.groups.active.insert(id);
         }
-        self.snapshots.note(group);
-        let change = group.note_role(self.node.config.observe, &mut self.desk);
-        replica.say_held(&self.node, &mut self.desk);
+        self.snapshots.record_request(group);
+        let change = group.detect_role_change(self.node.config.observe, &mut self.tracker);
+        replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         if let Some(change) = change {
-            self.lead_changed(id, change);
+            self.on_role_change(id, change);
         }
     }
 
-    fn replication_arrived(&mut self, id: GroupId, arrived: Arrived) {
-        let views_left = self.views_left_for(&arrived.body);
+    fn deliver_replication(&mut self, id: GroupId, incoming: InboundMessage) {
+        let views_left = self.view_budget_for(&incoming.body);
         self.with_replication(id, |replication, proposer, context| {
             context.views_left = views_left;
-            replication.replication_receive(proposer, arrived, context);
+            replication.receive(proposer, incoming, context);
         });
-        self.in_group(id, Replica::say_held);
+        self.with_group(id, Replica::respond_to_zone_waiters);
     }
 
     /// Returns how many more views this core may open. Counting visits all groups, so the result is
     /// 0 unless `message` requests a view.
-    fn views_left_for(&self, asked: &Replication) -> usize {
-        if !matches!(asked, Replication::CompareOpen { .. }) {
+    fn view_budget_for(&self, message: &Replication) -> usize {
+        if !matches!(message, Replication::AntiEntropyOpen { .. }) {
             return 0;
         }
         let open = self
             .groups
             .values()
-            .map(|replica| replica.replication.views());
+            .map(|replica| replica.replication.open_view_count());
         let open = open.sum::<usize>().saturating_add(self.snapshots.len());
         VIEWS_MAX.saturating_sub(open)
     }
@@ -375,7 +403,7 @@ impl Core {
     pub(crate) fn with_replication(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Replicator, &mut Proposer<'_>, &mut ReplicationContext<'_>),
+        action: impl FnOnce(&mut Replicator, &mut Proposer<'_>, &mut ReplicationContext<'_>),
     ) {
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
@@ -383,32 +411,34 @@ impl Core {
         let group = &mut replica.group;
         let mut context = ReplicationContext {
             now: self.node.now,
-            is_certain: self.node.time_told.is_certain,
-            stamped: self.node.stamped(),
-            tombstones_through: replica.mirrored.mirrors_passed(group, &self.node.catalog),
+            is_clock_certain: self.node.clock_state.is_certain,
+            stamped: self.node.op_id_time(),
+            tombstones_through: replica
+                .mirror_progress
+                .min_mirrored_index(group, &self.node.catalog),
             config: &self.node.config,
             catalog: &self.node.catalog,
             engine: &*self.node.engine,
             rng: &mut self.rng,
-            out: &mut self.desk.out,
+            out: &mut self.tracker.out,
             views_left: 0,
-            clears_left: self.clears_left,
+            cleanup_budget: self.cleanup_budget,
         };
-        act(
+        action(
             &mut replica.replication,
             &mut group.proposer(),
             &mut context,
         );
-        self.clears_left = context.clears_left;
-        if group.queued() > 0 || !group.merges.is_empty() {
+        self.cleanup_budget = context.cleanup_budget;
+        if group.queued_ops() > 0 || !group.merges.is_empty() {
             self.groups.active.insert(id);
         }
     }
 
     /// Poisons the core after a turn's batch could not be written. The batch may or may not be on
     /// disk, so the core sends and serves nothing more.
-    pub fn failed(&mut self, now: Now, out: &mut Outputs) {
-        self.saying(now, out, Self::poison);
+    pub fn on_write_failed(&mut self, now: Now, out: &mut Outputs) {
+        self.with_outputs(now, out, Self::poison);
     }
 
     /// Returns whether the core has stopped permanently, after a failed write or an entry that it
@@ -419,19 +449,19 @@ impl Core {
 
     pub(crate) fn poison(&mut self) {
         self.poisoned = true;
-        self.writing.clear();
-        self.store_ended();
+        self.groups_in_turn.clear();
+        self.cancel_all_waiters();
     }
 
     /// Sets whether a majority of nodes agrees on the wall clock time that is passed to this core.
     /// The initial value is `true`. While it is `false`, no version expires on this core.
-    pub const fn clock_is_certain(&mut self, is_certain: bool) {
-        self.node.time_told.is_certain = is_certain;
+    pub const fn set_clock_agreed(&mut self, is_agreed: bool) {
+        self.node.clock_state.is_certain = is_agreed;
     }
 
     /// Sets the current stamp for new op ids. The driver calls this before each tick. If it does
     /// not, the wall clock is used.
-    pub const fn stamps_are(&mut self, stamp_ms: u64) {
-        self.node.time_told.issued_ms = stamp_ms;
+    pub const fn set_op_id_stamp(&mut self, stamp_ms: u64) {
+        self.node.clock_state.issued_ms = stamp_ms;
     }
 }

@@ -1,7 +1,7 @@
 //! The errors that a request can fail with, and whether the request may have taken effect. See
 //! `docs/reference/errors.md`.
 
-use meridian_causal::{CausalContext, Dot, NotCounted, OpId, ZoneId};
+use meridian_causal::{CausalContext, Dot, OpId, UpdateError, ZoneId};
 use meridian_storage::StorageError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -10,7 +10,7 @@ use crate::ids::NodeId;
 
 /// Whether a failed operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EffectOf {
+pub enum EffectStatus {
     /// The operation did not take effect.
     None,
     /// The operation took effect.
@@ -43,7 +43,7 @@ pub enum Error {
     #[error("the request did not finish before its deadline")]
     DeadlineExceeded {
         /// Whether the operation may have taken effect.
-        effect: EffectOf,
+        effect: EffectStatus,
     },
     /// The condition of the write did not hold.
     #[error(
@@ -243,7 +243,7 @@ pub enum Error {
     /// An update cannot be applied to the key's current value, for example because that is not a
     /// number, or consists of conflicting versions with no winner. The request had no effect.
     #[error("{0}")]
-    NotCounted(NotCounted),
+    InvalidUpdate(UpdateError),
     /// The lease may have a holder that the group has no record of, because the group lost its
     /// disks or runs on an outdated copy of them. The request had no effect.
     #[error(
@@ -297,20 +297,20 @@ impl Error {
             Self::LevelUnsupported { .. } => "LEVEL_UNSUPPORTED",
             Self::RateLimited { .. } => "RATE_LIMITED",
             Self::NotHomeZone { .. } => "NOT_HOME_ZONE",
-            Self::NotCounted(NotCounted::OutOfRange) => "OUT_OF_RANGE",
-            Self::NotCounted(NotCounted::OtherKind) => "WRONG_TYPE",
-            Self::NotCounted(NotCounted::Absent) => "KEY_NOT_FOUND",
-            Self::NotCounted(NotCounted::NotANumber | NotCounted::Conflict) => "NOT_A_NUMBER",
+            Self::InvalidUpdate(UpdateError::OutOfRange) => "OUT_OF_RANGE",
+            Self::InvalidUpdate(UpdateError::WrongType) => "WRONG_TYPE",
+            Self::InvalidUpdate(UpdateError::Absent) => "KEY_NOT_FOUND",
+            Self::InvalidUpdate(UpdateError::NotANumber | UpdateError::Conflict) => "NOT_A_NUMBER",
             Self::NodesBehind { .. } => "NODES_BEHIND",
         }
     }
 
     /// Returns whether the operation may have taken effect.
-    pub const fn effect(&self) -> EffectOf {
+    pub const fn effect(&self) -> EffectStatus {
         match self {
-            Self::OutcomeUnknown { .. } | Self::Poisoned => EffectOf::Unknown,
+            Self::OutcomeUnknown { .. } | Self::Poisoned => EffectStatus::Unknown,
             Self::DeadlineExceeded { effect } => *effect,
-            Self::LevelNotReached { .. } => EffectOf::Applied,
+            Self::LevelNotReached { .. } => EffectStatus::Applied,
             Self::NotLeader { .. }
             | Self::NoQuorum
             | Self::VersionMismatch { .. }
@@ -336,12 +336,12 @@ impl Error {
             | Self::LeaseNotFound
             | Self::NotHomeZone { .. }
             | Self::NodesBehind { .. }
-            | Self::NotCounted(_)
+            | Self::InvalidUpdate(_)
             | Self::Stale { .. }
             | Self::SessionLost
             | Self::ZonesShort { .. }
             | Self::LevelUnsupported { .. }
-            | Self::RateLimited { .. } => EffectOf::None,
+            | Self::RateLimited { .. } => EffectStatus::None,
         }
     }
 
@@ -385,7 +385,7 @@ impl Error {
             | Self::LeaseNotFound
             | Self::NotHomeZone { .. }
             | Self::NodesBehind { .. }
-            | Self::NotCounted(_)
+            | Self::InvalidUpdate(_)
             | Self::SessionLost
             | Self::LevelUnsupported { .. } => false,
         }
@@ -394,18 +394,18 @@ impl Error {
 
 impl Error {
     /// Returns `Error::TooLarge` for a quantity `found` that exceeds `limit`.
-    pub(crate) fn too_large(what: &str, found: usize, limit: usize) -> Self {
+    pub(crate) fn too_large(quantity: &str, found: usize, limit: usize) -> Self {
         Self::TooLarge {
-            what: what.to_owned(),
+            what: quantity.to_owned(),
             found: u64::try_from(found).unwrap_or(u64::MAX),
             limit: u64::try_from(limit).unwrap_or(u64::MAX),
         }
     }
 }
 
-impl From<NotCounted> for Error {
-    fn from(why: NotCounted) -> Self {
-        Self::NotCounted(why)
+impl From<UpdateError> for Error {
+    fn from(error: UpdateError) -> Self {
+        Self::InvalidUpdate(error)
     }
 }
 

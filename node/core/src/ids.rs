@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub struct NodeId(pub u64);
 
 /// Numbers the stores that a node has had. It starts at 0 and increases by one after every wipe.
-pub type Generation = u32;
+pub type StoreGeneration = u32;
 
 /// Identifies a member of a Raft group by its node and that node's store generation. A wiped node
 /// rejoins with a new id, because with the old one it could vote twice in a term (protocol rule 6).
@@ -26,7 +26,7 @@ pub struct ReplicaId(pub u64);
 
 impl ReplicaId {
     /// Returns the id of the replica on `node` in the given store generation.
-    pub const fn new(node: NodeId, generation: Generation) -> Self {
+    pub const fn new(node: NodeId, generation: StoreGeneration) -> Self {
         Self(((generation as u64) << 32) | (node.0 & 0xffff_ffff))
     }
 
@@ -36,7 +36,7 @@ impl ReplicaId {
     }
 
     /// Returns the store generation that this replica belongs to.
-    pub const fn generation(self) -> Generation {
+    pub const fn generation(self) -> StoreGeneration {
         (self.0 >> 32) as u32
     }
 }
@@ -88,7 +88,7 @@ impl GroupId {
     };
 
     /// Returns the zone of a zone-local group. The iterator is empty for a multi-zone group.
-    pub(crate) fn own_zone(self) -> impl Iterator<Item = ZoneId> {
+    pub(crate) fn local_zone(self) -> impl Iterator<Item = ZoneId> {
         std::iter::once(self.zone).filter(move |_| !self.spans_zones())
     }
 }
@@ -100,14 +100,14 @@ impl GroupId {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub struct Side {
+pub struct ReplicationSide {
     /// The keyspace of the groups.
     pub keyspace: KeyspaceId,
     /// The zone of the groups.
     pub zone: ZoneId,
 }
 
-impl From<GroupId> for Side {
+impl From<GroupId> for ReplicationSide {
     fn from(group: GroupId) -> Self {
         Self {
             keyspace: group.keyspace,

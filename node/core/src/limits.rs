@@ -20,12 +20,12 @@ pub const MAP_BYTES_MAX: usize = 256 << 10;
 pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
 
 /// Maximum size of an encoded subkey, and therefore of any key or subkey.
-pub const NAME_SIZE_BYTES_MAX: usize =
-    KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::PART_NAME_BYTES;
+pub const SUBKEY_SIZE_BYTES_MAX: usize =
+    KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::SUBKEY_OVERHEAD_BYTES;
 
 /// Approximate maximum number of subkeys of expired maps that one garbage collection round deletes.
 /// This takes some tens of milliseconds.
-pub const PARTS_SWEPT_MAX: usize = 2048;
+pub const SUBKEYS_SWEPT_MAX: usize = 2048;
 
 /// Maximum size of an encoded causal context. It equals the maximum size of a token.
 pub const CONTEXT_SIZE_BYTES_MAX: usize = 64 << 10;
@@ -51,7 +51,7 @@ pub const ENTRY_OPS_MAX: usize = 1024;
 
 /// Maximum number of requests in one core that wait for a commit or a read index. Enough for half a
 /// second at the highest measured request rate.
-pub const WAITING_MAX: usize = 65_536;
+pub const WAITERS_MAX: usize = 65_536;
 
 /// Maximum number of keys in one page of a scan.
 pub const SCAN_KEYS_MAX: usize = 1000;
@@ -61,7 +61,7 @@ pub const SCAN_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of index entries that one key count request visits. This takes a few
 /// milliseconds, and a core may have to do it between two turns.
-pub const COUNT_ENTRIES_MAX: usize = 4096;
+pub const KEY_COUNT_ENTRIES_MAX: usize = 4096;
 
 /// Bytes of effects from other zones that a core proposes in one turn, unless a higher client write
 /// load allows more. This is a few hundred small writes, and delays concurrent requests by a few
@@ -70,7 +70,7 @@ pub const MERGE_TURN_BYTES: usize = 64 << 10;
 
 /// Maximum bytes of entries per group whose commands the leader caches until it applies them.
 /// Enough for the in-flight entries of a busy group.
-pub const PROPOSED_BYTES_MAX: usize = 8 << 20;
+pub const PROPOSAL_CACHE_BYTES_MAX: usize = 8 << 20;
 
 /// Age after which an effect for another zone counts as backlog.
 pub const BACKLOG_AGE_MS: u64 = 1_000;
@@ -91,11 +91,11 @@ pub const RECORD_CACHE_SLOT_BYTES: usize = 256;
 /// Minimum interval at which a core's groups send effects to other zones. It is long enough to
 /// batch several writes into one message and one frame, and short compared with the latency between
 /// zones.
-pub const REPLICATION_EVERY_MS: u64 = 4;
+pub const REPLICATION_INTERVAL_MS: u64 = 4;
 
 /// Maximum time that a commit notification waits to be piggybacked on an append. It is longer than
 /// a turn under load, and short compared with the lag that follower reads tolerate.
-pub const COMMIT_TOLD_AFTER_MS: u64 = 3;
+pub const COMMIT_NOTIFY_DELAY_MS: u64 = 3;
 
 /// Target size of a replication message, small enough to be read, sent and received without
 /// delaying other work. One effect and the rest of its transaction always fit.
@@ -103,7 +103,7 @@ pub const REPLICATION_CHUNK_BYTES: usize = 32 << 10;
 
 /// Number of backlog chunks that are sent in response to one acknowledgment. Two chunks per
 /// acknowledged chunk let the window grow. More would stall the core while it reads them.
-pub const REPLICATION_CHUNKS_READ: usize = 2;
+pub const BACKLOG_CHUNKS_PER_ACK: usize = 2;
 
 /// Backlog is sent only while fewer than this many bytes of a shard's effects are in flight to the
 /// zone. This allows 1.8 MB/s per shard at a round-trip time of 140 ms. With a larger window, more
@@ -119,22 +119,22 @@ pub const REPLICATION_BATCH_BYTES_MAX: usize = 2 << 20;
 pub const REPLICATION_WINDOW_BYTES: usize = 4 << 20;
 
 /// Number of keys in a range whose hash anti-entropy compares.
-pub const COMPARE_RANGE_KEYS: usize = 256;
+pub const ANTI_ENTROPY_RANGE_KEYS: usize = 256;
 
 /// Maximum number of consecutive differing ranges that anti-entropy fetches with one request. Each
 /// request costs a round trip, but joining the ranges in one log entry stalls the core.
-pub const COMPARE_FETCH_RANGES: usize = 4;
+pub const ANTI_ENTROPY_FETCH_RANGES: usize = 4;
 
 /// Maximum number of range hashes in one anti-entropy message.
-pub const COMPARE_RANGES_MAX: usize = 64;
+pub const ANTI_ENTROPY_RANGES_MAX: usize = 64;
 
 /// Maximum bytes of key states in one anti-entropy message. A single key always fits.
-pub const COMPARE_STATES_BYTES_MAX: usize = 2 << 20;
+pub const ANTI_ENTROPY_STATES_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum number of op ids that are scanned for one anti-entropy message. A zone that was only
 /// briefly unreachable already has the effects of most of them, and the scan must not keep the core
 /// busy.
-pub const COMPARE_OP_IDS_MAX: usize = 8_192;
+pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 8_192;
 
 /// Maximum bytes of records in one page of a Raft snapshot.
 pub const SNAPSHOT_PAGE_BYTES_MAX: usize = 1 << 20;
@@ -149,7 +149,7 @@ pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 /// Time without requests after which a view is closed once its last page has been sent. It is long
 /// enough to resend that page and for the receiver to finish. With the normal idle timeout, a node
 /// that needs many views in sequence, such as after a disk loss, would wait for free slots.
-pub const VIEW_TOLD_MS_MAX: u64 = 5_000;
+pub const VIEW_LINGER_MS_MAX: u64 = 5_000;
 
 /// Maximum time that a remote hybrid clock may be ahead. The local clock does not follow one that
 /// is further ahead.
@@ -161,7 +161,7 @@ pub const KEEP_LOSERS_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
 /// Maximum number of conflicting keys that a leader scans in one round for LWW losers whose
 /// retention period has ended.
-pub const LOST_LOOKED_AT_MAX: usize = 256;
+pub const LOSER_SCAN_KEYS_MAX: usize = 256;
 
 /// Maximum number of tombstones that one log entry drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
@@ -182,7 +182,7 @@ pub const USERS_MAX: usize = 1_000;
 pub const GRANTS_MAX: usize = 64;
 
 /// Maximum size of a user or role name. It equals the limit for a name in a certificate.
-pub const NAME_BYTES_MAX: usize = 63;
+pub const USER_NAME_BYTES_MAX: usize = 63;
 
 /// Maximum total size of all users and roles, including deleted names. They are stored in one
 /// record, which every change rewrites.
@@ -224,7 +224,7 @@ pub const VIEW_MS_MAX: u64 = 30_000;
 
 /// Maximum time that write acknowledgments are delayed while a view opens. After that, the view is
 /// abandoned.
-pub const HOLD_MS_MAX: u64 = 50;
+pub const VIEW_BARRIER_MS_MAX: u64 = 50;
 
 /// Maximum size of a lease name. The name prefixes the index entry of every key that is attached to
 /// the lease.
@@ -251,18 +251,18 @@ pub const LEASES_ENDED_MAX: usize = 64;
 
 /// Maximum number of attached keys that one operation deletes after their lease has ended. Later
 /// operations delete the rest.
-pub const LEASED_KEYS_VANISH_MAX: usize = 512;
+pub const LEASED_KEYS_DELETED_MAX: usize = 512;
 
 /// Maximum bytes of lease records in one handover page. Together with the page's op ids, they fit
 /// in one log entry.
 pub const HANDOVER_LEASE_BYTES_MAX: usize = 512 << 10;
 
 /// Maximum number of leases of other shards that a shard checks in one round.
-pub const LEASES_ASKED_MAX: usize = 256;
+pub const LEASES_CHECKED_MAX: usize = 256;
 
 /// Number of versions that a core expires plus tombstones that it examines in one tick. This takes
 /// a few milliseconds, which bounds the delay for clients even if many keys expire simultaneously.
-pub const CLEARED_PER_TICK: usize = 150;
+pub const CLEANUP_PER_TICK: usize = 150;
 
 /// Maximum number of versions that one log entry expires.
 pub const EXPIRE_KEYS_MAX: usize = 512;
@@ -271,11 +271,11 @@ pub const EXPIRE_KEYS_MAX: usize = 512;
 /// partitioned node must return an error within one second, and deadlines are checked once per
 /// tick. The limit is well above the longest round trip that such groups are designed for, and
 /// allows for a slow disk.
-pub const STRONG_MS_MAX: u64 = 900;
+pub const MULTI_ZONE_WAIT_MS_MAX: u64 = 900;
 
 /// Replaces [`VIEW_BARRIER_MS_MAX`] for a view whose shards are pinned in several zones. Allows for
 /// two intercontinental round trips.
-pub const HOLD_ACROSS_MS_MAX: u64 = 400;
+pub const MULTI_ZONE_BARRIER_MS_MAX: u64 = 400;
 
 const _: () = assert!(
     VALUE_SIZE_BYTES_MAX + CONTEXT_SIZE_BYTES_MAX + KEY_SIZE_BYTES_MAX
@@ -299,12 +299,12 @@ pub const MAX_LAG_MS_MIN: u64 = 100;
 /// How long before its deadline a request that waits for other zones gets a response with the level
 /// that it has reached. The margin lets the response reach a forwarding node before that node times
 /// out.
-pub const LEVEL_MARGIN_MS: u64 = 100;
+pub const RESPONSE_MARGIN_MS: u64 = 100;
 
 /// Additional margin if the forwarding node may be in another zone. It covers the transit time of
 /// both the request and the response, because the forwarding node's timeout started before the
 /// request arrived here.
-pub const LEVEL_MARGIN_ACROSS_MS: u64 = 200;
+pub const CROSS_ZONE_MARGIN_MS: u64 = 200;
 
 /// Maximum number of multi-zone reads in flight in one core. Each holds the sibling sets of one
 /// key.
@@ -323,10 +323,10 @@ pub const CUT_IDLE_MS: u64 = 4_000;
 
 /// If no mirror zone has made contact for this long, the home zone stops taking cuts, because no
 /// zone would receive them.
-pub const MIRROR_LISTENS_MS: u64 = 10_000;
+pub const MIRROR_CONTACT_TIMEOUT_MS: u64 = 10_000;
 
 /// Maximum number of operator requests that wait for the mirrors of one keyspace.
-pub const MIRROR_ASKED_MAX: usize = 64;
+pub const MIRROR_WAITERS_MAX: usize = 64;
 
 /// Maximum bytes of keys and records in one page for a mirror. A single record always fits.
 pub const MIRROR_PAGE_BYTES: usize = 1 << 20;
@@ -346,63 +346,63 @@ pub const MIRROR_FETCH_FAILURES_MAX: u32 = 5;
 pub const MIRROR_SWEEP_KEYS: usize = 1024;
 
 /// Minimum interval at which a mirror zone polls the home zone for a cut.
-pub const MIRROR_ASK_MS_MIN: u64 = 50;
+pub const MIRROR_POLL_MS_MIN: u64 = 50;
 
 /// Maximum interval at which a mirror zone polls the home zone for a cut. The home zone relies on
 /// being polled.
-pub const MIRROR_ASK_MS_MAX: u64 = 1_000;
+pub const MIRROR_POLL_MS_MAX: u64 = 1_000;
 
-const _: () = assert!(2 * MIRROR_ASK_MS_MAX < MIRROR_LISTENS_MS);
-const _: () = assert!(CUT_IDLE_MS < VIEW_MS_MAX && 3 * MIRROR_ASK_MS_MAX < CUT_IDLE_MS);
+const _: () = assert!(2 * MIRROR_POLL_MS_MAX < MIRROR_CONTACT_TIMEOUT_MS);
+const _: () = assert!(CUT_IDLE_MS < VIEW_MS_MAX && 3 * MIRROR_POLL_MS_MAX < CUT_IDLE_MS);
 
 /// Maximum number of concurrent leadership transfers per core. Each transfer briefly blocks the
 /// writes of its group.
-pub const HANDOVERS_MAX: usize = 16;
+pub const LEADER_TRANSFERS_MAX: usize = 16;
 
 /// Maximum number of keys per shard that are listed as having recovered writes from a deposed home
 /// zone. Further keys are only counted. A shard accepts this many writes in several seconds at its
 /// full rate.
-pub const RETURNED_KEYS_MAX: u64 = 65_536;
+pub const RECOVERED_KEYS_MAX: u64 = 65_536;
 
 /// Maximum number of recovered writes that are listed for one key. It equals the sibling limit.
-pub const RETURNED_WRITES_MAX: usize = SIBLINGS_MAX;
+pub const RECOVERED_WRITES_MAX: usize = SIBLINGS_MAX;
 
 /// Maximum number of keys in one page of the list of recovered writes.
-pub const RETURNED_PAGE_KEYS: usize = 1024;
+pub const RECOVERED_PAGE_KEYS: usize = 1024;
 
 /// Number of keys per hashed range when a zone starts to mirror a keyspace of which it already has
 /// data. If the hash of a range differs, this many keys are transferred.
-pub const KNOWN_RANGE_KEYS: usize = 256;
+pub const DELTA_RANGE_KEYS: usize = 256;
 
 /// Maximum number of hashed ranges in one request of a new mirror. Bounds how long hashing them
 /// blocks the core.
-pub const KNOWN_RANGES_MAX: usize = 16;
+pub const DELTA_RANGES_MAX: usize = 16;
 
 /// Maximum bytes of records in the hashed ranges of one request, not counting the last record. The
 /// records are copied in one batch.
-pub const KNOWN_BYTES_MAX: usize = 4 << 20;
+pub const DELTA_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of keys in a shard's log of deletions since the last backup: about 250,000 keys of
 /// 30 bytes. Beyond that, the next backup copies the shard in full, which costs less than going
 /// through that many deletions in an idle shard.
-pub const GONE_KEYS_BYTES_MAX: u64 = 8 << 20;
+pub const DELETION_LOG_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum bytes of records in one page of a backup. A single record always fits.
-pub const CHANGED_PAGE_BYTES: usize = 2 << 20;
+pub const BACKUP_PAGE_BYTES: usize = 2 << 20;
 
 /// Maximum number of records that are visited for one page of a backup. Bounds the time to build
 /// the page.
-pub const CHANGED_PAGE_VISITS: usize = 65_536;
+pub const BACKUP_PAGE_VISITS: usize = 65_536;
 
 /// Maximum number of a shard's changes that are scanned for one cache invalidation. A cache that is
 /// further behind is cleared entirely, which is cheaper for the nodes.
-pub const TOUCHED_CHANGES_MAX: u64 = 4096;
+pub const INVALIDATION_CHANGES_MAX: u64 = 4096;
 
 /// Maximum bytes of changes that are read for one cache invalidation. A single change always fits.
-pub const TOUCHED_READ_BYTES_MAX: usize = 4 << 20;
+pub const INVALIDATION_READ_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of keys that a shard lists in one cache invalidation.
-pub const TOUCHED_KEY_BYTES_MAX: usize = 256 << 10;
+pub const INVALIDATION_KEY_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of groups in the cluster that change members concurrently because nodes are added
 /// or removed. Each sends its entire state to a new replica, in addition to serving clients.

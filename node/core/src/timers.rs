@@ -8,58 +8,60 @@ use crate::control;
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::ids::{GroupId, RequestId};
-use crate::limits::CLEARED_PER_TICK;
-use crate::membership::fenced::{misses_zone, tend_retired};
-use crate::membership::moving::{voter_correction, wanted_members};
+use crate::limits::CLEANUP_PER_TICK;
+use crate::membership::fenced::{advance_retirements, has_retirement_work};
+use crate::membership::moving::{target_members, voter_correction};
 use crate::replication::Replicator;
 
 /// The ticket of a command that no request waits for.
-const NOBODY: RequestId = RequestId(0);
+const NO_TICKET: RequestId = RequestId(0);
 
 impl Core {
     pub(crate) fn tick(&mut self) {
         let now = self.node.now;
         let awake = self.groups.iter();
-        let awake = awake.filter(|(_, replica)| !replica.group.is_resting(now));
+        let awake = awake.filter(|(_, replica)| !replica.group.is_quiescent(now));
         let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
-        self.clears_left = CLEARED_PER_TICK;
+        self.cleanup_budget = CLEANUP_PER_TICK;
         for replica in self.groups.values_mut() {
-            replica.say_held(&self.node, &mut self.desk);
+            replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         }
-        for waiter in self.desk.waiting.expired(now) {
-            let unseen = self.unseen(&waiter);
-            self.conclude(waiter, Err(unseen));
+        for waiter in self.tracker.waiters.take_expired(now) {
+            let error = self.error_for_unresolved_wait(&waiter);
+            self.complete_waiter(waiter, Err(error));
         }
         self.tick_coordinations();
         self.views.tick(now, &mut self.groups, &awake);
-        self.views.tick_blocked(&self.desk);
-        self.tick_levels(&awake);
-        self.members.tick_clearance(&self.node, &mut self.desk);
-        self.members.tick_admission(&self.node, &mut self.desk);
+        self.views.tick_blocked(&self.tracker);
+        self.tick_read_levels(&awake);
+        self.members
+            .tick_store_validity(&self.node, &mut self.tracker);
+        self.members.tick_bootstrap(&self.node, &mut self.tracker);
         self.join_cluster();
-        self.members.check_seed(&self.node, &mut self.desk);
+        self.members
+            .report_seed_differences(&self.node, &mut self.tracker);
         for id in &awake {
             self.tick_group(*id);
         }
         self.members
-            .tick_handovers(&self.node, &mut self.groups, &awake);
-        self.let_rest(&awake);
+            .tick_leader_transfers(&self.node, &mut self.groups, &awake);
+        self.quiesce_idle_groups(&awake);
         self.close_idle_snapshot_views();
         self.tick_mirrors();
-        let rise = self.members.tick_upgrade(&self.node);
-        self.lead_control(rise);
-        self.pass_on_stores();
+        let raise_level = self.members.tick_upgrade(&self.node);
+        self.tick_control_leader(raise_level);
+        self.forward_unregistered_stores();
     }
 
     /// Makes idle groups quiescent, so that ticks skip them for a while.
-    fn let_rest(&mut self, awake: &[GroupId]) {
+    fn quiesce_idle_groups(&mut self, awake: &[GroupId]) {
         for id in awake {
             let keyspace = self.node.catalog.keyspaces.get(&id.keyspace);
-            let is_altered =
-                keyspace.is_none_or(|found| found.alter.is_some() || found.before.is_some());
-            let is_busy = is_altered || self.groups.active.contains(id);
+            let is_altering = keyspace
+                .is_none_or(|record| record.alter.is_some() || record.predecessor.is_some());
+            let is_busy = is_altering || self.groups.active.contains(id);
             if let Some(replica) = self.groups.get_mut(id).filter(|_| !is_busy) {
-                replica.rest(self.node.now);
+                replica.quiesce_if_idle(self.node.now);
             }
         }
     }
@@ -69,7 +71,7 @@ impl Core {
         for id in self.snapshots.close_idle(self.node.now) {
             if let Some(group) = self.groups.group_mut(id) {
                 group.withdraw_snapshot();
-                self.snapshots.note(group);
+                self.snapshots.record_request(group);
                 self.groups.active.insert(id);
             }
         }
@@ -77,64 +79,64 @@ impl Core {
 
     fn tick_group(&mut self, id: GroupId) {
         let now = self.node.now;
-        let wanted = wanted_members(&self.node.catalog, id);
+        let target = target_members(&self.node.catalog, id);
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
         let group = &mut replica.group;
-        if group.outlive_other(&self.node.catalog, &mut self.rng) {
+        if group.recover_from_lost_voter(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
         group.tick(now, &mut self.rng);
-        if !wanted.voters.is_empty() {
-            group.reconcile_members(&wanted);
-            group.has_settled(&wanted);
+        if !target.voters.is_empty() {
+            group.reconcile_members(&target);
+            group.confirm_members(&target);
         }
-        group.tend_acks();
-        group.seek_place();
+        group.update_degraded_zones();
+        group.transfer_to_preferred_zone();
         group.request_snapshot();
-        self.desk
+        self.tracker
             .out
             .messages
-            .extend(group.download.ask_page(id, now));
+            .extend(group.download.request_page(id, now));
         self.after_raft(id);
         self.reroute_failed_reads(id);
-        self.with_replication(id, Replicator::replication_tick);
+        self.with_replication(id, Replicator::tick);
         if self
             .groups
             .group(id)
-            .is_some_and(|group| misses_zone(group, &self.node.catalog))
+            .is_some_and(|group| has_retirement_work(group, &self.node.catalog))
         {
-            self.with_replication(id, tend_retired);
+            self.with_replication(id, advance_retirements);
         }
-        self.seek_incarnation(id);
+        self.request_incarnation(id);
         self.tick_alter(id);
-        self.in_group(id, |replica, node, _| replica.group.follow_catalog(node));
+        self.with_group(id, |replica, node, _| replica.group.follow_catalog(node));
         self.tick_decisions(id);
-        self.tend(id);
+        self.tick_leases(id);
     }
 
     /// Proposes the changes that the leader of the control group initiates itself, such as
     /// bootstrapping the cluster, registering stores and raising the feature level.
-    fn lead_control(&mut self, rise: Option<ControlOp>) {
+    fn tick_control_leader(&mut self, raise_level: Option<ControlOp>) {
         let Some(group) = self.groups.group(GroupId::CONTROL) else {
             return;
         };
-        if !group.established() || group.has_work() {
+        if !group.has_committed_in_term() || group.has_work() {
             return;
         }
-        let Some(admission) = &self.members.admission else {
+        let Some(bootstrap) = &self.members.bootstrap else {
             return;
         };
         let mut ops = Vec::from_iter(voter_correction(group, &self.node.catalog));
-        ops.extend(rise);
+        ops.extend(raise_level);
         if self.node.catalog.revision == 0 {
             let (shards, policy) = (
                 self.node.config.default_shards,
                 self.node.config.default_policy.clone(),
             );
             let rng = &mut self.rng;
-            let founded = control::found(
+            let initial_catalog = control::initial_catalog(
                 &self.node.config.seed,
                 shards,
                 policy,
@@ -142,27 +144,27 @@ impl Core {
                 rng.random(),
                 rng.random(),
             );
-            match founded {
-                Ok(catalog) => ops.push(ControlOp::Found(Box::new(catalog))),
-                Err(error) => self.desk.out.notices.push(Notice::Damaged {
+            match initial_catalog {
+                Ok(catalog) => ops.push(ControlOp::Bootstrap(Box::new(catalog))),
+                Err(error) => self.tracker.out.notices.push(Notice::Damaged {
                     detail: format!("cannot create the default keyspace during bootstrap: {error}"),
                 }),
             }
         } else {
-            for said in admission.unregistered(&self.node.config, &self.node.catalog) {
+            for report in bootstrap.unregistered_stores(&self.node.config, &self.node.catalog) {
                 ops.push(ControlOp::Admit {
-                    node: said.node,
-                    store: said.store,
-                    wiped: said.wiped,
+                    node: report.node,
+                    store: report.store,
+                    wiped: report.wiped,
                     nonce: self.rng.random(),
                 });
             }
         }
-        let overdue = self.members.overdue_sealing(&self.node).into_iter();
-        ops.extend(overdue.map(|(keyspace, round)| ControlOp::GiveUpSealing { keyspace, round }));
-        ops.extend(self.members.moves_due(&self.node.catalog));
+        let overdue = self.members.overdue_sealing_rounds(&self.node).into_iter();
+        ops.extend(overdue.map(|(keyspace, round)| ControlOp::AbandonSealing { keyspace, round }));
+        ops.extend(self.members.plan_moves(&self.node.catalog));
         for op in ops {
-            let waiter = self.node.proposer(NOBODY);
+            let waiter = self.node.proposal_waiter(NO_TICKET);
             let command = ControlCommand { waiter, op };
             self.with_proposer(GroupId::CONTROL, |proposer, _, _| {
                 proposer.enqueue_control(command);

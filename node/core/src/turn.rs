@@ -15,9 +15,9 @@ use crate::consensus::{Group, TurnContext};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::lead::holds::Said;
+use crate::lead::holds::ReadyResponses;
 use crate::replication::Replicator;
-use crate::store::record_cache::Recent;
+use crate::store::record_cache::CachedReader;
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
@@ -25,100 +25,100 @@ impl Core {
     /// Starts a turn and returns the batch to write, or `None` if there is no work. After a batch
     /// is returned, [`Core::on_batch_written`] must follow before any other call.
     pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<Turn> {
-        self.saying(now, out, Self::begin_turn)
+        self.with_outputs(now, out, Self::begin_turn)
     }
 
     fn begin_turn(&mut self) -> Option<Turn> {
         if self.poisoned {
             return None;
         }
-        self.send_if_due();
+        self.flush_due_replication();
         self.send_commit_notices();
-        let collected = self.collect();
-        self.take_inner();
-        self.members.take_detours(&self.node, &mut self.desk);
-        match collected {
+        let result = self.build_turn();
+        self.drain_internal_responses();
+        self.members.relay_outgoing(&self.node, &mut self.tracker);
+        match result {
             Ok(turn) => turn,
             Err(error) => {
                 // An entry that fails here may apply on other replicas. Continuing would let the
                 // replicas diverge.
-                self.desk.out.unreadable(&error);
+                self.tracker.out.report_read_error(&error);
                 self.poison();
                 None
             }
         }
     }
 
-    fn collect(&mut self) -> Result<Option<Turn>, Error> {
+    fn build_turn(&mut self) -> Result<Option<Turn>, Error> {
         self.open_snapshot_views();
         let engine = Arc::clone(&self.node.engine);
-        let mut records = std::mem::take(&mut self.records);
-        let known = Recent::of(&*engine, &records);
-        let work = Workspace::new(&known, self.node.config.observe);
-        let turn = self.collect_into(work);
+        let mut cache = std::mem::take(&mut self.record_cache);
+        let reader = CachedReader::new(&*engine, &cache);
+        let work = Workspace::new(&reader, self.node.config.observe);
+        let turn = self.build_batch(work);
         // The cache can be updated now: either the batch is written next, or the core stops
         // reading.
         if let Ok(Some(turn)) = &turn {
-            records.follow(&turn.batch);
+            cache.apply_batch(&turn.batch);
         }
-        self.records = records;
+        self.record_cache = cache;
         turn
     }
 
-    fn collect_into(&mut self, mut work: Workspace<'_>) -> Result<Option<Turn>, Error> {
-        let mut sync = false;
-        self.members.erasing = !self.dropped.is_empty();
-        for (from, to) in self.dropped.drain(..) {
+    fn build_batch(&mut self, mut work: Workspace<'_>) -> Result<Option<Turn>, Error> {
+        let mut needs_sync = false;
+        self.members.erasing = !self.ranges_to_delete.is_empty();
+        for (from, to) in self.ranges_to_delete.drain(..) {
             work.delete_range(from, to);
         }
-        if let Some(admission) = self
+        if let Some(bootstrap) = self
             .members
-            .admission
+            .bootstrap
             .as_mut()
-            .filter(|admission| admission.has_writes())
+            .filter(|bootstrap| bootstrap.has_writes())
         {
-            admission.collect(&mut work);
-            sync = true;
+            bootstrap.collect_writes(&mut work);
+            needs_sync = true;
         }
-        sync |= self.mirrors.collect(&self.node, &mut work)?;
+        needs_sync |= self.mirrors.write_pending(&self.node, &mut work)?;
         let mut catalog_changed = false;
-        let merge_bytes = self.groups.merge_bytes();
-        let (groups, only_answers) = self.groups.taking_part();
+        let merge_bytes = self.groups.merge_budget();
+        let (groups, respond_only) = self.groups.groups_for_turn();
         for id in groups {
             let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
             if replica.group.download.has_pages() {
-                sync = true;
-                replica.group.write_pages(&mut work)?;
+                needs_sync = true;
+                replica.group.write_snapshot_pages(&mut work)?;
             }
             let mut context = TurnContext {
                 now: self.node.now,
-                is_certain: self.node.time_told.is_certain,
+                is_clock_agreed: self.node.clock_state.is_certain,
                 bounds: &self.node.config.bounds,
                 observe: self.node.config.observe,
                 work: &mut work,
-                out: &mut self.desk.out,
+                out: &mut self.tracker.out,
                 merge_bytes,
-                only_answers,
+                respond_only,
             };
-            let collected = replica.collect(&mut context)?;
-            sync |= collected.sync;
-            catalog_changed |= collected.catalog_changed;
-            self.writing.push(id);
-            for waiter in collected.refused {
-                self.refused(waiter);
+            let pending = replica.begin_turn(&mut context)?;
+            needs_sync |= pending.needs_sync;
+            catalog_changed |= pending.catalog_changed;
+            self.groups_in_turn.push(id);
+            for waiter in pending.rejected {
+                self.fail_rejected_proposal(waiter);
             }
         }
         if catalog_changed {
-            self.read_catalog()?;
+            self.refresh_catalog()?;
         }
-        if self.writing.is_empty() && work.is_empty() {
+        if self.groups_in_turn.is_empty() && work.is_empty() {
             return Ok(None);
         }
         let batch: Batch = work.into_batch();
-        let sync = sync && !self.node.config.planted.reply_before_durable.is_on();
-        let durability = if sync {
+        let needs_sync = needs_sync && !self.node.config.injected_bugs.reply_before_durable.is_on();
+        let durability = if needs_sync {
             Durability::Synced
         } else {
             Durability::Buffered
@@ -127,84 +127,86 @@ impl Core {
     }
 
     /// Returns whether the next turn will apply entries that are already in a log.
-    pub fn has_committed(&self) -> bool {
-        self.groups.busy().any(Group::has_applicable)
+    pub fn has_entries_to_apply(&self) -> bool {
+        self.groups.active_groups().any(Group::has_entry_to_apply)
     }
 
     /// Finishes a turn after its batch was written with the requested durability. Adds all messages
     /// and responses that depended on the batch to `out`.
-    pub fn wrote(&mut self, now: Now, out: &mut Outputs) {
-        self.saying(now, out, Self::end_turn);
+    pub fn on_batch_written(&mut self, now: Now, out: &mut Outputs) {
+        self.with_outputs(now, out, Self::end_turn);
     }
 
     fn end_turn(&mut self) {
         self.members.erasing = false;
-        if let Some(admission) = &mut self.members.admission {
-            admission.settle(&mut self.desk.out);
+        if let Some(bootstrap) = &mut self.members.bootstrap {
+            bootstrap.on_durable(&mut self.tracker.out);
         }
-        for id in std::mem::take(&mut self.writing) {
+        for id in std::mem::take(&mut self.groups_in_turn) {
             let Some(group) = self.groups.group_mut(id) else {
                 continue;
             };
             group.wake();
-            let settled = group.settle(&mut self.desk.out);
-            group.impose_timeout(&mut self.rng);
+            let finished = group.finish_turn(&mut self.tracker.out);
+            group.override_election_timeout(&mut self.rng);
             // This must come after Raft's `Ready` is finished. A message that was stepped earlier
             // would be treated as part of that `Ready`.
             self.finish_snapshot(id);
             if let Some(group) = self.groups.group(id) {
-                self.node.note_stamps(group);
+                self.node.record_op_id_stamps(group);
             }
-            if settled.again {
+            if finished.has_more_work {
                 self.groups.active.insert(id);
             }
-            let said = Said {
-                outcomes: settled.outcomes,
-                reads: settled.reads,
+            let responses = ReadyResponses {
+                outcomes: finished.outcomes,
+                reads: finished.reads,
             };
-            let said = self.in_group(id, |replica, node, desk| {
-                replica.say_held(node, desk);
-                replica.lead.holds.pass(said)
+            let responses = self.with_group(id, |replica, node, tracker| {
+                replica.respond_to_zone_waiters(node, tracker);
+                replica.leader_state.view_barrier.pass_through(responses)
             });
-            for outcome in said.outcomes {
-                self.said(id, outcome);
+            for outcome in responses.outcomes {
+                self.deliver_outcome(id, outcome);
             }
-            for ticket in said.reads {
-                self.release(ticket, id);
+            for ticket in responses.reads {
+                self.on_read_index_ready(ticket, id);
             }
-            if !settled.resolved.is_empty() {
-                for ready in self
-                    .views
-                    .resolved(&self.node, &mut self.desk, id, &settled.resolved)
-                {
-                    self.serve(ready);
+            if !finished.resolved.is_empty() {
+                for ready in self.views.handle_resolved(
+                    &self.node,
+                    &mut self.tracker,
+                    id,
+                    &finished.resolved,
+                ) {
+                    self.execute_read(ready);
                 }
             }
-            self.offer_freed(id);
+            self.grant_freed_leases(id);
             self.after_raft(id);
-            self.has_to_send(id);
+            self.schedule_replication(id);
             if let Some(group) = self.groups.group_mut(id) {
-                self.untold.note(self.node.now, group);
+                self.commit_notices.schedule(self.node.now, group);
             }
-            self.level_reads(id);
+            self.serve_waiting_reads(id);
         }
-        self.send_if_due();
-        self.place_again();
-        let questions = self
+        self.flush_due_replication();
+        self.open_deferred_groups();
+        let calls = self
             .mirrors
-            .settle(&self.node, &mut self.desk, &self.groups);
-        self.ask_all(questions);
+            .on_batch_written(&self.node, &mut self.tracker, &self.groups);
+        self.send_all_internal(calls);
         self.join_cluster();
-        self.take_inner();
-        self.members.take_detours(&self.node, &mut self.desk);
+        self.drain_internal_responses();
+        self.members.relay_outgoing(&self.node, &mut self.tracker);
     }
 
     /// Sends followers the commit indexes that are due and that no append has carried.
     fn send_commit_notices(&mut self) {
         let now = self.node.now;
-        while let Some((id, index)) = self.untold.pop_due(now) {
+        while let Some((id, index)) = self.commit_notices.pop_due(now) {
             let group = self.groups.group_mut(id);
-            if group.is_some_and(|group| self.untold.tell(now, group, index)) {
+            if group.is_some_and(|group| self.commit_notices.notify(now, group, index)) {
                 self.groups.active.insert(id);
             }
         }
@@ -212,8 +214,8 @@ impl Core {
 
     /// Opens views for the groups that requested a Raft snapshot.
     fn open_snapshot_views(&mut self) {
-        let wants = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
-        for id in self.snapshots.retain_wanted(wants) {
+        let needs_snapshot = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
+        for id in self.snapshots.retain_requested(needs_snapshot) {
             if let Some(group) = self.groups.group_mut(id)
                 && !self.snapshots.open_view(&self.node, &mut self.rng, group)
             {
@@ -225,58 +227,62 @@ impl Core {
     /// Resumes a group from its received Raft snapshot, once the last page has been written.
     fn finish_snapshot(&mut self, id: GroupId) {
         let group = self.groups.group(id);
-        if !group.is_some_and(|group| group.download.installed()) {
+        if !group.is_some_and(|group| group.download.is_last_page_written()) {
             return;
         }
-        match self.node.load_machine(id) {
+        match self.node.load_state_machine(id) {
             Ok(machine) => {
                 if let Some(group) = self.groups.group_mut(id) {
                     let index = group.finish_install(machine);
-                    self.views.drop_of(id);
-                    self.desk
+                    self.views.drop_group(id);
+                    self.tracker
                         .out
                         .notices
                         .push(Notice::SnapshotInstalled { group: id, index });
                 }
             }
             Err(error) => {
-                self.desk.out.unreadable(&error);
+                self.tracker.out.report_read_error(&error);
                 self.poison();
             }
         }
         if id == GroupId::CONTROL
-            && let Err(error) = self.read_catalog()
+            && let Err(error) = self.refresh_catalog()
         {
-            self.desk.out.unreadable(&error);
+            self.tracker.out.report_read_error(&error);
         }
     }
 
     /// Returns the time at which the driver must run a turn even if no input arrives, in monotonic
     /// nanoseconds.
-    pub fn wakes_at_ns(&self) -> Option<u64> {
-        let due = self.rhythm.due_ns().into_iter().chain(self.untold.due_ns());
+    pub fn next_wakeup_ns(&self) -> Option<u64> {
+        let due = self
+            .send_batcher
+            .due_ns()
+            .into_iter()
+            .chain(self.commit_notices.due_ns());
         due.min().filter(|_| !self.poisoned)
     }
 
     /// Sends a group's new effects to other zones after its writes are in the store. They are sent
     /// immediately during anti-entropy or while writes wait for other zones, and otherwise at the
     /// next batching interval.
-    fn has_to_send(&mut self, id: GroupId) {
+    fn schedule_replication(&mut self, id: GroupId) {
         let Some(replica) = self.groups.get(&id) else {
             return;
         };
-        if replica.replication.is_in_anti_entropy() || !replica.lead.zone_acks.is_empty() {
-            self.rhythm.cancel(id);
-            self.with_replication(id, Replicator::replication_flush);
-        } else if replica.replication.has_news(&replica.group) {
-            self.rhythm.schedule(id);
+        if replica.replication.is_in_anti_entropy() || !replica.leader_state.zone_acks.is_empty() {
+            self.send_batcher.cancel(id);
+            self.with_replication(id, Replicator::flush);
+        } else if replica.replication.has_pending_sends(&replica.group) {
+            self.send_batcher.schedule(id);
         }
     }
 
     /// Sends the pending effects of all scheduled groups if the batching interval has elapsed.
-    fn send_if_due(&mut self) {
-        for id in self.rhythm.take_due(self.node.now) {
-            self.with_replication(id, Replicator::replication_flush);
+    fn flush_due_replication(&mut self) {
+        for id in self.send_batcher.take_due(self.node.now) {
+            self.with_replication(id, Replicator::flush);
         }
     }
 }

@@ -20,37 +20,37 @@ use tonic::body::Body;
 use tonic_types::StatusExt as _;
 use tower::Service;
 
-use crate::connections::Remote;
-use crate::convert::Failure;
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
 
 /// Maximum size of an audited request. These requests contain only names, or a policy with a few
 /// numbers and zones.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Time limit for receiving the body of an audited request.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Size of the gRPC frame header before each message: a compression flag and the length.
-const HEAD_BYTES: usize = 5;
+const FRAME_HEADER_BYTES: usize = 5;
 
 /// An `admin.v1` request that can describe its target, such as a keyspace or user, for the audit
 /// log.
-trait About: Message + Default {
-    fn about(self) -> String;
+trait AuditTarget: Message + Default {
+    fn target(self) -> String;
 }
 
-macro_rules! about {
-    ($($request:ident: $request_of:ident => $about:expr;)*) => {
-        $(impl About for pb::$request {
-            fn about(self) -> String {
-                let $request_of = self;
-                $about
+macro_rules! audit_targets {
+    ($($request:ident: $binding:ident => $target:expr;)*) => {
+        $(impl AuditTarget for pb::$request {
+            fn target(self) -> String {
+                let $binding = self;
+                $target
             }
         })*
     };
 }
 
-about! {
+audit_targets! {
     KeyspaceCreateRequest: request => request.name;
     KeyspaceAlterRequest: request => request.name;
     KeyspaceDeleteRequest: request => request.name;
@@ -77,13 +77,13 @@ about! {
     UserDeleteRequest: request => format!("user {}", request.user);
     UserExportRequest: _request => "all users and roles".to_owned();
     UserImportRequest: request => format!("user {}", request.user.unwrap_or_default().name);
-    FaultBlockRequest: request => pair(&request.from, &request.to);
-    FaultHealRequest: request => pair(&request.from, &request.to);
-    FaultDelayRequest: request => pair(&request.from, &request.to);
-    FaultLossRequest: request => pair(&request.from, &request.to);
+    FaultBlockRequest: request => format_zone_pair(&request.from, &request.to);
+    FaultHealRequest: request => format_zone_pair(&request.from, &request.to);
+    FaultDelayRequest: request => format_zone_pair(&request.from, &request.to);
+    FaultLossRequest: request => format_zone_pair(&request.from, &request.to);
 }
 
-fn pair(from: &str, to: &str) -> String {
+fn format_zone_pair(from: &str, to: &str) -> String {
     if from.is_empty() && to.is_empty() {
         "all zones".to_owned()
     } else {
@@ -94,71 +94,76 @@ fn pair(from: &str, to: &str) -> String {
 /// An RPC method whose calls are written to the audit log, normally because they change the
 /// cluster.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Change {
+pub(super) struct AuditedMethod {
     service: &'static str,
     method: &'static str,
-    about: fn(Bytes) -> String,
+    decode_target: fn(Bytes) -> String,
 }
 
-const fn change<T: About>(method: &'static str) -> Change {
-    change_of::<T>(ADMIN, method)
+const fn admin_method<T: AuditTarget>(method: &'static str) -> AuditedMethod {
+    audited_method::<T>(ADMIN, method)
 }
 
-const fn change_of<T: About>(service: &'static str, method: &'static str) -> Change {
-    Change {
+const fn audited_method<T: AuditTarget>(
+    service: &'static str,
+    method: &'static str,
+) -> AuditedMethod {
+    AuditedMethod {
         service,
         method,
-        about: |message| T::decode(message).map_or_else(|_damaged| String::new(), T::about),
+        decode_target: |message| {
+            T::decode(message).map_or_else(|_malformed| String::new(), T::target)
+        },
     }
 }
 
-const CHANGES: [Change; 31] = [
-    change::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
-    change::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
-    change::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
-    change::<pb::KeyspaceUnlockRequest>("KeyspaceUnlock"),
-    change::<pb::UpgradeFinishRequest>("UpgradeFinish"),
-    change::<pb::FaultBlockRequest>("FaultBlock"),
-    change::<pb::FaultHealRequest>("FaultHeal"),
-    change::<pb::FaultDelayRequest>("FaultDelay"),
-    change::<pb::FaultLossRequest>("FaultLoss"),
-    change_of::<pb::NodeAddRequest>(NODES, "Add"),
-    change_of::<pb::NodeMoveRequest>(NODES, "Move"),
-    change_of::<pb::NodeDrainRequest>(NODES, "Drain"),
-    change_of::<pb::NodeRemoveRequest>(NODES, "Remove"),
-    change_of::<pb::ZoneAddRequest>(NODES, "AddZone"),
-    change_of::<pb::ZoneAddRequest>(NODES, "AddWitness"),
-    change_of::<pb::ZoneRemoveRequest>(NODES, "RemoveZone"),
-    change_of::<pb::ZoneRetireRequest>(NODES, "RetireZone"),
-    change_of::<pb::NodeRestRequest>(NODES, "Rest"),
-    change_of::<pb::RestoreBeginRequest>(BACKUPS, "RestoreBegin"),
-    change_of::<pb::RestoreEndRequest>(BACKUPS, "RestoreEnd"),
-    change_of::<pb::RoleCreateRequest>(USERS, "RoleCreate"),
-    change_of::<pb::RoleDeleteRequest>(USERS, "RoleDelete"),
-    change_of::<pb::RoleGrantRequest>(USERS, "RoleGrant"),
-    change_of::<pb::RoleRevokeRequest>(USERS, "RoleRevoke"),
-    change_of::<pb::UserCreateRequest>(USERS, "UserCreate"),
-    change_of::<pb::UserRolesRequest>(USERS, "UserRoles"),
-    change_of::<pb::UserPasswordRequest>(USERS, "UserPassword"),
-    change_of::<pb::UserRevokeRequest>(USERS, "UserRevoke"),
-    change_of::<pb::UserDeleteRequest>(USERS, "UserDelete"),
+const AUDITED_METHODS: [AuditedMethod; 31] = [
+    admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
+    admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
+    admin_method::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
+    admin_method::<pb::KeyspaceUnlockRequest>("KeyspaceUnlock"),
+    admin_method::<pb::UpgradeFinishRequest>("UpgradeFinish"),
+    admin_method::<pb::FaultBlockRequest>("FaultBlock"),
+    admin_method::<pb::FaultHealRequest>("FaultHeal"),
+    admin_method::<pb::FaultDelayRequest>("FaultDelay"),
+    admin_method::<pb::FaultLossRequest>("FaultLoss"),
+    audited_method::<pb::NodeAddRequest>(NODES, "Add"),
+    audited_method::<pb::NodeMoveRequest>(NODES, "Move"),
+    audited_method::<pb::NodeDrainRequest>(NODES, "Drain"),
+    audited_method::<pb::NodeRemoveRequest>(NODES, "Remove"),
+    audited_method::<pb::ZoneAddRequest>(NODES, "AddZone"),
+    audited_method::<pb::ZoneAddRequest>(NODES, "AddWitness"),
+    audited_method::<pb::ZoneRemoveRequest>(NODES, "RemoveZone"),
+    audited_method::<pb::ZoneRetireRequest>(NODES, "RetireZone"),
+    audited_method::<pb::NodeRestRequest>(NODES, "Rest"),
+    audited_method::<pb::RestoreBeginRequest>(BACKUPS, "RestoreBegin"),
+    audited_method::<pb::RestoreEndRequest>(BACKUPS, "RestoreEnd"),
+    audited_method::<pb::RoleCreateRequest>(USERS, "RoleCreate"),
+    audited_method::<pb::RoleDeleteRequest>(USERS, "RoleDelete"),
+    audited_method::<pb::RoleGrantRequest>(USERS, "RoleGrant"),
+    audited_method::<pb::RoleRevokeRequest>(USERS, "RoleRevoke"),
+    audited_method::<pb::UserCreateRequest>(USERS, "UserCreate"),
+    audited_method::<pb::UserRolesRequest>(USERS, "UserRoles"),
+    audited_method::<pb::UserPasswordRequest>(USERS, "UserPassword"),
+    audited_method::<pb::UserRevokeRequest>(USERS, "UserRevoke"),
+    audited_method::<pb::UserDeleteRequest>(USERS, "UserDelete"),
     // An export changes nothing, but is audited because password hashes leave the cluster.
-    change_of::<pb::UserExportRequest>(USERS, "Export"),
-    change_of::<pb::UserImportRequest>(USERS, "Import"),
+    audited_method::<pb::UserExportRequest>(USERS, "Export"),
+    audited_method::<pb::UserImportRequest>(USERS, "Import"),
 ];
 
-impl Change {
-    pub(super) fn of(path: &str) -> Option<Self> {
+impl AuditedMethod {
+    pub(super) fn from_path(path: &str) -> Option<Self> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
-        let mut changes = CHANGES.into_iter();
-        changes.find(|change| (change.service, change.method) == (service, method))
+        let mut methods = AUDITED_METHODS.into_iter();
+        methods.find(|audited| (audited.service, audited.method) == (service, method))
     }
 }
 
 /// Executes an audited call, or rejects it if authorization failed, and writes its audit log line.
-pub(super) async fn carry_out<S>(
-    change: Change,
-    judged: Result<(), Failure>,
+pub(super) async fn execute_and_log<S>(
+    audited: AuditedMethod,
+    authorization: Result<(), ApiError>,
     who: String,
     request: Request<Body>,
     mut services: S,
@@ -167,30 +172,34 @@ where
     S: Service<Request<Body>, Response = Response<Body>>,
 {
     let (head, body) = request.into_parts();
-    let remote = head.extensions.get::<Remote>().cloned();
-    let message = match whole(body).await {
+    let remote = head.extensions.get::<RemoteInfo>().cloned();
+    let message = match read_body(body).await {
         Ok(message) => message,
         Err(status) => return Ok(status.into_http()),
     };
-    let mut inner = message.clone();
-    inner.advance(HEAD_BYTES.min(inner.len()));
-    let about = (change.about)(inner);
-    let response = match judged {
+    let mut payload = message.clone();
+    payload.advance(FRAME_HEADER_BYTES.min(payload.len()));
+    let subject = (audited.decode_target)(payload);
+    let response = match authorization {
         Ok(()) => {
             let body = Body::new(Full::new(message));
             services.call(Request::from_parts(head, body)).await?
         }
-        Err(failure) => failure.to_status().into_http(),
+        Err(error) => error.to_status().into_http(),
     };
-    let result = result(&response);
+    let result = result_label(&response);
     let from = remote.map(|remote| remote.address.to_string());
-    let what = change.method;
-    tracing::info!(target: "audit", %who, from, what, on = about, result);
+    let what = audited.method;
+    tracing::info!(target: "audit", %who, from, what, on = subject, result);
     Ok(response)
 }
 
-async fn whole(body: Body) -> Result<Bytes, Status> {
-    let collected = timeout(TIMEOUT, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
+async fn read_body(body: Body) -> Result<Bytes, Status> {
+    let collected = timeout(
+        BODY_TIMEOUT,
+        Limited::new(body, REQUEST_BYTES_MAX).collect(),
+    )
+    .await;
     match collected {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) => Err(Status::invalid_argument(error.to_string())),
@@ -201,7 +210,7 @@ async fn whole(body: Body) -> Result<Bytes, Status> {
 }
 
 /// Returns the error reason in `response`, or `ok` if it has none.
-fn result(response: &Response<Body>) -> String {
+fn result_label(response: &Response<Body>) -> String {
     let Some(status) = Status::from_header_map(response.headers()) else {
         return "ok".to_owned();
     };
@@ -214,14 +223,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_says_what_it_is_about_and_reads_leave_no_line() {
-        let change = Change::of("/admin.v1.Admin/KeyspaceDelete").unwrap();
+    fn admin_changes_are_audited_with_their_target_and_reads_are_not() {
+        let change = AuditedMethod::from_path("/admin.v1.Admin/KeyspaceDelete").unwrap();
         let request = pb::KeyspaceDeleteRequest {
             name: "orders".to_owned(),
         };
-        assert_eq!((change.about)(request.encode_to_vec().into()), "orders");
-        assert_eq!((change.about)(Bytes::from_static(&[0xff])), "");
-        assert!(Change::of("/admin.v1.Admin/Status").is_none());
-        assert!(Change::of("/kv.v1.Kv/Put").is_none());
+        assert_eq!(
+            (change.decode_target)(request.encode_to_vec().into()),
+            "orders"
+        );
+        assert_eq!((change.decode_target)(Bytes::from_static(&[0xff])), "");
+        assert!(AuditedMethod::from_path("/admin.v1.Admin/Status").is_none());
+        assert!(AuditedMethod::from_path("/kv.v1.Kv/Put").is_none());
     }
 }

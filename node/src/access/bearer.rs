@@ -3,18 +3,18 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meridian_core::catalog::users::{Right, User, Users};
+use meridian_core::catalog::users::{Permission, User, Users};
 use meridian_tls::{Identity, Role};
 use tokio::sync::watch;
 
 use super::caller::Caller;
 use super::denials::Denials;
-use super::rights::{Held, Rights};
+use super::rights::{Permissions, RolePermissions};
 
 /// This node's copy of the users and roles, and the policy for callers that are not registered
 /// users.
 #[derive(Clone, Debug)]
-pub(crate) struct People {
+pub(crate) struct UserDirectory {
     pub(crate) users: watch::Receiver<Arc<Users>>,
     /// Whether callers need a role. If so, a certificate alone gives no permissions.
     pub(crate) grants_required: bool,
@@ -23,28 +23,28 @@ pub(crate) struct People {
 
 /// A caller whose permissions follow changes to users and roles. Clones share one permission cache.
 #[derive(Clone)]
-pub(crate) struct Bearer(Arc<Standing>);
+pub(crate) struct Principal(Arc<PrincipalState>);
 
-struct Standing {
+struct PrincipalState {
     caller: Caller,
-    people: People,
+    directory: UserDirectory,
     /// The cached permissions, with the revision of the users and roles that they were computed
     /// from.
-    known: Mutex<Option<(u64, Arc<Rights>)>>,
+    cached: Mutex<Option<(u64, Arc<Permissions>)>>,
 }
 
-impl fmt::Debug for Bearer {
+impl fmt::Debug for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Bearer({})", self.0.caller)
+        write!(f, "Principal({})", self.0.caller)
     }
 }
 
-impl Bearer {
-    pub(super) fn new(caller: Caller, people: &People) -> Self {
-        Self(Arc::new(Standing {
+impl Principal {
+    pub(super) fn new(caller: Caller, directory: &UserDirectory) -> Self {
+        Self(Arc::new(PrincipalState {
             caller,
-            people: people.clone(),
-            known: Mutex::default(),
+            directory: directory.clone(),
+            cached: Mutex::default(),
         }))
     }
 
@@ -54,55 +54,55 @@ impl Bearer {
 
     /// Returns the caller's current permissions. They are recomputed if users or roles have
     /// changed.
-    pub(crate) fn rights(&self) -> Arc<Rights> {
-        let users = Arc::clone(&self.0.people.users.borrow());
-        let known = &self.0.known;
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((revision, rights)) = &*known
+    pub(crate) fn permissions(&self) -> Arc<Permissions> {
+        let users = Arc::clone(&self.0.directory.users.borrow());
+        let cached = &self.0.cached;
+        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((revision, permissions)) = &*cached
             && *revision == users.revision
         {
-            return Arc::clone(rights);
+            return Arc::clone(permissions);
         }
-        let rights = Arc::new(self.0.people.rights_of(&self.0.caller, &users));
-        *known = Some((users.revision, Arc::clone(&rights)));
-        rights
+        let permissions = Arc::new(self.0.directory.permissions_for(&self.0.caller, &users));
+        *cached = Some((users.revision, Arc::clone(&permissions)));
+        permissions
     }
 
     /// Returns the user record that determines the caller's permissions, if a user with that name
     /// exists.
     pub(crate) fn user(&self) -> Option<User> {
-        let users = self.0.people.users.borrow();
+        let users = self.0.directory.users.borrow();
         users.users.get(self.0.caller.name()?).cloned()
     }
 
     /// Subscribes to changes of users and roles, so that a long-lived stream can be authorized
     /// again.
-    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Users>> {
-        let mut users = self.0.people.users.clone();
+    pub(crate) fn watch_users(&self) -> watch::Receiver<Arc<Users>> {
+        let mut users = self.0.directory.users.clone();
         // Report a change immediately, to cover changes made since the request was authorized.
         users.mark_changed();
         users
     }
 }
 
-impl People {
+impl UserDirectory {
     /// Computes the permissions of `caller` from `users`.
-    pub(crate) fn rights_of(&self, caller: &Caller, users: &Users) -> Rights {
+    pub(crate) fn permissions_for(&self, caller: &Caller, users: &Users) -> Permissions {
         match caller {
-            Caller::Anyone if self.grants_required => self.refused(
+            Caller::Anonymous if self.grants_required => self.deny_all(
                 caller,
                 "this cluster requires authentication; log in with --user or use a client certificate",
             ),
-            Caller::Anyone => self.unasked(caller, &Right::ALL),
-            Caller::PlainText | Caller::Stranger => {
-                self.refused(caller, "log in with --user or use a client certificate")
+            Caller::Anonymous => self.allow_everywhere(caller, &Permission::ALL),
+            Caller::PlainText | Caller::NoCertificate => {
+                self.deny_all(caller, "log in with --user or use a client certificate")
             }
-            Caller::Known(identity) => self.of_certificate(caller, identity, users),
+            Caller::Certificate(identity) => self.for_certificate(caller, identity, users),
             Caller::LoggedIn(login) => match users.users.get(&login.name) {
                 Some(user) if user.password.as_ref() == Some(&login.hash) => {
-                    Rights::of_roles(caller.to_string(), &user.roles, users, &self.denials)
+                    Permissions::from_roles(caller.to_string(), &user.roles, users, &self.denials)
                 }
-                Some(_) | None => self.refused(
+                Some(_) | None => self.deny_all(
                     caller,
                     "the password used to log in is no longer valid; log in again",
                 ),
@@ -110,17 +110,17 @@ impl People {
         }
     }
 
-    fn of_certificate(&self, caller: &Caller, identity: &Identity, users: &Users) -> Rights {
+    fn for_certificate(&self, caller: &Caller, identity: &Identity, users: &Users) -> Permissions {
         let name = identity.name();
         let Some(user) = users.users.get(name) else {
-            return self.of_stranger(caller, identity, users);
+            return self.for_unregistered(caller, identity, users);
         };
         if user.deleted {
-            return self.refused(caller, "the user was deleted");
+            return self.deny_all(caller, "the user was deleted");
         }
-        if user.life != identity.life() {
-            let life = user.life;
-            let ended = if identity.life() < life {
+        if user.revocation_number != identity.life() {
+            let life = user.revocation_number;
+            let problem = if identity.life() < life {
                 "was revoked"
             } else {
                 "is not valid"
@@ -129,57 +129,57 @@ impl People {
                 Role::Operator => " --admin",
                 Role::User | Role::Node => "",
             };
-            let why = format!(
-                "the client certificate for user {name} {ended}; to issue a new one, run: kv certs user {name}{admin} --life {life}"
+            let reason = format!(
+                "the client certificate for user {name} {problem}; to issue a new one, run: kv certs user {name}{admin} --life {life}"
             );
-            return self.refused(caller, &why);
+            return self.deny_all(caller, &reason);
         }
-        Rights::of_roles(caller.to_string(), &user.roles, users, &self.denials)
+        Permissions::from_roles(caller.to_string(), &user.roles, users, &self.denials)
     }
 
     /// Returns the permissions of a certificate whose name is not a registered user.
     ///
     /// They follow from the role in the certificate. If grants are required, this applies only to
     /// nodes and to the first operator, who must create the other users.
-    fn of_stranger(&self, caller: &Caller, identity: &Identity, users: &Users) -> Rights {
-        let rights: &[Right] = match identity.role() {
-            Role::Operator => &Right::ALL,
-            Role::User | Role::Node => &[Right::Read, Right::Write],
+    fn for_unregistered(&self, caller: &Caller, identity: &Identity, users: &Users) -> Permissions {
+        let permissions: &[Permission] = match identity.role() {
+            Role::Operator => &Permission::ALL,
+            Role::User | Role::Node => &[Permission::Read, Permission::Write],
         };
-        let is_first = identity.role() == Role::Operator && !users.have_admin();
-        if self.grants_required && identity.role() != Role::Node && !is_first {
+        let is_first_operator = identity.role() == Role::Operator && !users.has_admin();
+        if self.grants_required && identity.role() != Role::Node && !is_first_operator {
             let name = identity.name();
-            let why = format!(
+            let reason = format!(
                 "this cluster requires every user to have a role; to register {name} as a user with a role: kv user create {name} \
                  --role ROLE"
             );
-            return self.refused(caller, &why);
+            return self.deny_all(caller, &reason);
         }
-        Rights {
-            by_certificate: true,
-            ..self.unasked(caller, rights)
+        Permissions {
+            from_certificate: true,
+            ..self.allow_everywhere(caller, permissions)
         }
     }
 
-    fn unasked(&self, caller: &Caller, rights: &[Right]) -> Rights {
-        Rights {
-            who: caller.to_string(),
-            held: vec![Held::on_everything(rights.iter().copied())],
+    fn allow_everywhere(&self, caller: &Caller, permissions: &[Permission]) -> Permissions {
+        Permissions {
+            caller: caller.to_string(),
+            grants: vec![RolePermissions::cluster_wide(permissions.iter().copied())],
             denials: Some(Arc::clone(&self.denials)),
-            ..Rights::default()
+            ..Permissions::default()
         }
     }
 
-    fn refused(&self, caller: &Caller, why: &str) -> Rights {
+    fn deny_all(&self, caller: &Caller, reason: &str) -> Permissions {
         let subject = match caller {
-            Caller::Known(_) | Caller::LoggedIn(_) => format!(" for {caller}"),
-            Caller::Anyone | Caller::PlainText | Caller::Stranger => String::new(),
+            Caller::Certificate(_) | Caller::LoggedIn(_) => format!(" for {caller}"),
+            Caller::Anonymous | Caller::PlainText | Caller::NoCertificate => String::new(),
         };
-        Rights {
-            who: caller.to_string(),
-            refusal: Some(format!("access denied{subject}: {why}")),
+        Permissions {
+            caller: caller.to_string(),
+            denial_reason: Some(format!("access denied{subject}: {reason}")),
             denials: Some(Arc::clone(&self.denials)),
-            ..Rights::default()
+            ..Permissions::default()
         }
     }
 }
@@ -191,15 +191,15 @@ pub(super) mod tests {
     use super::super::caller::Login;
     use super::*;
 
-    pub(in crate::access) fn people(users: Users, grants_required: bool) -> People {
-        People {
+    pub(in crate::access) fn directory_with(users: Users, grants_required: bool) -> UserDirectory {
+        UserDirectory {
             users: watch::channel(Arc::new(users)).1,
             grants_required,
             denials: Arc::default(),
         }
     }
 
-    pub(in crate::access) fn named(name: &str, user: User) -> Users {
+    pub(in crate::access) fn users_with(name: &str, user: User) -> Users {
         Users {
             revision: 1,
             users: [(name.to_owned(), user)].into(),
@@ -207,7 +207,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::access) fn having(roles: &[&str]) -> User {
+    pub(in crate::access) fn user_with_roles(roles: &[&str]) -> User {
         let roles: BTreeSet<String> = roles.iter().map(|role| (*role).to_owned()).collect();
         User {
             roles,
@@ -217,88 +217,121 @@ pub(super) mod tests {
 
     fn certificate(role: Role, life: u32) -> Caller {
         let identity = Identity::new("demo", role, "alice").unwrap();
-        Caller::Known(Arc::new(identity.of_life(life)))
+        Caller::Certificate(Arc::new(identity.with_life(life)))
     }
 
-    fn may(people: &People, caller: &Caller, right: Right) -> bool {
-        let rights = Bearer::new(caller.clone(), people).rights();
-        rights.judge(right, super::super::What::Everything).is_ok()
+    fn is_allowed(directory: &UserDirectory, caller: &Caller, permission: Permission) -> bool {
+        let permissions = Principal::new(caller.clone(), directory).permissions();
+        permissions
+            .authorize(permission, super::super::Resource::Cluster)
+            .is_ok()
     }
 
     #[test]
-    fn a_name_that_was_never_created_has_what_its_certificate_gives() {
-        let nobody = people(Users::default(), false);
+    fn unregistered_name_gets_the_permissions_of_its_certificate() {
+        let no_users = directory_with(Users::default(), false);
         let (user, operator) = (certificate(Role::User, 0), certificate(Role::Operator, 0));
-        assert!(may(&nobody, &user, Right::Write) && !may(&nobody, &user, Right::Admin));
-        assert!(may(&nobody, &operator, Right::Admin));
-        assert!(may(&nobody, &Caller::Anyone, Right::Admin));
+        assert!(
+            is_allowed(&no_users, &user, Permission::Write)
+                && !is_allowed(&no_users, &user, Permission::Admin)
+        );
+        assert!(is_allowed(&no_users, &operator, Permission::Admin));
+        assert!(is_allowed(&no_users, &Caller::Anonymous, Permission::Admin));
     }
 
     #[test]
-    fn a_name_that_was_created_has_its_roles_and_no_certificate_adds_to_them() {
+    fn registered_user_gets_only_the_permissions_of_its_roles() {
         let operator = certificate(Role::Operator, 0);
-        let reads = people(named("alice", having(&["reader"])), false);
-        assert!(may(&reads, &operator, Right::Read) && !may(&reads, &operator, Right::Admin));
-        let nothing = people(named("alice", having(&[])), false);
-        assert!(!may(&nothing, &operator, Right::Read));
+        let reader = directory_with(users_with("alice", user_with_roles(&["reader"])), false);
+        assert!(
+            is_allowed(&reader, &operator, Permission::Read)
+                && !is_allowed(&reader, &operator, Permission::Admin)
+        );
+        let no_roles = directory_with(users_with("alice", user_with_roles(&[])), false);
+        assert!(!is_allowed(&no_roles, &operator, Permission::Read));
     }
 
     #[test]
-    fn certificates_of_a_deleted_name_or_an_earlier_life_open_nothing() {
-        let writer = having(&["writer"]);
+    fn certificates_of_deleted_users_and_revoked_certificates_are_denied() {
+        let writer = user_with_roles(&["writer"]);
         let deleted = User {
             deleted: true,
             ..writer.clone()
         };
-        let gone = people(named("alice", deleted), false);
-        assert!(!may(&gone, &certificate(Role::Operator, 0), Right::Read));
-        let again = people(named("alice", User { life: 2, ..writer }), false);
+        let with_deleted = directory_with(users_with("alice", deleted), false);
+        assert!(!is_allowed(
+            &with_deleted,
+            &certificate(Role::Operator, 0),
+            Permission::Read
+        ));
+        let recreated = directory_with(
+            users_with(
+                "alice",
+                User {
+                    revocation_number: 2,
+                    ..writer
+                },
+            ),
+            false,
+        );
         for life in [0, 1, 3] {
-            assert!(!may(&again, &certificate(Role::User, life), Right::Read));
+            assert!(!is_allowed(
+                &recreated,
+                &certificate(Role::User, life),
+                Permission::Read
+            ));
         }
-        assert!(may(&again, &certificate(Role::User, 2), Right::Read));
+        assert!(is_allowed(
+            &recreated,
+            &certificate(Role::User, 2),
+            Permission::Read
+        ));
     }
 
     #[test]
-    fn where_grants_are_required_a_certificate_alone_opens_nothing_but_for_the_first_operator() {
+    fn required_grants_deny_unregistered_certificates_except_the_first_operator() {
         let (user, operator) = (certificate(Role::User, 0), certificate(Role::Operator, 0));
-        let nobody = people(Users::default(), true);
-        assert!(!may(&nobody, &user, Right::Read) && may(&nobody, &operator, Right::Admin));
-        assert!(!may(&nobody, &Caller::Anyone, Right::Read));
-        let somebody = people(named("bob", having(&["operator"])), true);
-        assert!(!may(&somebody, &operator, Right::Read));
+        let no_users = directory_with(Users::default(), true);
+        assert!(
+            !is_allowed(&no_users, &user, Permission::Read)
+                && is_allowed(&no_users, &operator, Permission::Admin)
+        );
+        assert!(!is_allowed(&no_users, &Caller::Anonymous, Permission::Read));
+        let with_admin = directory_with(users_with("bob", user_with_roles(&["operator"])), true);
+        assert!(!is_allowed(&with_admin, &operator, Permission::Read));
     }
 
     #[test]
-    fn a_login_ends_with_its_password() {
+    fn login_becomes_invalid_when_the_password_changes() {
         let login = Caller::LoggedIn(Arc::new(Login {
             name: "alice".to_owned(),
             hash: "old".to_owned(),
         }));
-        let with = |hash: &str| {
+        let with_password = |hash: &str| {
             let user = User {
                 password: Some(hash.to_owned()),
-                ..having(&["reader"])
+                ..user_with_roles(&["reader"])
             };
-            people(named("alice", user), false)
+            directory_with(users_with("alice", user), false)
         };
-        assert!(may(&with("old"), &login, Right::Read));
-        assert!(!may(&with("new"), &login, Right::Read));
+        assert!(is_allowed(&with_password("old"), &login, Permission::Read));
+        assert!(!is_allowed(&with_password("new"), &login, Permission::Read));
     }
 
     #[test]
-    fn a_change_counts_for_whoever_is_there_already() {
-        let (users, known) = watch::channel(Arc::new(named("alice", having(&["reader"]))));
-        let people = People {
-            users: known,
-            ..people(Users::default(), false)
+    fn role_change_applies_to_existing_principals() {
+        let (users, receiver) =
+            watch::channel(Arc::new(users_with("alice", user_with_roles(&["reader"]))));
+        let directory = UserDirectory {
+            users: receiver,
+            ..directory_with(Users::default(), false)
         };
-        let alice = Bearer::new(certificate(Role::User, 0), &people);
-        assert!(alice.rights().any().is_ok());
+        let alice = Principal::new(certificate(Role::User, 0), &directory);
+        assert!(alice.permissions().require_any().is_ok());
         users.send_replace(Arc::new(Users {
             revision: 2,
-            ..named("alice", having(&[]))
+            ..users_with("alice", user_with_roles(&[]))
         }));
-        assert!(alice.rights().any().is_err());
+        assert!(alice.permissions().require_any().is_err());
     }
 }

@@ -3,22 +3,26 @@
 use std::collections::VecDeque;
 use std::sync::OnceLock;
 
-use super::bearer::{Bearer, People};
+use super::bearer::{Principal, UserDirectory};
 use super::caller::Caller;
 
 /// The principals that have sent requests on one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Bearers {
+pub(crate) struct ConnectionPrincipals {
     /// The principal of the connection itself, identified by its client certificate, if any.
-    own: OnceLock<Bearer>,
+    connection: OnceLock<Principal>,
     /// The principals that logged in with a password, each with a hash of the credentials that it
     /// sent.
-    pub(super) named: tokio::sync::Mutex<VecDeque<(blake3::Hash, Bearer)>>,
+    pub(super) logins: tokio::sync::Mutex<VecDeque<(blake3::Hash, Principal)>>,
 }
 
-impl Bearers {
-    pub(crate) fn own(&self, caller: &Caller, people: &People) -> Bearer {
-        let own = || Bearer::new(caller.clone(), people);
-        self.own.get_or_init(own).clone()
+impl ConnectionPrincipals {
+    pub(crate) fn connection_principal(
+        &self,
+        caller: &Caller,
+        directory: &UserDirectory,
+    ) -> Principal {
+        let create = || Principal::new(caller.clone(), directory);
+        self.connection.get_or_init(create).clone()
     }
 }

@@ -10,13 +10,13 @@ use meridian_tls::Identity;
 pub(crate) enum Caller {
     /// An anonymous caller on a plain-text connection, where plain text is allowed. Any client that
     /// can reach the port has full access, unless grants are required.
-    Anyone,
+    Anonymous,
     /// A caller on a plain-text connection to a port that requires TLS.
     PlainText,
     /// A caller on a TLS connection without a certificate from this cluster's CA.
-    Stranger,
+    NoCertificate,
     /// A caller that is identified by its certificate.
-    Known(Arc<Identity>),
+    Certificate(Arc<Identity>),
     /// A caller that logged in with a user name and password.
     LoggedIn(Arc<Login>),
 }
@@ -25,17 +25,17 @@ impl Caller {
     /// Returns the identity in the caller's certificate, if the caller is identified by one.
     pub(crate) fn identity(&self) -> Option<&Identity> {
         match self {
-            Self::Known(identity) => Some(identity),
-            Self::Anyone | Self::PlainText | Self::Stranger | Self::LoggedIn(_) => None,
+            Self::Certificate(identity) => Some(identity),
+            Self::Anonymous | Self::PlainText | Self::NoCertificate | Self::LoggedIn(_) => None,
         }
     }
 
     /// Returns the name from the caller's certificate or login, or `None` for an anonymous caller.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Self::Known(identity) => Some(identity.name()),
+            Self::Certificate(identity) => Some(identity.name()),
             Self::LoggedIn(login) => Some(&login.name),
-            Self::Anyone | Self::PlainText | Self::Stranger => None,
+            Self::Anonymous | Self::PlainText | Self::NoCertificate => None,
         }
     }
 }
@@ -43,9 +43,9 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Anyone | Self::PlainText => f.write_str("anyone"),
-            Self::Stranger => f.write_str("a stranger"),
-            Self::Known(identity) => identity.fmt(f),
+            Self::Anonymous | Self::PlainText => f.write_str("anyone"),
+            Self::NoCertificate => f.write_str("a stranger"),
+            Self::Certificate(identity) => identity.fmt(f),
             Self::LoggedIn(login) => write!(f, "user {}", login.name),
         }
     }

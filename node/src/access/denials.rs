@@ -1,31 +1,34 @@
 //! Metrics and audit log lines for denied requests.
 
-use crate::links::log_limit::LogLimit;
-use crate::metrics::{Refused, Why};
+use crate::links::log_limit::LogLimiter;
+use crate::metrics::{RejectionCounters, RejectionReason};
 
 /// Counts denied requests, and logs missing permissions at a limited rate.
 #[derive(Debug, Default)]
 pub(crate) struct Denials {
-    pub(super) refused: Refused,
-    lines: LogLimit,
+    pub(super) counters: RejectionCounters,
+    log_limit: LogLimiter,
 }
 
 impl Denials {
-    pub(crate) fn new(refused: Refused) -> Self {
+    pub(crate) fn new(counters: RejectionCounters) -> Self {
         Self {
-            refused,
-            lines: LogLimit::default(),
+            counters,
+            log_limit: LogLimiter::default(),
         }
     }
 
-    pub(crate) fn count(&self, why: &'static str) {
-        self.refused.calls.get_or_create(&Why { why }).inc();
+    pub(crate) fn count(&self, reason: &'static str) {
+        self.counters
+            .calls
+            .get_or_create(&RejectionReason { why: reason })
+            .inc();
     }
 
     /// Records that the caller `who` was denied a request because of a missing permission.
-    pub(super) fn note(&self, who: &str, right: &str, keyspace: &str) {
+    pub(super) fn record_denial(&self, who: &str, right: &str, keyspace: &str) {
         self.count("PERMISSION_DENIED");
-        if let Some(held_back) = self.lines.allow() {
+        if let Some(held_back) = self.log_limit.allow() {
             tracing::info!(target: "audit", who, right, keyspace, held_back, "denied");
         }
     }

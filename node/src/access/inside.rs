@@ -10,24 +10,24 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::Service;
 
-use super::{Access, Bearer, Passed};
-use crate::connections::Remote;
+use super::{Access, AccessFuture, Principal};
+use crate::connections::RemoteInfo;
 
 /// A channel that passes requests directly to this node's services on behalf of one principal.
 /// tonic clients use it in place of a connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Inside {
+pub(crate) struct InProcessChannel {
     pub(crate) access: Access,
     pub(crate) services: Routes,
-    pub(crate) bearer: Bearer,
+    pub(crate) principal: Principal,
     /// The network connection that the principal is using.
-    pub(crate) remote: Remote,
+    pub(crate) remote: RemoteInfo,
 }
 
-impl Service<Request<Body>> for Inside {
+impl Service<Request<Body>> for InProcessChannel {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Passed<Routes>;
+    type Future = AccessFuture<Routes>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         <Routes as Service<Request<Body>>>::poll_ready(&mut self.services, cx)
@@ -35,7 +35,7 @@ impl Service<Request<Body>> for Inside {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         request.extensions_mut().insert(self.remote.clone());
-        let (bearer, services) = (self.bearer.clone(), self.services.clone());
-        self.access.pass(bearer, request, services)
+        let (principal, services) = (self.principal.clone(), self.services.clone());
+        self.access.dispatch(principal, request, services)
     }
 }

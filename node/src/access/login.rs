@@ -8,26 +8,26 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-use super::bearer::{Bearer, People};
+use super::bearer::{Principal, UserDirectory};
 use super::caller::{Caller, Login};
 use super::passwords::Passwords;
-use crate::connections::Remote;
-use crate::convert::Failure;
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
 
 /// Maximum number of cached logins per connection. A gateway may send the requests of several users
 /// over one connection.
-const NAMED_MAX: usize = 16;
+const CACHED_LOGINS_MAX: usize = 16;
 
 /// Returns whether a call has an `authorization` header.
-pub(super) fn is_named(headers: &HeaderMap) -> bool {
+pub(super) fn has_credentials(headers: &HeaderMap) -> bool {
     headers.contains_key(AUTHORIZATION)
 }
 
 /// Parses the user name and password from an `authorization` header with the HTTP Basic scheme.
-fn named(headers: &HeaderMap) -> Option<(String, String)> {
+fn parse_basic_auth(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, coded) = value.split_once(' ')?;
-    let decoded = STANDARD.decode(coded.trim()).ok();
+    let (scheme, encoded) = value.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok();
     let decoded = decoded.filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let text = String::from_utf8(decoded).ok()?;
     let (name, password) = text.split_once(':')?;
@@ -37,85 +37,85 @@ fn named(headers: &HeaderMap) -> Option<(String, String)> {
 /// Verifies the credentials in `headers` and returns the user's principal, which is cached on the
 /// connection.
 pub(crate) async fn log_in(
-    remote: &Remote,
+    remote: &RemoteInfo,
     headers: &HeaderMap,
-    people: &People,
+    directory: &UserDirectory,
     passwords: &Arc<Passwords>,
-) -> Result<Bearer, Failure> {
-    check_unheard(remote)?;
+) -> Result<Principal, ApiError> {
+    check_secure_transport(remote)?;
     let value = headers.get(AUTHORIZATION);
-    let shown = blake3::hash(value.map_or(&[], |value| value.as_bytes()));
+    let digest = blake3::hash(value.map_or(&[], |value| value.as_bytes()));
     // Concurrent calls on this connection with the same credentials wait for this lock, and then
     // find the login in the cache.
-    let mut bearers = remote.bearers.named.lock().await;
-    let stands = |bearer: &Bearer| bearer.rights().refusal.is_none();
-    let known = bearers.iter().find(|(known, _)| *known == shown);
-    if let Some((_, bearer)) = known.filter(|(_, bearer)| stands(bearer)) {
-        return Ok(bearer.clone());
+    let mut logins = remote.principals.logins.lock().await;
+    let is_valid = |principal: &Principal| principal.permissions().denial_reason.is_none();
+    let cached = logins.iter().find(|(cached, _)| *cached == digest);
+    if let Some((_, principal)) = cached.filter(|(_, principal)| is_valid(principal)) {
+        return Ok(principal.clone());
     }
-    bearers.retain(|(known, _)| *known != shown);
-    let (name, password) = named(headers).ok_or_else(Failure::login_failed)?;
-    let bearer = tried(remote, name, password, people, passwords).await?;
-    if bearers.len() >= NAMED_MAX {
-        bearers.pop_front();
+    logins.retain(|(cached, _)| *cached != digest);
+    let (name, password) = parse_basic_auth(headers).ok_or_else(ApiError::login_failed)?;
+    let principal = verify_credentials(remote, name, password, directory, passwords).await?;
+    if logins.len() >= CACHED_LOGINS_MAX {
+        logins.pop_front();
     }
-    bearers.push_back((shown, bearer.clone()));
-    Ok(bearer)
+    logins.push_back((digest, principal.clone()));
+    Ok(principal)
 }
 
 /// Verifies a user name and password that were not sent in a header, and returns the user's
 /// principal.
-pub(crate) async fn by_password(
-    remote: &Remote,
+pub(crate) async fn log_in_with_password(
+    remote: &RemoteInfo,
     name: String,
     password: String,
-    people: &People,
+    directory: &UserDirectory,
     passwords: &Arc<Passwords>,
-) -> Result<Bearer, Failure> {
-    check_unheard(remote)?;
-    tried(remote, name, password, people, passwords).await
+) -> Result<Principal, ApiError> {
+    check_secure_transport(remote)?;
+    verify_credentials(remote, name, password, directory, passwords).await
 }
 
 /// Rejects a password that was sent in plain text from another machine, because it could have been
 /// intercepted.
-fn check_unheard(remote: &Remote) -> Result<(), Failure> {
-    let by_plain_text = matches!(remote.caller, Caller::Anyone | Caller::PlainText);
-    if by_plain_text && !remote.address.ip().to_canonical().is_loopback() {
-        return Err(Failure::password_by_plain_text());
+fn check_secure_transport(remote: &RemoteInfo) -> Result<(), ApiError> {
+    let is_plain_text = matches!(remote.caller, Caller::Anonymous | Caller::PlainText);
+    if is_plain_text && !remote.address.ip().to_canonical().is_loopback() {
+        return Err(ApiError::plain_text_password());
     }
     Ok(())
 }
 
-async fn tried(
-    remote: &Remote,
+async fn verify_credentials(
+    remote: &RemoteInfo,
     name: String,
     password: String,
-    people: &People,
+    directory: &UserDirectory,
     passwords: &Arc<Passwords>,
-) -> Result<Bearer, Failure> {
+) -> Result<Principal, ApiError> {
     let hash = {
-        let users = people.users.borrow();
+        let users = directory.users.borrow();
         users
             .users
             .get(&name)
             .and_then(|user| user.password.clone())
     };
     let from = remote.address.ip().to_canonical();
-    let tried = passwords.check(name.clone(), from, password, hash.clone());
-    tried.await?;
+    let verification = passwords.verify(name.clone(), from, password, hash.clone());
+    verification.await?;
     let login = Login {
         name,
         hash: hash.unwrap_or_default(),
     };
-    Ok(Bearer::new(Caller::LoggedIn(Arc::new(login)), people))
+    Ok(Principal::new(Caller::LoggedIn(Arc::new(login)), directory))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(value: &str) -> Option<(String, String)> {
-        named(
+    fn parse(value: &str) -> Option<(String, String)> {
+        parse_basic_auth(
             &[(AUTHORIZATION, value.parse().unwrap())]
                 .into_iter()
                 .collect(),
@@ -123,14 +123,14 @@ mod tests {
     }
 
     #[test]
-    fn a_name_and_a_password_are_read_as_every_client_sends_them() {
+    fn basic_credentials_are_parsed_with_either_case_of_the_scheme() {
         let alice = Some(("alice".to_owned(), "a:b c".to_owned()));
-        assert_eq!(read("Basic YWxpY2U6YTpiIGM="), alice);
-        assert_eq!(read("basic YWxpY2U6YTpiIGM="), alice);
+        assert_eq!(parse("Basic YWxpY2U6YTpiIGM="), alice);
+        assert_eq!(parse("basic YWxpY2U6YTpiIGM="), alice);
     }
 
     #[test]
-    fn what_is_no_name_with_a_password_is_nobody() {
+    fn malformed_authorization_headers_yield_no_credentials() {
         for value in [
             "",
             "Basic",
@@ -138,7 +138,7 @@ mod tests {
             "Basic YWxpY2U=",
             "Bearer YWxpY2U6YQ==",
         ] {
-            assert_eq!(read(value), None, "{value}");
+            assert_eq!(parse(value), None, "{value}");
         }
     }
 }

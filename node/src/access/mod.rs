@@ -35,71 +35,88 @@ use http::{HeaderMap, Request, Response};
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use crate::connections::Remote;
-use crate::convert::Failure;
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
 
-pub(crate) use bearer::{Bearer, People};
-pub(crate) use bearers::Bearers;
+pub(crate) use bearer::{Principal, UserDirectory};
+pub(crate) use bearers::ConnectionPrincipals;
 pub(crate) use caller::Caller;
 pub(crate) use denials::Denials;
-pub(crate) use inside::Inside;
-pub(crate) use login::{by_password, log_in};
+pub(crate) use inside::InProcessChannel;
+pub(crate) use login::{log_in, log_in_with_password};
 pub(crate) use passwords::Passwords;
-pub(crate) use rights::{Held, Rights, Verdict, What};
-pub(crate) use standing::while_allowed;
+pub(crate) use rights::{Authorized, Permissions, Resource, RolePermissions};
+pub(crate) use standing::while_authorized;
 
 /// Middleware that authenticates and authorizes calls to all gRPC services on a port.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     pub(crate) cluster: Arc<str>,
-    pub(crate) people: People,
+    pub(crate) directory: UserDirectory,
     pub(crate) passwords: Arc<Passwords>,
 }
 
 impl Access {
     /// Returns the principal of the connection on which `request` arrived.
-    fn own<B>(&self, request: &Request<B>) -> Bearer {
-        match request.extensions().get::<Remote>() {
-            Some(remote) => remote.bearers.own(&remote.caller, &self.people),
-            None => Bearer::new(Caller::Stranger, &self.people),
+    fn connection_principal<B>(&self, request: &Request<B>) -> Principal {
+        match request.extensions().get::<RemoteInfo>() {
+            Some(remote) => remote
+                .principals
+                .connection_principal(&remote.caller, &self.directory),
+            None => Principal::new(Caller::NoCertificate, &self.directory),
         }
     }
 
     /// Returns the principal of the user whose name and password are in the call's metadata.
-    async fn named(&self, remote: Option<Remote>, headers: HeaderMap) -> Result<Bearer, Failure> {
-        let remote = remote.ok_or_else(Failure::login_failed)?;
-        log_in(&remote, &headers, &self.people, &self.passwords).await
+    async fn authenticate(
+        &self,
+        remote: Option<RemoteInfo>,
+        headers: HeaderMap,
+    ) -> Result<Principal, ApiError> {
+        let remote = remote.ok_or_else(ApiError::login_failed)?;
+        log_in(&remote, &headers, &self.directory, &self.passwords).await
     }
 
-    fn judge(&self, bearer: &Bearer, path: &str) -> Result<(), Failure> {
-        let judged = rules::judge(bearer, &self.cluster, path);
-        if let Err(failure) = &judged {
-            self.people.denials.count(failure.reason());
+    fn authorize(&self, principal: &Principal, path: &str) -> Result<(), ApiError> {
+        let authorization = rules::authorize_call(principal, &self.cluster, path);
+        if let Err(error) = &authorization {
+            self.directory.denials.count(error.reason());
         }
-        judged
+        authorization
     }
 
     /// Authorizes a request, then passes it to `services` or rejects it. Audited calls are logged
     /// in both cases.
-    fn pass<S>(&self, bearer: Bearer, mut request: Request<Body>, mut services: S) -> Passed<S>
+    fn dispatch<S>(
+        &self,
+        principal: Principal,
+        mut request: Request<Body>,
+        mut services: S,
+    ) -> AccessFuture<S>
     where
         S: Service<Request<Body>, Response = Response<Body>> + Send + 'static,
         S::Future: Send,
         S::Error: Send,
     {
-        let judged = self.judge(&bearer, request.uri().path());
-        let change = audit::Change::of(request.uri().path());
-        let who = change.map(|_| bearer.caller().to_string());
-        request.extensions_mut().insert(bearer);
-        match (judged, change) {
+        let authorization = self.authorize(&principal, request.uri().path());
+        let audited = audit::AuditedMethod::from_path(request.uri().path());
+        let who = audited.map(|_| principal.caller().to_string());
+        request.extensions_mut().insert(principal);
+        match (authorization, audited) {
             (Ok(()), None) => Either::Left(services.call(request)),
-            (Err(failure), None) => {
-                let refusal = failure.to_status().into_http();
-                Either::Right(async { Ok(refusal) }.boxed())
+            (Err(error), None) => {
+                let rejection = error.to_status().into_http();
+                Either::Right(async { Ok(rejection) }.boxed())
             }
-            (judged, Some(change)) => Either::Right(
-                audit::carry_out(change, judged, who.unwrap_or_default(), request, services)
-                    .boxed(),
+            (authorization, Some(audited)) => Either::Right(
+                audit::execute_and_log(
+                    audited,
+                    authorization,
+                    who.unwrap_or_default(),
+                    request,
+                    services,
+                )
+                .boxed(),
             ),
         }
     }
@@ -107,16 +124,16 @@ impl Access {
 
 /// The future of a response: either directly from the services, or boxed if the middleware
 /// authenticates, audits or rejects the call.
-type Passed<S> = Either<
+type AccessFuture<S> = Either<
     <S as Service<Request<Body>>>::Future,
     BoxFuture<'static, Result<Response<Body>, <S as Service<Request<Body>>>::Error>>,
 >;
 
 impl<S> Layer<S> for Access {
-    type Service = Guarded<S>;
+    type Service = AccessService<S>;
 
-    fn layer(&self, services: S) -> Guarded<S> {
-        Guarded {
+    fn layer(&self, services: S) -> AccessService<S> {
+        AccessService {
             access: self.clone(),
             services,
         }
@@ -125,12 +142,12 @@ impl<S> Layer<S> for Access {
 
 /// The gRPC services, wrapped in the `Access` middleware.
 #[derive(Clone, Debug)]
-pub(crate) struct Guarded<S> {
+pub(crate) struct AccessService<S> {
     access: Access,
     services: S,
 }
 
-impl<S> Service<Request<Body>> for Guarded<S>
+impl<S> Service<Request<Body>> for AccessService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send,
@@ -138,7 +155,7 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Passed<S>;
+    type Future = AccessFuture<S>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.services.poll_ready(cx)
@@ -148,23 +165,23 @@ where
         let services = self.services.clone();
         // Keep the clone and use the original, because `poll_ready` was called on the original.
         let services = std::mem::replace(&mut self.services, services);
-        if !login::is_named(request.headers()) {
-            let own = self.access.own(&request);
-            return self.access.pass(own, request, services);
+        if !login::has_credentials(request.headers()) {
+            let peer = self.access.connection_principal(&request);
+            return self.access.dispatch(peer, request, services);
         }
         let access = self.access.clone();
-        let remote = request.extensions().get::<Remote>().cloned();
+        let remote = request.extensions().get::<RemoteInfo>().cloned();
         let headers = request.headers().clone();
-        let named = async move {
-            match access.named(remote, headers).await {
-                Ok(bearer) => access.pass(bearer, request, services).await,
-                Err(failure) => {
-                    access.people.denials.count(failure.reason());
-                    Ok(failure.to_status().into_http())
+        let future = async move {
+            match access.authenticate(remote, headers).await {
+                Ok(principal) => access.dispatch(principal, request, services).await,
+                Err(error) => {
+                    access.directory.denials.count(error.reason());
+                    Ok(error.to_status().into_http())
                 }
             }
         };
-        Either::Right(named.boxed())
+        Either::Right(future.boxed())
     }
 }
 
@@ -173,11 +190,11 @@ where
 pub(crate) mod tests {
     use meridian_core::catalog::users::Users;
 
-    use super::bearer::tests::people;
-    use super::{Bearer, Caller};
+    use super::bearer::tests::directory_with;
+    use super::{Caller, Principal};
 
     /// Returns an anonymous principal on a cluster that does not require authentication.
-    pub(crate) fn anyone() -> Bearer {
-        Bearer::new(Caller::Anyone, &people(Users::default(), false))
+    pub(crate) fn anonymous() -> Principal {
+        Principal::new(Caller::Anonymous, &directory_with(Users::default(), false))
     }
 }

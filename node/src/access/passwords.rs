@@ -18,10 +18,10 @@ use argon2::password_hash::{PasswordHash, PasswordHasher as _, PasswordVerifier 
 use argon2::{Algorithm, Argon2, Params, Version};
 use tokio::sync::Semaphore;
 
-use crate::convert::Failure;
+use crate::convert::ApiError;
 
 /// Maximum number of concurrent hash computations. Each uses 19 MiB, and one CPU for about 50 ms.
-const AT_ONCE: usize = 2;
+const CONCURRENT_HASHES_MAX: usize = 2;
 
 /// Maximum number of hash computations that are queued or running. Further ones are rejected
 /// immediately.
@@ -31,7 +31,7 @@ const WAITING_MAX: usize = 32;
 pub(crate) const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// Maximum number of pairs of user name and address for which failed logins are counted.
-const REMEMBERED_MAX: usize = 4096;
+const FAILURE_COUNTS_MAX: usize = 4096;
 
 /// The delay after the first wrong password. Each further one doubles it, up to `DELAY_MAX`.
 const DELAY_FIRST: Duration = Duration::from_millis(100);
@@ -39,105 +39,110 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The delay for a password that is cached as wrong. It is fixed, because rejecting such a password
 /// needs no hashing.
-const DELAY_KNOWN: Duration = Duration::from_secs(1);
+const DELAY_CACHED: Duration = Duration::from_secs(1);
 
 /// Maximum time that a login waits behind other logins with the same user name and address.
-const TURN_MAX: Duration = Duration::from_secs(10);
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of cached verification results, successful or not. The cache is cleared when it
 /// is full.
-const KNOWN_MAX: usize = 4096;
+const CACHED_RESULTS_MAX: usize = 4096;
 
 /// The number of consecutive wrong passwords for one user name and address. The lock is held during
 /// each attempt.
-type Wrong = Arc<tokio::sync::Mutex<u32>>;
+type FailureCount = Arc<tokio::sync::Mutex<u32>>;
 
 /// Hashes and verifies passwords, caches the results, and throttles failed logins.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     hashing: Semaphore,
     waiting: AtomicUsize,
-    wrong: Mutex<BTreeMap<(String, IpAddr), Wrong>>,
-    known: Known,
+    failures: Mutex<BTreeMap<(String, IpAddr), FailureCount>>,
+    cache: VerificationCache,
 }
 
 /// Earlier verification results, indexed by a keyed hash of the password and of the stored hash
 /// that it was verified against.
 #[derive(Debug)]
-struct Known {
+struct VerificationCache {
     /// The random key for the keyed hash. `None` if the OS provided no random bytes, which disables
     /// the cache.
     key: Option<[u8; blake3::KEY_LEN]>,
     /// Whether the password was correct, by fingerprint.
-    compared: Mutex<BTreeMap<[u8; blake3::OUT_LEN], bool>>,
+    results: Mutex<BTreeMap<[u8; blake3::OUT_LEN], bool>>,
 }
 
-impl Default for Known {
+impl Default for VerificationCache {
     fn default() -> Self {
         let mut key = [0; blake3::KEY_LEN];
-        let drawn = getrandom::fill(&mut key);
+        let filled = getrandom::fill(&mut key);
         Self {
-            key: drawn.is_ok().then_some(key),
-            compared: Mutex::default(),
+            key: filled.is_ok().then_some(key),
+            results: Mutex::default(),
         }
     }
 }
 
-impl Known {
+impl VerificationCache {
     /// Returns the cache key for verifying `password` against the stored `hash`, or `None` if the
     /// cache is disabled.
     ///
     /// Changing a user's password changes the stored hash, so cached results for the old password
     /// stop matching.
-    fn mark(&self, password: &str, hash: &str) -> Option<[u8; blake3::OUT_LEN]> {
+    fn fingerprint(&self, password: &str, hash: &str) -> Option<[u8; blake3::OUT_LEN]> {
         let mut hasher = blake3::Hasher::new_keyed(self.key.as_ref()?);
         hasher.update(&(hash.len() as u64).to_be_bytes());
         hasher.update(hash.as_bytes()).update(password.as_bytes());
         Some(*hasher.finalize().as_bytes())
     }
 
-    fn was_right(&self, mark: Option<[u8; blake3::OUT_LEN]>) -> Option<bool> {
-        let compared = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
-        compared.get(&mark?).copied()
+    fn lookup(&self, fingerprint: Option<[u8; blake3::OUT_LEN]>) -> Option<bool> {
+        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        results.get(&fingerprint?).copied()
     }
 
-    fn remember(&self, mark: Option<[u8; blake3::OUT_LEN]>, is_right: bool) {
-        let Some(mark) = mark else { return };
-        let mut compared = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
-        if compared.len() >= KNOWN_MAX {
-            compared.clear();
+    fn store(&self, fingerprint: Option<[u8; blake3::OUT_LEN]>, is_correct: bool) {
+        let Some(fingerprint) = fingerprint else {
+            return;
+        };
+        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        if results.len() >= CACHED_RESULTS_MAX {
+            results.clear();
         }
-        compared.insert(mark, is_right);
+        results.insert(fingerprint, is_correct);
     }
 }
 
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            hashing: Semaphore::new(AT_ONCE),
+            hashing: Semaphore::new(CONCURRENT_HASHES_MAX),
             waiting: AtomicUsize::new(0),
-            wrong: Mutex::default(),
-            known: Known::default(),
+            failures: Mutex::default(),
+            cache: VerificationCache::default(),
         }
     }
 }
 
 /// A guard that counts one queued or running hash computation until it is dropped.
-struct Waits<'a> {
-    all: &'a AtomicUsize,
-    before: usize,
+struct QueueSlot<'a> {
+    queue_len: &'a AtomicUsize,
+    position: usize,
 }
 
-impl<'a> Waits<'a> {
-    fn begin(all: &'a AtomicUsize) -> Self {
-        let before = all.fetch_add(1, Ordering::AcqRel);
-        Self { all, before }
+impl<'a> QueueSlot<'a> {
+    fn enter(queue_len: &'a AtomicUsize) -> Self {
+        let position = queue_len.fetch_add(1, Ordering::AcqRel);
+        Self {
+            queue_len,
+            position,
+        }
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for QueueSlot<'_> {
     fn drop(&mut self) {
-        self.all.fetch_sub(1, Ordering::AcqRel);
+        self.queue_len.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -147,7 +152,7 @@ fn argon2() -> Argon2<'static> {
     Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::DEFAULT)
 }
 
-fn hashed(password: &str) -> Option<String> {
+fn hash_with_salt(password: &str) -> Option<String> {
     let mut salt = [0; 16];
     getrandom::fill(&mut salt).ok()?;
     let salt = SaltString::encode_b64(&salt).ok()?;
@@ -155,17 +160,18 @@ fn hashed(password: &str) -> Option<String> {
     Some(hash.to_string())
 }
 
-fn is_right(password: &str, hash: &str) -> bool {
+fn matches_hash(password: &str, hash: &str) -> bool {
     let hash = PasswordHash::new(hash);
     hash.is_ok_and(|hash| argon2().verify_password(password.as_bytes(), &hash).is_ok())
 }
 
 /// The hash that a password is verified against if the user does not exist or has no password, so
 /// that the check takes the usual time.
-static NOBODY: LazyLock<String> = LazyLock::new(|| hashed("nobody").unwrap_or_default());
+static DUMMY_HASH: LazyLock<String> =
+    LazyLock::new(|| hash_with_salt("nobody").unwrap_or_default());
 
-fn delay(wrong: u32) -> Duration {
-    let doubled = DELAY_FIRST.saturating_mul(1_u32 << wrong.saturating_sub(1).min(10));
+fn failure_delay(failures: u32) -> Duration {
+    let doubled = DELAY_FIRST.saturating_mul(1_u32 << failures.saturating_sub(1).min(10));
     doubled.min(DELAY_MAX)
 }
 
@@ -174,7 +180,7 @@ impl Passwords {
     /// create.
     ///
     /// A hash with higher memory or time parameters would impose that cost on every login.
-    pub(crate) fn is_hash(text: &str) -> bool {
+    pub(crate) fn is_acceptable_hash(text: &str) -> bool {
         let hash = PasswordHash::new(text).ok();
         let hash = hash.filter(|hash| hash.algorithm == Algorithm::Argon2id.ident());
         let params = hash.filter(|hash| hash.hash.is_some());
@@ -187,19 +193,19 @@ impl Passwords {
     }
 
     /// Hashes a new password with a random salt.
-    pub(crate) async fn hash(&self, password: String) -> Result<String, Failure> {
+    pub(crate) async fn hash(&self, password: String) -> Result<String, ApiError> {
         if password.len() > PASSWORD_BYTES_MAX {
             let found = password.len();
             let reason = "INVALID_ARGUMENT";
-            return Err(Failure::too_large(
+            return Err(ApiError::too_large(
                 reason,
                 "password",
                 found,
                 PASSWORD_BYTES_MAX,
             ));
         }
-        let hash = self.apart(move || hashed(&password)).await?;
-        hash.ok_or_else(Failure::unexpected_answer)
+        let hash = self.run_blocking(move || hash_with_salt(&password)).await?;
+        hash.ok_or_else(ApiError::unexpected_response)
     }
 
     /// Verifies the password of the user `name` against the stored `hash`, and delays the response
@@ -207,76 +213,75 @@ impl Passwords {
     ///
     /// Verification continues if the caller is cancelled. Otherwise a client could avoid the delay
     /// by disconnecting.
-    pub(super) async fn check(
+    pub(super) async fn verify(
         self: &Arc<Self>,
         name: String,
         from: IpAddr,
         password: String,
         hash: Option<String>,
-    ) -> Result<(), Failure> {
-        let mark = hash
+    ) -> Result<(), ApiError> {
+        let fingerprint = hash
             .as_ref()
-            .and_then(|hash| self.known.mark(&password, hash));
-        match self.known.was_right(mark) {
+            .and_then(|hash| self.cache.fingerprint(&password, hash));
+        match self.cache.lookup(fingerprint) {
             Some(true) => return Ok(()),
             Some(false) => {
                 // Sleep without taking the lock, so that a program with an outdated password does
                 // not delay other clients with the same user name and address.
-                tokio::time::sleep(DELAY_KNOWN).await;
-                return Err(Failure::login_failed());
+                tokio::time::sleep(DELAY_CACHED).await;
+                return Err(ApiError::login_failed());
             }
             None => {}
         }
-        let own = Arc::clone(self);
-        let checked = tokio::spawn(async move {
-            let wrong = own.wrong_of(name, from);
-            let turn = tokio::time::timeout(TURN_MAX, wrong.lock()).await;
-            let mut wrong = turn.map_err(|_elapsed| Failure::too_many_logins())?;
+        let this = Arc::clone(self);
+        let task = tokio::spawn(async move {
+            let failures = this.failure_count(name, from);
+            let locked = tokio::time::timeout(LOCK_WAIT_MAX, failures.lock()).await;
+            let mut failures = locked.map_err(|_elapsed| ApiError::too_many_logins())?;
             // If many connections log in concurrently, the first one verifies the password and the
             // others use its result.
-            if own.known.was_right(mark) == Some(true) {
+            if this.cache.lookup(fingerprint) == Some(true) {
                 return Ok(());
             }
-            let right = own.apart(move || {
-                let is_known = hash.is_some();
-                is_right(&password, hash.as_ref().unwrap_or(&NOBODY)) && is_known
+            let verification = this.run_blocking(move || {
+                let has_password = hash.is_some();
+                matches_hash(&password, hash.as_ref().unwrap_or(&DUMMY_HASH)) && has_password
             });
-            let is_right = right.await?;
-            own.known.remember(mark, is_right);
-            if is_right {
-                *wrong = 0;
+            let is_correct = verification.await?;
+            this.cache.store(fingerprint, is_correct);
+            if is_correct {
+                *failures = 0;
                 return Ok(());
             }
-            *wrong = wrong.saturating_add(1);
-            tokio::time::sleep(delay(*wrong)).await;
-            Err(Failure::login_failed())
+            *failures = failures.saturating_add(1);
+            tokio::time::sleep(failure_delay(*failures)).await;
+            Err(ApiError::login_failed())
         });
-        checked
-            .await
-            .unwrap_or_else(|_ended| Err(Failure::draining()))
+        task.await
+            .unwrap_or_else(|_join_error| Err(ApiError::draining()))
     }
 
     /// Runs CPU-intensive `work` on a blocking thread, so that it delays no other task. Fails if
     /// too much work is already queued.
-    async fn apart<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        let waits = Waits::begin(&self.waiting);
-        if waits.before >= WAITING_MAX {
-            return Err(Failure::too_many_logins());
+    ) -> Result<T, ApiError> {
+        let slot = QueueSlot::enter(&self.waiting);
+        if slot.position >= WAITING_MAX {
+            return Err(ApiError::too_many_logins());
         }
         let _permit = self.hashing.acquire().await;
-        let done = tokio::task::spawn_blocking(work).await;
-        done.map_err(|_ended| Failure::draining())
+        let joined = tokio::task::spawn_blocking(work).await;
+        joined.map_err(|_join_error| ApiError::draining())
     }
 
-    fn wrong_of(&self, name: String, from: IpAddr) -> Wrong {
-        let mut all = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= REMEMBERED_MAX {
-            all.retain(|_, wrong| Arc::strong_count(wrong) > 1);
+    fn failure_count(&self, name: String, from: IpAddr) -> FailureCount {
+        let mut counts = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if counts.len() >= FAILURE_COUNTS_MAX {
+            counts.retain(|_, failures| Arc::strong_count(failures) > 1);
         }
-        Arc::clone(all.entry((name, from)).or_default())
+        Arc::clone(counts.entry((name, from)).or_default())
     }
 }
 
@@ -286,60 +291,60 @@ mod tests {
 
     use super::*;
 
-    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-    async fn try_one(passwords: &Arc<Passwords>, password: &str, hash: Option<&String>) -> bool {
+    async fn try_login(passwords: &Arc<Passwords>, password: &str, hash: Option<&String>) -> bool {
         let hash = hash.cloned();
-        let tried = passwords
-            .check("alice".to_owned(), HERE, password.to_owned(), hash)
+        let result = passwords
+            .verify("alice".to_owned(), LOCAL_IP, password.to_owned(), hash)
             .await;
-        if let Err(failure) = &tried {
-            assert_eq!(failure.reason(), "LOGIN_FAILED");
+        if let Err(error) = &result {
+            assert_eq!(error.reason(), "LOGIN_FAILED");
         }
-        tried.is_ok()
+        result.is_ok()
     }
 
     #[tokio::test]
-    async fn the_right_password_is_taken_after_wrong_ones() {
+    async fn correct_password_is_accepted_after_a_wrong_one() {
         let passwords = Arc::<Passwords>::default();
         let hash = passwords.hash("secret".to_owned()).await.unwrap();
-        assert!(!hash.contains("secret") && Passwords::is_hash(&hash));
-        assert!(!try_one(&passwords, "wrong", Some(&hash)).await);
-        assert!(try_one(&passwords, "secret", Some(&hash)).await);
+        assert!(!hash.contains("secret") && Passwords::is_acceptable_hash(&hash));
+        assert!(!try_login(&passwords, "wrong", Some(&hash)).await);
+        assert!(try_login(&passwords, "secret", Some(&hash)).await);
     }
 
     #[tokio::test]
-    async fn a_name_without_a_password_is_refused_as_with_a_wrong_one() {
+    async fn user_without_a_password_gets_the_wrong_password_error() {
         let passwords = Arc::<Passwords>::default();
-        assert!(!try_one(&passwords, "nobody", None).await);
-        assert!(!try_one(&passwords, "", None).await);
+        assert!(!try_login(&passwords, "nobody", None).await);
+        assert!(!try_login(&passwords, "", None).await);
     }
 
     #[tokio::test]
-    async fn a_password_that_was_right_is_known_again_until_it_changes() {
+    async fn correct_password_is_cached_until_it_changes() {
         let passwords = Arc::<Passwords>::default();
         let [old, new] = ["old", "new"].map(str::to_owned);
         let old_hash = passwords.hash(old).await.unwrap();
         let new_hash = passwords.hash(new).await.unwrap();
-        assert!(try_one(&passwords, "old", Some(&old_hash)).await);
+        assert!(try_login(&passwords, "old", Some(&old_hash)).await);
         // Fill the queue, so that the login can succeed only if it needs no hashing.
         passwords.waiting.store(WAITING_MAX, Ordering::Release);
-        assert!(try_one(&passwords, "old", Some(&old_hash)).await);
+        assert!(try_login(&passwords, "old", Some(&old_hash)).await);
         passwords.waiting.store(0, Ordering::Release);
-        assert!(!try_one(&passwords, "old", Some(&new_hash)).await);
+        assert!(!try_login(&passwords, "old", Some(&new_hash)).await);
     }
 
     #[test]
-    fn each_wrong_password_delays_longer_up_to_a_bound() {
-        assert_eq!(delay(1), DELAY_FIRST);
-        assert_eq!(delay(3), DELAY_FIRST * 4);
-        assert_eq!(delay(u32::MAX), DELAY_MAX);
+    fn delay_doubles_with_each_wrong_password_up_to_the_maximum() {
+        assert_eq!(failure_delay(1), DELAY_FIRST);
+        assert_eq!(failure_delay(3), DELAY_FIRST * 4);
+        assert_eq!(failure_delay(u32::MAX), DELAY_MAX);
     }
 
     #[tokio::test]
-    async fn a_password_past_the_limit_is_refused_unhashed() {
+    async fn oversized_password_is_rejected_without_hashing() {
         let long = "x".repeat(PASSWORD_BYTES_MAX + 1);
-        let refused = Passwords::default().hash(long).await.unwrap_err();
-        assert_eq!(refused.reason(), "INVALID_ARGUMENT");
+        let error = Passwords::default().hash(long).await.unwrap_err();
+        assert_eq!(error.reason(), "INVALID_ARGUMENT");
     }
 }

@@ -8,29 +8,29 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
-use meridian_core::catalog::users::{On, Right, Users, built_in};
+use meridian_core::catalog::users::{GrantScope, Permission, Users, built_in_grants};
 use meridian_core::catalog::{Catalog, Keyspace};
 
 use super::denials::Denials;
-use crate::convert::Failure;
+use crate::convert::ApiError;
 
 /// Proof that the caller has the permissions that a request needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Verdict(());
+pub(crate) struct Authorized(());
 
-impl Verdict {
+impl Authorized {
     /// Authorizes a request that the node makes on its own behalf: measurements, health checks, and
     /// cleanup of work that it started.
-    pub(crate) const fn of_node() -> Self {
+    pub(crate) const fn internal() -> Self {
         Self(())
     }
 }
 
 /// The resource that a request accesses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum What<'a> {
+pub(crate) enum Resource<'a> {
     /// The entire cluster.
-    Everything,
+    Cluster,
     /// An entire keyspace.
     Keyspace(&'a Keyspace),
     /// A single key, or the name of a lease.
@@ -38,102 +38,102 @@ pub(crate) enum What<'a> {
     /// A key range, given by its inclusive start and its optional exclusive end.
     Range(&'a Keyspace, (&'a [u8], Option<&'a [u8]>)),
     /// At least some keys of a keyspace. The keys that are then read must be authorized separately.
-    Part(&'a Keyspace),
+    AnyKey(&'a Keyspace),
 }
 
-impl What<'_> {
+impl Resource<'_> {
     const fn keyspace(&self) -> Option<&Keyspace> {
         match self {
-            Self::Everything => None,
+            Self::Cluster => None,
             Self::Keyspace(keyspace)
             | Self::Key(keyspace, _)
             | Self::Range(keyspace, _)
-            | Self::Part(keyspace) => Some(keyspace),
+            | Self::AnyKey(keyspace) => Some(keyspace),
         }
     }
 
-    fn is_on(&self, on: &On) -> bool {
-        let own = self.keyspace().map(|keyspace| keyspace.lineage);
-        match (on, self) {
-            (On::Everything, _) => true,
-            (On::Keyspace(lineage), _) => own == Some(*lineage),
-            (On::Prefix(lineage, _), _) if own != Some(*lineage) => false,
-            (On::Prefix(_, prefix), Self::Key(_, key)) => key.starts_with(prefix),
-            (On::Prefix(_, prefix), Self::Range(_, (from, to))) => {
+    fn is_covered_by(&self, scope: &GrantScope) -> bool {
+        let own_lineage = self.keyspace().map(|keyspace| keyspace.lineage);
+        match (scope, self) {
+            (GrantScope::Everything, _) => true,
+            (GrantScope::Keyspace(lineage), _) => own_lineage == Some(*lineage),
+            (GrantScope::Prefix(lineage, _), _) if own_lineage != Some(*lineage) => false,
+            (GrantScope::Prefix(_, prefix), Self::Key(_, key)) => key.starts_with(prefix),
+            (GrantScope::Prefix(_, prefix), Self::Range(_, (from, to))) => {
                 // If the prefix consists only of 0xff bytes, every later key has the prefix too.
                 let is_last = prefix.iter().all(|byte| *byte == u8::MAX);
-                let ends = meridian_storage::prefix_end(prefix);
-                let within = is_last || to.is_some_and(|to| to <= &ends[..]);
+                let prefix_end = meridian_storage::prefix_end(prefix);
+                let within = is_last || to.is_some_and(|to| to <= &prefix_end[..]);
                 from.starts_with(prefix) && within
             }
-            (On::Prefix(..), Self::Part(_)) => true,
-            (On::Prefix(..), Self::Everything | Self::Keyspace(_)) => false,
+            (GrantScope::Prefix(..), Self::AnyKey(_)) => true,
+            (GrantScope::Prefix(..), Self::Cluster | Self::Keyspace(_)) => false,
         }
     }
 }
 
 /// A set of permissions on one scope, with the role that grants them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct RolePermissions {
     /// The name of the role. Empty if the permissions come from the certificate, or if
     /// authentication is not required.
     pub(crate) role: String,
-    pub(crate) on: On,
-    pub(crate) rights: BTreeSet<Right>,
+    pub(crate) scope: GrantScope,
+    pub(crate) permissions: BTreeSet<Permission>,
 }
 
 /// All permissions of one caller.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rights {
+pub(crate) struct Permissions {
     /// The caller's description in error messages and in the audit log.
-    pub(super) who: String,
-    pub(super) held: Vec<Held>,
+    pub(super) caller: String,
+    pub(super) grants: Vec<RolePermissions>,
     /// The caller's roles, including those that grant nothing.
     pub(super) roles: BTreeSet<String>,
     /// The reason why all access is denied, if the cause is not a missing role.
-    pub(super) refusal: Option<String>,
+    pub(super) denial_reason: Option<String>,
     /// Whether the permissions come from the certificate alone. If so, `rpc_policy` checks the
     /// certificate's role instead of grants.
-    pub(crate) by_certificate: bool,
+    pub(crate) from_certificate: bool,
     pub(super) denials: Option<Arc<Denials>>,
 }
 
-impl Rights {
+impl Permissions {
     /// Returns an empty set of permissions, for code that only builds responses.
-    pub(crate) fn nothing() -> &'static Self {
-        static NOTHING: LazyLock<Rights> = LazyLock::new(Rights::default);
-        &NOTHING
+    pub(crate) fn none() -> &'static Self {
+        static NONE: LazyLock<Permissions> = LazyLock::new(Permissions::default);
+        &NONE
     }
 
     /// Returns full permissions, for data that the node maintains on behalf of its clients, and for
     /// tests of code that runs after authorization.
     pub(crate) fn all() -> &'static Self {
-        static ALL: LazyLock<Rights> = LazyLock::new(|| Rights {
-            held: vec![Held::on_everything(Right::ALL)],
-            ..Rights::default()
+        static ALL: LazyLock<Permissions> = LazyLock::new(|| Permissions {
+            grants: vec![RolePermissions::cluster_wide(Permission::ALL)],
+            ..Permissions::default()
         });
         &ALL
     }
 
     /// Collects the permissions that `roles` grant.
-    pub(super) fn of_roles(
-        who: String,
+    pub(super) fn from_roles(
+        caller: String,
         roles: &BTreeSet<String>,
         users: &Users,
         denials: &Arc<Denials>,
     ) -> Self {
-        let of_role = |role: &String| {
+        let role_grants = |role: &String| {
             let grants = users.grants_of(role).unwrap_or_default().into_iter();
             let role = role.clone();
-            grants.map(move |(on, rights)| Held {
+            grants.map(move |(scope, permissions)| RolePermissions {
                 role: role.clone(),
-                on,
-                rights,
+                scope,
+                permissions,
             })
         };
         Self {
-            who,
-            held: roles.iter().flat_map(of_role).collect(),
+            caller,
+            grants: roles.iter().flat_map(role_grants).collect(),
             roles: roles.clone(),
             denials: Some(Arc::clone(denials)),
             ..Self::default()
@@ -141,29 +141,35 @@ impl Rights {
     }
 
     /// Returns whether all access is denied because the caller's identity is not accepted.
-    pub(crate) const fn is_refused(&self) -> bool {
-        self.refusal.is_some()
+    pub(crate) const fn is_denied(&self) -> bool {
+        self.denial_reason.is_some()
     }
 
     /// Returns the first grant that gives `permission` on `resource`, if there is one.
-    pub(crate) fn by(&self, right: Right, what: What<'_>) -> Option<&Held> {
-        let mut held = self.held.iter();
-        held.find(|held| held.rights.contains(&right) && what.is_on(&held.on))
+    pub(crate) fn find_grant(
+        &self,
+        permission: Permission,
+        resource: Resource<'_>,
+    ) -> Option<&RolePermissions> {
+        let mut grant = self.grants.iter();
+        grant.find(|grant| {
+            grant.permissions.contains(&permission) && resource.is_covered_by(&grant.scope)
+        })
     }
 
     /// Returns all of the caller's grants.
-    pub(crate) fn held(&self) -> &[Held] {
-        &self.held
+    pub(crate) fn grants(&self) -> &[RolePermissions] {
+        &self.grants
     }
 
     /// Returns the reason why all access is denied, if the cause is not a missing role.
-    pub(crate) fn refusal(&self) -> Option<&str> {
-        self.refusal.as_deref()
+    pub(crate) fn denial_reason(&self) -> Option<&str> {
+        self.denial_reason.as_deref()
     }
 
     /// Returns these permissions without the logging and counting of denials, for dry-run checks
     /// that reject no real request.
-    pub(crate) fn without_note(self) -> Self {
+    pub(crate) fn without_audit(self) -> Self {
         Self {
             denials: None,
             ..self
@@ -171,157 +177,177 @@ impl Rights {
     }
 
     /// Checks that the caller has at least one permission.
-    pub(crate) fn any(&self) -> Result<(), Failure> {
-        if !self.held.is_empty() {
+    pub(crate) fn require_any(&self) -> Result<(), ApiError> {
+        if !self.grants.is_empty() {
             return Ok(());
         }
-        let why = self.refusal.clone().unwrap_or_else(|| {
-            let (who, name) = (&self.who, self.name());
+        let message = self.denial_reason.clone().unwrap_or_else(|| {
+            let (caller, name) = (&self.caller, self.caller_name());
             if self.roles.is_empty() {
                 return format!(
-                    "{who} has no role; to assign one: kv user roles {name} --add ROLE"
+                    "{caller} has no role; to assign one: kv user roles {name} --add ROLE"
                 );
             }
             let roles = self.roles.iter().map(String::as_str);
-            let (roles, role) = (roles.collect::<Vec<_>>().join(", "), self.own_role());
+            let (roles, role) = (roles.collect::<Vec<_>>().join(", "), self.suggested_role());
             format!(
-                "the roles of {who} ({roles}) have no permissions; to grant one: kv role grant {role} PERMISSION -k KEYSPACE"
+                "the roles of {caller} ({roles}) have no permissions; to grant one: kv role grant {role} PERMISSION -k KEYSPACE"
             )
         });
-        Err(self.denied(None, None, why))
+        Err(self.deny(None, None, message))
     }
 
     /// Checks that the caller has `permission` on `resource`. A denial is recorded, and its message
     /// explains how to grant the permission.
-    pub(crate) fn judge(&self, right: Right, what: What<'_>) -> Result<Verdict, Failure> {
-        if self.by(right, what).is_some() {
-            return Ok(Verdict(()));
+    pub(crate) fn authorize(
+        &self,
+        permission: Permission,
+        resource: Resource<'_>,
+    ) -> Result<Authorized, ApiError> {
+        if self.find_grant(permission, resource).is_some() {
+            return Ok(Authorized(()));
         }
-        if self.refusal.is_some() || self.roles.is_empty() {
-            self.any()?;
+        if self.denial_reason.is_some() || self.roles.is_empty() {
+            self.require_any()?;
         }
-        let keyspace = what.keyspace();
-        let on = keyspace.map_or_else(
+        let keyspace = resource.keyspace();
+        let scope_flag = keyspace.map_or_else(
             || "--all".to_owned(),
             |keyspace| format!("-k {}", keyspace.name),
         );
-        let (who, denied, role) = (&self.who, said(right, what), self.own_role());
-        let mut why =
-            format!("{who} may not {denied}; to allow it: kv role grant {role} {right} {on}");
-        let parts = self.prefixes(right, what);
-        if !parts.is_empty() {
-            why = format!(
-                "{why}. Access is currently limited to these key prefixes: --prefix {}",
-                parts.join(", --prefix ")
+        let (caller, access, role) = (
+            &self.caller,
+            describe_access(permission, resource),
+            self.suggested_role(),
+        );
+        let mut message = format!(
+            "{caller} may not {access}; to allow it: kv role grant {role} {permission} {scope_flag}"
+        );
+        let prefixes = self.allowed_prefixes(permission, resource);
+        if !prefixes.is_empty() {
+            message = format!(
+                "{message}. Access is currently limited to these key prefixes: --prefix {}",
+                prefixes.join(", --prefix ")
             );
         }
-        Err(self.denied(Some(right), keyspace, why))
+        Err(self.deny(Some(permission), keyspace, message))
     }
 
     /// Returns whether the caller may administer the entire cluster, including its users and roles.
-    pub(crate) fn may_change_all(&self) -> bool {
-        self.by(Right::Admin, What::Everything).is_some()
+    pub(crate) fn is_cluster_admin(&self) -> bool {
+        self.find_grant(Permission::Admin, Resource::Cluster)
+            .is_some()
     }
 
     /// Checks every pair of permission and resource that one request needs.
-    pub(crate) fn judge_all<'a>(
+    pub(crate) fn authorize_all<'a>(
         &self,
-        parts: impl IntoIterator<Item = (Right, What<'a>)>,
-    ) -> Result<Verdict, Failure> {
-        for (right, what) in parts {
-            self.judge(right, what)?;
+        accesses: impl IntoIterator<Item = (Permission, Resource<'a>)>,
+    ) -> Result<Authorized, ApiError> {
+        for (permission, resource) in accesses {
+            self.authorize(permission, resource)?;
         }
-        Ok(Verdict(()))
+        Ok(Authorized(()))
     }
 
     /// Checks a permission on the keyspace `name`, or on the entire cluster if `name` is empty.
     ///
     /// A cluster-wide grant is sufficient even if the keyspace is not in `catalog`, because this
     /// node may not have learned of a newly created keyspace yet.
-    pub(crate) fn judge_named(
+    pub(crate) fn authorize_keyspace(
         &self,
         catalog: &Catalog,
-        right: Right,
+        permission: Permission,
         name: &str,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<Authorized, ApiError> {
         if name.is_empty() {
-            return self.judge(right, What::Everything);
+            return self.authorize(permission, Resource::Cluster);
         }
         match catalog.keyspace_named(name) {
-            Some(keyspace) => self.judge(right, What::Keyspace(keyspace)),
-            None if self.by(right, What::Everything).is_some() => Ok(Verdict(())),
-            None => Err(Failure::keyspace_not_found(name)),
+            Some(keyspace) => self.authorize(permission, Resource::Keyspace(keyspace)),
+            None if self.find_grant(permission, Resource::Cluster).is_some() => Ok(Authorized(())),
+            None => Err(ApiError::keyspace_not_found(name)),
         }
     }
 
     /// Returns the key prefixes in the keyspace of `resource` on which the caller has `permission`,
     /// quoted for an error message.
-    fn prefixes(&self, right: Right, what: What<'_>) -> Vec<String> {
-        let lineage = what.keyspace().map(|keyspace| keyspace.lineage);
-        let held = self.held.iter();
-        let held = held.filter(|held| held.rights.contains(&right) && held.on.lineage() == lineage);
-        let parts = held.filter_map(|held| match &held.on {
-            On::Prefix(_, prefix) => Some(format!("\"{}\"", prefix.escape_ascii())),
-            On::Everything | On::Keyspace(_) => None,
+    fn allowed_prefixes(&self, permission: Permission, resource: Resource<'_>) -> Vec<String> {
+        let lineage = resource.keyspace().map(|keyspace| keyspace.lineage);
+        let grant = self.grants.iter();
+        let grant = grant.filter(|grant| {
+            grant.permissions.contains(&permission) && grant.scope.lineage() == lineage
         });
-        parts.collect()
+        let quoted = grant.filter_map(|grant| match &grant.scope {
+            GrantScope::Prefix(_, prefix) => Some(format!("\"{}\"", prefix.escape_ascii())),
+            GrantScope::Everything | GrantScope::Keyspace(_) => None,
+        });
+        quoted.collect()
     }
 
-    fn denied(&self, right: Option<Right>, keyspace: Option<&Keyspace>, why: String) -> Failure {
+    fn deny(
+        &self,
+        permission: Option<Permission>,
+        keyspace: Option<&Keyspace>,
+        message: String,
+    ) -> ApiError {
         let keyspace = keyspace.map_or("", |keyspace| &keyspace.name);
-        let right = right.map_or("", Right::word);
+        let permission = permission.map_or("", Permission::name);
         if let Some(denials) = &self.denials {
-            denials.note(&self.who, right, keyspace);
+            denials.record_denial(&self.caller, permission, keyspace);
         }
-        let failure = Failure::permission_denied(why);
-        let named = [("right", right), ("keyspace", keyspace)];
-        let named = named.into_iter().filter(|(_, value)| !value.is_empty());
-        named.fold(failure, |failure, (name, value)| failure.with(name, value))
+        let error = ApiError::permission_denied(message);
+        let metadata = [("right", permission), ("keyspace", keyspace)];
+        let metadata = metadata.into_iter().filter(|(_, value)| !value.is_empty());
+        metadata.fold(error, |error, (name, value)| error.with(name, value))
     }
 
     /// Returns the role to name in a suggested `kv role grant` command. This is the caller's custom
     /// role if there is exactly one, and a placeholder otherwise. Built-in roles cannot be changed.
-    fn own_role(&self) -> &str {
-        let mut own = self.roles.iter().filter(|role| built_in(role).is_none());
-        match (own.next(), own.next()) {
+    fn suggested_role(&self) -> &str {
+        let mut custom = self
+            .roles
+            .iter()
+            .filter(|role| built_in_grants(role).is_none());
+        match (custom.next(), custom.next()) {
             (Some(role), None) => role,
             (Some(_), Some(_)) | (None, _) => "ROLE",
         }
     }
 
     /// Returns the caller's name without the kind of identity, such as `user`, that precedes it.
-    fn name(&self) -> &str {
-        self.who.rsplit(' ').next().unwrap_or_default()
+    fn caller_name(&self) -> &str {
+        self.caller.rsplit(' ').next().unwrap_or_default()
     }
 }
 
-impl Held {
-    pub(super) fn on_everything(rights: impl IntoIterator<Item = Right>) -> Self {
+impl RolePermissions {
+    pub(super) fn cluster_wide(permissions: impl IntoIterator<Item = Permission>) -> Self {
         Self {
             role: String::new(),
-            on: On::Everything,
-            rights: rights.into_iter().collect(),
+            scope: GrantScope::Everything,
+            permissions: permissions.into_iter().collect(),
         }
     }
 }
 
 /// Describes a denied access for an error message. Keys are omitted, because they may be secret and
 /// messages may be stored.
-fn said(right: Right, what: What<'_>) -> String {
-    let verb = match right {
-        Right::Read => "read",
-        Right::Write => "write",
-        Right::Admin => "administer",
-        Right::Metrics => "read the metrics of",
+fn describe_access(permission: Permission, resource: Resource<'_>) -> String {
+    let verb = match permission {
+        Permission::Read => "read",
+        Permission::Write => "write",
+        Permission::Admin => "administer",
+        Permission::Metrics => "read the metrics of",
     };
-    let what = match what {
-        What::Everything => "the whole cluster".to_owned(),
-        What::Keyspace(keyspace) => format!("all of keyspace {}", keyspace.name),
-        What::Key(keyspace, _) => format!("this key in keyspace {}", keyspace.name),
-        What::Range(keyspace, _) => format!("this entire range in keyspace {}", keyspace.name),
-        What::Part(keyspace) => format!("any key in keyspace {}", keyspace.name),
+    let resource = match resource {
+        Resource::Cluster => "the whole cluster".to_owned(),
+        Resource::Keyspace(keyspace) => format!("all of keyspace {}", keyspace.name),
+        Resource::Key(keyspace, _) => format!("this key in keyspace {}", keyspace.name),
+        Resource::Range(keyspace, _) => format!("this entire range in keyspace {}", keyspace.name),
+        Resource::AnyKey(keyspace) => format!("any key in keyspace {}", keyspace.name),
     };
-    format!("{verb} {what}")
+    format!("{verb} {resource}")
 }
 
 #[cfg(test)]
@@ -337,88 +363,113 @@ mod tests {
         Keyspace::new(KeyspaceId(id), name, 1, Policy::default())
     }
 
-    fn holding(on: On, rights: &[Right]) -> Rights {
-        Rights {
-            who: "alice".to_owned(),
-            held: vec![Held {
+    fn with_grant(scope: GrantScope, permissions: &[Permission]) -> Permissions {
+        Permissions {
+            caller: "alice".to_owned(),
+            grants: vec![RolePermissions {
                 role: "shop".to_owned(),
-                on,
-                rights: rights.iter().copied().collect(),
+                scope,
+                permissions: permissions.iter().copied().collect(),
             }],
-            ..Rights::default()
+            ..Permissions::default()
         }
     }
 
-    fn message(rights: &Rights, right: Right, what: What<'_>) -> String {
-        let failure = rights.judge(right, what).unwrap_err();
-        assert_eq!(failure.reason(), "PERMISSION_DENIED");
-        failure.to_status().message().to_owned()
+    fn denial_message(
+        permissions: &Permissions,
+        permission: Permission,
+        resource: Resource<'_>,
+    ) -> String {
+        let error = permissions.authorize(permission, resource).unwrap_err();
+        assert_eq!(error.reason(), "PERMISSION_DENIED");
+        error.to_status().message().to_owned()
     }
 
     #[test]
-    fn a_range_is_allowed_as_a_whole_or_refused_with_what_is_allowed() {
+    fn range_beyond_the_granted_prefix_is_denied_and_the_error_lists_the_prefix() {
         let orders = keyspace(2, "orders");
-        let rights = holding(On::Prefix(ORDERS, "eu/".into()), &[Right::Read]);
+        let permissions = with_grant(
+            GrantScope::Prefix(ORDERS, "eu/".into()),
+            &[Permission::Read],
+        );
         let range = |from: &'static str, to: Option<&'static str>| {
-            What::Range(&orders, (from.as_bytes(), to.map(str::as_bytes)))
+            Resource::Range(&orders, (from.as_bytes(), to.map(str::as_bytes)))
         };
         for within in [range("eu/", Some("eu0")), range("eu/a", Some("eu/b"))] {
-            assert!(rights.judge(Right::Read, within).is_ok(), "{within:?}");
+            assert!(
+                permissions.authorize(Permission::Read, within).is_ok(),
+                "{within:?}"
+            );
         }
         let beyond = [
             range("", None),
             range("eu/", None),
             range("eu/", Some("eu1")),
             range("eu", Some("eu0")),
-            What::Keyspace(&orders),
-            What::Everything,
+            Resource::Keyspace(&orders),
+            Resource::Cluster,
         ];
-        for what in beyond {
-            assert!(rights.judge(Right::Read, what).is_err(), "{what:?}");
+        for resource in beyond {
+            assert!(
+                permissions.authorize(Permission::Read, resource).is_err(),
+                "{resource:?}"
+            );
         }
-        let told = message(&rights, Right::Read, range("", None));
-        assert!(told.contains("kv role grant ROLE read -k orders"), "{told}");
-        assert!(told.ends_with("--prefix \"eu/\""), "{told}");
+        let text = denial_message(&permissions, Permission::Read, range("", None));
+        assert!(text.contains("kv role grant ROLE read -k orders"), "{text}");
+        assert!(text.ends_with("--prefix \"eu/\""), "{text}");
     }
 
     #[test]
-    fn a_grant_is_on_its_own_keyspace_and_right() {
+    fn grant_covers_only_its_own_keyspace_and_permission() {
         let (orders, other) = (keyspace(2, "orders"), keyspace(3, "other"));
-        let rights = holding(On::Keyspace(ORDERS), &[Right::Read]);
-        assert!(rights.judge(Right::Read, What::Key(&orders, b"k")).is_ok());
-        for (right, keyspace) in [(Right::Write, &orders), (Right::Read, &other)] {
-            let told = message(&rights, right, What::Key(keyspace, b"secret"));
-            assert!(!told.contains("secret"), "{told}");
+        let permissions = with_grant(GrantScope::Keyspace(ORDERS), &[Permission::Read]);
+        assert!(
+            permissions
+                .authorize(Permission::Read, Resource::Key(&orders, b"k"))
+                .is_ok()
+        );
+        for (permission, keyspace) in [(Permission::Write, &orders), (Permission::Read, &other)] {
+            let text = denial_message(&permissions, permission, Resource::Key(keyspace, b"secret"));
+            assert!(!text.contains("secret"), "{text}");
         }
         // A keyspace that was recreated under the same name is not covered by the grant.
-        let again = keyspace(4, "orders");
-        assert!(rights.judge(Right::Read, What::Key(&again, b"k")).is_err());
+        let recreated = keyspace(4, "orders");
+        assert!(
+            permissions
+                .authorize(Permission::Read, Resource::Key(&recreated, b"k"))
+                .is_err()
+        );
     }
 
     #[test]
-    fn who_has_a_role_without_the_grant_is_told_which_one_lacks_it() {
+    fn denial_names_the_role_that_is_missing_the_grant() {
         let orders = keyspace(2, "orders");
-        let app = |roles: &[&str]| Rights {
-            who: "user app".to_owned(),
+        let app = |roles: &[&str]| Permissions {
+            caller: "user app".to_owned(),
             roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-            ..Rights::default()
+            ..Permissions::default()
         };
-        let told = message(&app(&["shop"]), Right::Read, What::Keyspace(&orders));
-        assert!(told.contains("kv role grant shop read -k orders"), "{told}");
-        let told = message(&app(&["shop", "till"]), Right::Read, What::Everything);
-        assert!(told.contains("kv role grant ROLE read --all"), "{told}");
-        let told = app(&["shop"]).any().unwrap_err();
-        let told = told.to_status().message().to_owned();
-        assert!(told.contains("(shop) have no permissions"), "{told}");
+        let text = denial_message(
+            &app(&["shop"]),
+            Permission::Read,
+            Resource::Keyspace(&orders),
+        );
+        assert!(text.contains("kv role grant shop read -k orders"), "{text}");
+        let text = denial_message(&app(&["shop", "till"]), Permission::Read, Resource::Cluster);
+        assert!(text.contains("kv role grant ROLE read --all"), "{text}");
+        let text = app(&["shop"]).require_any().unwrap_err();
+        let text = text.to_status().message().to_owned();
+        assert!(text.contains("(shop) have no permissions"), "{text}");
     }
 
     #[test]
-    fn who_has_no_role_is_told_so() {
-        let rights = Rights {
-            who: "user alice".to_owned(),
-            ..Rights::default()
+    fn denial_for_a_user_without_roles_explains_how_to_add_one() {
+        let permissions = Permissions {
+            caller: "user alice".to_owned(),
+            ..Permissions::default()
         };
-        let told = message(&rights, Right::Read, What::Everything);
-        assert!(told.contains("kv user roles alice --add ROLE"), "{told}");
+        let text = denial_message(&permissions, Permission::Read, Resource::Cluster);
+        assert!(text.contains("kv user roles alice --add ROLE"), "{text}");
     }
 }

@@ -3,7 +3,7 @@
 //! A caller whose name is not a registered user is authorized by the role in its certificate. A
 //! registered user is authorized by the grants of its roles.
 
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
@@ -12,10 +12,10 @@ use meridian_proto::kv::v1::readers_server::SERVICE_NAME as READERS;
 use meridian_proto::peer::v1::peer_server::SERVICE_NAME as PEER;
 use meridian_tls::Role;
 
-use super::Bearer;
+use super::Principal;
 use super::caller::Caller;
-use super::rights::What;
-use crate::convert::Failure;
+use super::rights::Resource;
+use crate::convert::ApiError;
 
 const HEALTH: &str = "grpc.health.v1.Health";
 
@@ -23,7 +23,7 @@ const REFLECTION: &str = "grpc.reflection.";
 
 /// The `admin.v1` methods that every client needs, to get the location and status of nodes and
 /// keyspaces.
-const FOR_USERS: [&str; 5] = [
+const CLIENT_METHODS: [&str; 5] = [
     "Topology",
     "Status",
     "KeyspaceShow",
@@ -33,7 +33,7 @@ const FOR_USERS: [&str; 5] = [
 
 /// The `admin.v1` methods that operate on one keyspace. The permission on that keyspace is checked
 /// when the message is decoded.
-const OF_KEYSPACES: [&str; 10] = [
+const KEYSPACE_METHODS: [&str; 10] = [
     "KeyspaceAlter",
     "KeyspaceDelete",
     "KeyspaceUnlock",
@@ -50,7 +50,7 @@ const WHOAMI: &str = "Whoami";
 
 /// The kind of certificate that a method requires from a caller who is authorized by certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Needs {
+enum RequiredCert {
     Nothing,
     Node,
     /// A user certificate or an operator certificate.
@@ -60,35 +60,35 @@ enum Needs {
 
 /// The access that a method requires from a caller who is authorized by roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asks {
+enum RequiredAccess {
     /// An identity, without any permission.
-    Name,
+    Identity,
     /// At least one permission. The resources in the message are checked when it is decoded.
-    Something,
+    AnyPermission,
     /// The admin permission on the entire cluster.
     Admin,
     /// A node certificate. No role can grant this access.
     Node,
 }
 
-fn parts(path: &str) -> (&str, &str) {
+fn split_path(path: &str) -> (&str, &str) {
     let mut parts = path.trim_start_matches('/').split('/');
     (parts.next().unwrap_or(""), parts.next().unwrap_or(""))
 }
 
-impl Needs {
-    fn of(path: &str) -> Self {
-        match parts(path) {
+impl RequiredCert {
+    fn for_path(path: &str) -> Self {
+        match split_path(path) {
             (HEALTH, _) => Self::Nothing,
             (PEER, _) => Self::Node,
             (KV | READERS, _) | (USERS, WHOAMI) => Self::User,
-            (ADMIN, method) if FOR_USERS.contains(&method) => Self::User,
+            (ADMIN, method) if CLIENT_METHODS.contains(&method) => Self::User,
             (service, _) if service.starts_with(REFLECTION) => Self::User,
             _ => Self::Operator,
         }
     }
 
-    const fn words(self) -> &'static str {
+    const fn description(self) -> &'static str {
         match self {
             Self::Nothing => "no certificate",
             Self::Node => "a node certificate",
@@ -107,73 +107,85 @@ impl Needs {
     }
 }
 
-impl Asks {
-    fn of(path: &str) -> Self {
-        match parts(path) {
-            (USERS, WHOAMI) => Self::Name,
+impl RequiredAccess {
+    fn for_path(path: &str) -> Self {
+        match split_path(path) {
+            (USERS, WHOAMI) => Self::Identity,
             (PEER, _) => Self::Node,
-            (KV | READERS, _) => Self::Something,
+            (KV | READERS, _) => Self::AnyPermission,
             (ADMIN | BACKUPS, method)
-                if FOR_USERS.contains(&method) || OF_KEYSPACES.contains(&method) =>
+                if CLIENT_METHODS.contains(&method) || KEYSPACE_METHODS.contains(&method) =>
             {
-                Self::Something
+                Self::AnyPermission
             }
-            (service, _) if service.starts_with(REFLECTION) => Self::Something,
+            (service, _) if service.starts_with(REFLECTION) => Self::AnyPermission,
             _ => Self::Admin,
         }
     }
 }
 
 /// Checks that `principal` may call the RPC method `path` on the cluster named `cluster`.
-pub(super) fn judge(bearer: &Bearer, cluster: &str, path: &str) -> Result<(), Failure> {
-    let needs = Needs::of(path);
-    match bearer.caller() {
-        Caller::PlainText => Err(Failure::tls_required()),
-        _ if needs == Needs::Nothing => Ok(()),
+pub(super) fn authorize_call(
+    principal: &Principal,
+    cluster: &str,
+    path: &str,
+) -> Result<(), ApiError> {
+    let required = RequiredCert::for_path(path);
+    match principal.caller() {
+        Caller::PlainText => Err(ApiError::tls_required()),
+        _ if required == RequiredCert::Nothing => Ok(()),
         // In a cluster without TLS, peer nodes are anonymous callers too.
-        Caller::Anyone if needs == Needs::Node => Ok(()),
-        Caller::Stranger => Err(Failure::certificate_required(needs.words())),
-        Caller::Known(identity) if identity.cluster() != cluster => {
-            let of = identity.cluster();
+        Caller::Anonymous if required == RequiredCert::Node => Ok(()),
+        Caller::NoCertificate => Err(ApiError::certificate_required(required.description())),
+        Caller::Certificate(identity) if identity.cluster() != cluster => {
+            let cert_cluster = identity.cluster();
             let message = format!(
-                "the certificate was issued for cluster {of}, but this is cluster {cluster}"
+                "the certificate was issued for cluster {cert_cluster}, but this is cluster {cluster}"
             );
-            Err(Failure::permission_denied(message))
+            Err(ApiError::permission_denied(message))
         }
-        Caller::Known(identity) if identity.role() == Role::Node => certified(bearer, needs, path),
-        Caller::Anyone | Caller::Known(_) | Caller::LoggedIn(_) => {
-            if bearer.rights().by_certificate {
-                return certified(bearer, needs, path);
+        Caller::Certificate(identity) if identity.role() == Role::Node => {
+            check_certificate(principal, required, path)
+        }
+        Caller::Anonymous | Caller::Certificate(_) | Caller::LoggedIn(_) => {
+            if principal.permissions().from_certificate {
+                return check_certificate(principal, required, path);
             }
-            granted(bearer, path)
+            check_grants(principal, path)
         }
     }
 }
 
-fn certified(bearer: &Bearer, needs: Needs, path: &str) -> Result<(), Failure> {
-    let caller = bearer.caller();
+fn check_certificate(
+    principal: &Principal,
+    required: RequiredCert,
+    path: &str,
+) -> Result<(), ApiError> {
+    let caller = principal.caller();
     if caller
         .identity()
-        .is_some_and(|identity| needs.is_met_by(identity.role()))
+        .is_some_and(|identity| required.is_met_by(identity.role()))
     {
         return Ok(());
     }
-    let (method, needed) = (path.trim_start_matches('/'), needs.words());
+    let (method, needed) = (path.trim_start_matches('/'), required.description());
     let message = format!("{method} requires {needed}, but the caller is {caller}");
-    Err(Failure::permission_denied(message))
+    Err(ApiError::permission_denied(message))
 }
 
-fn granted(bearer: &Bearer, path: &str) -> Result<(), Failure> {
-    match Asks::of(path) {
-        Asks::Name => Ok(()),
-        Asks::Something => bearer.rights().any(),
-        Asks::Admin => {
-            let rights = bearer.rights();
-            rights.judge(Right::Admin, What::Everything).map(drop)
+fn check_grants(principal: &Principal, path: &str) -> Result<(), ApiError> {
+    match RequiredAccess::for_path(path) {
+        RequiredAccess::Identity => Ok(()),
+        RequiredAccess::AnyPermission => principal.permissions().require_any(),
+        RequiredAccess::Admin => {
+            let permissions = principal.permissions();
+            permissions
+                .authorize(Permission::Admin, Resource::Cluster)
+                .map(drop)
         }
-        Asks::Node => {
+        RequiredAccess::Node => {
             let message = format!("only nodes may call {}", path.trim_start_matches('/'));
-            Err(Failure::permission_denied(message))
+            Err(ApiError::permission_denied(message))
         }
     }
 }
@@ -186,66 +198,66 @@ mod tests {
     use meridian_tls::Identity;
 
     use super::*;
-    use crate::access::bearer::tests::{having, named, people};
+    use crate::access::bearer::tests::{directory_with, user_with_roles, users_with};
 
     const PUT: &str = "/kv.v1.Kv/Put";
 
     fn reason_with(users: Users, caller: &Caller, path: &str) -> &'static str {
-        let bearer = Bearer::new(caller.clone(), &people(users, false));
-        judge(&bearer, "demo", path).map_or_else(|failure| failure.reason(), |()| "")
+        let principal = Principal::new(caller.clone(), &directory_with(users, false));
+        authorize_call(&principal, "demo", path).map_or_else(|error| error.reason(), |()| "")
     }
 
     fn reason(caller: &Caller, path: &str) -> &'static str {
         reason_with(Users::default(), caller, path)
     }
 
-    fn known(cluster: &str, role: Role) -> Caller {
-        Caller::Known(Arc::new(Identity::new(cluster, role, "x").unwrap()))
+    fn certificate(cluster: &str, role: Role) -> Caller {
+        Caller::Certificate(Arc::new(Identity::new(cluster, role, "x").unwrap()))
     }
 
     #[test]
-    fn a_certificate_of_another_cluster_opens_nothing_but_health() {
+    fn certificate_of_another_cluster_allows_only_health_checks() {
         for role in [Role::Node, Role::User, Role::Operator] {
-            assert_eq!(reason(&known("prod", role), PUT), "PERMISSION_DENIED");
+            assert_eq!(reason(&certificate("prod", role), PUT), "PERMISSION_DENIED");
             assert_eq!(
-                reason(&known("prod", role), "/grpc.health.v1.Health/Check"),
+                reason(&certificate("prod", role), "/grpc.health.v1.Health/Check"),
                 ""
             );
         }
-        assert_eq!(reason(&known("demo", Role::User), PUT), "");
+        assert_eq!(reason(&certificate("demo", Role::User), PUT), "");
     }
 
     #[test]
-    fn plain_text_may_do_all_where_it_is_taken_and_nothing_where_it_is_not() {
+    fn plain_text_has_full_access_if_allowed_and_none_if_tls_is_required() {
         for path in [PUT, "/grpc.health.v1.Health/Check", "/peer.v1.Peer/Link"] {
-            assert_eq!(reason(&Caller::Anyone, path), "");
+            assert_eq!(reason(&Caller::Anonymous, path), "");
             assert_eq!(reason(&Caller::PlainText, path), "TLS_REQUIRED");
         }
     }
 
     #[test]
-    fn a_call_that_nobody_has_thought_of_is_an_operators() {
-        let writer = || named("x", having(&["writer"]));
-        let operator = || named("x", having(&["operator"]));
+    fn unlisted_method_requires_an_operator() {
+        let writer = || users_with("x", user_with_roles(&["writer"]));
+        let operator = || users_with("x", user_with_roles(&["operator"]));
         for path in ["/admin.v1.Admin/New", "/new.v1.New/Call", "/", ""] {
-            let user = known("demo", Role::User);
+            let user = certificate("demo", Role::User);
             assert_eq!(reason(&user, path), "PERMISSION_DENIED");
-            assert_eq!(reason(&known("demo", Role::Operator), path), "");
+            assert_eq!(reason(&certificate("demo", Role::Operator), path), "");
             assert_eq!(reason_with(writer(), &user, path), "PERMISSION_DENIED");
             assert_eq!(reason_with(operator(), &user, path), "");
         }
     }
 
     #[test]
-    fn who_was_created_without_a_role_may_learn_who_they_are_and_nothing_else() {
-        let nobody = || named("x", having(&[]));
-        let user = known("demo", Role::Operator);
-        assert_eq!(reason_with(nobody(), &user, "/admin.v1.Users/Whoami"), "");
+    fn user_without_a_role_may_call_only_whoami() {
+        let no_roles = || users_with("x", user_with_roles(&[]));
+        let user = certificate("demo", Role::Operator);
+        assert_eq!(reason_with(no_roles(), &user, "/admin.v1.Users/Whoami"), "");
         for path in [PUT, "/admin.v1.Admin/Topology", "/admin.v1.Users/List"] {
-            assert_eq!(reason_with(nobody(), &user, path), "PERMISSION_DENIED");
+            assert_eq!(reason_with(no_roles(), &user, path), "PERMISSION_DENIED");
         }
         assert_eq!(
-            reason_with(nobody(), &user, "/peer.v1.Peer/Link"),
+            reason_with(no_roles(), &user, "/peer.v1.Peer/Link"),
             "PERMISSION_DENIED"
         );
     }

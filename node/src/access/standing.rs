@@ -9,49 +9,49 @@ use meridian_core::catalog::users::Users;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::bearer::Bearer;
-use super::rights::Rights;
-use crate::convert::Failure;
+use super::bearer::Principal;
+use super::rights::Permissions;
+use crate::convert::ApiError;
 
-type Items<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-struct Standing<T, J> {
-    stream: Items<T>,
-    bearer: Bearer,
+struct RevocableStream<T, J> {
+    stream: ResponseStream<T>,
+    principal: Principal,
     changes: watch::Receiver<Arc<Users>>,
-    judge: J,
-    over: bool,
+    authorize: J,
+    revoked: bool,
 }
 
 /// Wraps `stream` so that `authorize` runs again whenever users or roles change.
 ///
 /// If `authorize` fails, the stream returns its error and ends, without delivering the items that
 /// are still pending.
-pub(crate) fn while_allowed<T: 'static>(
-    bearer: Bearer,
-    stream: Items<T>,
-    judge: impl Fn(&Rights) -> Result<(), Failure> + Send + 'static,
-) -> Items<T> {
-    let standing = Standing {
+pub(crate) fn while_authorized<T: 'static>(
+    principal: Principal,
+    stream: ResponseStream<T>,
+    authorize: impl Fn(&Permissions) -> Result<(), ApiError> + Send + 'static,
+) -> ResponseStream<T> {
+    let state = RevocableStream {
         stream,
-        changes: bearer.watch(),
-        bearer,
-        judge,
-        over: false,
+        changes: principal.watch_users(),
+        principal,
+        authorize,
+        revoked: false,
     };
-    Box::pin(unfold(standing, |mut standing| async move {
-        standing.next().await.map(|item| (item, standing))
+    Box::pin(unfold(state, |mut state| async move {
+        state.next().await.map(|item| (item, state))
     }))
 }
 
-impl<T, J: Fn(&Rights) -> Result<(), Failure>> Standing<T, J> {
+impl<T, J: Fn(&Permissions) -> Result<(), ApiError>> RevocableStream<T, J> {
     async fn next(&mut self) -> Option<Result<T, Status>> {
-        while !self.over {
+        while !self.revoked {
             tokio::select! {
                 biased;
                 Ok(()) = self.changes.changed() => {
-                    if let Err(failure) = (self.judge)(&self.bearer.rights()) {
-                        self.over = true;
+                    if let Err(failure) = (self.authorize)(&self.principal.permissions()) {
+                        self.revoked = true;
                         return Some(Err(failure.to_status()));
                     }
                 }
@@ -65,29 +65,34 @@ impl<T, J: Fn(&Rights) -> Result<(), Failure>> Standing<T, J> {
 #[cfg(test)]
 mod tests {
     use futures::stream::pending;
-    use meridian_core::catalog::users::Right;
+    use meridian_core::catalog::users::Permission;
     use meridian_tls::{Identity, Role};
 
     use super::*;
-    use crate::access::bearer::tests::{having, named, people};
-    use crate::access::{Caller, People, What};
+    use crate::access::bearer::tests::{directory_with, user_with_roles, users_with};
+    use crate::access::{Caller, Resource, UserDirectory};
 
     #[tokio::test]
-    async fn a_stream_ends_when_its_right_is_taken_away() {
-        let (users, known) = watch::channel(Arc::new(named("alice", having(&["reader"]))));
-        let people = People {
-            users: known,
-            ..people(Users::default(), false)
+    async fn stream_ends_when_its_permission_is_revoked() {
+        let (users, receiver) =
+            watch::channel(Arc::new(users_with("alice", user_with_roles(&["reader"]))));
+        let directory = UserDirectory {
+            users: receiver,
+            ..directory_with(Users::default(), false)
         };
         let alice = Identity::new("demo", Role::User, "alice").unwrap();
-        let bearer = Bearer::new(Caller::Known(Arc::new(alice)), &people);
-        let waiting = futures::stream::iter([Ok(1), Ok(2)]).chain(pending());
-        let judge = |rights: &Rights| rights.judge(Right::Read, What::Everything).map(drop);
-        let mut stream = while_allowed(bearer, Box::pin(waiting), judge);
+        let principal = Principal::new(Caller::Certificate(Arc::new(alice)), &directory);
+        let items = futures::stream::iter([Ok(1), Ok(2)]).chain(pending());
+        let authorize = |permissions: &Permissions| {
+            permissions
+                .authorize(Permission::Read, Resource::Cluster)
+                .map(drop)
+        };
+        let mut stream = while_authorized(principal, Box::pin(items), authorize);
         assert_eq!(stream.next().await.unwrap().unwrap(), 1);
         users.send_replace(Arc::new(Users {
             revision: 2,
-            ..named("alice", having(&["writer"]))
+            ..users_with("alice", user_with_roles(&["writer"]))
         }));
         assert_eq!(
             stream.next().await.unwrap().unwrap(),
@@ -96,10 +101,10 @@ mod tests {
         );
         users.send_replace(Arc::new(Users {
             revision: 3,
-            ..named("alice", having(&[]))
+            ..users_with("alice", user_with_roles(&[]))
         }));
-        let refused = stream.next().await.unwrap().unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::PermissionDenied);
+        let status = stream.next().await.unwrap().unwrap_err();
+        assert_eq!(status.code(), tonic::Code::PermissionDenied);
         assert!(stream.next().await.is_none());
     }
 }

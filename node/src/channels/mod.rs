@@ -19,18 +19,18 @@ mod subscriptions;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(crate) use mailbox::{Mailbox, size_bytes};
-pub(crate) use subscriptions::{Subscriber, Subscriptions, Topic};
+pub(crate) use subscriptions::{Subscriber, Subscriptions, TopicKind};
 
 /// A node's publish/subscribe state: its subscriptions and the messages received from other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Channels {
+pub(crate) struct PubSub {
     subscriptions: RwLock<Subscriptions>,
     /// Messages from other nodes. A link queues them here instead of delivering them, so that
     /// subscribers cannot delay the Raft messages that follow on the link.
     pub(crate) inbox: Mailbox,
 }
 
-impl Channels {
+impl PubSub {
     pub(crate) fn subscriptions(&self) -> RwLockReadGuard<'_, Subscriptions> {
         self.subscriptions
             .read()
@@ -48,7 +48,7 @@ impl Channels {
     pub(crate) async fn deliver_inbox(&self) {
         loop {
             self.inbox.ready().await;
-            for message in self.inbox.take().0 {
+            for message in self.inbox.take_batch().0 {
                 self.subscriptions().deliver(&message);
                 tokio::task::consume_budget().await;
             }

@@ -14,7 +14,7 @@ use crate::pattern;
 
 /// Whether a subscription names a single channel or a glob pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Topic {
+pub(crate) enum TopicKind {
     Channel,
     Pattern,
 }
@@ -23,99 +23,117 @@ pub(crate) enum Topic {
 pub(crate) trait Subscriber: Debug + Send + Sync {
     /// Passes `message` to the subscriber, with the pattern that matched it, if any. Must not
     /// block.
-    fn hear(&self, pattern: Option<&Bytes>, message: &Published);
+    fn receive(&self, pattern: Option<&Bytes>, message: &Published);
 }
 
-type ById = BTreeMap<u64, Arc<dyn Subscriber>>;
+type SubscribersById = BTreeMap<u64, Arc<dyn Subscriber>>;
 
 /// The subscribers on this node, by channel and by pattern.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    channels: BTreeMap<Bytes, ById>,
-    patterns: BTreeMap<Bytes, ById>,
+    channels: BTreeMap<Bytes, SubscribersById>,
+    patterns: BTreeMap<Bytes, SubscribersById>,
     count: usize,
 }
 
 impl Subscriptions {
-    pub(crate) fn has_room(&self, topic: Topic, names: &[Bytes]) -> bool {
-        let is_new = |name: &&Bytes| topic == Topic::Pattern && !self.patterns.contains_key(*name);
+    pub(crate) fn has_capacity(&self, kind: TopicKind, names: &[Bytes]) -> bool {
+        let is_new =
+            |name: &&Bytes| kind == TopicKind::Pattern && !self.patterns.contains_key(*name);
         let patterns = self.patterns.len() + names.iter().filter(is_new).count();
         self.count + names.len() <= SUBSCRIPTIONS_MAX && patterns <= PATTERNS_MAX
     }
 
-    pub(crate) fn add(&mut self, topic: Topic, name: Bytes, id: u64, who: Arc<dyn Subscriber>) {
-        let before = self.of(topic).entry(name).or_default().insert(id, who);
-        self.count += usize::from(before.is_none());
+    pub(crate) fn add(
+        &mut self,
+        kind: TopicKind,
+        name: Bytes,
+        id: u64,
+        subscriber: Arc<dyn Subscriber>,
+    ) {
+        let previous = self
+            .topics_mut(kind)
+            .entry(name)
+            .or_default()
+            .insert(id, subscriber);
+        self.count += usize::from(previous.is_none());
     }
 
-    pub(crate) fn remove(&mut self, (topic, name): &(Topic, Bytes), id: u64) {
-        let names = self.of(*topic);
-        let removed = names.get_mut(name).and_then(|all| all.remove(&id));
-        if names.get(name).is_some_and(ById::is_empty) {
+    pub(crate) fn remove(&mut self, (kind, name): &(TopicKind, Bytes), id: u64) {
+        let names = self.topics_mut(*kind);
+        let removed = names
+            .get_mut(name)
+            .and_then(|subscribers| subscribers.remove(&id));
+        if names.get(name).is_some_and(SubscribersById::is_empty) {
             names.remove(name);
         }
         self.count -= usize::from(removed.is_some());
     }
 
     pub(crate) fn deliver(&self, message: &Published) {
-        for (pattern, all) in self.matching(&message.channel) {
-            for subscriber in all.values() {
-                subscriber.hear(pattern, message);
+        for (pattern, subscribers) in self.matching(&message.channel) {
+            for subscriber in subscribers.values() {
+                subscriber.receive(pattern, message);
             }
         }
     }
 
     /// Returns the number of subscriptions that a message on `channel` would be delivered to.
-    pub(crate) fn audience(&self, channel: &Bytes) -> usize {
-        self.matching(channel).map(|(_, all)| all.len()).sum()
+    pub(crate) fn count_matching(&self, channel: &Bytes) -> usize {
+        self.matching(channel)
+            .map(|(_, subscribers)| subscribers.len())
+            .sum()
     }
 
-    pub(crate) fn list(&self, asked: &SubscribedRequest) -> Vec<Subscription> {
-        let names = if asked.patterns {
+    pub(crate) fn list(&self, request: &SubscribedRequest) -> Vec<Subscription> {
+        let names = if request.patterns {
             &self.patterns
         } else {
             &self.channels
         };
-        let told = |(name, all): (&Bytes, &ById)| Subscription {
+        let to_wire = |(name, subscribers): (&Bytes, &SubscribersById)| Subscription {
             name: name.clone(),
-            subscribers: u64::try_from(all.len()).unwrap_or(u64::MAX),
+            subscribers: u64::try_from(subscribers.len()).unwrap_or(u64::MAX),
         };
-        if asked.names.is_empty() {
-            let meant = names
+        if request.names.is_empty() {
+            let selected = names
                 .iter()
-                .filter(|(name, _)| pattern::matches(&asked.matching, name));
-            return meant.map(told).collect();
+                .filter(|(name, _)| pattern::matches(&request.matching, name));
+            return selected.map(to_wire).collect();
         }
-        let meant = asked
+        let selected = request
             .names
             .iter()
             .filter_map(|name| names.get_key_value(name));
-        meant.map(told).collect()
+        selected.map(to_wire).collect()
     }
 
     /// Returns the number of channels and the number of patterns that have subscribers.
-    pub(crate) fn names(&self) -> (usize, usize) {
+    pub(crate) fn topic_counts(&self) -> (usize, usize) {
         (self.channels.len(), self.patterns.len())
     }
 
     fn matching<'a>(
         &'a self,
         channel: &'a Bytes,
-    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a ById)> {
-        let named = self.channels.get(channel).map(|all| (None, all));
+    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a SubscribersById)> {
+        let exact = self
+            .channels
+            .get(channel)
+            .map(|subscribers| (None, subscribers));
         let patterns = self
             .patterns
             .iter()
-            .filter(|(one, _)| pattern::matches(one, channel));
-        named
+            .filter(|(glob, _)| pattern::matches(glob, channel));
+        exact
             .into_iter()
-            .chain(patterns.map(|(one, all)| (Some(one), all)))
+            .chain(patterns.map(|(glob, subscribers)| (Some(glob), subscribers)))
     }
 
-    const fn of(&mut self, topic: Topic) -> &mut BTreeMap<Bytes, ById> {
-        match topic {
-            Topic::Channel => &mut self.channels,
-            Topic::Pattern => &mut self.patterns,
+    const fn topics_mut(&mut self, kind: TopicKind) -> &mut BTreeMap<Bytes, SubscribersById> {
+        match kind {
+            TopicKind::Channel => &mut self.channels,
+            TopicKind::Pattern => &mut self.patterns,
         }
     }
 }
@@ -125,34 +143,37 @@ mod tests {
     use super::*;
 
     impl Subscriber for () {
-        fn hear(&self, _: Option<&Bytes>, _: &Published) {}
+        fn receive(&self, _: Option<&Bytes>, _: &Published) {}
     }
 
     #[test]
-    fn who_subscribes_twice_counts_once_and_leaves_nothing() {
-        let mut all = Subscriptions::default();
+    fn duplicate_subscription_counts_once_and_is_removed_completely() {
+        let mut subscriptions = Subscriptions::default();
         let names = [
-            (Topic::Channel, "news"),
-            (Topic::Channel, "news"),
-            (Topic::Pattern, "n*"),
+            (TopicKind::Channel, "news"),
+            (TopicKind::Channel, "news"),
+            (TopicKind::Pattern, "n*"),
         ];
-        for (topic, name) in names {
-            all.add(topic, name.into(), 1, Arc::new(()));
+        for (kind, name) in names {
+            subscriptions.add(kind, name.into(), 1, Arc::new(()));
         }
         assert_eq!(
-            ["news", "n", "x"].map(|name| all.audience(&name.into())),
+            ["news", "n", "x"].map(|name| subscriptions.count_matching(&name.into())),
             [2, 1, 0]
         );
-        for (topic, name) in names {
-            all.remove(&(topic, name.into()), 1);
+        for (kind, name) in names {
+            subscriptions.remove(&(kind, name.into()), 1);
         }
-        assert_eq!((all.names(), all.count), ((0, 0), 0));
+        assert_eq!(
+            (subscriptions.topic_counts(), subscriptions.count),
+            ((0, 0), 0)
+        );
     }
 
     #[test]
-    fn too_many_patterns_find_no_room() {
+    fn patterns_beyond_the_limit_exceed_the_capacity() {
         let names: Vec<Bytes> = (0..=PATTERNS_MAX).map(|n| n.to_string().into()).collect();
-        assert!(Subscriptions::default().has_room(Topic::Channel, &names));
-        assert!(!Subscriptions::default().has_room(Topic::Pattern, &names));
+        assert!(Subscriptions::default().has_capacity(TopicKind::Channel, &names));
+        assert!(!Subscriptions::default().has_capacity(TopicKind::Pattern, &names));
     }
 }

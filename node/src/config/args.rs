@@ -26,7 +26,7 @@ Example:
   kv-node --cluster cluster.toml --node n1 --data /var/lib/meridian/node";
 
 /// Parses a boolean environment variable in its common spellings. An empty value is false.
-pub(super) fn is_set(text: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "" | "0" | "false" | "no" | "off" => Ok(false),
@@ -85,10 +85,10 @@ pub struct Args {
     #[arg(long, env = "KV_NODE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Allow listening on non-loopback addresses without TLS. Anyone who can connect then has full access.
-    #[arg(long, env = "KV_NODE_INSECURE", value_parser = is_set)]
+    #[arg(long, env = "KV_NODE_INSECURE", value_parser = parse_bool)]
     pub insecure: bool,
     /// Allow `kv fault` to block, delay and drop messages between zones. For testing only.
-    #[arg(long, env = "KV_NODE_ALLOW_FAULT_INJECTION", value_parser = is_set)]
+    #[arg(long, env = "KV_NODE_ALLOW_FAULT_INJECTION", value_parser = parse_bool)]
     pub allow_fault_injection: bool,
     /// Start even if the end of the write-ahead log is damaged, and discard the damaged writes. Use this for one start only, and
     /// only if the node's startup error suggests it.

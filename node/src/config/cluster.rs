@@ -73,11 +73,11 @@ impl Cluster {
         let file: ClusterFile =
             toml::from_str(text).map_err(|error| ConfigError::parse(path, text, &error))?;
         check_name("cluster", &file.cluster)?;
-        let zones = zones_of(&file)?;
+        let zones = parse_zones(&file)?;
         let nodes = file
             .node
             .iter()
-            .map(|node| seed_of(node, &zones))
+            .map(|node| parse_node(node, &zones))
             .collect::<Result<Vec<_>, _>>()?;
         check_nodes(&nodes)?;
         let metrics_addrs = file
@@ -123,14 +123,14 @@ impl Cluster {
     }
 }
 
-fn zones_of(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
+fn parse_zones(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
     if file.zone.is_empty() {
         return Err(ConfigError::Empty { what: "zone" });
     }
-    unique("zone", file.zone.iter().map(|zone| zone.name.clone()))?;
+    check_unique("zone", file.zone.iter().map(|zone| zone.name.clone()))?;
     let ids = (1..).zip(&file.zone);
     let ids = ids.map(|(position, zone)| zone.id.unwrap_or(position).to_string());
-    unique("zone id", ids)?;
+    check_unique("zone id", ids)?;
     let mut zones = Vec::new();
     for (position, zone) in (1..).zip(&file.zone) {
         check_name("zone", &zone.name)?;
@@ -142,7 +142,7 @@ fn zones_of(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
     Ok(zones)
 }
 
-fn seed_of(node: &NodeEntry, zones: &[ZoneSeed]) -> Result<NodeSeed, ConfigError> {
+fn parse_node(node: &NodeEntry, zones: &[ZoneSeed]) -> Result<NodeSeed, ConfigError> {
     check_name("node", &node.name)?;
     if node.id == 0 || node.id > u64::from(u32::MAX) {
         return Err(ConfigError::OutOfRange {
@@ -177,9 +177,9 @@ fn check_nodes(nodes: &[NodeSeed]) -> Result<(), ConfigError> {
     if nodes.is_empty() {
         return Err(ConfigError::Empty { what: "node" });
     }
-    unique("node", nodes.iter().map(|node| node.name.clone()))?;
-    unique("node id", nodes.iter().map(|node| node.id.to_string()))?;
-    unique(
+    check_unique("node", nodes.iter().map(|node| node.name.clone()))?;
+    check_unique("node id", nodes.iter().map(|node| node.id.to_string()))?;
+    check_unique(
         "address",
         nodes
             .iter()
@@ -190,11 +190,11 @@ fn check_nodes(nodes: &[NodeSeed]) -> Result<(), ConfigError> {
 /// Checks the length and characters of a cluster, zone or node name. Names appear in dots
 /// (`zone.3:42`), lists and log lines, where other characters would be ambiguous.
 fn check_name(what: &'static str, name: &str) -> Result<(), ConfigError> {
-    let fits = (1..=NAME_BYTES_MAX).contains(&name.len());
-    let plain = name
+    let has_valid_length = (1..=NAME_BYTES_MAX).contains(&name.len());
+    let has_valid_chars = name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
-    if fits && plain {
+    if has_valid_length && has_valid_chars {
         Ok(())
     } else {
         Err(ConfigError::BadName {
@@ -215,8 +215,8 @@ pub(crate) fn check_address(field: &'static str, address: &str) -> Result<(), Co
     let (host, port) = address
         .rsplit_once(':')
         .ok_or_else(|| bad("the address has no port (expected HOST:PORT)"))?;
-    let is_bare = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-    if is_bare {
+    let lacks_brackets = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
+    if lacks_brackets {
         return Err(bad(
             "an IPv6 address must be enclosed in brackets, as in [::1]:7400",
         ));
@@ -230,7 +230,10 @@ pub(crate) fn check_address(field: &'static str, address: &str) -> Result<(), Co
     }
 }
 
-fn unique(what: &'static str, values: impl Iterator<Item = String>) -> Result<(), ConfigError> {
+fn check_unique(
+    what: &'static str,
+    values: impl Iterator<Item = String>,
+) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
     for value in values {
         if seen.contains(&value) {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use meridian_tls::at_line;
+use meridian_tls::format_parse_error;
 use thiserror::Error;
 
 /// The reason that a configuration was rejected.
@@ -43,7 +43,7 @@ pub enum ConfigError {
         "the configuration file sets both `cluster` and `join`: remove one. Use `join` to add this node to a running cluster, or \
          `cluster` if it is an initial member"
     )]
-    JoinsWithFile,
+    JoinWithClusterFile,
     /// The node is not listed in the cluster file.
     #[error(
         "node {name} is not in the cluster file: set --node to one of {known}, or use --join to add this node to a running cluster"
@@ -104,7 +104,7 @@ pub enum ConfigError {
         "{field} {address:?} resolves to the loopback address {found} on this machine, so other machines could not connect: \
          set {setting} = \"0.0.0.0:{port}\" in this node's configuration file"
     )]
-    OnlyHere {
+    LoopbackName {
         /// The setting that contains the address.
         field: &'static str,
         /// The address as configured.
@@ -147,10 +147,10 @@ pub enum ConfigError {
 
 impl ConfigError {
     pub(super) fn parse(path: &Path, text: &str, error: &toml::de::Error) -> Self {
-        let begins = error.span().map(|span| span.start);
+        let offset = error.span().map(|span| span.start);
         Self::Parse {
             path: path.to_owned(),
-            what: at_line(text, begins, error.message()),
+            what: format_parse_error(text, offset, error.message()),
         }
     }
 }

@@ -8,7 +8,7 @@ use meridian_storage::RocksOptions;
 use serde::Deserialize;
 
 use super::error::ConfigError;
-use super::grants::Grants;
+use super::grants::GrantPolicy;
 use super::in_range;
 use super::tls::TlsMode;
 
@@ -54,7 +54,7 @@ pub struct ConfigFile {
     pub cert: Option<PathBuf>,
     /// The permissions of a client that has a certificate but no user account: those of its
     /// certificate (`by-certificate`) or none (`required`).
-    pub grants: Grants,
+    pub grants: GrantPolicy,
     /// Allows faults to be injected into the links between zones.
     pub allow_fault_injection: bool,
     /// Number of core threads.
@@ -108,7 +108,7 @@ impl Default for ConfigFile {
             insecure: false,
             tls: TlsMode::Off,
             cert: None,
-            grants: Grants::ByCertificate,
+            grants: GrantPolicy::ByCertificate,
             allow_fault_injection: false,
             core_threads: None,
             listen: None,
@@ -157,10 +157,10 @@ impl UpgradeFile {
     /// Returns the validated delay before the feature level is raised automatically, or the default
     /// if none is set.
     pub fn wait_ms(self) -> Result<u64, ConfigError> {
-        let plain = Timing::default().upgrade_wait_ms;
+        let defaults = Timing::default().upgrade_wait_ms;
         in_range(
             "upgrade.wait_ms",
-            self.wait_ms.unwrap_or(plain),
+            self.wait_ms.unwrap_or(defaults),
             0,
             UPGRADE_WAIT_MS_MAX,
         )
@@ -183,28 +183,28 @@ impl TimingFile {
     ///
     /// The election timeout must span several heartbeats. Otherwise every lost heartbeat would
     /// cause a leader change.
-    pub fn judged(self) -> Result<Timing, ConfigError> {
-        let plain = Timing::default();
-        let heartbeat_ticks = self.heartbeat_ticks.unwrap_or(plain.heartbeat_ticks);
-        let election_ticks = self.election_ticks.unwrap_or(plain.election_ticks);
-        let control_factor = self.control_factor.unwrap_or(plain.control_factor);
+    pub fn validate(self) -> Result<Timing, ConfigError> {
+        let defaults = Timing::default();
+        let heartbeat_ticks = self.heartbeat_ticks.unwrap_or(defaults.heartbeat_ticks);
+        let election_ticks = self.election_ticks.unwrap_or(defaults.election_ticks);
+        let control_factor = self.control_factor.unwrap_or(defaults.control_factor);
         let tick_ms = in_range(
             "timing.tick_ms",
-            self.tick_ms.unwrap_or(plain.tick_ms),
+            self.tick_ms.unwrap_or(defaults.tick_ms),
             1,
             10_000,
         )?;
-        let beats = in_range("timing.heartbeat_ticks", as_u64(heartbeat_ticks), 1, 1000)?;
+        let heartbeats = in_range("timing.heartbeat_ticks", as_u64(heartbeat_ticks), 1, 1000)?;
         in_range(
             "timing.election_ticks",
             as_u64(election_ticks),
-            beats.saturating_mul(3),
+            heartbeats.saturating_mul(3),
             100_000,
         )?;
         in_range("timing.control_factor", as_u64(control_factor), 1, 100)?;
         let interval = self
             .exchange_interval_ms
-            .unwrap_or(plain.exchange_interval_ms);
+            .unwrap_or(defaults.exchange_interval_ms);
         let exchange_interval_ms = in_range("timing.exchange_interval_ms", interval, 1, 60_000)?;
         Ok(Timing {
             tick_ms,
@@ -212,7 +212,7 @@ impl TimingFile {
             election_ticks,
             control_factor,
             exchange_interval_ms,
-            ..plain
+            ..defaults
         })
     }
 }
@@ -232,43 +232,48 @@ pub struct BoundsFile {
 
 impl BoundsFile {
     /// Validates the section and fills in the defaults.
-    pub fn judged(self) -> Result<Bounds, ConfigError> {
-        let plain = Bounds::default();
+    pub fn validate(self) -> Result<Bounds, ConfigError> {
+        let defaults = Bounds::default();
         let mib = 1_u64 << 20;
-        let judge = |field, asked: Option<u64>, plain, min| {
-            in_range(field, asked.unwrap_or(plain), min, u64::MAX >> 8)
+        let check = |field, configured: Option<u64>, defaults, min| {
+            in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)
         };
         Ok(Bounds {
-            outbox_bytes_max: judge(
+            outbox_bytes_max: check(
                 "bounds.outbox_bytes_max",
                 self.outbox_bytes_max,
-                plain.outbox_bytes_max,
+                defaults.outbox_bytes_max,
                 mib,
             )?,
-            watch_bytes: judge("bounds.watch_bytes", self.watch_bytes, plain.watch_bytes, 0)?,
-            log_bytes_max: judge(
+            watch_bytes: check(
+                "bounds.watch_bytes",
+                self.watch_bytes,
+                defaults.watch_bytes,
+                0,
+            )?,
+            log_bytes_max: check(
                 "bounds.log_bytes_max",
                 self.log_bytes_max,
-                plain.log_bytes_max,
+                defaults.log_bytes_max,
                 mib,
             )?,
-            log_entries_max: judge(
+            log_entries_max: check(
                 "bounds.log_entries_max",
                 self.log_entries_max,
-                plain.log_entries_max,
+                defaults.log_entries_max,
                 16,
             )?,
-            op_ids_max: judge("bounds.op_ids_max", self.op_ids_max, plain.op_ids_max, 1)?,
-            op_id_age_ms: judge(
+            op_ids_max: check("bounds.op_ids_max", self.op_ids_max, defaults.op_ids_max, 1)?,
+            op_id_age_ms: check(
                 "bounds.op_id_age_ms",
                 self.op_id_age_ms,
-                plain.op_id_age_ms,
+                defaults.op_id_age_ms,
                 1,
             )?,
-            record_cache_bytes: judge(
+            record_cache_bytes: check(
                 "bounds.record_cache_bytes",
                 self.record_cache_bytes,
-                plain.record_cache_bytes,
+                defaults.record_cache_bytes,
                 0,
             )?,
         })
@@ -288,41 +293,41 @@ pub struct StoreFile {
 
 impl StoreFile {
     /// Validates the section and fills in the defaults.
-    pub fn judged(self) -> Result<RocksOptions, ConfigError> {
-        let plain = RocksOptions::default();
+    pub fn validate(self) -> Result<RocksOptions, ConfigError> {
+        let defaults = RocksOptions::default();
         let mib = 1_u64 << 20;
-        let judge = |field, asked: Option<u64>, plain, min| {
-            in_range(field, asked.unwrap_or(plain), min, u64::MAX >> 8)
+        let check = |field, configured: Option<u64>, defaults, min| {
+            in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)
         };
         Ok(RocksOptions {
-            block_cache_bytes: judge(
+            block_cache_bytes: check(
                 "store.block_cache_bytes",
                 self.block_cache_bytes,
-                plain.block_cache_bytes,
+                defaults.block_cache_bytes,
                 mib,
             )?,
-            write_buffer_bytes: judge(
+            write_buffer_bytes: check(
                 "store.write_buffer_bytes",
                 self.write_buffer_bytes,
-                plain.write_buffer_bytes,
+                defaults.write_buffer_bytes,
                 mib,
             )?,
-            wal_bytes: judge("store.wal_bytes", self.wal_bytes, plain.wal_bytes, mib)?,
-            background_bytes_per_s: judge(
+            wal_bytes: check("store.wal_bytes", self.wal_bytes, defaults.wal_bytes, mib)?,
+            background_bytes_per_s: check(
                 "store.background_bytes_per_s",
                 self.background_bytes_per_s,
-                plain.background_bytes_per_s,
+                defaults.background_bytes_per_s,
                 // The rate limiter starts at a twentieth of this value, which must still be a
                 // usable rate.
                 20 * mib,
             )?,
-            reserve_bytes: judge(
+            reserve_bytes: check(
                 "store.reserve_bytes",
                 self.reserve_bytes,
-                plain.reserve_bytes,
+                defaults.reserve_bytes,
                 0,
             )?,
-            ..plain
+            ..defaults
         })
     }
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 /// Determines the permissions of a client whose name was never created as a user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Grants {
+pub enum GrantPolicy {
     /// The client has the permissions of its certificate's kind (user or operator).
     #[default]
     ByCertificate,

@@ -7,29 +7,29 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use meridian_core::config::NodeSeed;
 
 use super::error::ConfigError;
-use super::only_here::{OnlyHere, is_name};
+use super::only_here::{LoopbackName, is_ordinary_host_name};
 use super::{Args, Cluster, ConfigFile};
 
 /// A function that resolves `host:port` to socket addresses: the system resolver, or a stub in
 /// tests.
-pub(super) type Resolve<'a> = &'a dyn Fn(&str) -> io::Result<Vec<SocketAddr>>;
+pub(super) type Resolver<'a> = &'a dyn Fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// Resolves `address` with the system resolver.
-pub(super) fn system(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub(super) fn system_resolver(address: &str) -> io::Result<Vec<SocketAddr>> {
     address.to_socket_addrs().map(Iterator::collect)
 }
 
 /// The listen addresses of each service. The list of an optional service, such as metrics or Redis,
 /// may be empty.
 #[derive(Clone, Debug)]
-pub(super) struct Listening {
+pub(super) struct ListenAddrs {
     pub(super) clients: Vec<SocketAddr>,
     pub(super) peers: Vec<SocketAddr>,
     pub(super) metrics: Vec<SocketAddr>,
     pub(super) redis: Vec<SocketAddr>,
     pub(super) console: Vec<SocketAddr>,
     /// The configured addresses whose host name unexpectedly resolves only to loopback.
-    pub(super) only_here: Vec<OnlyHere>,
+    pub(super) loopback_names: Vec<LoopbackName>,
 }
 
 /// Default port of the web console.
@@ -39,59 +39,61 @@ const CONSOLE_PORT: u16 = 7404;
 ///
 /// The node's own loopback client address is preferred, so that nodes that share a machine use
 /// different console addresses.
-fn own_console(clients: &[SocketAddr]) -> SocketAddr {
-    let own = clients.iter().map(SocketAddr::ip).find(IpAddr::is_loopback);
-    let own = own.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    SocketAddr::new(own, CONSOLE_PORT)
+fn default_console_addr(clients: &[SocketAddr]) -> SocketAddr {
+    let ip = clients.iter().map(SocketAddr::ip).find(IpAddr::is_loopback);
+    let ip = ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    SocketAddr::new(ip, CONSOLE_PORT)
 }
 
-impl Listening {
-    pub(super) fn find(
+impl ListenAddrs {
+    pub(super) fn resolve(
         file: &ConfigFile,
         args: &Args,
         cluster: &Cluster,
         node: &NodeSeed,
-        resolve: Resolve<'_>,
+        resolve: Resolver<'_>,
     ) -> Result<Self, ConfigError> {
-        let mut only_here = Vec::new();
+        let mut loopback_names = Vec::new();
         let mut found = |setting: &'static str, address: &str| {
-            let found = all_of(setting, address, resolve)?;
-            only_here.extend(OnlyHere::judge(setting, address, &found));
+            let found = resolve_all(setting, address, resolve)?;
+            loopback_names.extend(LoopbackName::detect(setting, address, &found));
             Ok::<_, ConfigError>(found)
         };
-        let mut service = |names: [&'static str; 2], told: Option<&String>, address: &str| {
-            if let Some(told) = told {
-                return found(names[1], told);
+        let mut service = |names: [&'static str; 2], configured: Option<&String>, address: &str| {
+            if let Some(configured) = configured {
+                return found(names[1], configured);
             }
             let found = found(names[0], address)?;
-            check_reached(names, address, &found, cluster, resolve)?;
+            check_reachable(names, address, &found, cluster, resolve)?;
             Ok(found)
         };
         let clients = service(["addr", "listen"], file.listen.as_ref(), &node.addr)?;
-        let told = file.listen_peer.as_ref();
-        let peers = service(["peer_addr", "listen_peer"], told, &node.peer_addr)?;
+        let configured = file.listen_peer.as_ref();
+        let peers = service(["peer_addr", "listen_peer"], configured, &node.peer_addr)?;
         let metrics = cluster.metrics_addrs.get(&node.id.0);
         let metrics = metrics.map(|address| ("metrics_addr", address));
-        let told = file.listen_metrics.as_ref();
-        let metrics = told.map(|told| ("listen_metrics", told)).or(metrics);
+        let configured = file.listen_metrics.as_ref();
+        let metrics = configured
+            .map(|configured| ("listen_metrics", configured))
+            .or(metrics);
         let metrics = metrics.map(|(setting, address)| found(setting, address));
         let redis = args.redis_addr.as_ref().or(file.redis_addr.as_ref());
         let redis = redis.map(|address| found("redis_addr", address));
-        let told = args.console_addr.as_ref().or(file.console_addr.as_ref());
-        let console = match told.map(String::as_str) {
+        let configured = args.console_addr.as_ref().or(file.console_addr.as_ref());
+        let console = match configured.map(String::as_str) {
             Some("off") => Vec::new(),
-            Some(told) => found("console_addr", told)?,
-            None => vec![own_console(&clients)],
+            Some(configured) => found("console_addr", configured)?,
+            None => vec![default_console_addr(&clients)],
         };
         let (metrics, redis) = (metrics.transpose()?, redis.transpose()?);
-        only_here.iter().for_each(OnlyHere::warn);
+        loopback_names.iter().for_each(LoopbackName::warn);
         Ok(Self {
             clients,
             peers,
             metrics: metrics.unwrap_or_default(),
             redis: redis.unwrap_or_default(),
             console,
-            only_here,
+            loopback_names,
         })
     }
 
@@ -107,10 +109,10 @@ impl Listening {
     }
 }
 
-fn all_of(
+fn resolve_all(
     field: &'static str,
     address: &str,
-    resolve: Resolve<'_>,
+    resolve: Resolver<'_>,
 ) -> Result<Vec<SocketAddr>, ConfigError> {
     let bad = |reason: String| ConfigError::BadAddress {
         field,
@@ -130,25 +132,25 @@ fn all_of(
 
 /// Rejects a host name that resolves only to loopback if any node of the cluster has a non-loopback
 /// peer address.
-fn check_reached(
+fn check_reachable(
     [field, setting]: [&'static str; 2],
     address: &str,
     found: &[SocketAddr],
     cluster: &Cluster,
-    resolve: Resolve<'_>,
+    resolve: Resolver<'_>,
 ) -> Result<(), ConfigError> {
-    let Some(first) = found.first().filter(|_| is_name(address)) else {
+    let Some(first) = found.first().filter(|_| is_ordinary_host_name(address)) else {
         return Ok(());
     };
-    if found.iter().any(|one| !one.ip().is_loopback()) {
+    if found.iter().any(|addr| !addr.ip().is_loopback()) {
         return Ok(());
     }
-    let is_elsewhere = |node: &NodeSeed| {
+    let is_remote = |node: &NodeSeed| {
         let found = resolve(&node.peer_addr).unwrap_or_default();
-        found.iter().any(|one| !one.ip().is_loopback())
+        found.iter().any(|addr| !addr.ip().is_loopback())
     };
-    if cluster.seed.nodes.iter().any(is_elsewhere) {
-        return Err(ConfigError::OnlyHere {
+    if cluster.seed.nodes.iter().any(is_remote) {
+        return Err(ConfigError::LoopbackName {
             field,
             address: address.to_owned(),
             found: first.ip(),

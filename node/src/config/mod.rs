@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use crate::limits::DEADLINE_MAX;
 
-use meridian_core::catalog::level::Announcement;
+use meridian_core::catalog::level::VersionAnnouncement;
 use meridian_core::config::{Bounds, ClusterSeed, NodeSeed, Timing};
 use meridian_core::limits::SHARDS_MAX;
 
@@ -39,10 +39,10 @@ pub use cluster::Cluster;
 pub(crate) use cluster::check_address;
 pub use error::ConfigError;
 pub use file::{ConfigFile, LogFormat};
-pub use grants::Grants;
-pub use joining::Joining;
-use listening::{Listening, Resolve};
-pub use only_here::OnlyHere;
+pub use grants::GrantPolicy;
+pub use joining::JoinConfig;
+use listening::{ListenAddrs, Resolver};
+pub use only_here::LoopbackName;
 pub use tls::{TlsConfig, TlsMode};
 
 /// Maximum number of core threads. It exceeds the number of CPUs of any machine that a node is
@@ -91,11 +91,11 @@ pub struct NodeConfig {
     pub listen_console: (Vec<SocketAddr>, bool),
     /// Listen addresses whose host name unexpectedly resolves only to loopback, so that other
     /// machines cannot connect.
-    pub only_here: Vec<OnlyHere>,
+    pub loopback_names: Vec<LoopbackName>,
     /// The keyspaces that Redis clients select, indexed by database number.
     pub redis_databases: Vec<String>,
     /// How long the node retries a Redis command before it returns an error.
-    pub redis_patience: Duration,
+    pub redis_retry_timeout: Duration,
     /// Combined rate limit for all parallel keyspace reads on this node, in bytes per second.
     pub parts_bytes_per_s: u64,
     /// The command that the web console runs to test the restore of a backup.
@@ -118,47 +118,51 @@ pub struct NodeConfig {
     pub bounds: Bounds,
     /// Whether the cluster's feature level is raised only on an operator's command, instead of
     /// automatically.
-    pub rise_by_hand: bool,
+    pub manual_upgrade: bool,
     /// Options of the RocksDB store.
     pub store: meridian_storage::RocksOptions,
     /// How long open requests may take to finish during shutdown.
-    pub drain: Duration,
+    pub drain_timeout: Duration,
     /// The permissions of a client that has a certificate but no user account.
-    pub grants: Grants,
+    pub grants: GrantPolicy,
 }
 
 impl NodeConfig {
     /// Reads the files named in `args`, merges them with the flags and validates the result.
     pub fn load(args: &Args) -> Result<Self, ConfigError> {
-        Self::load_by(args, &listening::system)
+        Self::load_with_resolver(args, &listening::system_resolver)
     }
 
     /// Like `load`, but resolves host names with `resolver`, which tests replace.
-    fn load_by(args: &Args, names: Resolve<'_>) -> Result<Self, ConfigError> {
+    fn load_with_resolver(args: &Args, resolver: Resolver<'_>) -> Result<Self, ConfigError> {
         let file = match &args.config {
             Some(path) => ConfigFile::read(path)?,
             None => ConfigFile::default(),
         };
-        let beside = args.config.as_deref().and_then(Path::parent);
+        let config_dir = args.config.as_deref().and_then(Path::parent);
         let cluster_path = args
             .cluster
             .clone()
-            .or_else(|| file.cluster.as_ref().map(|path| resolve(beside, path)))
+            .or_else(|| {
+                file.cluster
+                    .as_ref()
+                    .map(|path| resolve_path(config_dir, path))
+            })
             .ok_or(ConfigError::Missing {
                 what: "cluster file",
                 flag: "--cluster",
             })?;
         let cluster = Cluster::read(&cluster_path)?;
-        let data = data_of(args, &file)?;
-        Self::judge(args, &file, cluster, data, names)
+        let data = data_dir(args, &file)?;
+        Self::validate(args, &file, cluster, data, resolver)
     }
 
-    fn judge(
+    fn validate(
         args: &Args,
         file: &ConfigFile,
         cluster: Cluster,
         data: PathBuf,
-        names: Resolve<'_>,
+        resolver: Resolver<'_>,
     ) -> Result<Self, ConfigError> {
         let name = args
             .node
@@ -169,25 +173,25 @@ impl NodeConfig {
                 flag: "--node",
             })?;
         let node = cluster.node_named(name)?.clone();
-        let listening = Listening::find(file, args, &cluster, &node, names)?;
+        let addrs = ListenAddrs::resolve(file, args, &cluster, &node, resolver)?;
         let insecure = args.insecure || file.insecure;
-        let exposed = tls::check_exposure(file.tls, &listening.all(), insecure)?;
-        let beside = args.config.as_deref().and_then(Path::parent);
+        let exposed = tls::check_exposure(file.tls, &addrs.all(), insecure)?;
+        let config_dir = args.config.as_deref().and_then(Path::parent);
         let core_threads = core_threads(args.core_threads.or(file.core_threads))?;
         Ok(Self {
             zone_name: cluster.zone_name(node.zone).to_owned(),
-            listen: listening.clients,
-            listen_peer: listening.peers,
-            listen_metrics: listening.metrics,
-            listen_redis: listening.redis,
-            only_here: listening.only_here,
+            listen: addrs.clients,
+            listen_peer: addrs.peers,
+            listen_metrics: addrs.metrics,
+            listen_redis: addrs.redis,
+            loopback_names: addrs.loopback_names,
             listen_console: (
-                listening.console,
+                addrs.console,
                 args.console_addr.is_some() || file.console_addr.is_some(),
             ),
             rehearse_command: file.rehearse_command.clone(),
             redis_databases: redis_databases(&file.redis_databases)?,
-            redis_patience: Duration::from_millis(in_range(
+            redis_retry_timeout: Duration::from_millis(in_range(
                 "redis_answer_ms",
                 file.redis_answer_ms,
                 100,
@@ -203,19 +207,24 @@ impl NodeConfig {
             core_threads,
             fault_injection: args.allow_fault_injection || file.allow_fault_injection,
             exposed,
-            tls: TlsConfig::new(file.tls, file.cert.clone(), beside, name),
+            tls: TlsConfig::new(file.tls, file.cert.clone(), config_dir, name),
             default_shards: default_shards(file.default_shards, core_threads)?,
             timing: Timing {
                 upgrade_wait_ms: file.upgrade.wait_ms()?,
-                ..file.timing.judged()?
+                ..file.timing.validate()?
             },
-            bounds: file.bounds.judged()?,
-            rise_by_hand: file.upgrade.by_hand,
+            bounds: file.bounds.validate()?,
+            manual_upgrade: file.upgrade.by_hand,
             store: meridian_storage::RocksOptions {
                 accept_torn_log: args.accept_torn_log,
-                ..file.store.judged()?
+                ..file.store.validate()?
             },
-            drain: Duration::from_millis(in_range("drain_ms", file.drain_ms, 0, DRAIN_MS_MAX)?),
+            drain_timeout: Duration::from_millis(in_range(
+                "drain_ms",
+                file.drain_ms,
+                0,
+                DRAIN_MS_MAX,
+            )?),
             grants: file.grants,
             metrics_addrs: cluster.metrics_addrs,
             cluster: cluster.seed,
@@ -239,9 +248,13 @@ fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
 }
 
 /// Returns the node's data directory, taken from the flags or else from the configuration file.
-fn data_of(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
-    let beside = args.config.as_deref().and_then(Path::parent);
-    let from_file = || file.data.as_ref().map(|path| resolve(beside, path));
+fn data_dir(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
+    let config_dir = args.config.as_deref().and_then(Path::parent);
+    let from_file = || {
+        file.data
+            .as_ref()
+            .map(|path| resolve_path(config_dir, path))
+    };
     let data = args.data.clone().or_else(from_file);
     data.ok_or(ConfigError::Missing {
         what: "data directory",
@@ -251,33 +264,33 @@ fn data_of(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
 
 impl NodeConfig {
     /// Returns the feature level and upgrade policy that this node announces to its peers.
-    pub(crate) fn announcement(&self) -> Announcement {
-        Announcement {
-            by_hand: self.rise_by_hand,
-            ..Announcement::default()
+    pub(crate) fn announcement(&self) -> VersionAnnouncement {
+        VersionAnnouncement {
+            manual_upgrade: self.manual_upgrade,
+            ..VersionAnnouncement::default()
         }
     }
 }
 
 /// Resolves a path from the configuration file relative to the directory that contains the file.
-fn resolve(beside: Option<&Path>, path: &Path) -> PathBuf {
-    beside.map_or_else(|| path.to_owned(), |folder| folder.join(path))
+fn resolve_path(config_dir: Option<&Path>, path: &Path) -> PathBuf {
+    config_dir.map_or_else(|| path.to_owned(), |dir| dir.join(path))
 }
 
-fn core_threads(asked: Option<u32>) -> Result<u32, ConfigError> {
+fn core_threads(configured: Option<u32>) -> Result<u32, ConfigError> {
     let available = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let threads = asked.unwrap_or_else(|| {
+    let threads = configured.unwrap_or_else(|| {
         u32::try_from(available())
             .unwrap_or(1)
             .min(CORE_THREADS_MAX)
     });
-    let judged = in_range(
+    let validated = in_range(
         "core_threads",
         u64::from(threads),
         1,
         u64::from(CORE_THREADS_MAX),
     )?;
-    Ok(u32::try_from(judged).unwrap_or(CORE_THREADS_MAX))
+    Ok(u32::try_from(validated).unwrap_or(CORE_THREADS_MAX))
 }
 
 /// Returns the configured default shard count, or else derives it from the number of core threads.
@@ -285,9 +298,9 @@ fn core_threads(asked: Option<u32>) -> Result<u32, ConfigError> {
 /// Two shards per core thread spread the load evenly. The minimum of four allows for a later move
 /// to a larger machine. The default is no higher because each shard is a Raft group that takes part
 /// in most turns, however little data it holds.
-fn default_shards(asked: Option<u16>, core_threads: u32) -> Result<u16, ConfigError> {
-    let of_threads = u16::try_from(core_threads.saturating_mul(2)).unwrap_or(SHARDS_MAX);
-    let shards = asked.unwrap_or_else(|| of_threads.clamp(4, SHARDS_MAX));
+fn default_shards(configured: Option<u16>, core_threads: u32) -> Result<u16, ConfigError> {
+    let derived = u16::try_from(core_threads.saturating_mul(2)).unwrap_or(SHARDS_MAX);
+    let shards = configured.unwrap_or_else(|| derived.clamp(4, SHARDS_MAX));
     in_range(
         "default_shards",
         u64::from(shards),

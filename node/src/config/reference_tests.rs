@@ -105,7 +105,13 @@ fn effective_settings(text: &str) -> String {
         node: Some("n1".to_owned()),
         ..Args::default()
     };
-    let config = NodeConfig::judge(&args, &file, cluster, PathBuf::new(), &listening::system);
+    let config = NodeConfig::validate(
+        &args,
+        &file,
+        cluster,
+        PathBuf::new(),
+        &listening::system_resolver,
+    );
     let config = config.unwrap();
     format!("{config:?} {:?} {}", file.log_format, file.insecure)
 }

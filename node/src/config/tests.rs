@@ -31,7 +31,7 @@ fn parse(text: &str) -> Result<Cluster, ConfigError> {
 
 /// Asserts that the cluster file, with the first `from` replaced by `to`, is rejected with a
 /// message that contains `expected`.
-fn refused(from: &str, to: &str, expected: &str) {
+fn assert_rejected(from: &str, to: &str, expected: &str) {
     let message = parse(&CLUSTER.replacen(from, to, 1))
         .unwrap_err()
         .to_string();
@@ -43,37 +43,37 @@ fn load(
     config: &str,
     change: impl FnOnce(&mut Args),
 ) -> Result<NodeConfig, ConfigError> {
-    load_by(cluster, config, change, &listening::system)
+    load_with_resolver(cluster, config, change, &listening::system_resolver)
 }
 
-fn load_by(
+fn load_with_resolver(
     cluster: &str,
     config: &str,
     change: impl FnOnce(&mut Args),
-    names: Resolve<'_>,
+    resolver: Resolver<'_>,
 ) -> Result<NodeConfig, ConfigError> {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("cluster.toml"), cluster).unwrap();
-    std::fs::write(folder.path().join("node.toml"), config).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("cluster.toml"), cluster).unwrap();
+    std::fs::write(dir.path().join("node.toml"), config).unwrap();
     let mut args = Args {
-        config: Some(folder.path().join("node.toml")),
+        config: Some(dir.path().join("node.toml")),
         ..Args::default()
     };
     change(&mut args);
-    NodeConfig::load_by(&args, names)
+    NodeConfig::load_with_resolver(&args, resolver)
 }
 
 const CONFIG: &str = "cluster = 'cluster.toml'\nnode = 'n2'\ndata = 'data'\n";
 
 #[test]
-fn a_zone_id_is_its_position_in_the_file() {
+fn zone_id_is_its_position_in_the_file() {
     let cluster = parse(CLUSTER).unwrap();
     assert_eq!(cluster.node_named("n2").unwrap().zone, ZoneId(2));
     assert_eq!(cluster.zone_name(ZoneId(1)), "us-east");
 }
 
 #[test]
-fn a_file_alone_configures_a_node() {
+fn config_file_without_flags_configures_a_node() {
     let config = load(CLUSTER, CONFIG, |_| ()).unwrap();
     assert_eq!(config.node.name, "n2");
     assert_eq!(config.listen[0].to_string(), "127.77.1.2:7400");
@@ -86,7 +86,7 @@ fn a_file_alone_configures_a_node() {
 }
 
 #[test]
-fn a_keyspace_has_two_shards_for_each_core_thread_unless_the_file_says_otherwise() {
+fn default_shard_count_is_two_per_core_thread_unless_configured() {
     let shards = |file: &str, threads| {
         let config = load(CLUSTER, file, |args| args.core_threads = Some(threads));
         config.unwrap().default_shards
@@ -95,12 +95,12 @@ fn a_keyspace_has_two_shards_for_each_core_thread_unless_the_file_says_otherwise
         [1, 2, 6, 256].map(|threads| shards(CONFIG, threads)),
         [4, 4, 12, 256]
     );
-    let told = format!("default_shards = 3\n{CONFIG}");
-    assert_eq!(shards(&told, 6), 3);
+    let overridden = format!("default_shards = 3\n{CONFIG}");
+    assert_eq!(shards(&overridden, 6), 3);
 }
 
 #[test]
-fn flags_win_over_the_file() {
+fn flags_override_the_config_file() {
     let config = load(CLUSTER, CONFIG, |args| {
         args.node = Some("n1".into());
         args.data = Some(PathBuf::from("/elsewhere"));
@@ -113,7 +113,7 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
-fn what_is_missing_is_named_with_its_flag() {
+fn missing_setting_error_names_its_flag() {
     let message = NodeConfig::load(&Args::default()).unwrap_err().to_string();
     assert!(
         message.contains("cluster file") && message.contains("--cluster"),
@@ -130,7 +130,7 @@ fn what_is_missing_is_named_with_its_flag() {
 }
 
 #[test]
-fn a_node_that_is_not_listed_is_refused_with_those_that_are() {
+fn unknown_node_error_lists_the_known_nodes() {
     let message = load(CLUSTER, CONFIG, |args| args.node = Some("n9".into()))
         .unwrap_err()
         .to_string();
@@ -141,7 +141,7 @@ fn a_node_that_is_not_listed_is_refused_with_those_that_are() {
 }
 
 #[test]
-fn an_address_others_can_reach_needs_insecure() {
+fn non_loopback_address_without_tls_requires_insecure() {
     let cluster = CLUSTER.replace("127.77.1.2:7401", "0.0.0.0:7401");
     let message = load(&cluster, CONFIG, |_| ()).unwrap_err().to_string();
     assert!(message.contains("--insecure"), "{message}");
@@ -153,36 +153,36 @@ fn an_address_others_can_reach_needs_insecure() {
 }
 
 #[test]
-fn files_that_make_no_sense_are_refused() {
-    refused(
+fn invalid_cluster_files_are_rejected() {
+    assert_rejected(
         "name = \"eu-west\"",
         "name = \"us-east\"",
         "zone us-east appears more than once",
     );
-    refused("id = 2", "id = 1", "node id 1 appears more than once");
-    refused("id = 2", "id = 0", "node.id is 0");
-    refused("id = 2", "id = 4294967296", "4294967295");
-    refused(
+    assert_rejected("id = 2", "id = 1", "node id 1 appears more than once");
+    assert_rejected("id = 2", "id = 0", "node.id is 0");
+    assert_rejected("id = 2", "id = 4294967296", "4294967295");
+    assert_rejected(
         "name = \"n2\"",
         "name = \"n1\"",
         "node n1 appears more than once",
     );
-    refused("name = \"n2\"", "name = \"n 2\"", "letters, digits");
-    refused("zone = \"eu-west\"", "zone = \"mars\"", "zone mars");
-    refused("127.77.1.2:7400", "127.77.1.2", "has no port");
-    refused("127.77.1.2:7400", "127.77.1.2:http", "port is not a number");
-    refused(
+    assert_rejected("name = \"n2\"", "name = \"n 2\"", "letters, digits");
+    assert_rejected("zone = \"eu-west\"", "zone = \"mars\"", "zone mars");
+    assert_rejected("127.77.1.2:7400", "127.77.1.2", "has no port");
+    assert_rejected("127.77.1.2:7400", "127.77.1.2:http", "port is not a number");
+    assert_rejected(
         "127.77.1.2:7400",
         "127.77.1.1:7400",
         "address 127.77.1.1:7400 appears more than once",
     );
-    refused("cluster = \"demo\"", "cluster = \"\"", "cluster \"\"");
-    refused(
+    assert_rejected("cluster = \"demo\"", "cluster = \"\"", "cluster \"\"");
+    assert_rejected(
         "peer_addr = \"127.77.1.2:7401\"",
         "",
         "missing field `peer_addr`",
     );
-    refused("id = 2", "id = 2\nrack = 5", "unknown field `rack`");
+    assert_rejected("id = 2", "id = 2\nrack = 5", "unknown field `rack`");
     assert!(
         parse("cluster = 'x'")
             .unwrap_err()
@@ -198,7 +198,7 @@ fn files_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn numbers_out_of_range_and_unknown_fields_are_refused() {
+fn out_of_range_numbers_and_unknown_fields_are_rejected() {
     for (line, expected) in [
         (
             "core_threads = 0",
@@ -227,10 +227,10 @@ fn numbers_out_of_range_and_unknown_fields_are_refused() {
 }
 
 #[test]
-fn the_documented_examples_are_valid() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
+fn documented_examples_are_valid() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
     let args = Args {
-        config: Some(folder.join("node.toml")),
+        config: Some(dir.join("node.toml")),
         ..Args::default()
     };
     let config = NodeConfig::load(&args).unwrap();
@@ -238,7 +238,7 @@ fn the_documented_examples_are_valid() {
 }
 
 #[test]
-fn tls_finds_its_certificate_beside_the_file_and_opens_every_address() {
+fn required_tls_resolves_certificate_paths_and_allows_any_address() {
     let cluster = CLUSTER.replace("127.77.1.2", "0.0.0.0");
     let tls = |line: &str| load(&cluster, &format!("{CONFIG}{line}"), |_| {});
     let config = tls("tls = 'required'").unwrap();
@@ -251,59 +251,59 @@ fn tls_finds_its_certificate_beside_the_file_and_opens_every_address() {
 }
 
 #[test]
-fn plain_text_beside_required_tls_is_refused_and_both_speak_plain_text() {
+fn insecure_is_rejected_in_tls_mode_required_and_needed_in_mode_both() {
     let cluster = CLUSTER.replace("127.77.1.2", "0.0.0.0");
     let tls = |line: &str| load(&cluster, &format!("{CONFIG}{line}"), |_| {});
-    let refused = |line: &str| tls(line).unwrap_err().to_string();
-    assert!(refused("tls = 'required'\ninsecure = true").contains("remove one of the two"));
-    assert!(refused("tls = 'both'").contains("not a loopback address"));
-    assert!(refused("tls = 'on'").contains("expected one of `off`"));
+    let error_of = |line: &str| tls(line).unwrap_err().to_string();
+    assert!(error_of("tls = 'required'\ninsecure = true").contains("remove one of the two"));
+    assert!(error_of("tls = 'both'").contains("not a loopback address"));
+    assert!(error_of("tls = 'on'").contains("expected one of `off`"));
     assert!(tls("tls = 'both'\ninsecure = true").unwrap().exposed);
 }
 
 #[test]
-fn a_variable_is_set_as_people_set_it() {
+fn boolean_variables_accept_common_spellings() {
     use clap::Parser as _;
     let args = Args::try_parse_from(["kv-node", "--insecure"]).unwrap();
     assert!(args.insecure && !args.allow_fault_injection);
     for (text, set) in [("1", true), ("yes", true), ("", false), ("0", false)] {
-        assert_eq!(args::is_set(text), Ok(set));
+        assert_eq!(args::parse_bool(text), Ok(set));
     }
-    assert!(args::is_set("ture").is_err());
+    assert!(args::parse_bool("ture").is_err());
 }
 
 #[test]
-fn an_address_of_six_words_stands_in_brackets() {
-    refused("127.77.1.1:7400", "::1:7400", "[::1]:7400");
+fn ipv6_address_requires_brackets() {
+    assert_rejected("127.77.1.1:7400", "::1:7400", "[::1]:7400");
     assert!(parse(&CLUSTER.replace("127.77.1.1:7400", "[::1]:7400")).is_ok());
 }
 
 #[test]
-fn a_node_joins_by_its_file_until_a_flag_says_otherwise() {
+fn join_setting_in_the_file_applies_unless_a_flag_overrides_it() {
     const JOIN: &str = "join = '127.77.1.1:7401'\nnode = 'n4'\ndata = 'data'\nzone = 'eu-west'\n";
-    let joining = |config: &str, change: fn(&mut Args)| {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("node.toml");
+    let join_config = |config: &str, change: fn(&mut Args)| {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("node.toml");
         std::fs::write(&path, config).unwrap();
         let mut args = Args {
             config: Some(path),
             ..Args::default()
         };
         change(&mut args);
-        Joining::of(&args)
+        JoinConfig::from_args(&args)
     };
-    let by_file = joining(JOIN, |_| ()).unwrap().unwrap();
-    assert_eq!(by_file.through, "127.77.1.1:7401");
+    let by_file = join_config(JOIN, |_| ()).unwrap().unwrap();
+    assert_eq!(by_file.join_addr, "127.77.1.1:7401");
     assert_eq!(
         (by_file.node.as_str(), by_file.zone.as_str()),
         ("n4", "eu-west")
     );
-    let by_flag = joining(JOIN, |args| args.join = Some("127.77.1.2:7401".into()));
-    assert_eq!(by_flag.unwrap().unwrap().through, "127.77.1.2:7401");
-    let founds = joining(JOIN, |args| args.cluster = Some("cluster.toml".into()));
-    assert!(founds.unwrap().is_none());
-    assert!(joining(CONFIG, |_| ()).unwrap().is_none());
-    let both = joining(&format!("cluster = 'cluster.toml'\n{JOIN}"), |_| ());
+    let by_flag = join_config(JOIN, |args| args.join = Some("127.77.1.2:7401".into()));
+    assert_eq!(by_flag.unwrap().unwrap().join_addr, "127.77.1.2:7401");
+    let bootstraps = join_config(JOIN, |args| args.cluster = Some("cluster.toml".into()));
+    assert!(bootstraps.unwrap().is_none());
+    assert!(join_config(CONFIG, |_| ()).unwrap().is_none());
+    let both = join_config(&format!("cluster = 'cluster.toml'\n{JOIN}"), |_| ());
     assert!(
         both.unwrap_err()
             .to_string()
@@ -312,7 +312,7 @@ fn a_node_joins_by_its_file_until_a_flag_says_otherwise() {
 }
 
 /// Returns a stub resolver that maps each host name to the given IP addresses and keeps the port.
-fn named(
+fn stub_resolver(
     names: &'static [(&'static str, &'static [&'static str])],
 ) -> impl Fn(&str) -> std::io::Result<Vec<SocketAddr>> {
     move |address: &str| {
@@ -325,16 +325,16 @@ fn named(
 }
 
 #[test]
-fn a_machine_whose_own_name_leads_back_to_it_is_told_to_listen_elsewhere() {
+fn loopback_host_name_in_a_multi_machine_cluster_requires_a_listen_override() {
     let cluster = CLUSTER
         .replace("127.77.1.1", "host1")
         .replace("127.77.1.2", "host2");
-    let debian = named(&[
+    let debian = stub_resolver(&[
         ("host1", &["10.0.0.1"]),
         ("host2", &["127.0.1.1"]),
         ("127.0.0.1", &["127.0.0.1"]),
     ]);
-    let message = load_by(&cluster, CONFIG, |_| (), &debian)
+    let message = load_with_resolver(&cluster, CONFIG, |_| (), &debian)
         .unwrap_err()
         .to_string();
     assert!(message.contains("127.0.1.1 on this machine"), "{message}");
@@ -342,45 +342,46 @@ fn a_machine_whose_own_name_leads_back_to_it_is_told_to_listen_elsewhere() {
         message.contains("set listen = \"0.0.0.0:7400\""),
         "{message}"
     );
-    let told = format!("{CONFIG}listen = '127.0.0.1:7400'\nlisten_peer = '127.0.0.1:7401'\n");
-    assert!(load_by(&cluster, &told, |_| (), &debian).is_ok());
-    let one_machine = named(&[("host1", &["127.0.0.1"]), ("host2", &["127.0.1.1"])]);
-    assert!(load_by(&cluster, CONFIG, |_| (), &one_machine).is_ok());
+    let overridden = format!("{CONFIG}listen = '127.0.0.1:7400'\nlisten_peer = '127.0.0.1:7401'\n");
+    assert!(load_with_resolver(&cluster, &overridden, |_| (), &debian).is_ok());
+    let one_machine = stub_resolver(&[("host1", &["127.0.0.1"]), ("host2", &["127.0.1.1"])]);
+    assert!(load_with_resolver(&cluster, CONFIG, |_| (), &one_machine).is_ok());
 }
 
 #[test]
-fn doors_by_the_machines_own_name_listen_as_ever_and_are_told() {
+fn optional_ports_with_a_loopback_host_name_are_accepted_and_reported() {
     let cluster = CLUSTER.replace("metrics_addr = \"127.77.1.1:7402\"", "");
     let cluster = cluster.replace(
         "peer_addr = \"127.77.1.2:7401\"",
         "peer_addr = \"127.77.1.2:7401\"\nmetrics_addr = \"host2:7402\"",
     );
-    let names = named(&[
+    let resolver = stub_resolver(&[
         ("host2", &["127.0.1.1"]),
         ("localhost", &["127.0.0.1"]),
         ("127.77.1.1", &["127.77.1.1"]),
         ("127.77.1.2", &["127.77.1.2"]),
     ]);
-    let told = |doors: &str| {
-        let config = load_by(&cluster, &format!("{CONFIG}{doors}"), |_| (), &names).unwrap();
-        let told = config.only_here.iter().map(|only| only.setting);
-        (config.listen_redis, told.collect::<Vec<_>>())
+    let reported = |lines: &str| {
+        let config =
+            load_with_resolver(&cluster, &format!("{CONFIG}{lines}"), |_| (), &resolver).unwrap();
+        let reported = config.loopback_names.iter().map(|name| name.setting);
+        (config.listen_redis, reported.collect::<Vec<_>>())
     };
-    let (redis, settings) = told("redis_addr = 'host2:6379'\nconsole_addr = 'host2:7404'");
+    let (redis, settings) = reported("redis_addr = 'host2:6379'\nconsole_addr = 'host2:7404'");
     assert_eq!(redis, ["127.0.1.1:6379".parse().unwrap()]);
     assert_eq!(settings, ["metrics_addr", "redis_addr", "console_addr"]);
-    let (_, settings) = told("redis_addr = 'localhost:6379'\nconsole_addr = '127.77.1.2:7404'");
+    let (_, settings) = reported("redis_addr = 'localhost:6379'\nconsole_addr = '127.77.1.2:7404'");
     assert_eq!(settings, ["metrics_addr"]);
 }
 
 #[test]
-fn every_address_of_a_name_is_listened_on() {
+fn node_listens_on_every_address_of_its_host_name() {
     let cluster = CLUSTER.replace("127.77.1.2", "host2");
-    let names = named(&[
+    let resolver = stub_resolver(&[
         ("host2", &["127.0.0.2", "127.0.0.1", "127.0.0.2"]),
         ("127.77.1.1", &["127.77.1.1"]),
     ]);
-    let config = load_by(&cluster, CONFIG, |_| (), &names).unwrap();
+    let config = load_with_resolver(&cluster, CONFIG, |_| (), &resolver).unwrap();
     let listen = config.listen.iter().map(ToString::to_string);
     assert_eq!(
         listen.collect::<Vec<_>>(),

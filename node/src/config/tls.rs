@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use meridian_tls::Files;
+use meridian_tls::CertFiles;
 use serde::Deserialize;
 
 use super::error::ConfigError;
@@ -24,7 +24,7 @@ pub enum TlsMode {
 
 impl TlsMode {
     /// Returns the name of the mode as written in the configuration file.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
             Self::Both => "both",
@@ -34,7 +34,7 @@ impl TlsMode {
 
     /// Returns whether plain-text connections are accepted. If so, any client that can reach the
     /// ports has full access.
-    pub const fn takes_plain_text(self) -> bool {
+    pub const fn accepts_plain_text(self) -> bool {
         !matches!(self, Self::Required)
     }
 }
@@ -45,7 +45,7 @@ pub struct TlsConfig {
     /// Whether TLS is off, optional or required.
     pub mode: TlsMode,
     /// Paths of the certificate, the private key and the CA certificate, or `None` if TLS is off.
-    pub files: Option<Files>,
+    pub files: Option<CertFiles>,
 }
 
 impl TlsConfig {
@@ -54,13 +54,15 @@ impl TlsConfig {
     pub(super) fn new(
         mode: TlsMode,
         cert: Option<PathBuf>,
-        beside: Option<&Path>,
+        config_dir: Option<&Path>,
         node: &str,
     ) -> Self {
         let cert = cert.unwrap_or_else(|| format!("certs/{node}.crt").into());
         let files = match mode {
             TlsMode::Off => None,
-            TlsMode::Both | TlsMode::Required => Some(Files::beside(super::resolve(beside, &cert))),
+            TlsMode::Both | TlsMode::Required => {
+                Some(CertFiles::from_cert(super::resolve_path(config_dir, &cert)))
+            }
         };
         Self { mode, files }
     }
@@ -73,7 +75,7 @@ pub(super) fn check_exposure(
     addresses: &[SocketAddr],
     insecure: bool,
 ) -> Result<bool, ConfigError> {
-    if !mode.takes_plain_text() {
+    if !mode.accepts_plain_text() {
         return if insecure {
             Err(ConfigError::InsecureTls)
         } else {

@@ -14,32 +14,32 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
-use super::door::Door;
+use super::door::Acceptor;
 use super::stream::Stream;
-use crate::access::{Bearers, Caller};
+use crate::access::{Caller, ConnectionPrincipals};
 
 /// A connection that receives nothing for this long is closed. The server pings the client every 10
 /// s, so this affects only a client that has disappeared or has never sent anything.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection that is over the limit is kept open.
-const BEYOND_LIMIT_MAX: Duration = Duration::from_secs(5);
+const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Information about the remote end of a connection. It is attached to each request on that
 /// connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteInfo {
     pub(crate) address: SocketAddr,
     pub(crate) caller: Caller,
     pub(crate) within_limit: bool,
     /// The time at which the client's certificate or this node's expires, whichever is earlier.
     /// `None` for plain text.
-    pub(crate) certified_until: Option<Instant>,
+    pub(crate) cert_expiry: Option<Instant>,
     /// Becomes `true` when the connection starts to close. Its streams then stop accepting requests
     /// and finish.
-    pub(crate) parts: watch::Receiver<bool>,
+    pub(crate) closing: watch::Receiver<bool>,
     /// The principals that have authenticated on this connection, with their permissions.
-    pub(crate) bearers: Arc<Bearers>,
+    pub(crate) principals: Arc<ConnectionPrincipals>,
 }
 
 /// An accepted connection. It holds a permit of its listener's connection limit until it is
@@ -47,104 +47,109 @@ pub(crate) struct Remote {
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Stream,
-    remote: Remote,
+    remote: RemoteInfo,
     timeout: Pin<Box<Sleep>>,
     /// A timer that closes the connection when its certificate expires.
-    certified: Option<Pin<Box<Sleep>>>,
+    cert_timer: Option<Pin<Box<Sleep>>>,
     /// The acceptor and the port name, kept until the first read on a port without TLS, to detect a
     /// client that attempts TLS.
-    unheard: Option<(Door, &'static str)>,
+    first_byte_check: Option<(Acceptor, &'static str)>,
     /// Whether anything was read since `timeout` was last reset.
-    heard: bool,
+    has_read: bool,
     /// Disables the idle timeout for a protocol that has no pings. TCP keepalive detects a dead
     /// peer instead.
-    may_be_silent: Arc<AtomicBool>,
+    idle_allowed: Arc<AtomicBool>,
     /// Dropped with the connection, which signals the receiver that the connection has closed.
-    open: Option<oneshot::Sender<()>>,
+    drop_signal: Option<oneshot::Sender<()>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
     pub(super) fn new(
         stream: Stream,
-        remote: Remote,
-        ends: Option<Instant>,
+        remote: RemoteInfo,
+        cert_expiry: Option<Instant>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         let timeout = if remote.within_limit {
-            SILENCE_MAX
+            IDLE_TIMEOUT
         } else {
-            BEYOND_LIMIT_MAX
+            OVERFLOW_TIMEOUT
         };
         Self {
             stream,
             remote,
             timeout: Box::pin(sleep(timeout)),
-            certified: ends.map(|ends| Box::pin(sleep_until(ends))),
-            unheard: None,
-            heard: false,
-            may_be_silent: Arc::default(),
-            open: None,
+            cert_timer: cert_expiry.map(|cert_expiry| Box::pin(sleep_until(cert_expiry))),
+            first_byte_check: None,
+            has_read: false,
+            idle_allowed: Arc::default(),
+            drop_signal: None,
             _permit: permit,
         }
     }
 
     /// Returns the time at which a certificate expires and the connection therefore closes.
-    pub(super) fn certified_until(&self) -> Option<Instant> {
-        self.certified.as_ref().map(|ends| ends.deadline())
+    pub(super) fn cert_expiry(&self) -> Option<Instant> {
+        self.cert_timer.as_ref().map(|timer| timer.deadline())
     }
 
     /// Returns a sender that notifies this connection's requests that it is closing, and a future
     /// that completes once the connection has been dropped.
-    pub(super) fn watched(&mut self) -> (watch::Sender<bool>, impl Future<Output = ()> + use<>) {
-        let (parting, parts) = watch::channel(false);
-        let (open, gone) = oneshot::channel();
-        self.remote.parts = parts;
-        drop(self.open.replace(open));
-        (parting, async { drop(gone.await) })
+    pub(super) fn close_signals(
+        &mut self,
+    ) -> (watch::Sender<bool>, impl Future<Output = ()> + use<>) {
+        let (closing_tx, closing_rx) = watch::channel(false);
+        let (drop_signal, dropped) = oneshot::channel();
+        self.remote.closing = closing_rx;
+        drop(self.drop_signal.replace(drop_signal));
+        (closing_tx, async { drop(dropped.await) })
     }
 
     /// Passes the first byte that is read to `acceptor`. This is used for connections that were
     /// accepted without a handshake.
-    pub(super) fn unheard_at(self, door: &Door, port: &'static str) -> Self {
-        let unheard = Some((door.clone(), port));
-        Self { unheard, ..self }
+    pub(super) fn with_first_byte_check(self, acceptor: &Acceptor, port: &'static str) -> Self {
+        let first_byte_check = Some((acceptor.clone(), port));
+        Self {
+            first_byte_check,
+            ..self
+        }
     }
 
-    pub(crate) const fn remote(&self) -> &Remote {
+    pub(crate) const fn remote(&self) -> &RemoteInfo {
         &self.remote
     }
 
     /// Returns the flag that disables the idle timeout. Once it is set, the connection stays open
     /// for as long as the peer is alive.
-    pub(crate) fn may_be_silent(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.may_be_silent)
+    pub(crate) fn idle_allowed_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.idle_allowed)
     }
 
-    fn has_lost_its_certificate(&mut self, cx: &mut Context<'_>) -> bool {
-        let certified = self.certified.as_mut();
-        certified.is_some_and(|ends| ends.as_mut().poll(cx).is_ready())
+    fn is_cert_expired(&mut self, cx: &mut Context<'_>) -> bool {
+        let cert_timer = self.cert_timer.as_mut();
+        cert_timer.is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
     }
 
     /// Returns whether the connection has timed out. It is called only when there is nothing to
     /// read, so that a busy connection does not check the clock.
-    fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
+    fn is_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timeout.as_mut().poll(cx).is_ready() {
-            let heard =
-                std::mem::take(&mut self.heard) || self.may_be_silent.load(Ordering::Relaxed);
-            if !heard || !self.remote.within_limit {
+            let is_alive =
+                std::mem::take(&mut self.has_read) || self.idle_allowed.load(Ordering::Relaxed);
+            if !is_alive || !self.remote.within_limit {
                 return true;
             }
-            self.timeout.as_mut().reset(Instant::now() + SILENCE_MAX);
+            self.timeout.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }
         false
     }
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Remote;
+    type ConnectInfo = RemoteInfo;
 
-    fn connect_info(&self) -> Remote {
+    fn connect_info(&self) -> RemoteInfo {
         self.remote.clone()
     }
 }
@@ -157,18 +162,18 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.has_lost_its_certificate(cx) {
+        if self.is_cert_expired(cx) {
             return Poll::Ready(Ok(()));
         }
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if read.is_ready() {
-            self.heard = true;
-            if let Some((door, port)) = self.unheard.take() {
-                door.heard(port, self.remote.address, buffer.filled().first());
+            self.has_read = true;
+            if let Some((acceptor, port)) = self.first_byte_check.take() {
+                acceptor.check_first_byte(port, self.remote.address, buffer.filled().first());
             }
             return read;
         }
-        if self.is_over(cx) {
+        if self.is_timed_out(cx) {
             return Poll::Ready(Ok(()));
         }
         Poll::Pending
@@ -187,9 +192,9 @@ impl AsyncWrite for Connection {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::{Accepted, Application, Credentials, Shown, Trouble, accept};
+use meridian_tls::{AcceptedStream, AppProtocol, Credentials, HandshakeError, PeerCert, accept};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -18,26 +18,26 @@ use crate::tls::Tls;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The first byte of a TLS handshake. No other protocol that a node serves starts with this byte.
-const TLS_BEGINS: u8 = 0x16;
+const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// A connection whose handshake has completed and whose caller is identified.
-pub(super) struct Entered {
+pub(super) struct AcceptedConnection {
     pub(super) stream: Stream,
     pub(super) caller: Caller,
     /// The time at which the client's certificate or this node's expires, whichever is earlier.
     /// `None` for plain text.
-    pub(super) ends: Option<Instant>,
+    pub(super) cert_expiry: Option<Instant>,
 }
 
 /// Performs the server side of the handshake for the connections of one port.
 #[derive(Clone, Debug)]
-pub(crate) struct Door {
+pub(crate) struct Acceptor {
     tls: Arc<Tls>,
-    application: Application,
+    application: AppProtocol,
 }
 
-impl Door {
-    pub(crate) fn new(tls: &Arc<Tls>, application: Application) -> Self {
+impl Acceptor {
+    pub(crate) fn new(tls: &Arc<Tls>, application: AppProtocol) -> Self {
         Self {
             tls: Arc::clone(tls),
             application,
@@ -46,69 +46,74 @@ impl Door {
 
     /// Returns whether this node has no TLS credentials, in which case connections need no
     /// handshake.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_plain_text_only(&self) -> bool {
         self.tls.credentials().is_none()
     }
 
     /// Checks the first byte received on a port without TLS, and records a failed handshake if the
     /// client attempted TLS.
-    pub(super) fn heard(&self, port: &str, remote: SocketAddr, first: Option<&u8>) {
-        if first == Some(&TLS_BEGINS) {
-            self.tls.failed(port, remote, Trouble::Tls);
+    pub(super) fn check_first_byte(&self, port: &str, remote: SocketAddr, first: Option<&u8>) {
+        if first == Some(&TLS_FIRST_BYTE) {
+            self.tls
+                .record_failed_handshake(port, remote, HandshakeError::UnexpectedTls);
         }
     }
 
     /// Performs the handshake and identifies the caller. Returns `None` if the handshake fails or
     /// times out, and counts the failure.
-    pub(super) async fn enter(
+    pub(super) async fn accept(
         &self,
         port: &str,
         remote: SocketAddr,
         stream: TcpStream,
-    ) -> Option<Entered> {
+    ) -> Option<AcceptedConnection> {
         let credentials = self.tls.credentials()?;
-        let trouble = match timeout(HANDSHAKE_TIMEOUT, self.shake(stream, &credentials)).await {
-            Ok(Ok(entered)) => return Some(entered),
-            Ok(Err(error)) => Trouble::of(&error),
-            Err(_elapsed) => Some(Trouble::Late),
+        let failure = match timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, &credentials)).await {
+            Ok(Ok(accepted)) => return Some(accepted),
+            Ok(Err(error)) => HandshakeError::from_io(&error),
+            Err(_elapsed) => Some(HandshakeError::Timeout),
         };
         // Connections that simply break are common and do not indicate a problem, so they are not
         // reported.
-        if let Some(trouble) = trouble {
-            self.tls.failed(port, remote, trouble);
+        if let Some(failure) = failure {
+            self.tls.record_failed_handshake(port, remote, failure);
         }
         None
     }
 
-    async fn shake(&self, stream: TcpStream, credentials: &Credentials) -> io::Result<Entered> {
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        credentials: &Credentials,
+    ) -> io::Result<AcceptedConnection> {
         let mut first = [0];
         stream.peek(&mut first).await?;
-        if first != [TLS_BEGINS] {
-            let taken = self.tls.mode.takes_plain_text();
-            return Ok(Entered {
+        if first != [TLS_FIRST_BYTE] {
+            let is_allowed = self.tls.mode.accepts_plain_text();
+            return Ok(AcceptedConnection {
                 stream: Stream::Plain(stream),
-                caller: if taken {
-                    Caller::Anyone
+                caller: if is_allowed {
+                    Caller::Anonymous
                 } else {
                     Caller::PlainText
                 },
-                ends: None,
+                cert_expiry: None,
             });
         }
-        let Accepted {
+        let AcceptedStream {
             stream,
-            shown,
-            ends,
+            peer_cert: shown,
+            expiry: ends,
         } = accept(stream, credentials, self.application).await?;
-        let left = ends.duration_since(SystemTime::now()).unwrap_or_default();
-        Ok(Entered {
+        let remaining = ends.duration_since(SystemTime::now()).unwrap_or_default();
+        Ok(AcceptedConnection {
             stream: Stream::Tls(Box::new(stream)),
             caller: match shown {
-                Shown::Identity(identity) => Caller::Known(Arc::new(identity)),
-                Shown::Nothing | Shown::Stranger => Caller::Stranger,
+                PeerCert::Identity(identity) => Caller::Certificate(Arc::new(identity)),
+                PeerCert::Absent | PeerCert::Unrecognized => Caller::NoCertificate,
             },
             // An expiry time too distant for a timer is treated as no expiry.
-            ends: Instant::now().checked_add(left),
+            cert_expiry: Instant::now().checked_add(remaining),
         })
     }
 }

@@ -4,11 +4,11 @@
 use meridian_storage::RocksOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::limits::{CONNECTIONS_BEYOND_MAX, CONNECTIONS_MAX, CONNECTIONS_MIN, SCRAPERS_MAX};
+use crate::limits::{CONNECTIONS_MAX, CONNECTIONS_MIN, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 
 /// File descriptors reserved for the store's files other than open tables (logs, the manifest,
 /// tables being written) and for the process itself.
-const OTHERS: usize = 128;
+const MISC_FILES: usize = 128;
 
 /// Incoming connections allowed per peer: its current link, and earlier ones that this node has not
 /// yet detected as closed.
@@ -16,19 +16,20 @@ const LINKS_PER_NODE: usize = 4;
 
 /// The maximum numbers of client and peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shares {
+pub(crate) struct ConnectionLimits {
     pub(crate) clients: usize,
     pub(crate) links: usize,
 }
 
 /// Raises the open file limit as far as needed, and derives the connection limits for a cluster of
 /// `nodes` nodes.
-pub(crate) fn share(nodes: usize) -> Shares {
-    let wanted = kept(nodes) + CONNECTIONS_MAX;
-    let limit = raise(u64::try_from(wanted).unwrap_or(u64::MAX));
-    let shares = Shares::of(usize::try_from(limit).unwrap_or(usize::MAX), nodes);
-    let clients = shares.clients;
-    if limit < u64::try_from(kept(nodes) + CONNECTIONS_MIN).unwrap_or(u64::MAX) {
+pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
+    let target = reserved_fds(nodes) + CONNECTIONS_MAX;
+    let limit = raise_fd_limit(u64::try_from(target).unwrap_or(u64::MAX));
+    let limits =
+        ConnectionLimits::from_fd_limit(usize::try_from(limit).unwrap_or(usize::MAX), nodes);
+    let clients = limits.clients;
+    if limit < u64::try_from(reserved_fds(nodes) + CONNECTIONS_MIN).unwrap_or(u64::MAX) {
         tracing::warn!(
             limit,
             clients,
@@ -41,20 +42,20 @@ pub(crate) fn share(nodes: usize) -> Shares {
             "derived the maximum number of client connections from the open file limit"
         );
     }
-    shares
+    limits
 }
 
 /// Returns the number of file descriptors that are not available for client connections.
-const fn kept(nodes: usize) -> usize {
+const fn reserved_fds(nodes: usize) -> usize {
     let links = (LINKS_PER_NODE + 1) * nodes;
-    RocksOptions::TABLES_OPEN_MAX + OTHERS + links + CONNECTIONS_BEYOND_MAX + SCRAPERS_MAX
+    RocksOptions::TABLES_OPEN_MAX + MISC_FILES + links + EXCESS_CONNECTIONS_MAX + SCRAPERS_MAX
 }
 
-impl Shares {
-    fn of(limit: usize, nodes: usize) -> Self {
-        let left = limit.saturating_sub(kept(nodes));
+impl ConnectionLimits {
+    fn from_fd_limit(limit: usize, nodes: usize) -> Self {
+        let available = limit.saturating_sub(reserved_fds(nodes));
         Self {
-            clients: left.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX),
+            clients: available.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX),
             links: LINKS_PER_NODE * nodes,
         }
     }
@@ -62,10 +63,10 @@ impl Shares {
 
 /// Raises the soft limit to `target`, or as far as the hard limit allows. Returns the resulting
 /// soft limit.
-fn raise(wanted: u64) -> u64 {
+fn raise_fd_limit(target: u64) -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let (soft, hard) = (current.unwrap_or(u64::MAX), maximum.unwrap_or(u64::MAX));
-    let raised = wanted.min(hard);
+    let raised = target.min(hard);
     if raised <= soft {
         return soft;
     }
@@ -87,17 +88,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_the_store_and_the_links_leave_within_bounds() {
-        let clients = |limit| Shares::of(limit, 9).clients;
-        assert_eq!(clients(kept(9) + 700), 700);
+    fn client_limit_is_the_unreserved_remainder_within_bounds() {
+        let clients = |limit| ConnectionLimits::from_fd_limit(limit, 9).clients;
+        assert_eq!(clients(reserved_fds(9) + 700), 700);
         assert_eq!(clients(256), CONNECTIONS_MIN);
         assert_eq!(clients(usize::MAX), CONNECTIONS_MAX);
-        assert_eq!(Shares::of(256, 9).links, 36);
+        assert_eq!(ConnectionLimits::from_fd_limit(256, 9).links, 36);
     }
 
     #[test]
-    fn a_limit_that_suffices_is_left_alone() {
+    fn sufficient_fd_limit_is_not_changed() {
         let soft = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        assert_eq!(raise(1), soft);
+        assert_eq!(raise_fd_limit(1), soft);
     }
 }

@@ -31,15 +31,15 @@ use tokio::task::JoinSet;
 use tonic::{Request, Status};
 
 use crate::access::Caller;
-use crate::convert::Failure;
-use crate::links::log_limit::LogLimit;
+use crate::convert::ApiError;
+use crate::links::log_limit::LogLimiter;
 
-use door::Entered;
+use door::AcceptedConnection;
 use stream::Stream;
 
-pub(crate) use connection::{Connection, Remote};
-pub(crate) use door::Door;
-pub(crate) use serve::{serve, told};
+pub(crate) use connection::{Connection, RemoteInfo};
+pub(crate) use door::Acceptor;
+pub(crate) use serve::{serve, wait_for_shutdown};
 
 /// Pause after a failed `accept`, for example when the whole system has run out of file
 /// descriptors.
@@ -50,7 +50,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 ///
 /// The kernel probes an idle peer and closes the connection after two minutes without a response.
 /// Protocols with their own pings detect the failure sooner.
-fn ask_for_life(stream: &TcpStream) -> rustix::io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, Duration::from_mins(1))?;
     sockopt::set_tcp_keepintvl(stream, Duration::from_secs(15))?;
@@ -68,52 +68,52 @@ async fn accept_any(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketA
 
 /// A listener on one or more addresses that limits the number of open connections.
 #[derive(Debug)]
-pub(crate) struct Port {
-    what: &'static str,
+pub(crate) struct LimitedListener {
+    name: &'static str,
     listeners: Vec<TcpListener>,
-    within: Arc<Semaphore>,
-    beyond: Arc<Semaphore>,
-    troubles: LogLimit,
-    door: Door,
+    permits: Arc<Semaphore>,
+    overflow_permits: Arc<Semaphore>,
+    log_limiter: LogLimiter,
+    acceptor: Acceptor,
     /// Connections whose handshake is in progress. Each already counts toward the limit.
-    entering: JoinSet<Option<Connection>>,
+    handshakes: JoinSet<Option<Connection>>,
 }
 
-impl Port {
+impl LimitedListener {
     /// Creates a listener that serves `limit` connections, and accepts `overflow` more only to send
     /// them an error.
     pub(crate) fn new(
-        what: &'static str,
+        name: &'static str,
         listeners: Vec<TcpListener>,
-        (limit, told): (usize, usize),
-        door: Door,
+        (limit, overflow): (usize, usize),
+        acceptor: Acceptor,
     ) -> Self {
         Self {
-            what,
+            name,
             listeners,
-            within: Arc::new(Semaphore::new(limit)),
-            beyond: Arc::new(Semaphore::new(told)),
-            troubles: LogLimit::default(),
-            door,
-            entering: JoinSet::new(),
+            permits: Arc::new(Semaphore::new(limit)),
+            overflow_permits: Arc::new(Semaphore::new(overflow)),
+            log_limiter: LogLimiter::default(),
+            acceptor,
+            handshakes: JoinSet::new(),
         }
     }
 
     /// Makes this listener share the connection limits of `other`, because both draw on the same
     /// file descriptor budget.
-    pub(crate) fn beside(self, other: &Self) -> Self {
+    pub(crate) fn share_limits_with(self, other: &Self) -> Self {
         Self {
-            within: Arc::clone(&other.within),
-            beyond: Arc::clone(&other.beyond),
+            permits: Arc::clone(&other.permits),
+            overflow_permits: Arc::clone(&other.overflow_permits),
             ..self
         }
     }
 
     /// Waits for the next connection that is admitted and has completed its handshake.
-    pub(crate) async fn next(&mut self) -> Connection {
+    pub(crate) async fn next_connection(&mut self) -> Connection {
         loop {
             let accepted = tokio::select! {
-                Some(entered) = self.entering.join_next() => match entered {
+                Some(handshake) = self.handshakes.join_next() => match handshake {
                     Ok(Some(connection)) => return connection,
                     Ok(None) | Err(_) => continue,
                 },
@@ -121,12 +121,12 @@ impl Port {
             };
             match accepted {
                 Ok((stream, address)) => {
-                    if let Some(connection) = self.take(stream, address) {
+                    if let Some(connection) = self.admit(stream, address) {
                         return connection;
                     }
                 }
                 Err(error) => {
-                    self.note(&error.to_string());
+                    self.log_rejection(&error.to_string());
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -135,63 +135,63 @@ impl Port {
 
     /// Applies the connection limit to a new stream. Returns the connection if it can be served
     /// immediately, or `None` if it was closed or needs a handshake first.
-    fn take(&mut self, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
+    fn admit(&mut self, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
         // A failure is harmless: without `TCP_NODELAY`, small messages are only delayed.
         drop(stream.set_nodelay(true));
-        if let Err(error) = ask_for_life(&stream) {
+        if let Err(error) = enable_keepalive(&stream) {
             tracing::debug!(%error, "cannot enable TCP keepalive on a connection");
         }
-        let permit = Arc::clone(&self.within).try_acquire_owned();
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
         let within_limit = permit.is_ok();
         if !within_limit {
-            self.note("the port has reached its connection limit");
+            self.log_rejection("the port has reached its connection limit");
         }
-        let permit = permit.or_else(|_none| Arc::clone(&self.beyond).try_acquire_owned());
+        let permit = permit.or_else(|_none| Arc::clone(&self.overflow_permits).try_acquire_owned());
         let permit = permit.ok()?;
-        let remote = Remote {
+        let remote = RemoteInfo {
             address,
-            caller: Caller::Anyone,
-            certified_until: None,
+            caller: Caller::Anonymous,
+            cert_expiry: None,
             within_limit,
-            parts: watch::channel(false).1,
-            bearers: Arc::default(),
+            closing: watch::channel(false).1,
+            principals: Arc::default(),
         };
-        if self.door.is_open() {
+        if self.acceptor.is_plain_text_only() {
             let stream = Stream::Plain(stream);
             let connection = Connection::new(stream, remote, None, permit);
-            return Some(connection.unheard_at(&self.door, self.what));
+            return Some(connection.with_first_byte_check(&self.acceptor, self.name));
         }
-        let (door, port) = (self.door.clone(), self.what);
-        self.entering.spawn(async move {
-            let Entered {
+        let (acceptor, port) = (self.acceptor.clone(), self.name);
+        self.handshakes.spawn(async move {
+            let AcceptedConnection {
                 stream,
                 caller,
-                ends,
-            } = door.enter(port, address, stream).await?;
-            let remote = Remote {
+                cert_expiry,
+            } = acceptor.accept(port, address, stream).await?;
+            let remote = RemoteInfo {
                 caller,
-                certified_until: ends,
+                cert_expiry,
                 ..remote
             };
-            Some(Connection::new(stream, remote, ends, permit))
+            Some(Connection::new(stream, remote, cert_expiry, permit))
         });
         None
     }
 
-    fn note(&self, trouble: &str) {
-        if let Some(suppressed) = self.troubles.allow() {
-            let port = self.what;
+    fn log_rejection(&self, trouble: &str) {
+        if let Some(suppressed) = self.log_limiter.allow() {
+            let port = self.name;
             tracing::warn!(port, trouble, suppressed, "rejected a connection");
         }
     }
 }
 
-impl axum::serve::Listener for Port {
+impl axum::serve::Listener for LimitedListener {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let connection = self.next().await;
+        let connection = self.next_connection().await;
         let address = connection.remote().address;
         (connection, address)
     }
@@ -205,8 +205,8 @@ impl axum::serve::Listener for Port {
     }
 }
 
-impl Connected<IncomingStream<'_, Port>> for Remote {
-    fn connect_info(stream: IncomingStream<'_, Port>) -> Self {
+impl Connected<IncomingStream<'_, LimitedListener>> for RemoteInfo {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
         stream.io().remote().clone()
     }
 }
@@ -215,10 +215,10 @@ impl Connected<IncomingStream<'_, Port>> for Remote {
 ///
 /// The topology and health services do not use it and serve such connections too, so that a client
 /// can find other nodes and an operator can diagnose the problem.
-pub(crate) fn within_limit(request: Request<()>) -> Result<Request<()>, Status> {
-    let remote = request.extensions().get::<Remote>();
+pub(crate) fn reject_if_over_limit(request: Request<()>) -> Result<Request<()>, Status> {
+    let remote = request.extensions().get::<RemoteInfo>();
     if remote.is_some_and(|remote| !remote.within_limit) {
-        return Err(Failure::too_many_connections().to_status());
+        return Err(ApiError::too_many_connections().to_status());
     }
     Ok(request)
 }
@@ -227,55 +227,58 @@ pub(crate) fn within_limit(request: Request<()>) -> Result<Request<()>, Status> 
 mod tests {
     use super::*;
     use crate::tls::Tls;
-    use meridian_tls::Application;
+    use meridian_tls::AppProtocol;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    async fn port(limits: (usize, usize)) -> (Port, SocketAddr) {
+    async fn port(limits: (usize, usize)) -> (LimitedListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let door = Door::new(&Tls::off(), Application::Http2);
-        (Port::new("test", vec![listener], limits, door), address)
+        let acceptor = Acceptor::new(&Tls::off(), AppProtocol::Http2);
+        (
+            LimitedListener::new("test", vec![listener], limits, acceptor),
+            address,
+        )
     }
 
     #[tokio::test]
-    async fn callers_are_taken_at_every_address() {
+    async fn connections_are_accepted_on_every_address() {
         let (mut port, first) = port((2, 0)).await;
         let (other, second) = self::port((0, 0)).await;
         port.listeners.extend(other.listeners);
         for address in [second, first] {
-            let _caller = TcpStream::connect(address).await.unwrap();
-            assert!(port.next().await.remote().within_limit);
+            let _client = TcpStream::connect(address).await.unwrap();
+            assert!(port.next_connection().await.remote().within_limit);
         }
     }
 
     #[tokio::test]
-    async fn one_too_many_is_taken_to_be_told_and_the_next_is_closed_until_another_ends() {
+    async fn connections_past_the_overflow_limit_are_closed_until_a_permit_is_free() {
         let (mut port, address) = port((1, 1)).await;
-        let _callers = [
+        let _clients = [
             TcpStream::connect(address).await.unwrap(),
             TcpStream::connect(address).await.unwrap(),
         ];
-        let (first, second) = (port.next().await, port.next().await);
+        let (first, second) = (port.next_connection().await, port.next_connection().await);
         assert!(first.remote().within_limit && !second.remote().within_limit);
 
         let mut third = TcpStream::connect(address).await.unwrap();
         tokio::select! {
-            _ = port.next() => panic!("there is no room"),
+            _ = port.next_connection() => panic!("there is no room"),
             read = third.read_u8() => assert!(read.is_err()),
         }
         drop(first);
         let _fourth = TcpStream::connect(address).await.unwrap();
-        assert!(port.next().await.remote().within_limit);
+        assert!(port.next_connection().await.remote().within_limit);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_connection_ends_and_one_that_was_heard_of_goes_on() {
+    async fn idle_connection_is_closed_and_active_one_stays_open() {
         let (mut port, address) = port((2, 0)).await;
-        let _silent = TcpStream::connect(address).await.unwrap();
-        let mut first = port.next().await;
-        let mut speaking = TcpStream::connect(address).await.unwrap();
-        let mut second = port.next().await;
-        speaking.write_all(b"x").await.unwrap();
+        let _idle = TcpStream::connect(address).await.unwrap();
+        let mut first = port.next_connection().await;
+        let mut active = TcpStream::connect(address).await.unwrap();
+        let mut second = port.next_connection().await;
+        active.write_all(b"x").await.unwrap();
         assert_eq!(second.read_u8().await.unwrap(), b'x');
         tokio::select! {
             read = first.read_u8() => assert!(read.is_err()),

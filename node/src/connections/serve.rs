@@ -18,25 +18,29 @@ use tokio::time::{Instant, sleep_until};
 use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
-use super::{Connection, Port};
+use super::{Connection, LimitedListener};
 use crate::access::Access;
 
 /// A connection starts to close this long before its certificate expires. Nearly all requests take
 /// less time.
-const PARTING: Duration = Duration::from_secs(10);
+const CLOSE_BEFORE_EXPIRY: Duration = Duration::from_secs(10);
 
 /// The gRPC services of one port.
 pub(crate) type Services = Router<Stack<Access, Identity>>;
 
 /// Serves connections until `shutdown` is set, and then waits for the open connections to close.
-pub(crate) async fn serve(mut port: Port, services: Services, end: watch::Receiver<bool>) {
+pub(crate) async fn serve(
+    mut port: LimitedListener,
+    services: Services,
+    shutdown: watch::Receiver<bool>,
+) {
     let mut open = JoinSet::new();
-    let mut told_to_end = pin!(told(end.clone()));
+    let mut stopped = pin!(wait_for_shutdown(shutdown.clone()));
     loop {
         tokio::select! {
-            () = &mut told_to_end => break,
-            connection = port.next() => {
-                open.spawn(serve_one(connection, services.clone(), end.clone()));
+            () = &mut stopped => break,
+            connection = port.next_connection() => {
+                open.spawn(serve_connection(connection, services.clone(), shutdown.clone()));
             }
             Some(_) = open.join_next() => {}
         }
@@ -46,31 +50,38 @@ pub(crate) async fn serve(mut port: Port, services: Services, end: watch::Receiv
     while open.join_next().await.is_some() {}
 }
 
-async fn serve_one(mut connection: Connection, services: Services, end: watch::Receiver<bool>) {
-    let parting = connection.certified_until().map(parting);
-    let (parts, gone) = connection.watched();
-    let ends = async move {
+async fn serve_connection(
+    mut connection: Connection,
+    services: Services,
+    shutdown: watch::Receiver<bool>,
+) {
+    let close_at = connection.cert_expiry().map(graceful_close_time);
+    let (closing, dropped) = connection.close_signals();
+    let close_signal = async move {
         tokio::select! {
-            () = gone => {}
-            () = told(end) => {}
-            () = until(parting) => {}
+            () = dropped => {}
+            () = wait_for_shutdown(shutdown) => {}
+            () = sleep_until_opt(close_at) => {}
         }
-        parts.send_replace(true);
+        closing.send_replace(true);
     };
-    let one = once(ready(Ok::<_, Infallible>(connection))).chain(pending());
-    if let Err(error) = services.serve_with_incoming_shutdown(one, ends).await {
+    let incoming = once(ready(Ok::<_, Infallible>(connection))).chain(pending());
+    if let Err(error) = services
+        .serve_with_incoming_shutdown(incoming, close_signal)
+        .await
+    {
         tracing::error!(%error, "failed to serve a connection");
     }
 }
 
 /// Returns when a connection should start to close, given its certificate's expiry time. A
 /// connection that is opened shortly before the expiry gets half of the remaining time.
-fn parting(ends: Instant) -> Instant {
-    let left = ends.saturating_duration_since(Instant::now());
-    ends - PARTING.min(left / 2)
+fn graceful_close_time(cert_expiry: Instant) -> Instant {
+    let remaining = cert_expiry.saturating_duration_since(Instant::now());
+    cert_expiry - CLOSE_BEFORE_EXPIRY.min(remaining / 2)
 }
 
-async fn until(time: Option<Instant>) {
+async fn sleep_until_opt(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
         None => std::future::pending().await,
@@ -78,6 +89,6 @@ async fn until(time: Option<Instant>) {
 }
 
 /// Completes when `shutdown` is set or its sender is dropped.
-pub(crate) async fn told(mut end: watch::Receiver<bool>) {
-    drop(end.wait_for(|stop| *stop).await);
+pub(crate) async fn wait_for_shutdown(mut shutdown: watch::Receiver<bool>) {
+    drop(shutdown.wait_for(|stop| *stop).await);
 }

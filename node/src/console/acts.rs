@@ -7,40 +7,40 @@ use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
-use super::text::word;
-use super::visitor::Visitor;
+use super::text::string_field;
+use super::visitor::ConsoleUser;
 
 /// How long an action is retried while the cluster is temporarily unable to perform it.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Calls `send` again while it fails with `Unavailable` or `ResourceExhausted` and `deadline` has
 /// not passed, as `kv` does. Retrying is safe because the actions are idempotent.
-pub(super) async fn until_done<T, F>(until: Instant, ask: impl Fn() -> F) -> Result<T, Status>
+pub(super) async fn with_retries<T, F>(deadline: Instant, send: impl Fn() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     loop {
-        match ask().await {
+        match send().await {
             Err(status)
                 if matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
-                    && Instant::now() < until =>
+                    && Instant::now() < deadline =>
             {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer.map(Response::into_inner),
+            result => return result.map(Response::into_inner),
         }
     }
 }
 
-pub(super) async fn node(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
-    let undo = match word(asked, "do").as_str() {
+pub(super) async fn node_action(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
+    let undo = match string_field(params, "do").as_str() {
         "drain" => false,
         "resume" => true,
         "rest" => {
-            until_done(Instant::now() + TIMEOUT, || {
-                let mut nodes = visitor.nodes();
+            with_retries(Instant::now() + RETRY_TIMEOUT, || {
+                let mut nodes = user.nodes();
                 async move { nodes.rest(pb::NodeRestRequest {}).await }
             })
             .await?;
@@ -55,31 +55,34 @@ pub(super) async fn node(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         }
     };
     let request = pb::NodeDrainRequest {
-        name: word(asked, "node"),
+        name: string_field(params, "node"),
         undo,
     };
-    until_done(Instant::now() + TIMEOUT, || {
-        let (mut nodes, request) = (visitor.nodes(), request.clone());
+    with_retries(Instant::now() + RETRY_TIMEOUT, || {
+        let (mut nodes, request) = (user.nodes(), request.clone());
         async move { nodes.drain(request).await }
     })
     .await?;
     Ok(json!({}))
 }
 
-pub(super) async fn keyspace(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
+pub(super) async fn alter_keyspace(
+    user: &ConsoleUser<'_>,
+    params: &Value,
+) -> Result<Value, Status> {
     let policy = pb::Policy {
-        mode: word(asked, "mode"),
-        home: word(asked, "home"),
-        conflicts: word(asked, "shows"),
+        mode: string_field(params, "mode"),
+        home: string_field(params, "home"),
+        conflicts: string_field(params, "shows"),
         ..pb::Policy::default()
     };
     let request = pb::KeyspaceAlterRequest {
-        name: word(asked, "name"),
+        name: string_field(params, "name"),
         policy: Some(policy),
         ..pb::KeyspaceAlterRequest::default()
     };
-    until_done(Instant::now() + TIMEOUT, || {
-        let (mut admin, request) = (visitor.admin(), request.clone());
+    with_retries(Instant::now() + RETRY_TIMEOUT, || {
+        let (mut admin, request) = (user.admin(), request.clone());
         async move { admin.keyspace_alter(request).await }
     })
     .await?;

@@ -4,18 +4,18 @@
 use crate::service::CallContext;
 use std::time::Duration;
 
-use meridian_core::catalog::level::Level;
-use meridian_core::catalog::users::{On, Right};
+use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::users::{GrantScope, Permission};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::read_level::Kind;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::text;
-use super::visitor::Visitor;
+use super::visitor::ConsoleUser;
 
 /// Maximum number of entries (keys and directories) in one page.
-const PAGE_NAMES: u32 = 50;
+const PAGE_ENTRIES: u32 = 50;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -24,15 +24,19 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// If a linearizable scan fails, this falls back to an eventual scan and marks the page as possibly
 /// stale.
-pub(super) async fn keys(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
-    let (keyspace, prefix) = (text::word(asked, "keyspace"), text::bytes(asked, "prefix")?);
-    let (service, rights) = (&visitor.console.service, visitor.session.bearer.rights());
-    let within = (service.calls.shared.catalog().level >= Level::SURVEYS).then_some(prefix.len());
-    let page_token = text::bytes(asked, "from")?;
+pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
+    let (keyspace, prefix) = (
+        text::string_field(params, "keyspace"),
+        text::bytes_field(params, "prefix")?,
+    );
+    let (service, permissions) = (&user.console.service, user.session.principal.permissions());
+    let dir_len =
+        (service.calls.shared.catalog().level >= FeatureLevel::KEY_COUNTS).then_some(prefix.len());
+    let page_token = text::bytes_field(params, "from")?;
     let scan = kv::Scan {
         prefix,
         page_token,
-        limit: PAGE_NAMES,
+        limit: PAGE_ENTRIES,
         keys_only: true,
         ..kv::Scan::default()
     };
@@ -41,65 +45,70 @@ pub(super) async fn keys(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
             kind: kind.into(),
             ..kv::ReadLevel::default()
         });
-        service.keys_page(
+        service.scan_keys(
             &keyspace,
             kv::Scan {
                 level,
                 ..scan.clone()
             },
-            within,
+            dir_len,
             CallContext {
-                rights: &rights,
+                rights: &permissions,
                 timeout: TIMEOUT,
             },
         )
     };
     match page_at(Kind::Linearizable).await {
-        Ok(page) => Ok(shown(&page, false)),
+        Ok(page) => Ok(page_to_json(&page, false)),
         Err(denied) if denied.reason() == "PERMISSION_DENIED" => {
-            allowed(visitor, &keyspace, &scan.prefix).ok_or_else(|| denied.to_status())
+            readable_prefixes(user, &keyspace, &scan.prefix).ok_or_else(|| denied.to_status())
         }
         Err(_) => page_at(Kind::Eventual)
             .await
-            .map(|page| shown(&page, true))
-            .map_err(|failure| failure.to_status()),
+            .map(|page| page_to_json(&page, true))
+            .map_err(|error| error.to_status()),
     }
 }
 
-fn shown(page: &kv::ScanResponse, may_be_old: bool) -> Value {
+fn page_to_json(page: &kv::ScanResponse, may_be_stale: bool) -> Value {
     let names: Vec<Value> = page
         .entries
         .iter()
-        .map(|entry| name(&entry.key, entry.siblings.len()))
+        .map(|entry| entry_to_json(&entry.key, entry.siblings.len()))
         .collect();
-    json!({ "names": names, "next": text::whole(&page.next_page_token), "may_be_old": may_be_old })
+    json!({ "names": names, "next": text::to_base64(&page.next_page_token), "may_be_old": may_be_stale })
 }
 
 /// Encodes one entry of a listing. `versions` is 0 for a directory.
-fn name(key: &[u8], versions: usize) -> Value {
-    json!({ "id": text::whole(key), "versions": versions })
+fn entry_to_json(key: &[u8], versions: usize) -> Value {
+    json!({ "id": text::to_base64(key), "versions": versions })
 }
 
 /// Lists, as directories, the prefixes under `requested` that the user may read. Used when the user
 /// may not read the whole directory. Returns `None` if there is no such prefix.
-fn allowed(visitor: &Visitor<'_>, keyspace: &str, asked: &[u8]) -> Option<Value> {
-    let lineage = visitor
+fn readable_prefixes(user: &ConsoleUser<'_>, keyspace: &str, requested: &[u8]) -> Option<Value> {
+    let lineage = user
         .console
         .calls
         .shared
         .catalog()
         .keyspace_named(keyspace)?
         .lineage;
-    let rights = visitor.session.bearer.rights();
-    let reads = rights
-        .held()
+    let permissions = user.session.principal.permissions();
+    let read_grants = permissions
+        .grants()
         .iter()
-        .filter(|held| held.rights.contains(&Right::Read));
-    let parts = reads.filter_map(|held| match &held.on {
-        On::Prefix(of, prefix) if *of == lineage && prefix.starts_with(asked) => Some(prefix),
-        On::Prefix(..) | On::Everything | On::Keyspace(_) => None,
+        .filter(|grant| grant.permissions.contains(&Permission::Read));
+    let prefixes = read_grants.filter_map(|grant| match &grant.scope {
+        GrantScope::Prefix(owner, prefix) if *owner == lineage && prefix.starts_with(requested) => {
+            Some(prefix)
+        }
+        GrantScope::Prefix(..) | GrantScope::Everything | GrantScope::Keyspace(_) => None,
     });
-    let parts: std::collections::BTreeSet<_> = parts.collect();
-    let names: Vec<Value> = parts.into_iter().map(|prefix| name(prefix, 0)).collect();
+    let prefixes: std::collections::BTreeSet<_> = prefixes.collect();
+    let names: Vec<Value> = prefixes
+        .into_iter()
+        .map(|prefix| entry_to_json(prefix, 0))
+        .collect();
     (!names.is_empty()).then(|| json!({ "names": names, "only_allowed": true }))
 }

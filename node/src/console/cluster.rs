@@ -4,38 +4,48 @@
 use std::collections::BTreeMap;
 
 use meridian_core::ids::NodeId;
-use meridian_headline::Headline;
+use meridian_headline::HealthSummary;
 use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::link::link;
-use super::others::{ByNode, read};
-use super::visitor::Visitor;
+use super::link::link_to_json;
+use super::others::{ReportsByNode, decode_reports};
+use super::visitor::ConsoleUser;
 
-pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
-    let topology = visitor.admin().topology(pb::TopologyRequest {}).await?;
+pub(super) async fn overview(user: &ConsoleUser<'_>) -> Result<Value, Status> {
+    let topology = user.admin().topology(pb::TopologyRequest {}).await?;
     let topology = topology.into_inner();
-    let seen = visitor.console.others.seen().await;
-    let told = read(&seen);
+    let samples = user.console.status_cache.samples().await;
+    let reported = decode_reports(&samples);
     let zones: Vec<&str> = topology.zones.iter().map(|zone| &*zone.name).collect();
     let pairs = zones
         .iter()
         .flat_map(|from| zones.iter().map(move |to| (*from, *to)));
     let pairs = pairs.filter(|(from, to)| from != to);
-    let named = visitor.console.zone_names();
-    let links = pairs.map(|pair| link(&topology, named.get(pair.1).copied(), &told, pair));
+    let zone_ids = user.console.zone_ids_by_name();
+    let links =
+        pairs.map(|pair| link_to_json(&topology, zone_ids.get(pair.1).copied(), &reported, pair));
     let links: Vec<Value> = links.collect();
-    let nodes: Vec<Value> = topology.nodes.iter().map(|one| node(one, &told)).collect();
+    let nodes: Vec<Value> = topology
+        .nodes
+        .iter()
+        .map(|one| node_to_json(one, &reported))
+        .collect();
     let keyspaces = topology.keyspaces.iter();
     let keyspaces: Vec<Value> = keyspaces
-        .map(|one| keyspace(one, visitor.console.counts.of(one, &topology, &told)))
+        .map(|one| {
+            keyspace_to_json(
+                one,
+                user.console.key_counts.update(one, &topology, &reported),
+            )
+        })
         .collect();
-    let now_ms = visitor.console.calls.shared.clock.times().wall_ms;
+    let now_ms = user.console.calls.shared.clock.times().wall_ms;
     Ok(json!({
-        "headline": Headline::of(&topology, told.values().map(|told| &told.status), now_ms),
+        "headline": HealthSummary::new(&topology, reported.values().map(|reported| &reported.status), now_ms),
         "now_ms": now_ms,
-        "backups": backups(&topology, &told),
+        "backups": last_backup_times(&topology, &reported),
         "cluster": topology.cluster,
         "zone": topology.zone,
         "node": topology.node,
@@ -49,22 +59,28 @@ pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
 
 /// Returns, by keyspace name, the time of the cut of the last complete backup, as far as the
 /// leaders of the keyspace's shards know it.
-fn backups<'a>(topology: &'a pb::TopologyResponse, told: &ByNode<'_>) -> BTreeMap<&'a str, u64> {
+fn last_backup_times<'a>(
+    topology: &'a pb::TopologyResponse,
+    reported: &ReportsByNode<'_>,
+) -> BTreeMap<&'a str, u64> {
     let mut newest = BTreeMap::new();
-    for status in told.values().flat_map(|told| &told.status.keyspaces) {
-        let known = newest
+    for status in reported
+        .values()
+        .flat_map(|reported| &reported.status.keyspaces)
+    {
+        let latest_ms = newest
             .entry(status.keyspace.as_ref().map(|of| of.id))
             .or_default();
-        *known = status.backup_ms.max(*known);
+        *latest_ms = status.backup_ms.max(*latest_ms);
     }
-    let shown = topology.keyspaces.iter();
-    shown
-        .filter_map(|one| Some((&*one.name, *newest.get(&Some(one.id))?)))
+    let keyspaces = topology.keyspaces.iter();
+    keyspaces
+        .filter_map(|keyspace| Some((&*keyspace.name, *newest.get(&Some(keyspace.id))?)))
         .collect()
 }
 
-fn node(node: &pb::Node, told: &ByNode<'_>) -> Value {
-    let mut shown = json!({
+fn node_to_json(node: &pb::Node, reported: &ReportsByNode<'_>) -> Value {
+    let mut object = json!({
         "name": node.name,
         "zone": node.zone,
         "draining": node.draining,
@@ -72,18 +88,20 @@ fn node(node: &pb::Node, told: &ByNode<'_>) -> Value {
         "copies": node.replicas,
         "told": false,
     });
-    let Some(own) = told.get(&NodeId(node.id)) else {
-        return shown;
+    let Some(report) = reported.get(&NodeId(node.id)) else {
+        return object;
     };
-    let status = &own.status;
-    let missing = told.values().filter_map(|told| told.status.copies.as_ref());
+    let status = &report.status;
+    let missing = reported
+        .values()
+        .filter_map(|reported| reported.status.copies.as_ref());
     let missing = missing.flat_map(|copies| &copies.missing);
     let missing = missing.filter(|missing| missing.node == node.name);
     let clocks = status.clocks_apart.iter();
     let ahead = clocks
         .filter(|clock| clock.node == node.name)
         .map(|clock| clock.ahead_ms);
-    let facts = json!({
+    let details = json!({
         "told": true,
         "serving": status.serving,
         "reason": status.reason,
@@ -99,29 +117,29 @@ fn node(node: &pb::Node, told: &ByNode<'_>) -> Value {
         "missing": missing.map(|missing| missing.copies).sum::<u32>(),
         "led": (!status.cores_silent).then(|| status.keyspaces.iter().map(|keyspace| keyspace.led).sum::<u32>()),
         "copies_told": status.copies.is_some(),
-        "only_here": status.only_here.iter().map(|only| format!("{} = {}", only.setting, only.address)).collect::<Vec<_>>(),
+        "only_here": status.only_here.iter().map(|name| format!("{} = {}", name.setting, name.address)).collect::<Vec<_>>(),
     });
-    if let (Value::Object(shown), Value::Object(facts)) = (&mut shown, facts) {
-        shown.extend(facts);
+    if let (Value::Object(object), Value::Object(details)) = (&mut object, details) {
+        object.extend(details);
     }
-    shown
+    object
 }
 
-fn keyspace(of: &pb::Keyspace, counts: Value) -> Value {
-    let policy = of.policy.clone().unwrap_or_default();
-    let mut shown = json!({
-        "name": of.name,
-        "mode": of.mode,
-        "shards": of.shards,
+fn keyspace_to_json(keyspace: &pb::Keyspace, counts: Value) -> Value {
+    let policy = keyspace.policy.clone().unwrap_or_default();
+    let mut object = json!({
+        "name": keyspace.name,
+        "mode": keyspace.mode,
+        "shards": keyspace.shards,
         "zones": policy.zones,
         "home": policy.home,
         "interval_ms": policy.interval_ms,
         "read_level": policy.read_level,
         "shows": policy.conflicts,
-        "altering": of.altering.is_some(),
+        "altering": keyspace.altering.is_some(),
     });
-    if let (Value::Object(shown), Value::Object(counts)) = (&mut shown, counts) {
-        shown.extend(counts);
+    if let (Value::Object(object), Value::Object(counts)) = (&mut object, counts) {
+        object.extend(counts);
     }
-    shown
+    object
 }

@@ -5,43 +5,46 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::text;
-use super::visitor::Visitor;
+use super::visitor::ConsoleUser;
 
 /// Maximum number of keys in one page.
 pub(super) const PAGE_KEYS: u32 = 50;
 
 /// Maximum total size of the values displayed for one key in the listing. Longer values are
 /// truncated for display only: resolving the conflict uses the complete value.
-const SHOWN_BYTES_MAX: usize = 32 << 10;
+const PREVIEW_BYTES_MAX: usize = 32 << 10;
 
-pub(super) async fn page(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
+pub(super) async fn list_conflicts(
+    user: &ConsoleUser<'_>,
+    params: &Value,
+) -> Result<Value, Status> {
     let scan = kv::Scan {
         limit: PAGE_KEYS,
         conflicts_only: true,
-        page_token: text::bytes(asked, "from")?,
+        page_token: text::bytes_field(params, "from")?,
         ..kv::Scan::default()
     };
     let request = kv::ScanRequest {
-        keyspace: text::word(asked, "keyspace"),
+        keyspace: text::string_field(params, "keyspace"),
         scan: Some(scan),
     };
-    let page = visitor.kv().scan(request).await?.into_inner();
+    let page = user.kv().scan(request).await?.into_inner();
     let entries = page.entries.iter().map(|entry| {
         json!({
-            "key": text::shown(&entry.key, usize::MAX),
-            "id": text::whole(&entry.key),
-            "context": text::whole(&entry.context),
-            "versions": versions(&entry.siblings, SHOWN_BYTES_MAX),
+            "key": text::preview(&entry.key, usize::MAX),
+            "id": text::to_base64(&entry.key),
+            "context": text::to_base64(&entry.context),
+            "versions": siblings_to_json(&entry.siblings, PREVIEW_BYTES_MAX),
         })
     });
     Ok(json!({
         "entries": entries.collect::<Vec<_>>(),
-        "next": text::whole(&page.next_page_token),
+        "next": text::to_base64(&page.next_page_token),
     }))
 }
 
-pub(super) fn versions(siblings: &[kv::Sibling], bytes_max: usize) -> Vec<Value> {
-    let shown = siblings.iter().map(|sibling| {
+pub(super) fn siblings_to_json(siblings: &[kv::Sibling], bytes_max: usize) -> Vec<Value> {
+    let encoded = siblings.iter().map(|sibling| {
         json!({
             "dot": sibling.dot.as_ref().map(|dot| &dot.text),
             "zone": sibling.zone,
@@ -49,11 +52,11 @@ pub(super) fn versions(siblings: &[kv::Sibling], bytes_max: usize) -> Vec<Value>
             "written_at_ms": sibling.written_at_ms,
             "deleted": sibling.deleted,
             "expires_in_ms": (sibling.expires_at_ms > 0).then_some(sibling.expires_in_ms),
-            "value": text::shown(&sibling.value, bytes_max / siblings.len()),
+            "value": text::preview(&sibling.value, bytes_max / siblings.len()),
             "count": sibling.count,
             "map": sibling.map.as_ref().map(|map| json!({ "fields": map.fields.len(), "lost": map.lost.len() })),
             "held_by": sibling.held_by,
         })
     });
-    shown.collect()
+    encoded.collect()
 }

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::acts::{TIMEOUT, until_done};
-use super::visitor::Visitor;
-use super::wish::{Left, dots, fields_of};
+use super::acts::{RETRY_TIMEOUT, with_retries};
+use super::visitor::ConsoleUser;
+use super::wish::{ResolvedValue, dots, map_fields};
 use super::{settling, text};
 
 /// A requested change to one key. Byte strings are base64-encoded.
@@ -44,38 +44,44 @@ pub(super) fn live_dots(found: &kv::GetResponse) -> Vec<String> {
     live.flat_map(dots).map(|dot| dot.text.clone()).collect()
 }
 
-pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
+pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
     let edit =
-        Edit::deserialize(asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let key = text::bytes(asked, "id")?;
-    let (keyspace, until) = (&*edit.keyspace, Instant::now() + TIMEOUT);
-    let found = settling::read(visitor, keyspace, until, settling::current(&key)).await?;
-    let before = replaced(&found, &edit.dots)?;
-    let ended_ms = before.map_or(0, |version| version.expires_at_ms);
+        Edit::deserialize(params).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let key = text::bytes_field(params, "id")?;
+    let (keyspace, deadline) = (&*edit.keyspace, Instant::now() + RETRY_TIMEOUT);
+    let found =
+        settling::read_key(user, keyspace, deadline, settling::linearizable_get(&key)).await?;
+    let before = version_to_replace(&found, &edit.dots)?;
+    let old_expiry_ms = before.map_or(0, |version| version.expires_at_ms);
     let value = edit
         .value
         .as_ref()
-        .map(|_| text::bytes(asked, "value"))
+        .map(|_| text::bytes_field(params, "value"))
         .transpose()?;
-    let ttl_ms = ttl_ms(visitor, edit.expires_at_ms.unwrap_or(ended_ms))?;
+    let ttl_ms = remaining_ttl_ms(user, edit.expires_at_ms.unwrap_or(old_expiry_ms))?;
     let (context, intent) = match before {
         Some(_) => (found.context.clone(), kv::Intent::IfContext),
         None => (Bytes::new(), kv::Intent::IfAbsent),
     };
-    let field = |field: &Value| Ok((text::bytes(field, "name")?, text::bytes(field, "value")?));
+    let field = |field: &Value| {
+        Ok((
+            text::bytes_field(field, "name")?,
+            text::bytes_field(field, "value")?,
+        ))
+    };
     let fields = edit
         .fields
         .iter()
         .map(field)
         .collect::<Result<_, Status>>()?;
-    let written = settling::write(
-        visitor,
+    let written = settling::write_key(
+        user,
         keyspace,
-        until,
+        deadline,
         key.clone(),
         context,
         intent,
-        Left {
+        ResolvedValue {
             value,
             fields,
             ttl_ms,
@@ -83,7 +89,7 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     )
     .await?;
     if edit.count {
-        make_count(visitor, keyspace, until, key).await?;
+        convert_to_counter(user, keyspace, deadline, key).await?;
     }
     let dot = written
         .receipt
@@ -91,31 +97,31 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         .filter(|_| edit.value.is_some());
     Ok(json!(Edit {
         dots: dot.into_iter().map(|dot| dot.text).collect(),
-        value: before.map(|version| text::whole(if version.map.is_some() {
+        value: before.map(|version| text::to_base64(if version.map.is_some() {
             &[]
         } else {
             &version.value
         })),
         fields: before
             .into_iter()
-            .flat_map(fields_of)
+            .flat_map(map_fields)
             .map(
-                |(name, value)| json!({ "name": text::whole(&name), "value": text::whole(&value) })
+                |(name, value)| json!({ "name": text::to_base64(&name), "value": text::to_base64(&value) })
             )
             .collect(),
         count: before.is_some_and(|version| version.count),
-        expires_at_ms: Some(ended_ms),
+        expires_at_ms: Some(old_expiry_ms),
         ..edit
     }))
 }
 
 /// Returns the live version that an edit replaces, if there is one. Fails if the key's live dots
 /// differ from `displayed`, or if the key is in conflict.
-fn replaced<'a>(
+fn version_to_replace<'a>(
     found: &'a kv::GetResponse,
-    shown: &[String],
+    displayed: &[String],
 ) -> Result<Option<&'a kv::Sibling>, Status> {
-    if live_dots(found) != shown {
+    if live_dots(found) != displayed {
         return Err(Status::aborted(
             "the key has changed since it was displayed, so it was not modified: reload the key and try again",
         ));
@@ -129,21 +135,22 @@ fn replaced<'a>(
     Ok(live)
 }
 
-fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
-    let left_ms = expires_at_ms.saturating_sub(visitor.console.calls.shared.clock.times().wall_ms);
-    if expires_at_ms > 0 && left_ms == 0 {
+fn remaining_ttl_ms(user: &ConsoleUser<'_>, expires_at_ms: u64) -> Result<u64, Status> {
+    let remaining_ms =
+        expires_at_ms.saturating_sub(user.console.calls.shared.clock.times().wall_ms);
+    if expires_at_ms > 0 && remaining_ms == 0 {
         return Err(Status::aborted(
             "the key was not modified, because its TTL has already expired",
         ));
     }
-    Ok(left_ms)
+    Ok(remaining_ms)
 }
 
 /// Converts the number stored at `key` into a counter by adding 0 to it. This is safe to retry.
-async fn make_count(
-    visitor: &Visitor<'_>,
+async fn convert_to_counter(
+    user: &ConsoleUser<'_>,
     keyspace: &str,
-    until: Instant,
+    deadline: Instant,
     key: Bytes,
 ) -> Result<(), Status> {
     let request = kv::AddRequest {
@@ -153,16 +160,16 @@ async fn make_count(
             ..kv::Add::default()
         }),
     };
-    let added = until_done(until, || {
-        let (mut kv, request) = (visitor.kv(), request.clone());
+    let added = with_retries(deadline, || {
+        let (mut kv, request) = (user.kv(), request.clone());
         async move { kv.add(request).await }
     });
-    let partly = |status: Status| {
+    let partial_failure = |status: Status| {
         Status::aborted(format!(
             "the counter's new number was saved, but the key is now a plain value instead of a counter. Its next increment makes it \
              a counter again. Cause: {}",
             status.message()
         ))
     };
-    added.await.map(drop).map_err(partly)
+    added.await.map(drop).map_err(partial_failure)
 }

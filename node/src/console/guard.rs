@@ -15,37 +15,37 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::Console;
-use super::refused::Refused;
+use super::refused::ConsoleError;
 use super::sessions::host_of;
 
 /// The Content Security Policy. It allows only the console's own files, and no requests to other
 /// origins.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Middleware that rejects requests with an invalid `Host` or `Origin` header, and adds security
 /// headers to every response.
-pub(super) async fn look(
+pub(super) async fn protect(
     State(console): State<Arc<Console>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let judged = judge(
+    let checked = check_request(
         request.method(),
         request.headers(),
-        console.sessions.names(),
+        console.sessions.host_names(),
     );
-    let mut response = match judged {
+    let mut response = match checked {
         Ok(()) => next.run(request).await,
-        Err(why) => Refused::new(StatusCode::FORBIDDEN, why).into_response(),
+        Err(message) => ConsoleError::new(StatusCode::FORBIDDEN, message).into_response(),
     };
-    let marks = [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+    let security_headers = [
+        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
         (header::X_FRAME_OPTIONS, "DENY"),
     ];
-    for (name, value) in marks {
+    for (name, value) in security_headers {
         response
             .headers_mut()
             .insert(name, HeaderValue::from_static(value));
@@ -53,14 +53,18 @@ pub(super) async fn look(
     response
 }
 
-fn judge(method: &Method, headers: &HeaderMap, names: &[String]) -> Result<(), &'static str> {
+fn check_request(
+    method: &Method,
+    headers: &HeaderMap,
+    names: &[String],
+) -> Result<(), &'static str> {
     let text = |name| {
         headers
             .get(name)
             .and_then(|value: &HeaderValue| value.to_str().ok())
     };
     let host = text(header::HOST).unwrap_or_default();
-    if !is_known(host, names) {
+    if !is_known_host(host, names) {
         return Err(
             "the host name in the URL is not a name of this node: open the console by the node's IP address",
         );
@@ -77,29 +81,31 @@ fn judge(method: &Method, headers: &HeaderMap, names: &[String]) -> Result<(), &
 
 /// Returns whether `host` can only refer to this machine (an IP address or `localhost`), or is one
 /// of the node's configured `names`.
-fn is_known(host: &str, names: &[String]) -> bool {
-    let bare = host_of(host);
-    let is_address = bare.parse::<IpAddr>().is_ok();
+fn is_known_host(host: &str, names: &[String]) -> bool {
+    let host_name = host_of(host);
+    let is_address = host_name.parse::<IpAddr>().is_ok();
     is_address
-        || bare.eq_ignore_ascii_case("localhost")
-        || names.iter().any(|name| name.eq_ignore_ascii_case(bare))
+        || host_name.eq_ignore_ascii_case("localhost")
+        || names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(host_name))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judged(method: &Method, host: &str, origin: Option<&str>) -> bool {
+    fn is_accepted(method: &Method, host: &str, origin: Option<&str>) -> bool {
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, host.parse().unwrap());
         if let Some(origin) = origin {
             headers.insert(header::ORIGIN, origin.parse().unwrap());
         }
-        judge(method, &headers, &["db1.example".to_owned()]).is_ok()
+        check_request(method, &headers, &["db1.example".to_owned()]).is_ok()
     }
 
     #[test]
-    fn a_name_that_the_node_does_not_know_opens_nothing() {
+    fn unknown_host_name_is_rejected() {
         for host in [
             "127.0.0.1:7404",
             "[::1]:7404",
@@ -107,7 +113,7 @@ mod tests {
             "db1.example",
             "DB1.example:7404",
         ] {
-            assert!(judged(&Method::GET, host, None), "{host}");
+            assert!(is_accepted(&Method::GET, host, None), "{host}");
         }
         for host in [
             "evil.example:7404",
@@ -115,15 +121,23 @@ mod tests {
             "",
             "db1.example.evil:1",
         ] {
-            assert!(!judged(&Method::GET, host, None), "{host}");
+            assert!(!is_accepted(&Method::GET, host, None), "{host}");
         }
     }
 
     #[test]
-    fn another_page_may_ask_for_nothing() {
+    fn cross_origin_post_is_rejected() {
         let host = "127.0.0.1:7404";
-        assert!(judged(&Method::POST, host, Some("http://127.0.0.1:7404")));
-        assert!(judged(&Method::POST, host, Some("https://127.0.0.1:7404")));
+        assert!(is_accepted(
+            &Method::POST,
+            host,
+            Some("http://127.0.0.1:7404")
+        ));
+        assert!(is_accepted(
+            &Method::POST,
+            host,
+            Some("https://127.0.0.1:7404")
+        ));
         for origin in [
             None,
             Some("null"),
@@ -131,7 +145,7 @@ mod tests {
             Some("http://127.0.0.1:80"),
             Some("http://localhost:7404"),
         ] {
-            assert!(!judged(&Method::POST, host, origin), "{origin:?}");
+            assert!(!is_accepted(&Method::POST, host, origin), "{origin:?}");
         }
     }
 }

@@ -11,52 +11,53 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::series::Series;
-use super::visitor::Visitor;
+use super::visitor::ConsoleUser;
 use super::{marks, text};
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::history::{STEP_MS, STEPS};
 
 /// Timeout for fetching a peer's history. The history of a slower peer is treated as unknown.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time after the end of a sampling step by which all nodes have recorded their sample for it.
-const CLOSED_MS: u64 = 1_500;
+const SAMPLE_DELAY_MS: u64 = 1_500;
 
-pub(super) async fn hour(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
-    let topology = visitor
+pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
+    let topology = user
         .admin()
         .topology(pb::TopologyRequest {})
         .await?
         .into_inner();
-    let keyspace = chosen(&topology, &text::word(asked, "keyspace"))?;
-    let now_ms = visitor.console.calls.shared.clock.times().wall_ms;
-    let told = ask_all(&visitor.console.calls, keyspace.map(|one| one.id)).await;
+    let keyspace = selected_keyspace(&topology, &text::string_field(params, "keyspace"))?;
+    let now_ms = user.console.calls.shared.clock.times().wall_ms;
+    let history = fetch_histories(&user.console.calls, keyspace.map(|one| one.id)).await;
     let members = topology.nodes.iter().filter(|node| !node.awaited);
     let nodes: Vec<_> = members
-        .map(|node| (node, told.get(&NodeId(node.id))))
+        .map(|node| (node, history.get(&NodeId(node.id))))
         .collect();
-    let steps = steps(now_ms, asked["steps"].as_u64().unwrap_or(STEPS));
-    let mut holders = visitor.console.zone_names();
+    let steps = step_range(now_ms, params["steps"].as_u64().unwrap_or(STEPS));
+    let mut replica_zones = user.console.zone_ids_by_name();
     let policy = keyspace.and_then(|one| one.policy.as_ref());
-    holders.retain(|zone, _| policy.is_none_or(|policy| policy.zones.contains(zone)));
+    replica_zones.retain(|zone, _| policy.is_none_or(|policy| policy.zones.contains(zone)));
     let zones = topology.zones.iter().map(|zone| {
-        let own = nodes.iter().filter(|(node, _)| node.zone == zone.name);
-        Series::of(own.filter_map(|(_, told)| *told), &steps).shown(&zone.name, &holders)
+        let zone_nodes = nodes.iter().filter(|(node, _)| node.zone == zone.name);
+        Series::new(zone_nodes.filter_map(|(_, history)| *history), &steps)
+            .to_json(&zone.name, &replica_zones)
     });
-    let started = nodes.iter().map(|(node, told)| json!({ "name": node.name, "started_ms": told.map(|told| now_ms.saturating_sub(told.uptime_ms)) }));
+    let started = nodes.iter().map(|(node, history)| json!({ "name": node.name, "started_ms": history.map(|history| now_ms.saturating_sub(history.uptime_ms)) }));
     Ok(json!({
         "from_ms": steps.start * STEP_MS,
         "length_ms": (steps.end - steps.start) * STEP_MS,
         "step_ms": STEP_MS,
         "zones": zones.collect::<Vec<_>>(),
         "nodes": started.collect::<Vec<_>>(),
-        "events": marks::of(&nodes, steps.start * STEP_MS),
+        "events": marks::merge_events(&nodes, steps.start * STEP_MS),
     }))
 }
 
 /// Looks up the keyspace selected by `name`. An empty name selects all keyspaces together, and
 /// returns `None`.
-fn chosen<'a>(
+fn selected_keyspace<'a>(
     topology: &'a pb::TopologyResponse,
     name: &str,
 ) -> Result<Option<&'a pb::Keyspace>, Status> {
@@ -68,16 +69,24 @@ fn chosen<'a>(
     }
 }
 
-fn steps(now_ms: u64, count: u64) -> Range<u64> {
-    let end = now_ms.saturating_sub(CLOSED_MS) / STEP_MS;
+fn step_range(now_ms: u64, count: u64) -> Range<u64> {
+    let end = now_ms.saturating_sub(SAMPLE_DELAY_MS) / STEP_MS;
     end.saturating_sub(count.clamp(1, STEPS))..end
 }
 
-async fn ask_all(calls: &Calls, keyspace: Option<u64>) -> BTreeMap<NodeId, HistoryResponse> {
-    let others = calls.links.ask_all(ANSWERED_WITHIN, |mut peer| async move {
-        peer.history(HistoryRequest { keyspace }).await
-    });
-    let (mut all, shared) = (others.await, &calls.shared);
-    all.insert(shared.node, shared.history.of(keyspace, shared.uptime_ms()));
-    all
+async fn fetch_histories(
+    calls: &CoreClient,
+    keyspace: Option<u64>,
+) -> BTreeMap<NodeId, HistoryResponse> {
+    let from_peers = calls
+        .links
+        .call_all_peers(PEER_TIMEOUT, |mut peer| async move {
+            peer.history(HistoryRequest { keyspace }).await
+        });
+    let (mut histories, shared) = (from_peers.await, &calls.shared);
+    histories.insert(
+        shared.node,
+        shared.history.to_response(keyspace, shared.uptime_ms()),
+    );
+    histories
 }

@@ -50,13 +50,13 @@ use std::sync::Arc;
 use tonic::service::Routes;
 
 use crate::access::Access;
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::config::NodeConfig;
-use crate::links::Telling;
+use crate::links::StatusProvider;
 use crate::service::KvService;
-use counts::Counts;
-use others::Others;
-use rehearsal::Rehearsal;
+use counts::KeyCountCache;
+use others::StatusCache;
+use rehearsal::BackupRehearsal;
 
 pub(crate) use serve::serve;
 pub(crate) use sessions::Sessions;
@@ -66,12 +66,12 @@ pub(crate) struct Console {
     access: Access,
     services: Routes,
     sessions: Arc<Sessions>,
-    others: Others,
-    counts: Counts,
-    calls: Arc<Calls>,
+    status_cache: StatusCache,
+    key_counts: KeyCountCache,
+    calls: Arc<CoreClient>,
     /// Used for directory listings of keys, which the gRPC API does not offer.
     service: KvService,
-    rehearsal: Arc<Rehearsal>,
+    rehearsal: Arc<BackupRehearsal>,
 }
 
 impl Console {
@@ -80,22 +80,22 @@ impl Console {
         service: KvService,
         access: &Access,
         services: Routes,
-        telling: Telling,
+        status_provider: StatusProvider,
         sessions: Arc<Sessions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             access: access.clone(),
             services,
             sessions,
-            others: Others::new(&service.calls, telling),
-            counts: Counts::default(),
+            status_cache: StatusCache::new(&service.calls, status_provider),
+            key_counts: KeyCountCache::default(),
             calls: Arc::clone(&service.calls),
             service,
-            rehearsal: Rehearsal::of(config),
+            rehearsal: BackupRehearsal::from_config(config),
         })
     }
 
-    fn zone_names(&self) -> BTreeMap<String, u32> {
+    fn zone_ids_by_name(&self) -> BTreeMap<String, u32> {
         let catalog = self.calls.shared.catalog();
         let zones = catalog.zones.iter();
         zones
@@ -104,13 +104,13 @@ impl Console {
     }
 
     /// Returns the number of zones that store `keyspace`, or 0 if it does not exist.
-    fn zones_of(&self, keyspace: &str) -> u32 {
+    fn zone_count(&self, keyspace: &str) -> u32 {
         let catalog = self.calls.shared.catalog();
-        let named = catalog.keyspace_named(keyspace);
-        let all = catalog.zones.len();
-        let zones = named.map_or(0, |named| match named.policy.zones.len() {
-            0 => all,
-            some => some,
+        let found = catalog.keyspace_named(keyspace);
+        let total = catalog.zones.len();
+        let zones = found.map_or(0, |found| match found.policy.zones.len() {
+            0 => total,
+            listed => listed,
         });
         u32::try_from(zones).unwrap_or(u32::MAX)
     }

@@ -12,81 +12,81 @@ use prost::Message as _;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::calls::Calls;
-use crate::links::{Look, Telling};
+use crate::calls::CoreClient;
+use crate::links::{PeerStatusSample, StatusProvider};
 
 /// How long a fetched status is reused for all requests.
-const KEPT: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// Timeout for fetching a peer's status. The status of a slower peer is displayed as unknown.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The status sample of each node that responded, including this node.
-pub(super) type Seen = BTreeMap<NodeId, Look>;
+pub(super) type StatusSamples = BTreeMap<NodeId, PeerStatusSample>;
 
 /// A node's status sample, together with the decoded status that it contains.
-pub(super) struct Told<'a> {
-    pub(super) look: &'a Look,
+pub(super) struct PeerReport<'a> {
+    pub(super) sample: &'a PeerStatusSample,
     pub(super) status: pb::StatusResponse,
 }
 
-pub(super) type ByNode<'a> = BTreeMap<NodeId, Told<'a>>;
+pub(super) type ReportsByNode<'a> = BTreeMap<NodeId, PeerReport<'a>>;
 
-pub(super) fn read(seen: &Seen) -> ByNode<'_> {
-    let read = seen.iter().filter_map(|(node, look)| {
-        let status = pb::StatusResponse::decode(&*look.told.status).ok()?;
-        Some((*node, Told { look, status }))
+pub(super) fn decode_reports(samples: &StatusSamples) -> ReportsByNode<'_> {
+    let reports = samples.iter().filter_map(|(node, sample)| {
+        let status = pb::StatusResponse::decode(&*sample.response.status).ok()?;
+        Some((*node, PeerReport { sample, status }))
     });
-    read.collect()
+    reports.collect()
 }
 
 /// Fetches the status of all nodes and caches the result for one second.
-pub(super) struct Others {
-    calls: Arc<Calls>,
-    telling: Telling,
-    latest: Mutex<Option<(Instant, Arc<Seen>)>>,
+pub(super) struct StatusCache {
+    calls: Arc<CoreClient>,
+    local_status: StatusProvider,
+    latest: Mutex<Option<(Instant, Arc<StatusSamples>)>>,
 }
 
-impl Others {
-    pub(super) fn new(calls: &Arc<Calls>, telling: Telling) -> Self {
+impl StatusCache {
+    pub(super) fn new(calls: &Arc<CoreClient>, local_status: StatusProvider) -> Self {
         Self {
             calls: Arc::clone(calls),
-            telling,
+            local_status,
             latest: Mutex::default(),
         }
     }
 
-    pub(super) async fn seen(&self) -> Arc<Seen> {
+    pub(super) async fn samples(&self) -> Arc<StatusSamples> {
         // The lock is held during the fetch, so concurrent requests wait here and share its result.
         let mut latest = self.latest.lock().await;
-        if let Some((at, seen)) = &*latest
-            && at.elapsed() < KEPT
+        if let Some((fetched_at, samples)) = &*latest
+            && fetched_at.elapsed() < CACHE_TTL
         {
-            return Arc::clone(seen);
+            return Arc::clone(samples);
         }
-        let seen = Arc::new(self.ask().await);
-        *latest = Some((Instant::now(), Arc::clone(&seen)));
-        seen
+        let samples = Arc::new(self.fetch_all().await);
+        *latest = Some((Instant::now(), Arc::clone(&samples)));
+        samples
     }
 
-    async fn ask(&self) -> Seen {
+    async fn fetch_all(&self) -> StatusSamples {
         let shared = &self.calls.shared;
         let catalog = shared.catalog();
-        let others = catalog.nodes.iter();
-        let others = others.filter(|(id, node)| **id != shared.node && !node.is_awaited());
-        let looks = others.map(|(id, _)| async {
-            let look = timeout(ANSWERED_WITHIN, self.calls.links.look(*id)).await;
-            Some((*id, look.ok()??))
+        let peers = catalog.nodes.iter();
+        let peers = peers.filter(|(id, node)| **id != shared.node && !node.is_pending_join());
+        let peer_samples = peers.map(|(id, _)| async {
+            let sample = timeout(PEER_TIMEOUT, self.calls.links.fetch_status(*id)).await;
+            Some((*id, sample.ok()??))
         });
-        let (own, looks) = tokio::join!((self.telling.0)(), join_all(looks));
-        let own = Look {
-            told: own,
+        let (local, peer_samples) = tokio::join!((self.local_status.0)(), join_all(peer_samples));
+        let local = PeerStatusSample {
+            response: local,
             round_trip: Duration::ZERO,
         };
-        looks
+        peer_samples
             .into_iter()
             .flatten()
-            .chain([(shared.node, own)])
+            .chain([(shared.node, local)])
             .collect()
     }
 }

@@ -1,50 +1,61 @@
 //! Dispatches the API requests of a logged-in user to their handlers.
 
 use axum::http::StatusCode;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use serde_json::{Value, json};
 
-use super::refused::Refused;
-use super::visitor::Visitor;
+use super::refused::ConsoleError;
+use super::visitor::ConsoleUser;
 use super::{acts, browse, cluster, conflicts, editing, hour, settling, versions};
-use crate::access::What;
+use crate::access::Resource;
 
-impl Visitor<'_> {
-    pub(super) async fn answer(&self, what: &str, asked: &Value) -> Result<Value, Refused> {
-        let answered = match what {
-            "me" => Ok(self.me()),
+impl ConsoleUser<'_> {
+    pub(super) async fn handle(
+        &self,
+        endpoint: &str,
+        params: &Value,
+    ) -> Result<Value, ConsoleError> {
+        let result = match endpoint {
+            "me" => Ok(self.whoami()),
             "leave" => {
                 self.console.sessions.end(&self.session.id);
                 Ok(json!({}))
             }
-            "cluster" => cluster::cluster(self).await,
-            "hour" => hour::hour(self, asked).await,
-            "keys" => browse::keys(self, asked).await,
-            "edit" => editing::edit(self, asked).await,
-            "rehearsal" => self.console.rehearsal.answer(&self.session.bearer, asked),
-            "conflicts" => conflicts::page(self, asked).await,
-            "settle" => settling::settle(self, asked).await,
-            "versions" => versions::versions(self, asked).await,
-            "node" => acts::node(self, asked).await,
-            "keyspace" => acts::keyspace(self, asked).await,
+            "cluster" => cluster::overview(self).await,
+            "hour" => hour::last_hour(self, params).await,
+            "keys" => browse::list_keys(self, params).await,
+            "edit" => editing::apply_edit(self, params).await,
+            "rehearsal" => self
+                .console
+                .rehearsal
+                .handle(&self.session.principal, params),
+            "conflicts" => conflicts::list_conflicts(self, params).await,
+            "settle" => settling::resolve_conflicts(self, params).await,
+            "versions" => versions::read_versions(self, params).await,
+            "node" => acts::node_action(self, params).await,
+            "keyspace" => acts::alter_keyspace(self, params).await,
             _ => {
-                return Err(Refused::new(
+                return Err(ConsoleError::new(
                     StatusCode::NOT_FOUND,
                     "unknown console API endpoint",
                 ));
             }
         };
-        answered.map_err(|status| Refused::of(&status))
+        result.map_err(|status| ConsoleError::from_status(&status))
     }
 
     /// Returns the user's name and permissions, from which the page decides which buttons to offer.
-    fn me(&self) -> Value {
-        let rights = self.session.bearer.rights();
-        let may = |right| rights.by(right, What::Everything).is_some();
+    fn whoami(&self) -> Value {
+        let permissions = self.session.principal.permissions();
+        let is_allowed = |permission| {
+            permissions
+                .find_grant(permission, Resource::Cluster)
+                .is_some()
+        };
         json!({
-            "who": self.session.bearer.caller().to_string(),
-            "admin": may(Right::Admin),
-            "write": may(Right::Write) || rights.held().iter().any(|held| held.rights.contains(&Right::Write)),
+            "who": self.session.principal.caller().to_string(),
+            "admin": is_allowed(Permission::Admin),
+            "write": is_allowed(Permission::Write) || permissions.grants().iter().any(|grant| grant.permissions.contains(&Permission::Write)),
         })
     }
 }

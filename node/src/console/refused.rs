@@ -8,20 +8,20 @@ use tonic_types::StatusExt as _;
 
 /// A failed console request: an HTTP status code, and a JSON body that explains the failure.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct ConsoleError {
     code: StatusCode,
-    told: Value,
+    body: Value,
 }
 
-impl Refused {
+impl ConsoleError {
     pub(super) fn new(code: StatusCode, message: &str) -> Self {
         Self {
             code,
-            told: json!({ "message": message }),
+            body: json!({ "message": message }),
         }
     }
 
-    pub(super) fn of(status: &Status) -> Self {
+    pub(super) fn from_status(status: &Status) -> Self {
         let code = match status.code() {
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
@@ -44,14 +44,14 @@ impl Refused {
         let reason = details.error_info().map(|info| info.reason.clone());
         Self {
             code,
-            told: json!({ "message": status.message(), "reason": reason }),
+            body: json!({ "message": status.message(), "reason": reason }),
         }
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ConsoleError {
     fn into_response(self) -> Response {
-        let kind = [(header::CONTENT_TYPE, "application/json")];
-        (self.code, kind, self.told.to_string()).into_response()
+        let content_type = [(header::CONTENT_TYPE, "application/json")];
+        (self.code, content_type, self.body.to_string()).into_response()
     }
 }

@@ -13,92 +13,92 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::access::{Bearer, What};
+use crate::access::{Principal, Resource};
 use crate::config::NodeConfig;
 
 /// Time limit of a rehearsal. `kv backup rehearse` itself assumes the same limit.
-const TIME_MAX: Duration = Duration::from_hours(24);
+const RUN_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// Maximum number of bytes kept from the end of the command's output.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
 
 /// The configured rehearsal command and the state of its latest run.
 #[derive(Debug, Default)]
-pub(super) struct Rehearsal {
+pub(super) struct BackupRehearsal {
     command: Vec<String>,
     /// This node's address. It is passed to the command as `KV_ENDPOINTS`, unless that variable is
     /// already set.
     endpoint: String,
-    last: Mutex<Run>,
+    last_run: Mutex<RehearsalRun>,
 }
 
 #[derive(Debug, Default)]
-struct Run {
-    begun: Option<Instant>,
+struct RehearsalRun {
+    started_at: Option<Instant>,
     output: Vec<u8>,
     /// Whether the rehearsal passed, or `None` if it has not finished.
     passed: Option<bool>,
 }
 
-impl Rehearsal {
-    pub(super) fn of(config: &NodeConfig) -> Arc<Self> {
+impl BackupRehearsal {
+    pub(super) fn from_config(config: &NodeConfig) -> Arc<Self> {
         Arc::new(Self {
             command: config.rehearse_command.clone(),
             endpoint: config.node.addr.clone(),
-            last: Mutex::default(),
+            last_run: Mutex::default(),
         })
     }
 
     /// Returns the state of the latest run. If the request sets `begin`, first starts a new run
     /// unless one is in progress.
-    pub(super) fn answer(
+    pub(super) fn handle(
         self: &Arc<Self>,
-        bearer: &Bearer,
-        asked: &Value,
+        principal: &Principal,
+        params: &Value,
     ) -> Result<Value, Status> {
-        bearer
-            .rights()
-            .judge(Right::Admin, What::Everything)
+        principal
+            .permissions()
+            .authorize(Permission::Admin, Resource::Cluster)
             .map_err(|denied| denied.to_status())?;
-        let mut last = self.last();
-        if asked["begin"] == true && (last.begun.is_none() || last.passed.is_some()) {
-            tracing::info!(who = %bearer.caller(), "started a backup restore test from the console");
-            *last = Run {
-                begun: Some(Instant::now()),
-                ..Run::default()
+        let mut last = self.lock_last_run();
+        if params["begin"] == true && (last.started_at.is_none() || last.passed.is_some()) {
+            tracing::info!(who = %principal.caller(), "started a backup restore test from the console");
+            *last = RehearsalRun {
+                started_at: Some(Instant::now()),
+                ..RehearsalRun::default()
             };
             tokio::spawn(Arc::clone(self).run());
         }
         Ok(json!({
             "offered": !self.command.is_empty(),
-            "begun_ago_ms": last.begun.map(|at| at.elapsed().as_millis()),
+            "begun_ago_ms": last.started_at.map(|at| at.elapsed().as_millis()),
             "passed": last.passed,
             "output": String::from_utf8_lossy(&last.output),
         }))
     }
 
     async fn run(self: Arc<Self>) {
-        let ended = timeout(TIME_MAX, self.command())
+        let result = timeout(RUN_TIMEOUT, self.run_command())
             .await
-            .unwrap_or_else(|late| Err(late.into()));
-        let mut last = self.last();
-        if let Err(error) = &ended {
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let mut last = self.lock_last_run();
+        if let Err(error) = &result {
             last.output.extend(
                 format!("cannot run the backup restore test (`rehearse_command` in the node's configuration file): {error}")
                     .bytes(),
             );
         }
-        last.passed = Some(ended.unwrap_or(false));
+        last.passed = Some(result.unwrap_or(false));
     }
 
-    async fn command(&self) -> io::Result<bool> {
+    async fn run_command(&self) -> io::Result<bool> {
         let (program, arguments) = self
             .command
             .split_first()
@@ -115,25 +115,25 @@ impl Rehearsal {
             .stderr(Stdio::piped())
             .spawn()?;
         tokio::join!(
-            self.keep(child.stdout.take()),
-            self.keep(child.stderr.take())
+            self.capture_output(child.stdout.take()),
+            self.capture_output(child.stderr.take())
         );
         Ok(child.wait().await?.success())
     }
 
-    async fn keep(&self, mut pipe: Option<impl AsyncRead + Unpin>) {
-        let mut read = Vec::with_capacity(OUTPUT_BYTES_MAX);
+    async fn capture_output(&self, mut pipe: Option<impl AsyncRead + Unpin>) {
+        let mut buffer = Vec::with_capacity(OUTPUT_BYTES_MAX);
         while let Some(pipe) = &mut pipe
-            && let Ok(1..) = pipe.read_buf(&mut read).await
+            && let Ok(1..) = pipe.read_buf(&mut buffer).await
         {
-            let output = &mut self.last().output;
-            output.append(&mut read);
+            let output = &mut self.lock_last_run().output;
+            output.append(&mut buffer);
             output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
         }
     }
 
-    fn last(&self) -> MutexGuard<'_, Run> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_last_run(&self) -> MutexGuard<'_, RehearsalRun> {
+        self.last_run.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -141,14 +141,14 @@ impl Rehearsal {
 mod tests {
     use super::*;
 
-    async fn run(words: &[&str]) -> (Option<bool>, String) {
-        let command = words.iter().map(ToString::to_string).collect();
-        let rehearsal = Arc::new(Rehearsal {
+    async fn run(args: &[&str]) -> (Option<bool>, String) {
+        let command = args.iter().map(ToString::to_string).collect();
+        let rehearsal = Arc::new(BackupRehearsal {
             command,
-            ..Rehearsal::default()
+            ..BackupRehearsal::default()
         });
         Arc::clone(&rehearsal).run().await;
-        let last = rehearsal.last();
+        let last = rehearsal.lock_last_run();
         (
             last.passed,
             String::from_utf8_lossy(&last.output).into_owned(),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_command_that_ran_and_ended_well_has_passed() {
+    async fn rehearsal_passes_only_if_the_command_exits_successfully() {
         assert_eq!(
             run(&["echo", "whole"]).await,
             (Some(true), "whole\n".into())

@@ -10,25 +10,28 @@ use serde_json::{Value, json};
 
 use crate::history::{STEP_MS, traffic};
 
-type Figures = Vec<Option<f64>>;
+type SeriesValues = Vec<Option<f64>>;
 
 /// The samples of one zone's nodes, grouped by sampling step.
-pub(super) struct Series<'a>(Vec<Step<'a>>);
+pub(super) struct Series<'a>(Vec<StepSamples<'a>>);
 
-struct Step<'a> {
+struct StepSamples<'a> {
     samples: Vec<&'a Sample>,
     sum: Traffic,
 }
 
 impl<'a> Series<'a> {
-    pub(super) fn of(nodes: impl Iterator<Item = &'a HistoryResponse>, steps: &Range<u64>) -> Self {
+    pub(super) fn new(
+        nodes: impl Iterator<Item = &'a HistoryResponse>,
+        steps: &Range<u64>,
+    ) -> Self {
         let mut by_step: BTreeMap<u64, Vec<&Sample>> = BTreeMap::new();
         for sample in nodes.flat_map(|node| &node.samples) {
             by_step.entry(sample.step).or_default().push(sample);
         }
         let step = |step| {
             let samples = by_step.remove(&step).unwrap_or_default();
-            Step {
+            StepSamples {
                 sum: traffic::sum(samples.iter().flat_map(|one| &one.traffic)),
                 samples,
             }
@@ -38,62 +41,65 @@ impl<'a> Series<'a> {
 
     /// Returns all time series of `zone` as JSON. `replica_zones` maps the names of the zones that
     /// can lag behind this zone to their ids.
-    pub(super) fn shown(&self, zone: &str, holders: &BTreeMap<String, u32>) -> Value {
-        let others = holders
+    pub(super) fn to_json(&self, zone: &str, replica_zones: &BTreeMap<String, u32>) -> Value {
+        let others = replica_zones
             .iter()
-            .filter(|(name, _)| *name != zone && holders.contains_key(zone));
-        let behind: BTreeMap<_, _> = others.map(|(name, id)| (name, self.behind(*id))).collect();
+            .filter(|(name, _)| *name != zone && replica_zones.contains_key(zone));
+        let lags: BTreeMap<_, _> = others.map(|(name, id)| (name, self.lag_ms(*id))).collect();
         json!({
             "zone": zone,
-            "reads": self.requests(|traffic| traffic.reads.as_ref()),
-            "writes": self.requests(|traffic| traffic.writes.as_ref()),
-            "errors": self.errors(),
-            "behind_ms": behind,
-            "store_bytes": self.largest(|sample| sample.store_bytes),
-            "memory_bytes": self.largest(|sample| sample.memory_bytes),
+            "reads": self.request_stats(|traffic| traffic.reads.as_ref()),
+            "writes": self.request_stats(|traffic| traffic.writes.as_ref()),
+            "errors": self.error_rates(),
+            "behind_ms": lags,
+            "store_bytes": self.max_per_step(|sample| sample.store_bytes),
+            "memory_bytes": self.max_per_step(|sample| sample.memory_bytes),
         })
     }
 
-    fn each(&self, figure: impl Fn(&Step<'a>) -> Option<f64>) -> Figures {
-        let told = |step: &Step<'a>| figure(step).filter(|_| !step.samples.is_empty());
-        self.0.iter().map(told).collect()
+    fn map_steps(&self, value_of: impl Fn(&StepSamples<'a>) -> Option<f64>) -> SeriesValues {
+        let value_if_sampled =
+            |step: &StepSamples<'a>| value_of(step).filter(|_| !step.samples.is_empty());
+        self.0.iter().map(value_if_sampled).collect()
     }
 
-    fn per_second(&self, count: impl Fn(&Traffic) -> f64) -> Figures {
+    fn per_second(&self, count: impl Fn(&Traffic) -> f64) -> SeriesValues {
         let rate = |sample: &&Sample| {
             sample.traffic.as_ref().map_or(0.0, &count) * 1000.0
                 / sample.length_ms.max(STEP_MS) as f64
         };
-        self.each(|step| Some(step.samples.iter().map(rate).sum()))
+        self.map_steps(|step| Some(step.samples.iter().map(rate).sum()))
     }
 
-    fn requests(&self, kind: fn(&Traffic) -> Option<&Histogram>) -> Value {
-        let percentile = |share| self.each(|step| traffic::percentile(kind(&step.sum)?, share));
-        let per_second = self.per_second(|all| kind(all).map_or(0.0, traffic::count));
+    fn request_stats(&self, kind: fn(&Traffic) -> Option<&Histogram>) -> Value {
+        let percentile =
+            |quantile| self.map_steps(|step| traffic::percentile(kind(&step.sum)?, quantile));
+        let per_second = self.per_second(|total| kind(total).map_or(0.0, traffic::count));
         json!({ "per_second": per_second, "p50_ms": percentile(0.5), "p99_ms": percentile(0.99) })
     }
 
-    fn errors(&self) -> BTreeMap<&str, Figures> {
+    fn error_rates(&self) -> BTreeMap<&str, SeriesValues> {
         let reasons: BTreeSet<&str> = self
             .0
             .iter()
             .flat_map(|step| &step.sum.errors)
             .map(|one| &*one.reason)
             .collect();
-        let count = |all: &Traffic, reason| {
-            all.errors
+        let count = |total: &Traffic, reason| {
+            total
+                .errors
                 .iter()
                 .find(|one| one.reason == reason)
                 .map_or(0.0, |one| one.count as f64)
         };
         reasons
             .into_iter()
-            .map(|reason| (reason, self.per_second(|all| count(all, reason))))
+            .map(|reason| (reason, self.per_second(|total| count(total, reason))))
             .collect()
     }
 
-    fn behind(&self, zone: u32) -> Figures {
-        self.each(|step| {
+    fn lag_ms(&self, zone: u32) -> SeriesValues {
+        self.map_steps(|step| {
             let ms = step
                 .sum
                 .behind
@@ -107,8 +113,8 @@ impl<'a> Series<'a> {
         })
     }
 
-    fn largest(&self, of: fn(&Sample) -> Option<u64>) -> Figures {
-        self.each(|step| Some(step.samples.iter().filter_map(|one| of(one)).max()? as f64))
+    fn max_per_step(&self, field: fn(&Sample) -> Option<u64>) -> SeriesValues {
+        self.map_steps(|step| Some(step.samples.iter().filter_map(|one| field(one)).max()? as f64))
     }
 }
 
@@ -119,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_add_up_and_a_step_that_nobody_has_is_not_a_quiet_one() {
+    fn samples_are_summed_and_step_without_samples_is_null() {
         let busy = Traffic {
             writes: Some(Histogram {
                 first: 40,
@@ -137,10 +143,10 @@ mod tests {
             samples: vec![sample(6, None), sample(7, Some(busy))],
             ..HistoryResponse::default()
         };
-        let holders = [("a".to_owned(), 1), ("b".to_owned(), 2)].into();
-        let shown = Series::of([&node, &node].into_iter(), &(5..8)).shown("a", &holders);
-        assert_eq!(shown["writes"]["per_second"], json!([null, 0.0, 6.0]));
-        assert_eq!(shown["writes"]["p50_ms"], json!([null, null, 1.152]));
-        assert_eq!(shown["behind_ms"], json!({ "b": [null, 0.0, null] }));
+        let replica_zones = [("a".to_owned(), 1), ("b".to_owned(), 2)].into();
+        let encoded = Series::new([&node, &node].into_iter(), &(5..8)).to_json("a", &replica_zones);
+        assert_eq!(encoded["writes"]["per_second"], json!([null, 0.0, 6.0]));
+        assert_eq!(encoded["writes"]["p50_ms"], json!([null, null, 1.152]));
+        assert_eq!(encoded["behind_ms"], json!({ "b": [null, 0.0, null] }));
     }
 }

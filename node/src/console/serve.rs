@@ -11,12 +11,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use serde_json::{Value, json};
 
-use super::refused::Refused;
+use super::refused::ConsoleError;
 use super::sessions::Session;
-use super::visitor::Visitor;
+use super::visitor::ConsoleUser;
 use super::{Console, guard};
-use crate::access::{Caller, by_password};
-use crate::connections::{Port, Remote};
+use crate::access::{Caller, log_in_with_password};
+use crate::connections::{LimitedListener, RemoteInfo};
 
 const SCRIPT: &str = concat!(
     include_str!("page/dom.js"),
@@ -43,122 +43,135 @@ const STYLE: &str = concat!(
 
 /// Serves the console until the `stop` future completes.
 pub(crate) async fn serve(
-    port: Port,
+    listener: LimitedListener,
     console: Arc<Console>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
-    let pages = Router::new()
+    let router = Router::new()
         .route(
             "/",
-            get(|| file("text/html", include_str!("page/console.html"))),
+            get(|| static_file("text/html", include_str!("page/console.html"))),
         )
-        .route("/console.js", get(|| file("text/javascript", SCRIPT)))
+        .route(
+            "/console.js",
+            get(|| static_file("text/javascript", SCRIPT)),
+        )
         .route(
             "/icon.svg",
-            get(|| file("image/svg+xml", include_str!("page/icon.svg"))),
+            get(|| static_file("image/svg+xml", include_str!("page/icon.svg"))),
         )
-        .route("/console.css", get(|| file("text/css", STYLE)))
-        .route("/api/{what}", post(answer))
+        .route("/console.css", get(|| static_file("text/css", STYLE)))
+        .route("/api/{what}", post(handle_api))
         .layer(axum::middleware::from_fn_with_state(
             Arc::clone(&console),
-            guard::look,
+            guard::protect,
         ))
         .with_state(console)
-        .into_make_service_with_connect_info::<Remote>();
-    axum::serve(port, pages).with_graceful_shutdown(stop).await
+        .into_make_service_with_connect_info::<RemoteInfo>();
+    axum::serve(listener, router)
+        .with_graceful_shutdown(stop)
+        .await
 }
 
-fn file(kind: &str, text: &'static str) -> std::future::Ready<Response> {
-    let kind = format!("{kind}; charset=utf-8");
-    std::future::ready(([(header::CONTENT_TYPE, kind)], text).into_response())
+fn static_file(content_type: &str, text: &'static str) -> std::future::Ready<Response> {
+    let content_type = format!("{content_type}; charset=utf-8");
+    std::future::ready(([(header::CONTENT_TYPE, content_type)], text).into_response())
 }
 
-async fn answer(
+async fn handle_api(
     State(console): State<Arc<Console>>,
-    ConnectInfo(remote): ConnectInfo<Remote>,
-    Path(what): Path<String>,
+    ConnectInfo(remote): ConnectInfo<RemoteInfo>,
+    Path(endpoint): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let Ok(asked) = serde_json::from_slice::<Value>(&body) else {
-        return Refused::new(
+    let Ok(params) = serde_json::from_slice::<Value>(&body) else {
+        return ConsoleError::new(
             StatusCode::BAD_REQUEST,
             "the request body is not valid JSON",
         )
         .into_response();
     };
-    let entered = match what.as_str() {
-        "open" => Some(enter_by_link(&console, &asked)),
-        "login" => Some(enter_by_password(&console, &remote, &asked).await),
-        "certificate" => Some(enter_by_certificate(&console, &remote)),
+    let login = match endpoint.as_str() {
+        "open" => Some(login_with_link(&console, &params)),
+        "login" => Some(login_with_password(&console, &remote, &params).await),
+        "certificate" => Some(login_with_certificate(&console, &remote)),
         _ => None,
     };
-    match entered {
+    match login {
         Some(Ok(session)) => {
-            let cookie = [(header::SET_COOKIE, console.sessions.cookie(&session.id))];
-            (cookie, json(&json!({ "token": session.token }))).into_response()
+            let cookie = [(
+                header::SET_COOKIE,
+                console.sessions.cookie_header(&session.id),
+            )];
+            (cookie, json_response(&json!({ "token": session.token }))).into_response()
         }
-        Some(Err(refused)) => refused.into_response(),
+        Some(Err(error)) => error.into_response(),
         None => {
-            let Some(session) = console.sessions.of_request(&headers) else {
-                let why = "you are not logged in, or your session has expired: log in, or run `kv console` to get a login link";
-                return Refused::new(StatusCode::UNAUTHORIZED, why).into_response();
+            let Some(session) = console.sessions.authenticate(&headers) else {
+                let message = "you are not logged in, or your session has expired: log in, or run `kv console` to get a login link";
+                return ConsoleError::new(StatusCode::UNAUTHORIZED, message).into_response();
             };
-            let visitor = Visitor {
+            let user = ConsoleUser {
                 console: &console,
                 session,
                 remote,
             };
-            let answered = visitor.answer(&what, &asked).await;
-            answered.map_or_else(IntoResponse::into_response, |value| json(&value))
+            let result = user.handle(&endpoint, &params).await;
+            result.map_or_else(IntoResponse::into_response, |value| json_response(&value))
         }
     }
 }
 
-fn json(value: &Value) -> Response {
-    let kind = [(header::CONTENT_TYPE, "application/json")];
-    (kind, value.to_string()).into_response()
+fn json_response(value: &Value) -> Response {
+    let content_type = [(header::CONTENT_TYPE, "application/json")];
+    (content_type, value.to_string()).into_response()
 }
 
-fn enter_by_link(console: &Console, asked: &Value) -> Result<Session, Refused> {
-    let link = asked["link"].as_str().unwrap_or_default();
-    let why = "this login link was already used or has expired: run `kv console` to get a new one";
-    let opened = console.sessions.open(link);
-    opened.ok_or_else(|| Refused::new(StatusCode::UNAUTHORIZED, why))
+fn login_with_link(console: &Console, params: &Value) -> Result<Session, ConsoleError> {
+    let link = params["link"].as_str().unwrap_or_default();
+    let message =
+        "this login link was already used or has expired: run `kv console` to get a new one";
+    let session = console.sessions.redeem_link(link);
+    session.ok_or_else(|| ConsoleError::new(StatusCode::UNAUTHORIZED, message))
 }
 
-async fn enter_by_password(
+async fn login_with_password(
     console: &Console,
-    remote: &Remote,
-    asked: &Value,
-) -> Result<Session, Refused> {
-    let word = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
-    let bearer = by_password(
+    remote: &RemoteInfo,
+    params: &Value,
+) -> Result<Session, ConsoleError> {
+    let field = |name: &str| params[name].as_str().unwrap_or_default().to_owned();
+    let principal = log_in_with_password(
         remote,
-        word("user"),
-        word("password"),
-        &console.access.people,
+        field("user"),
+        field("password"),
+        &console.access.directory,
         &console.access.passwords,
     )
     .await;
-    let bearer = bearer.map_err(|failure| Refused::of(&failure.to_status()))?;
-    Ok(console.sessions.begin(bearer, None))
+    let principal = principal.map_err(|error| ConsoleError::from_status(&error.to_status()))?;
+    Ok(console.sessions.start(principal, None))
 }
 
 /// Starts a session for a client that presented a certificate of this cluster.
 ///
 /// A certificate alone authorizes no other request, because browsers present it regardless of which
 /// page sends the request.
-fn enter_by_certificate(console: &Console, remote: &Remote) -> Result<Session, Refused> {
-    let is_ours = match &remote.caller {
-        Caller::Known(identity) => *identity.cluster() == *console.access.cluster,
-        Caller::Anyone | Caller::PlainText | Caller::Stranger | Caller::LoggedIn(_) => false,
+fn login_with_certificate(console: &Console, remote: &RemoteInfo) -> Result<Session, ConsoleError> {
+    let is_cluster_cert = match &remote.caller {
+        Caller::Certificate(identity) => *identity.cluster() == *console.access.cluster,
+        Caller::Anonymous | Caller::PlainText | Caller::NoCertificate | Caller::LoggedIn(_) => {
+            false
+        }
     };
-    if !is_ours {
-        let why = "the browser did not present a client certificate of this cluster: import one into the browser, log in with a \
+    if !is_cluster_cert {
+        let message = "the browser did not present a client certificate of this cluster: import one into the browser, log in with a \
             password, or run `kv console` to get a login link";
-        return Err(Refused::new(StatusCode::UNAUTHORIZED, why));
+        return Err(ConsoleError::new(StatusCode::UNAUTHORIZED, message));
     }
-    let bearer = remote.bearers.own(&remote.caller, &console.access.people);
-    Ok(console.sessions.begin(bearer, remote.certified_until))
+    let principal = remote
+        .principals
+        .connection_principal(&remote.caller, &console.access.directory);
+    Ok(console.sessions.start(principal, remote.cert_expiry))
 }

@@ -14,23 +14,23 @@ use std::time::Duration;
 use axum::http::{HeaderMap, header};
 use tokio::time::Instant;
 
-use crate::access::Bearer;
+use crate::access::Principal;
 use crate::config::{NodeConfig, TlsMode};
 use crate::limits::SESSIONS_MAX;
 
 /// How long an unused login link stays valid.
-const LINK_LASTS: Duration = Duration::from_mins(10);
+const LINK_TTL: Duration = Duration::from_mins(10);
 
 /// A session expires after it has been unused for this long.
-const IDLE_MAX: Duration = Duration::from_hours(8);
+const IDLE_TIMEOUT: Duration = Duration::from_hours(8);
 
 /// Maximum lifetime of a session. A page that is left open polls every second, so it never reaches
 /// the idle timeout.
-const LASTS_MAX: Duration = Duration::from_hours(12);
+const LIFETIME_MAX: Duration = Duration::from_hours(12);
 
 /// The request header in which the console's page sends its session token. Pages from other sites
 /// cannot send it.
-const TOKEN: &str = "x-console-token";
+const TOKEN_HEADER: &str = "x-console-token";
 
 /// The session of a logged-in user.
 #[derive(Clone, Debug)]
@@ -39,53 +39,55 @@ pub(super) struct Session {
     pub(super) id: String,
     /// The CSRF token, which the page stores and sends in a header.
     pub(super) token: String,
-    pub(super) bearer: Bearer,
+    pub(super) principal: Principal,
 }
 
 #[derive(Debug)]
-struct Kept {
-    id: blake3::Hash,
-    token: blake3::Hash,
-    bearer: Bearer,
-    used: Instant,
-    ends: Instant,
+struct StoredSession {
+    id_hash: blake3::Hash,
+    token_hash: blake3::Hash,
+    principal: Principal,
+    last_used: Instant,
+    expires_at: Instant,
 }
 
-impl Kept {
-    fn stands(&self) -> bool {
+impl StoredSession {
+    fn is_valid(&self) -> bool {
         let now = Instant::now();
-        now < self.ends && now < self.used + IDLE_MAX && !self.bearer.rights().is_refused()
+        now < self.expires_at
+            && now < self.last_used + IDLE_TIMEOUT
+            && !self.principal.permissions().is_denied()
     }
 }
 
 #[derive(Debug, Default)]
-struct Inner {
-    links: VecDeque<Kept>,
-    sessions: VecDeque<Kept>,
+struct SessionTables {
+    links: VecDeque<StoredSession>,
+    sessions: VecDeque<StoredSession>,
 }
 
 /// The sessions and unused login links of this node's console.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     /// The console's base URL, as used in a browser.
-    address: String,
+    base_url: String,
     /// Host names of this machine that are accepted in addition to IP addresses.
-    names: Vec<String>,
-    cookie: String,
-    inner: Mutex<Inner>,
+    host_names: Vec<String>,
+    cookie_name: String,
+    tables: Mutex<SessionTables>,
 }
 
 impl Sessions {
-    pub(crate) fn of(config: &NodeConfig) -> Arc<Self> {
+    pub(crate) fn from_config(config: &NodeConfig) -> Arc<Self> {
         let address = config.listen_console.0.first();
         let (host, port) = address.map_or_else(Default::default, |address| {
-            let unnamed = address.ip().is_unspecified();
-            let named = if unnamed {
+            let is_wildcard = address.ip().is_unspecified();
+            let host_name = if is_wildcard {
                 "localhost".to_owned()
             } else {
                 address.ip().to_string()
             };
-            (named, address.port())
+            (host_name, address.port())
         });
         let host = if host.contains(':') {
             format!("[{host}]")
@@ -98,113 +100,137 @@ impl Sessions {
             "https"
         };
         Arc::new(Self {
-            address: format!("{scheme}://{host}:{port}"),
-            names: vec![
+            base_url: format!("{scheme}://{host}:{port}"),
+            host_names: vec![
                 host_of(&config.node.addr).to_owned(),
                 config.node.name.clone(),
             ],
             // Browsers share cookies between all ports of a host, so the cookie name includes the
             // port.
-            cookie: format!("meridian-console-{port}"),
-            inner: Mutex::default(),
+            cookie_name: format!("meridian-console-{port}"),
+            tables: Mutex::default(),
         })
     }
 
-    pub(super) fn names(&self) -> &[String] {
-        &self.names
+    pub(super) fn host_names(&self) -> &[String] {
+        &self.host_names
     }
 
     /// Creates a one-time link that logs in the first browser that opens it as `principal`. The
     /// secret is in the URL fragment, which browsers do not send to any server.
-    pub(crate) fn invite(&self, bearer: Bearer, certified_until: Option<Instant>) -> String {
-        let session = keep(&mut self.inner().links, bearer, certified_until);
-        format!("{}/#open={}", self.address, session.id)
+    pub(crate) fn create_login_link(
+        &self,
+        principal: Principal,
+        certified_until: Option<Instant>,
+    ) -> String {
+        let session = store_session(&mut self.lock_tables().links, principal, certified_until);
+        format!("{}/#open={}", self.base_url, session.id)
     }
 
-    pub(super) fn open(&self, link: &str) -> Option<Session> {
-        let mut inner = self.inner();
+    pub(super) fn redeem_link(&self, link: &str) -> Option<Session> {
+        let mut tables = self.lock_tables();
         let id = blake3::hash(link.as_bytes());
-        let place = inner.links.iter().position(|kept| kept.id == id)?;
-        let kept = inner.links.remove(place)?;
-        let holds = kept.stands() && kept.used.elapsed() < LINK_LASTS;
-        holds.then(|| keep(&mut inner.sessions, kept.bearer, Some(kept.ends)))
+        let index = tables
+            .links
+            .iter()
+            .position(|stored| stored.id_hash == id)?;
+        let stored = tables.links.remove(index)?;
+        let is_usable = stored.is_valid() && stored.last_used.elapsed() < LINK_TTL;
+        is_usable.then(|| {
+            store_session(
+                &mut tables.sessions,
+                stored.principal,
+                Some(stored.expires_at),
+            )
+        })
     }
 
-    pub(super) fn begin(&self, bearer: Bearer, certified_until: Option<Instant>) -> Session {
-        keep(&mut self.inner().sessions, bearer, certified_until)
+    pub(super) fn start(&self, principal: Principal, certified_until: Option<Instant>) -> Session {
+        store_session(&mut self.lock_tables().sessions, principal, certified_until)
     }
 
     pub(super) fn end(&self, id: &str) {
         let id = blake3::hash(id.as_bytes());
-        self.inner().sessions.retain(|kept| kept.id != id);
+        self.lock_tables()
+            .sessions
+            .retain(|stored| stored.id_hash != id);
     }
 
     /// Returns the session of a request that carries both a valid session cookie and the matching
     /// token, and resets the session's idle timer.
-    pub(super) fn of_request(&self, headers: &HeaderMap) -> Option<Session> {
-        let id = self.cookie_in(headers)?;
-        let token = headers.get(TOKEN)?.to_str().ok()?;
+    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Option<Session> {
+        let id = self.session_id_from(headers)?;
+        let token = headers.get(TOKEN_HEADER)?.to_str().ok()?;
         let (id_hash, token_hash) = (blake3::hash(id.as_bytes()), blake3::hash(token.as_bytes()));
-        let mut inner = self.inner();
-        inner.sessions.retain(Kept::stands);
-        let mut sessions = inner.sessions.iter_mut();
-        let kept = sessions.find(|kept| kept.id == id_hash && kept.token == token_hash)?;
-        kept.used = Instant::now();
+        let mut tables = self.lock_tables();
+        tables.sessions.retain(StoredSession::is_valid);
+        let mut sessions = tables.sessions.iter_mut();
+        let stored =
+            sessions.find(|stored| stored.id_hash == id_hash && stored.token_hash == token_hash)?;
+        stored.last_used = Instant::now();
         Some(Session {
             id: id.to_owned(),
             token: token.to_owned(),
-            bearer: kept.bearer.clone(),
+            principal: stored.principal.clone(),
         })
     }
 
-    fn cookie_in<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+    fn session_id_from<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         let cookies = headers.get_all(header::COOKIE).iter();
         let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
         let mut pairs = cookies.flat_map(|cookies| cookies.split(';'));
         pairs.find_map(|pair| {
             let (name, value) = pair.trim().split_once('=')?;
-            (name == self.cookie).then_some(value)
+            (name == self.cookie_name).then_some(value)
         })
     }
 
     /// Returns the `Set-Cookie` value for a session. Scripts cannot read the cookie, and requests
     /// from other sites do not include it.
-    pub(super) fn cookie(&self, id: &str) -> String {
-        let secure = if self.address.starts_with("https") {
+    pub(super) fn cookie_header(&self, id: &str) -> String {
+        let secure = if self.base_url.starts_with("https") {
             "; Secure"
         } else {
             ""
         };
         format!(
             "{}={id}; HttpOnly; SameSite=Strict; Path=/{secure}",
-            self.cookie
+            self.cookie_name
         )
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_tables(&self) -> MutexGuard<'_, SessionTables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn keep(among: &mut VecDeque<Kept>, bearer: Bearer, ends: Option<Instant>) -> Session {
+fn store_session(
+    table: &mut VecDeque<StoredSession>,
+    principal: Principal,
+    expires_at: Option<Instant>,
+) -> Session {
     let now = Instant::now();
-    let latest = now + LASTS_MAX;
-    let (id, token) = (secret(), secret());
-    if among.len() >= SESSIONS_MAX {
-        among.pop_front();
+    let latest = now + LIFETIME_MAX;
+    let (id, token) = (random_secret(), random_secret());
+    if table.len() >= SESSIONS_MAX {
+        table.pop_front();
     }
-    among.push_back(Kept {
-        id: blake3::hash(id.as_bytes()),
-        token: blake3::hash(token.as_bytes()),
-        bearer: bearer.clone(),
-        used: now,
-        ends: ends.map_or(latest, |ends| ends.min(latest)),
+    table.push_back(StoredSession {
+        id_hash: blake3::hash(id.as_bytes()),
+        token_hash: blake3::hash(token.as_bytes()),
+        principal: principal.clone(),
+        last_used: now,
+        expires_at: expires_at.map_or(latest, |expires_at| expires_at.min(latest)),
     });
-    Session { id, token, bearer }
+    Session {
+        id,
+        token,
+        principal,
+    }
 }
 
 /// Returns 128 random bits in hexadecimal.
-fn secret() -> String {
+fn random_secret() -> String {
     let bytes: [u8; 16] = rand::random();
     bytes.iter().fold(String::new(), |mut text, byte| {
         // Writing to a `String` cannot fail.
@@ -227,47 +253,47 @@ pub(super) fn host_of(address: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::tests::anyone;
+    use crate::access::tests::anonymous;
 
     fn sessions() -> Sessions {
         Sessions {
-            address: "http://127.0.0.1:7404".to_owned(),
-            names: Vec::new(),
-            cookie: "session".to_owned(),
-            inner: Mutex::default(),
+            base_url: "http://127.0.0.1:7404".to_owned(),
+            host_names: Vec::new(),
+            cookie_name: "session".to_owned(),
+            tables: Mutex::default(),
         }
     }
 
-    fn is_known(sessions: &Sessions, id: &str, token: &str) -> bool {
+    fn is_authenticated(sessions: &Sessions, id: &str, token: &str) -> bool {
         let mut headers = HeaderMap::new();
-        let cookies = format!("other=1; {}={id}", sessions.cookie);
+        let cookies = format!("other=1; {}={id}", sessions.cookie_name);
         headers.insert(header::COOKIE, cookies.parse().unwrap());
-        headers.insert(TOKEN, token.parse().unwrap());
-        sessions.of_request(&headers).is_some()
+        headers.insert(TOKEN_HEADER, token.parse().unwrap());
+        sessions.authenticate(&headers).is_some()
     }
 
     #[test]
-    fn a_link_opens_once_and_a_session_needs_both_its_parts() {
+    fn link_works_once_and_session_needs_cookie_and_token() {
         let sessions = sessions();
-        let link = sessions.invite(anyone(), None);
+        let link = sessions.create_login_link(anonymous(), None);
         let (_, secret) = link.split_once("#open=").unwrap();
-        let opened = sessions.open(secret).unwrap();
-        assert!(sessions.open(secret).is_none(), "it was used");
-        assert!(is_known(&sessions, &opened.id, &opened.token));
+        let opened = sessions.redeem_link(secret).unwrap();
+        assert!(sessions.redeem_link(secret).is_none(), "it was used");
+        assert!(is_authenticated(&sessions, &opened.id, &opened.token));
         for (id, token) in [(&*opened.id, "x"), ("x", &*opened.token), (secret, secret)] {
-            assert!(!is_known(&sessions, id, token));
+            assert!(!is_authenticated(&sessions, id, token));
         }
         sessions.end(&opened.id);
-        assert!(!is_known(&sessions, &opened.id, &opened.token));
+        assert!(!is_authenticated(&sessions, &opened.id, &opened.token));
     }
 
     #[test]
-    fn what_a_certificate_has_opened_ends_with_it() {
-        let (sessions, ended) = (sessions(), Some(Instant::now()));
-        let session = sessions.begin(anyone(), ended);
-        assert!(!is_known(&sessions, &session.id, &session.token));
-        let link = sessions.invite(anyone(), ended);
+    fn sessions_and_links_expire_with_their_certificate() {
+        let (sessions, expired) = (sessions(), Some(Instant::now()));
+        let session = sessions.start(anonymous(), expired);
+        assert!(!is_authenticated(&sessions, &session.id, &session.token));
+        let link = sessions.create_login_link(anonymous(), expired);
         let (_, secret) = link.split_once("#open=").unwrap();
-        assert!(sessions.open(secret).is_none());
+        assert!(sessions.redeem_link(secret).is_none());
     }
 }

@@ -8,7 +8,7 @@ use tonic::Status;
 
 /// Returns a JSON preview of at most `bytes_max` leading bytes: as text if they are valid UTF-8,
 /// otherwise as base64. The preview also has the full length, and whether it is truncated.
-pub(super) fn shown(bytes: &[u8], bytes_max: usize) -> Value {
+pub(super) fn preview(bytes: &[u8], bytes_max: usize) -> Value {
     let mut end = bytes.len().min(bytes_max);
     while end < bytes.len()
         && end + 3 > bytes_max.max(3)
@@ -27,20 +27,20 @@ pub(super) fn shown(bytes: &[u8], bytes_max: usize) -> Value {
 }
 
 /// Encodes all of `bytes` as base64, so that the page can send them back unchanged.
-pub(super) fn whole(bytes: &[u8]) -> String {
+pub(super) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-pub(super) fn bytes(asked: &Value, name: &str) -> Result<Bytes, Status> {
-    let text = asked[name].as_str().unwrap_or_default();
+pub(super) fn bytes_field(params: &Value, name: &str) -> Result<Bytes, Status> {
+    let text = params[name].as_str().unwrap_or_default();
     let decoded = STANDARD.decode(text);
-    let refused =
+    let invalid =
         |_| Status::invalid_argument(format!("the request field `{name}` is not valid base64"));
-    decoded.map(Bytes::from).map_err(refused)
+    decoded.map(Bytes::from).map_err(invalid)
 }
 
-pub(super) fn word(asked: &Value, name: &str) -> String {
-    asked[name].as_str().unwrap_or_default().to_owned()
+pub(super) fn string_field(params: &Value, name: &str) -> String {
+    params[name].as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -48,15 +48,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_text_is_cut_between_letters_and_other_bytes_are_no_text() {
+    fn preview_truncates_at_char_boundary_and_encodes_binary_as_base64() {
         let long = format!("x{}", "ä".repeat(64));
-        let value = shown(long.as_bytes(), 64);
+        let value = preview(long.as_bytes(), 64);
         assert_eq!(
             (&value["cut"], &value["bytes"]),
             (&true.into(), &long.len().into())
         );
         assert!(value["text"].as_str().unwrap().ends_with('ä'));
-        let value = shown(&[0xff, 0], 64);
+        let value = preview(&[0xff, 0], 64);
         assert_eq!(
             (&value["text"], &value["base64"]),
             (&Value::Null, &"/wA=".into())

@@ -7,27 +7,30 @@ use meridian_proto::kv::v1::read_level::Kind;
 use serde_json::{Value, json};
 use tonic::{Request, Status};
 
-use super::conflicts::versions as shown;
-use super::visitor::Visitor;
+use super::conflicts::siblings_to_json;
+use super::visitor::ConsoleUser;
 use super::{editing, text};
 
 /// Maximum total size of the displayed values. It fits four values of the maximum size.
-const SHOWN_BYTES_MAX: usize = 4 << 20;
+const PREVIEW_BYTES_MAX: usize = 4 << 20;
 
 /// Timeout of a read at one read level, after which the next weaker level is tried.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the versions of a key. By default this reads only the local zone, which is fast. If the
 /// request sets `everywhere`, it reads from as many zones as respond.
-pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
-    let (keyspace, key) = (text::word(asked, "keyspace"), text::bytes(asked, "id")?);
-    let zones = if asked["everywhere"] == true {
-        visitor.console.zones_of(&keyspace)
+pub(super) async fn read_versions(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
+    let (keyspace, key) = (
+        text::string_field(params, "keyspace"),
+        text::bytes_field(params, "id")?,
+    );
+    let zones = if params["everywhere"] == true {
+        user.console.zone_count(&keyspace)
     } else {
         0
     };
     let levels = (1..=zones).rev().map(|count| (Kind::Zones, count));
-    let mut last = Status::not_found("the keyspace is not stored in any zone");
+    let mut last_error = Status::not_found("the keyspace is not stored in any zone");
     for (kind, zones) in levels.chain([(Kind::Linearizable, 0), (Kind::Eventual, 0)]) {
         let level = Some(kv::ReadLevel {
             kind: kind.into(),
@@ -43,20 +46,20 @@ pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Val
             keyspace: keyspace.clone(),
             get,
         });
-        request.set_timeout(TIMEOUT);
-        match visitor.kv().get(request).await {
-            Ok(found) => return Ok(told(found.get_ref(), kind)),
-            Err(status) => last = status,
+        request.set_timeout(LEVEL_TIMEOUT);
+        match user.kv().get(request).await {
+            Ok(found) => return Ok(response_to_json(found.get_ref(), kind)),
+            Err(status) => last_error = status,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-fn told(found: &kv::GetResponse, level: Kind) -> Value {
+fn response_to_json(found: &kv::GetResponse, level: Kind) -> Value {
     json!({
         "found": found.found,
-        "versions": shown(&found.siblings, SHOWN_BYTES_MAX),
-        "context": text::whole(&found.context),
+        "versions": siblings_to_json(&found.siblings, PREVIEW_BYTES_MAX),
+        "context": text::to_base64(&found.context),
         "dots": editing::live_dots(found),
         "asked": found.zones,
         "may_be_old": level == Kind::Eventual,

@@ -7,37 +7,37 @@ use meridian_proto::kv::v1::kv_client::KvClient;
 
 use super::Console;
 use super::sessions::Session;
-use crate::access::Inside;
-use crate::connections::Remote;
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::access::InProcessChannel;
+use crate::connections::RemoteInfo;
+use crate::limits::RESPONSE_BYTES_MAX;
 
 /// A logged-in user, with in-process gRPC clients that act on the user's behalf.
-pub(super) struct Visitor<'a> {
+pub(super) struct ConsoleUser<'a> {
     pub(super) console: &'a Console,
     pub(super) session: Session,
-    pub(super) remote: Remote,
+    pub(super) remote: RemoteInfo,
 }
 
-impl Visitor<'_> {
+impl ConsoleUser<'_> {
     /// Returns an in-process channel to the node's services, authenticated as this user.
-    fn inside(&self) -> Inside {
-        Inside {
+    fn channel(&self) -> InProcessChannel {
+        InProcessChannel {
             access: self.console.access.clone(),
             services: self.console.services.clone(),
-            bearer: self.session.bearer.clone(),
+            principal: self.session.principal.clone(),
             remote: self.remote.clone(),
         }
     }
 
-    pub(super) fn admin(&self) -> AdminClient<Inside> {
-        AdminClient::new(self.inside()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    pub(super) fn admin(&self) -> AdminClient<InProcessChannel> {
+        AdminClient::new(self.channel()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    pub(super) fn nodes(&self) -> NodesClient<Inside> {
-        NodesClient::new(self.inside())
+    pub(super) fn nodes(&self) -> NodesClient<InProcessChannel> {
+        NodesClient::new(self.channel())
     }
 
-    pub(super) fn kv(&self) -> KvClient<Inside> {
-        KvClient::new(self.inside()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    pub(super) fn kv(&self) -> KvClient<InProcessChannel> {
+        KvClient::new(self.channel()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 }

@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// A user's choice of how to resolve a conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Resolution {
     /// Keep the version that has this dot.
     Keep(String),
     /// Write a new value.
@@ -21,7 +21,7 @@ pub(super) enum Wish {
 
 /// The content to write to a key. A `value` of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Left {
+pub(super) struct ResolvedValue {
     pub(super) value: Option<Bytes>,
     /// The field names and values, if the content is a map. `value` is then only the map's text
     /// form.
@@ -30,8 +30,8 @@ pub(super) struct Left {
     pub(super) ttl_ms: u64,
 }
 
-impl Wish {
-    pub(super) fn of(item: &Value) -> Result<Self, Status> {
+impl Resolution {
+    pub(super) fn from_json(item: &Value) -> Result<Self, Status> {
         match (item["choose"].as_str(), item["value"].as_str()) {
             (Some(dot), None) => Ok(Self::Keep(dot.to_owned())),
             (None, Some(value)) => Ok(Self::Write(value.to_owned().into())),
@@ -46,41 +46,44 @@ impl Wish {
     /// `found` has the key's current versions, and `displayed` covers the versions that the user
     /// saw. Fails if another write has changed the chosen version, or has replaced all displayed
     /// versions.
-    pub(super) fn left_of(
+    pub(super) fn apply(
         &self,
         found: &[kv::Sibling],
-        shown: &CausalContext,
-    ) -> Result<Left, Status> {
-        let is_shown = |dot: &kv::Dot| shown.covers(dot_of(dot));
+        displayed: &CausalContext,
+    ) -> Result<ResolvedValue, Status> {
+        let was_displayed = |dot: &kv::Dot| displayed.covers(dot_from_wire(dot));
         match self {
             Self::Keep(dot) => {
                 let mut found = found.iter();
-                let kept = found.find(|version| dots(version).any(|of| of.text == *dot));
+                let kept =
+                    found.find(|version| dots(version).any(|candidate| candidate.text == *dot));
                 // Reject a counter that was incremented after it was displayed. The new increments
                 // would survive the write as a sibling of the resolved value.
-                let kept = kept.filter(|version| dots(version).all(is_shown));
+                let kept = kept.filter(|version| dots(version).all(was_displayed));
                 let kept = kept
-                    .ok_or_else(|| changed("the version that you chose to keep was changed or replaced by another write"))?;
-                Ok(Left {
+                    .ok_or_else(|| key_changed_error("the version that you chose to keep was changed or replaced by another write"))?;
+                Ok(ResolvedValue {
                     value: (!kept.deleted).then(|| kept.value.clone()),
-                    fields: fields_of(kept),
-                    ttl_ms: ttl_ms(kept),
+                    fields: map_fields(kept),
+                    ttl_ms: remaining_ttl_ms(kept),
                 })
             }
             Self::Write(value) => {
-                let replaced = found.iter().filter(|version| dots(version).any(is_shown));
+                let replaced = found
+                    .iter()
+                    .filter(|version| dots(version).any(was_displayed));
                 if replaced.clone().next().is_none() {
-                    return Err(changed(
+                    return Err(key_changed_error(
                         "another write has replaced all the versions of the key that the console displayed",
                     ));
                 }
                 let mut live = replaced.filter(|version| !version.deleted);
-                let is_left = live.clone().all(|version| version.expires_at_ms > 0);
-                let last = live.by_ref().map(ttl_ms).max();
-                Ok(Left {
+                let all_expire = live.clone().all(|version| version.expires_at_ms > 0);
+                let longest_ttl = live.by_ref().map(remaining_ttl_ms).max();
+                Ok(ResolvedValue {
                     value: Some(value.clone()),
                     fields: Vec::new(),
-                    ttl_ms: last.filter(|_| is_left).unwrap_or(0),
+                    ttl_ms: longest_ttl.filter(|_| all_expire).unwrap_or(0),
                 })
             }
         }
@@ -88,20 +91,20 @@ impl Wish {
 }
 
 /// Returns the field names and values of `version`, or an empty list if it is not a map.
-pub(super) fn fields_of(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
+pub(super) fn map_fields(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
     let fields = version.map.iter().flat_map(|map| &map.fields);
     fields
         .map(|field| (field.name.clone(), field.value.clone()))
         .collect()
 }
 
-fn changed(what: &str) -> Status {
-    Status::aborted(format!("{what}: reload the key and try again"))
+fn key_changed_error(problem: &str) -> Status {
+    Status::aborted(format!("{problem}: reload the key and try again"))
 }
 
 /// Returns the TTL with which a put expires at the same time as `version`. If the version is
 /// already due to expire, this is 1 ms, because 0 means no expiry.
-fn ttl_ms(version: &kv::Sibling) -> u64 {
+fn remaining_ttl_ms(version: &kv::Sibling) -> u64 {
     if version.expires_at_ms == 0 || version.deleted {
         return 0;
     }
@@ -113,7 +116,7 @@ pub(super) fn dots(version: &kv::Sibling) -> impl Iterator<Item = &kv::Dot> {
     version.dots.iter().chain(only)
 }
 
-const fn dot_of(dot: &kv::Dot) -> Dot {
+const fn dot_from_wire(dot: &kv::Dot) -> Dot {
     Dot {
         incarnation: Incarnation::from_raw(dot.incarnation),
         counter: dot.counter,
@@ -127,14 +130,14 @@ mod tests {
 
     use super::*;
 
-    const ENDS_MS: u64 = 3_600_000;
+    const NOW_MS: u64 = 3_600_000;
 
     /// Returns a version written in `zone` that expires in `ttl_ms`, or never if `ttl_ms` is 0.
     fn version(zone: u16, value: &'static str, ttl_ms: u64) -> kv::Sibling {
         kv::Sibling {
             value: value.into(),
             dot: Some(dot(zone, 1)),
-            expires_at_ms: if ttl_ms == 0 { 0 } else { ENDS_MS + ttl_ms },
+            expires_at_ms: if ttl_ms == 0 { 0 } else { NOW_MS + ttl_ms },
             expires_in_ms: ttl_ms,
             ..kv::Sibling::default()
         }
@@ -149,108 +152,116 @@ mod tests {
         }
     }
 
-    fn shown(dots: &[(u16, u64)]) -> CausalContext {
+    fn context_of(dots: &[(u16, u64)]) -> CausalContext {
         let mut context = CausalContext::new();
         for (zone, counter) in dots {
-            context.insert(dot_of(&dot(*zone, *counter)));
+            context.insert(dot_from_wire(&dot(*zone, *counter)));
         }
         context
     }
 
-    fn left(value: &'static str, ttl_ms: u64) -> Left {
+    fn resolved(value: &'static str, ttl_ms: u64) -> ResolvedValue {
         let value = Some(value.into());
-        Left {
+        ResolvedValue {
             value,
             fields: Vec::new(),
             ttl_ms,
         }
     }
 
-    fn keep(dot: &str) -> Wish {
-        Wish::Keep(dot.to_owned())
+    fn keep(dot: &str) -> Resolution {
+        Resolution::Keep(dot.to_owned())
     }
 
     #[test]
-    fn what_is_kept_keeps_its_bytes_and_its_time() {
+    fn kept_version_retains_its_bytes_and_ttl() {
         let found = [version(1, "a\r\n", 7), version(2, "b", 0)];
-        let shown = shown(&[(1, 1), (2, 1)]);
+        let displayed = context_of(&[(1, 1), (2, 1)]);
         assert_eq!(
-            keep("1:1").left_of(&found, &shown).unwrap(),
-            left("a\r\n", 7)
+            keep("1:1").apply(&found, &displayed).unwrap(),
+            resolved("a\r\n", 7)
         );
-        assert_eq!(keep("2:1").left_of(&found, &shown).unwrap(), left("b", 0));
+        assert_eq!(
+            keep("2:1").apply(&found, &displayed).unwrap(),
+            resolved("b", 0)
+        );
     }
 
     #[test]
-    fn what_is_due_is_not_kept_for_ever() {
+    fn kept_version_that_is_due_to_expire_still_expires() {
         let due = kv::Sibling {
             expires_in_ms: 0,
             ..version(1, "a", 7)
         };
-        let kept = keep("1:1").left_of(&[due], &shown(&[(1, 1)]));
-        assert_eq!(kept.unwrap(), left("a", 1));
+        let kept = keep("1:1").apply(&[due], &context_of(&[(1, 1)]));
+        assert_eq!(kept.unwrap(), resolved("a", 1));
     }
 
     #[test]
-    fn a_version_that_two_zones_wrote_is_kept_by_either_dot() {
+    fn version_written_by_two_zones_can_be_kept_by_either_dot() {
         let both = kv::Sibling {
             dots: vec![dot(1, 1), dot(2, 4)],
             ..version(1, "a", 0)
         };
-        let shown = shown(&[(1, 1), (2, 4)]);
-        let kept = keep("2:4").left_of(&[both], &shown);
-        assert_eq!(kept.unwrap(), left("a", 0));
+        let displayed = context_of(&[(1, 1), (2, 4)]);
+        let kept = keep("2:4").apply(&[both], &displayed);
+        assert_eq!(kept.unwrap(), resolved("a", 0));
     }
 
     #[test]
-    fn a_count_that_has_grown_since_it_was_shown_is_not_kept() {
-        let grown = kv::Sibling {
+    fn counter_incremented_after_display_cannot_be_kept() {
+        let incremented = kv::Sibling {
             dots: vec![dot(1, 1), dot(2, 4)],
             ..version(1, "12", 0)
         };
-        let kept = keep("1:1").left_of(&[grown], &shown(&[(1, 1)]));
+        let kept = keep("1:1").apply(&[incremented], &context_of(&[(1, 1)]));
         assert!(kept.unwrap_err().message().contains("reload the key"));
     }
 
     #[test]
-    fn a_text_of_ones_own_lasts_as_long_as_the_last_of_what_it_replaces() {
-        let wish = Wish::Write("c".into());
-        let all = shown(&[(1, 1), (2, 1)]);
-        let lasts = |versions: &[kv::Sibling]| wish.left_of(versions, &all).unwrap().ttl_ms;
-        assert_eq!(lasts(&[version(1, "a", 7), version(2, "b", 9)]), 9);
-        assert_eq!(lasts(&[version(1, "a", 7), version(2, "b", 0)]), 0);
+    fn new_value_gets_the_longest_ttl_of_the_replaced_versions() {
+        let resolution = Resolution::Write("c".into());
+        let all = context_of(&[(1, 1), (2, 1)]);
+        let ttl_of = |versions: &[kv::Sibling]| resolution.apply(versions, &all).unwrap().ttl_ms;
+        assert_eq!(ttl_of(&[version(1, "a", 7), version(2, "b", 9)]), 9);
+        assert_eq!(ttl_of(&[version(1, "a", 7), version(2, "b", 0)]), 0);
         let deleted = kv::Sibling {
             deleted: true,
             ..version(2, "", 0)
         };
-        assert_eq!(lasts(&[version(1, "a", 7), deleted]), 7);
+        assert_eq!(ttl_of(&[version(1, "a", 7), deleted]), 7);
         // The page did not display the second version, so its TTL is ignored.
-        let came = [version(1, "a", 7), version(2, "b", 0)];
+        let with_new_write = [version(1, "a", 7), version(2, "b", 0)];
         assert_eq!(
-            wish.left_of(&came, &shown(&[(1, 1)])).unwrap(),
-            left("c", 7)
+            resolution
+                .apply(&with_new_write, &context_of(&[(1, 1)]))
+                .unwrap(),
+            resolved("c", 7)
         );
     }
 
     #[test]
-    fn what_somebody_else_has_settled_is_not_put_in_conflict_again() {
-        let settled = [version(3, "theirs", 0)];
-        let shown = shown(&[(1, 1), (2, 1)]);
-        for wish in [keep("1:1"), Wish::Write("mine".into())] {
-            let refused = wish.left_of(&settled, &shown).unwrap_err();
-            assert!(refused.message().contains("reload the key"));
+    fn resolution_fails_if_another_write_already_resolved_the_conflict() {
+        let current = [version(3, "theirs", 0)];
+        let displayed = context_of(&[(1, 1), (2, 1)]);
+        for resolution in [keep("1:1"), Resolution::Write("mine".into())] {
+            let error = resolution.apply(&current, &displayed).unwrap_err();
+            assert!(error.message().contains("reload the key"));
         }
     }
 
     #[test]
-    fn a_key_is_settled_in_one_way() {
-        assert_eq!(Wish::of(&json!({ "choose": "1:1" })).unwrap(), keep("1:1"));
-        for asked in [
+    fn request_must_set_exactly_one_of_choose_and_value() {
+        assert_eq!(
+            Resolution::from_json(&json!({ "choose": "1:1" })).unwrap(),
+            keep("1:1")
+        );
+        for params in [
             json!({}),
             json!({ "value": 7 }),
             json!({ "value": "a", "choose": "1:1" }),
         ] {
-            assert!(Wish::of(&asked).is_err(), "{asked}");
+            assert!(Resolution::from_json(&params).is_err(), "{params}");
         }
     }
 }

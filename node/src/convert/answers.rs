@@ -1,10 +1,10 @@
 //! Converts the results of a core to responses of the client API.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId, Sameness, SiblingSet, Version, ZoneId, token};
+use meridian_causal::{Dot, OpId, SiblingDedup, SiblingSet, Version, ZoneId, token};
 use meridian_core::api::mirror::MirrorStamp;
 use meridian_core::api::request::{ReadLevel, Receipt};
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::reads::changes::Change;
 use meridian_proto::kv::v1 as kv;
 
@@ -14,9 +14,9 @@ use super::scope::Scope;
 /// The metadata of a response: where it was served, and the timestamp and session token for the
 /// client's next requests.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Served {
+pub(crate) struct ResponseMeta {
     /// The node that served the request. `None` if the stream reports it instead of each response.
-    pub(crate) by: Option<kv::ServedBy>,
+    pub(crate) served_by: Option<kv::ServedBy>,
     /// The timestamp for new op ids. 0 if the stream reports it instead of each response.
     pub(crate) stamp_ms: u64,
     pub(crate) session: Bytes,
@@ -31,45 +31,45 @@ impl Scope<'_> {
         key: &[u8],
         set: &SiblingSet,
         level: ReadLevel,
-        served: Served,
+        meta: ResponseMeta,
     ) -> kv::GetResponse {
-        let set = &*self.shows().read(set);
-        self.get_every(key, set, level, served)
+        let set = &*self.conflict_policy().read(set);
+        self.get_all_response(key, set, level, meta)
     }
 
     /// Returns the keyspace's conflict policy, which determines the siblings that reads return.
-    pub(crate) fn shows(&self) -> Conflicts {
-        self.catalog.conflicts_of(self.keyspace)
+    pub(crate) fn conflict_policy(&self) -> ConflictPolicy {
+        self.catalog.conflict_policy(self.keyspace)
     }
 
     /// Builds the response to a read of one key with all versions in `set`, regardless of the
     /// conflict policy.
-    pub(crate) fn get_every(
+    pub(crate) fn get_all_response(
         &self,
         key: &[u8],
         set: &SiblingSet,
         level: ReadLevel,
-        served: Served,
+        meta: ResponseMeta,
     ) -> kv::GetResponse {
         let found = set.has_live();
         kv::GetResponse {
             found,
             siblings: if found {
-                self.siblings(set, Sameness::Content)
+                self.siblings_to_wire(set, SiblingDedup::Content)
             } else {
                 Vec::new()
             },
-            context: self.seal(key, set),
-            level: Some(read_level(level)),
-            served_by: served.by,
-            staleness_ms: served.mirror.map_or(0, |stamp| stamp.age_ms),
-            session: served.session,
-            stamp_ms: served.stamp_ms,
+            context: self.seal_context(key, set),
+            level: Some(read_level_to_wire(level)),
+            served_by: meta.served_by,
+            staleness_ms: meta.mirror.map_or(0, |stamp| stamp.age_ms),
+            session: meta.session,
+            stamp_ms: meta.stamp_ms,
             stamp: Bytes::new(),
             span: None,
             zones: Vec::new(),
             staleness_unknown: false,
-            mirror: served.mirror.map(mirror_to_wire),
+            mirror: meta.mirror.map(mirror_to_wire),
             mirrors: Vec::new(),
         }
     }
@@ -79,7 +79,7 @@ impl Scope<'_> {
         &self,
         key: &[u8],
         receipt: &Receipt,
-        served: Served,
+        meta: ResponseMeta,
     ) -> kv::WriteResponse {
         let context = token::seal(&self.token_key(), self.token_scope(), key, &receipt.context);
         let zones = self.zone_names(&receipt.zones);
@@ -89,9 +89,9 @@ impl Scope<'_> {
                 ..self.receipt(Some(receipt.dot), zones, receipt.op_id)
             }),
             context,
-            session: served.session,
-            served_by: served.by,
-            stamp_ms: served.stamp_ms,
+            session: meta.session,
+            served_by: meta.served_by,
+            stamp_ms: meta.stamp_ms,
             number: receipt.number,
         }
     }
@@ -99,7 +99,7 @@ impl Scope<'_> {
     /// Builds the receipt for a write that is on disk in `zones`.
     pub(super) fn receipt(&self, dot: Option<Dot>, zones: Vec<String>, op_id: OpId) -> kv::Receipt {
         kv::Receipt {
-            dot: dot.map(|dot| self.dot(dot)),
+            dot: dot.map(|dot| self.dot_to_wire(dot)),
             mode: self.keyspace.policy.mode.name().to_owned(),
             level: Some(self.level_reached(zones.len())),
             zones,
@@ -132,16 +132,21 @@ impl Scope<'_> {
     ///
     /// `dedup` determines which siblings are merged into one version. In a scan without values,
     /// siblings are compared by the operation that wrote them.
-    pub(crate) fn entry(&self, key: Bytes, set: &SiblingSet, sameness: Sameness) -> kv::Entry {
-        let context = self.seal(&key, set);
+    pub(crate) fn scan_entry(
+        &self,
+        key: Bytes,
+        set: &SiblingSet,
+        dedup: SiblingDedup,
+    ) -> kv::Entry {
+        let context = self.seal_context(&key, set);
         kv::Entry {
-            siblings: self.siblings(set, sameness),
+            siblings: self.siblings_to_wire(set, dedup),
             context,
             key,
         }
     }
 
-    fn seal(&self, key: &[u8], set: &SiblingSet) -> Bytes {
+    fn seal_context(&self, key: &[u8], set: &SiblingSet) -> Bytes {
         token::seal(
             &self.token_key(),
             self.token_scope(),
@@ -150,15 +155,15 @@ impl Scope<'_> {
         )
     }
 
-    fn siblings(&self, set: &SiblingSet, sameness: Sameness) -> Vec<kv::Sibling> {
-        set.versions_by(sameness)
+    fn siblings_to_wire(&self, set: &SiblingSet, dedup: SiblingDedup) -> Vec<kv::Sibling> {
+        set.versions_by(dedup)
             .iter()
-            .filter_map(|version| self.sibling(version))
+            .filter_map(|version| self.sibling_to_wire(version))
             .collect()
     }
 
     /// Converts a version, which has at least one dot, to a single sibling on the wire.
-    fn sibling(&self, version: &Version<'_>) -> Option<kv::Sibling> {
+    fn sibling_to_wire(&self, version: &Version<'_>) -> Option<kv::Sibling> {
         let newest = version.newest()?;
         let dots: Vec<Dot> = version.dots().collect();
         let first = dots.first().copied()?;
@@ -166,16 +171,16 @@ impl Scope<'_> {
         let expires_at_ms = version.expires_at_ms().unwrap_or(0);
         Some(kv::Sibling {
             value: version.value().unwrap_or_default(),
-            count: version.is_count(),
-            map: self.map(&newest.content),
+            count: version.is_counter(),
+            map: self.map_to_wire(&newest.content),
             deleted: !version.is_live(),
-            dot: Some(self.dot(first)),
+            dot: Some(self.dot_to_wire(first)),
             zone: self.zone_name(first.zone()),
             written_at_ms,
             age_ms: self.times.wall_ms.saturating_sub(written_at_ms),
             op_id: newest.op_id.map(op_id_to_wire),
             dots: if dots.len() > 1 {
-                dots.into_iter().map(|dot| self.dot(dot)).collect()
+                dots.into_iter().map(|dot| self.dot_to_wire(dot)).collect()
             } else {
                 Vec::new()
             },
@@ -187,14 +192,14 @@ impl Scope<'_> {
 
     /// Builds the watch event for `change`. `revision` is the token that resumes the watch after
     /// this event.
-    pub(crate) fn event(&self, change: Change, revision: Bytes) -> kv::WatchEvent {
+    pub(crate) fn watch_event(&self, change: Change, revision: Bytes) -> kv::WatchEvent {
         kv::WatchEvent {
             deleted: !change.content.is_live(),
-            value: change.content.shown().unwrap_or_default(),
-            map: self.map(&change.content),
+            value: change.content.visible_value().unwrap_or_default(),
+            map: self.map_to_wire(&change.content),
             key: change.key,
             expired: change.expired,
-            dot: Some(self.dot(change.dot)),
+            dot: Some(self.dot_to_wire(change.dot)),
             zone: self.zone_name(change.dot.zone()),
             written_at_ms: change.written_at.wall_ms(),
             transaction: change.transaction.map(|tag| kv::TransactionTag {
@@ -205,7 +210,7 @@ impl Scope<'_> {
         }
     }
 
-    fn dot(&self, dot: Dot) -> kv::Dot {
+    fn dot_to_wire(&self, dot: Dot) -> kv::Dot {
         let zone = self.zone_name(dot.zone());
         kv::Dot {
             text: format!("{zone}.{:012x}:{}", dot.incarnation.nonce(), dot.counter),
@@ -225,7 +230,7 @@ pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
 }
 
 /// Converts the level at which a read was served.
-pub(crate) fn read_level(level: ReadLevel) -> kv::ReadLevel {
+pub(crate) fn read_level_to_wire(level: ReadLevel) -> kv::ReadLevel {
     use kv::read_level::Kind;
     let (kind, max_age_ms, zones) = match level {
         // A view contains the latest data as of the time when it was opened.

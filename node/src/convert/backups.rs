@@ -2,47 +2,49 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Field, Hlc, Incarnation, Label, Map, Part, Version, ZoneId,
+    CausalContext, Content, Field, Hlc, Incarnation, Map, Subkey, SubkeyKind, Version, ZoneId,
 };
-use meridian_core::api::backup::{Changed, ChangedKey, ChangedPage, LogPlace, Restored, Want};
+use meridian_core::api::backup::{
+    BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition, RestoreBatch,
+};
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::FIELD_SIZE_BYTES_MAX;
 use meridian_proto::admin::v1 as pb;
 
-use super::Failure;
+use super::ApiError;
 use super::operations::{check_key, check_value};
-use super::policy::zone_named;
+use super::policy::zone_id_by_name;
 
 /// Converts a request for the keys of `shard` that changed since a log position.
 pub(crate) fn changed_from_wire(
     shard: ShardId,
     request: pb::ChangedRequest,
-) -> Result<Changed, Failure> {
-    let want = match pb::Want::try_from(request.want) {
-        Ok(pb::Want::Entries) => Want::Entries,
-        Ok(pb::Want::Nothing) => Want::Nothing,
-        Ok(pb::Want::Digest) => Want::Digest,
-        Ok(pb::Want::Gone) => Want::Gone,
-        Err(_unknown) => return Err(Failure::want_unsupported(request.want)),
+) -> Result<BackupQuery, ApiError> {
+    let selection = match pb::Want::try_from(request.want) {
+        Ok(pb::Want::Entries) => BackupSelection::Entries,
+        Ok(pb::Want::Nothing) => BackupSelection::KeepAlive,
+        Ok(pb::Want::Digest) => BackupSelection::Digest,
+        Ok(pb::Want::Gone) => BackupSelection::RemovedKeys,
+        Err(_unknown) => return Err(ApiError::want_unsupported(request.want)),
     };
-    Ok(Changed {
+    Ok(BackupQuery {
         shard,
-        since: request.since.map(place_from_wire),
+        since: request.since.map(log_position_from_wire),
         from: request.from,
-        want,
+        selection,
     })
 }
 
 /// Converts a page of changed keys to a response.
-pub(crate) fn page_to_wire(catalog: &Catalog, page: ChangedPage) -> pb::ChangedResponse {
+pub(crate) fn page_to_wire(catalog: &Catalog, page: BackupPage) -> pb::ChangedResponse {
     let (digest, keys) = page.digest;
     let entries = page.keys.into_iter();
     pb::ChangedResponse {
         place: Some(pb::LogPlace {
-            log: page.place.log.raw(),
-            index: page.place.index,
+            log: page.position.log.raw(),
+            index: page.position.index,
         }),
         full: page.full,
         entries: entries.map(|entry| entry_to_wire(catalog, entry)).collect(),
@@ -53,13 +55,13 @@ pub(crate) fn page_to_wire(catalog: &Catalog, page: ChangedPage) -> pb::ChangedR
 }
 
 fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
-    let shown = if entry.set.has_live() {
+    let visible = if entry.set.has_live() {
         entry.set.versions()
     } else {
         Vec::new()
     };
     pb::BackupEntry {
-        versions: shown
+        versions: visible
             .iter()
             .map(|version| version_to_wire(catalog, version))
             .collect(),
@@ -104,10 +106,10 @@ fn field_to_wire(catalog: &Catalog, field: &Field) -> pb::BackupField {
 }
 
 /// Converts a position in a shard's log.
-pub(crate) const fn place_from_wire(place: pb::LogPlace) -> LogPlace {
-    LogPlace {
-        log: Incarnation::from_raw(place.log),
-        index: place.index,
+pub(crate) const fn log_position_from_wire(position: pb::LogPlace) -> LogPosition {
+    LogPosition {
+        log: Incarnation::from_raw(position.log),
+        index: position.index,
     }
 }
 
@@ -115,26 +117,26 @@ pub(crate) const fn place_from_wire(place: pb::LogPlace) -> LogPlace {
 pub(crate) fn restored_from_wire(
     catalog: &Catalog,
     request: pb::RestoreWriteRequest,
-) -> Result<Restored, Failure> {
-    let keyspace = keyspace_of(request.keyspace)?;
-    let found = catalog.keyspaces.get(&keyspace);
-    let shards = found.map_or(0, |found| found.shards);
+) -> Result<RestoreBatch, ApiError> {
+    let keyspace = keyspace_id_from_wire(request.keyspace)?;
+    let record = catalog.keyspaces.get(&keyspace);
+    let shards = record.map_or(0, |record| record.shards);
     let shard = u16::try_from(request.shard).ok().map(ShardId);
     let shard = shard.filter(|shard| shard.0 < shards);
     let shard = shard.ok_or_else(|| {
-        let asked = request.shard;
-        let failure = Failure::keyspace_not_found(&format!("{keyspace} (restore target, shard {asked})"));
+        let requested = request.shard;
+        let error = ApiError::keyspace_not_found(&format!("{keyspace} (restore target, shard {requested})"));
         match shards.checked_sub(1) {
-            Some(last) => failure.with_message(format!(
-                "cannot restore shard {asked}: it is out of range, because the last shard of the target keyspace (id {keyspace}) \
+            Some(last) => error.with_message(format!(
+                "cannot restore shard {requested}: it is out of range, because the last shard of the target keyspace (id {keyspace}) \
                  is shard {last}"
             )),
-            None => failure,
+            None => error,
         }
     })?;
     let zone = match request.zone.as_str() {
         "" => ZoneId::GLOBAL,
-        name => zone_named(catalog, name)?,
+        name => zone_id_by_name(catalog, name)?,
     };
     if !request.versions.is_empty() && request.first == 0 {
         return Err(invalid(
@@ -142,7 +144,7 @@ pub(crate) fn restored_from_wire(
         ));
     }
     let versions = request.versions.into_iter();
-    Ok(Restored {
+    Ok(RestoreBatch {
         keyspace,
         shard,
         incarnation: Incarnation::new(zone, request.nonce),
@@ -153,12 +155,12 @@ pub(crate) fn restored_from_wire(
 }
 
 /// Converts a keyspace id. A restore target has no name yet, so requests identify it by id.
-pub(crate) fn keyspace_of(id: u64) -> Result<KeyspaceId, Failure> {
+pub(crate) fn keyspace_id_from_wire(id: u64) -> Result<KeyspaceId, ApiError> {
     let id = u32::try_from(id).map(KeyspaceId);
-    id.map_err(|_large| invalid("the keyspace id is out of range".to_owned()))
+    id.map_err(|_out_of_range| invalid("the keyspace id is out of range".to_owned()))
 }
 
-fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
+fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
     check_key(&restored.key)?;
     let version = restored.version.unwrap_or_default();
     check_value(&version.value)?;
@@ -179,7 +181,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
         ));
     }
     Ok(Effect {
-        key: name_of(restored.key, version.part)?,
+        key: stored_name(restored.key, version.part)?,
         content,
         replaced: CausalContext::new(),
         written_at: Hlc::new(version.written_at_ms, order),
@@ -190,21 +192,21 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
 }
 
 /// Returns the stored name of `key`, or of its subkey if `part` is set.
-fn name_of(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, Failure> {
+fn stored_name(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, ApiError> {
     use pb::backup_version::Part as Wire;
-    let label = match &part {
+    let kind = match &part {
         None => return Ok(key),
-        Some(Wire::End(_)) => Label::End,
-        Some(Wire::Field(name)) if name.len() <= FIELD_SIZE_BYTES_MAX => Label::Field(name),
+        Some(Wire::End(_)) => SubkeyKind::Expiry,
+        Some(Wire::Field(name)) if name.len() <= FIELD_SIZE_BYTES_MAX => SubkeyKind::Field(name),
         Some(Wire::Field(_)) => {
             return Err(invalid(format!(
                 "a field name must be at most {FIELD_SIZE_BYTES_MAX} bytes long"
             )));
         }
     };
-    Ok(Part { key: &key, label }.name())
+    Ok(Subkey { key: &key, kind }.name())
 }
 
-fn invalid(message: String) -> Failure {
-    Failure::invalid("INVALID_ARGUMENT", message)
+fn invalid(message: String) -> ApiError {
+    ApiError::invalid("INVALID_ARGUMENT", message)
 }

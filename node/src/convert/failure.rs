@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use meridian_causal::{NotCounted, OpId, TokenError};
+use meridian_causal::{OpId, TokenError, UpdateError};
 use meridian_core::Error;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::peer::ANSWER;
+use super::peer::OVERSIZED_RESPONSE;
 
 /// The value of `ErrorInfo.domain` for all error reasons.
 const DOMAIN: &str = "meridian";
@@ -25,28 +25,28 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// An error that is returned to a client. The details are boxed to keep the type small.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Failure(Box<Facts>);
+pub(crate) struct ApiError(Box<ErrorFields>);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Facts {
+struct ErrorFields {
     reason: &'static str,
     code: Code,
     message: String,
-    effect: EffectOf,
+    effect: EffectStatus,
     retry_after: Option<Duration>,
     op_id: Option<OpId>,
     metadata: BTreeMap<String, String>,
 }
 
-impl Failure {
+impl ApiError {
     /// Creates an error for an operation that definitely had no effect, and that a retry would not
     /// fix.
-    fn refused(reason: &'static str, code: Code, message: impl Into<String>) -> Self {
-        Self(Box::new(Facts {
+    fn new(reason: &'static str, code: Code, message: impl Into<String>) -> Self {
+        Self(Box::new(ErrorFields {
             reason,
             code,
             message: message.into(),
-            effect: EffectOf::None,
+            effect: EffectStatus::None,
             retry_after: None,
             op_id: None,
             metadata: BTreeMap::new(),
@@ -81,32 +81,37 @@ impl Failure {
 
     /// Attaches `op_id`, unless the error already has one, so that the client can retry with the
     /// same op id.
-    pub(crate) fn of_operation(mut self, op_id: Option<OpId>) -> Self {
+    pub(crate) fn with_op_id(mut self, op_id: Option<OpId>) -> Self {
         self.0.op_id = self.0.op_id.or(op_id);
         self
     }
 
     /// Creates an error for an invalid argument of any kind.
     pub(crate) fn invalid(reason: &'static str, message: impl Into<String>) -> Self {
-        Self::refused(reason, Code::InvalidArgument, message)
+        Self::new(reason, Code::InvalidArgument, message)
     }
 
     /// Creates the error for a required part of a request that is missing, or has a type that only
     /// newer nodes support.
-    pub(crate) fn missing(what: &str) -> Self {
+    pub(crate) fn missing(field: &str) -> Self {
         Self::invalid(
             "INVALID_ARGUMENT",
             format!(
-                "the request's {what} is missing or has a type that this node does not support"
+                "the request's {field} is missing or has a type that this node does not support"
             ),
         )
     }
 
     /// Creates the error for an argument that exceeds its size limit.
-    pub(crate) fn too_large(reason: &'static str, what: &str, found: usize, limit: usize) -> Self {
+    pub(crate) fn too_large(
+        reason: &'static str,
+        subject: &str,
+        found: usize,
+        limit: usize,
+    ) -> Self {
         Self::invalid(
             reason,
-            format!("{what} is {found} bytes long, which exceeds the limit of {limit} bytes"),
+            format!("{subject} is {found} bytes long, which exceeds the limit of {limit} bytes"),
         )
         .with("found", found)
         .with("limit", limit)
@@ -114,26 +119,30 @@ impl Failure {
 
     /// Creates the error for a request that was executed, but whose response exceeds the client's
     /// size limit.
-    pub(crate) fn answer_too_large<N: ToString>(found: N, limit: N, effect: EffectOf) -> Self {
+    pub(crate) fn response_too_large<N: ToString>(
+        found: N,
+        limit: N,
+        effect: EffectStatus,
+    ) -> Self {
         let (found, limit) = (found.to_string(), limit.to_string());
         let message = format!(
             "the response is {found} bytes long, which exceeds the client's limit of {limit} bytes (message-bytes-max)"
         );
-        let failure = Self::refused("ANSWER_TOO_LARGE", Code::ResourceExhausted, message);
-        failure
+        let error = Self::new("ANSWER_TOO_LARGE", Code::ResourceExhausted, message);
+        error
             .with("found", found)
             .with("limit", limit)
-            .having(effect)
+            .with_effect(effect)
     }
 
     /// Creates the error for a transaction whose results were too large for another node to send
     /// back.
-    pub(crate) fn results_too_large(effect: EffectOf) -> Self {
+    pub(crate) fn results_too_large(effect: EffectStatus) -> Self {
         let message = "the results of the transaction's reads are too large to send between nodes; read less data in one transaction";
-        Self::refused("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).having(effect)
+        Self::new("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).with_effect(effect)
     }
 
-    fn having(mut self, effect: EffectOf) -> Self {
+    fn with_effect(mut self, effect: EffectStatus) -> Self {
         self.0.effect = effect;
         self
     }
@@ -147,7 +156,7 @@ impl Failure {
     /// Creates the error for a read or write level that the keyspace's mode or this release does
     /// not support.
     pub(crate) fn level_unsupported(level: &str) -> Self {
-        Self::refused(
+        Self::new(
             "LEVEL_UNSUPPORTED",
             Code::FailedPrecondition,
             format!("unsupported consistency level: {level}"),
@@ -157,7 +166,7 @@ impl Failure {
 
     /// Creates the error for a replication mode that is not implemented.
     pub(crate) fn mode_unsupported(mode: &str) -> Self {
-        Self::refused(
+        Self::new(
             "MODE_UNSUPPORTED",
             Code::FailedPrecondition,
             format!("unsupported keyspace mode {mode}: use async, sync or snapshot"),
@@ -169,7 +178,7 @@ impl Failure {
     ///
     /// The default intent must not be used instead, because it gives weaker guarantees.
     pub(crate) fn intent_unsupported(intent: i32) -> Self {
-        Self::refused(
+        Self::new(
             "INTENT_UNSUPPORTED",
             Code::FailedPrecondition,
             format!("this node does not support the value {intent} in the write's `intent` field; the client may be newer than the node"),
@@ -180,7 +189,7 @@ impl Failure {
     /// Creates the error for an unknown `want` value in a backup request, which a newer client may
     /// send.
     pub(crate) fn want_unsupported(want: i32) -> Self {
-        Self::refused(
+        Self::new(
             "WANT_UNSUPPORTED",
             Code::FailedPrecondition,
             format!("this node does not support the value {want} in the backup request's `want` field; the client may be newer \
@@ -190,7 +199,7 @@ impl Failure {
     }
 
     pub(crate) fn keyspace_not_found(name: &str) -> Self {
-        Self::refused(
+        Self::new(
             "KEYSPACE_NOT_FOUND",
             Code::NotFound,
             format!("keyspace {name} does not exist; to list the keyspaces: kv keyspace list"),
@@ -199,7 +208,7 @@ impl Failure {
     }
 
     pub(crate) fn zone_not_found(name: &str) -> Self {
-        Self::refused(
+        Self::new(
             "ZONE_NOT_FOUND",
             Code::NotFound,
             format!("zone {name} does not exist; to list the zones: kv status"),
@@ -209,7 +218,7 @@ impl Failure {
 
     /// Creates the error for a request to a node that is shutting down.
     pub(crate) fn draining() -> Self {
-        Self::refused(
+        Self::new(
             "DRAINING",
             Code::Unavailable,
             "the node is shutting down; retry on another node",
@@ -219,16 +228,16 @@ impl Failure {
 
     /// Creates the error for a node that may not serve requests from its store, or may not do so
     /// yet.
-    pub(crate) fn withheld(reason: String) -> Self {
-        Self::refused("NOT_ADMITTED", Code::Unavailable, reason).retryable()
+    pub(crate) fn not_admitted(reason: String) -> Self {
+        Self::new("NOT_ADMITTED", Code::Unavailable, reason).retryable()
     }
 
     /// Creates the error for a request on a connection that is closing because its certificate is
     /// expiring.
-    pub(crate) fn parting() -> Self {
+    pub(crate) fn certificate_expiring() -> Self {
         let message =
             "the connection is closing because its TLS certificate is expiring; reconnect";
-        Self::refused("DRAINING", Code::Unavailable, message).retryable()
+        Self::new("DRAINING", Code::Unavailable, message).retryable()
     }
 
     /// Creates the error for a watch that cannot resume because the changes after its revision are
@@ -236,7 +245,7 @@ impl Failure {
     pub(crate) fn compacted() -> Self {
         let message = "cannot resume the watch: the changes after the requested revision (resume token) have been compacted; read \
             the keys again and start a new watch";
-        Self::refused("COMPACTED", Code::OutOfRange, message)
+        Self::new("COMPACTED", Code::OutOfRange, message)
     }
 
     /// Creates the error for a watcher that reads its events too slowly. The watcher can resume
@@ -247,7 +256,7 @@ impl Failure {
             "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision (resume \
              token) received"
         );
-        Self::refused("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
+        Self::new("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
     }
 
     /// Creates the error for a connection beyond the node's limit.
@@ -256,14 +265,14 @@ impl Failure {
     /// another node.
     pub(crate) fn too_many_connections() -> Self {
         let message = "the node has reached its connection limit; retry later or on another node";
-        Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
+        Self::new("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
     /// Creates the error for a plain-text request to a port that requires TLS.
     pub(crate) fn tls_required() -> Self {
         let message =
             "the node accepts only TLS connections; connect with a certificate: kv --cert FILE";
-        Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
+        Self::new("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
     /// Creates the error for a caller without a certificate of this cluster.
@@ -271,32 +280,32 @@ impl Failure {
         let message = format!(
             "this request requires {needed}, but the client presented no certificate of this cluster"
         );
-        Self::refused("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
+        Self::new("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
     }
 
     /// Creates the error for a caller whose certificate or roles do not allow the request.
     pub(crate) fn permission_denied(message: String) -> Self {
-        Self::refused("PERMISSION_DENIED", Code::PermissionDenied, message)
+        Self::new("PERMISSION_DENIED", Code::PermissionDenied, message)
     }
 
     /// Creates the error for a wrong user name or password. The message does not reveal which one
     /// was wrong.
     pub(crate) fn login_failed() -> Self {
         let message = "wrong user name or password";
-        Self::refused("LOGIN_FAILED", Code::Unauthenticated, message)
+        Self::new("LOGIN_FAILED", Code::Unauthenticated, message)
     }
 
     /// Creates the error for a password that was sent unencrypted over the network.
-    pub(crate) fn password_by_plain_text() -> Self {
+    pub(crate) fn plain_text_password() -> Self {
         let message = "passwords are accepted only over TLS or from the node's own machine";
-        Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
+        Self::new("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
     /// Creates the error for a login when the hashing queue is full, or when it has waited too long
     /// behind other logins with the same user name and address.
     pub(crate) fn too_many_logins() -> Self {
         let message = "too many concurrent login attempts; retry later";
-        Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
+        Self::new("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
     /// Creates the error for a new watch on a node that has reached its watcher limit.
@@ -304,7 +313,7 @@ impl Failure {
         let message = format!(
             "the node has reached its limit of {limit} watchers; retry later or on another node"
         );
-        Self::refused("OVERLOADED", Code::ResourceExhausted, message).retryable()
+        Self::new("OVERLOADED", Code::ResourceExhausted, message).retryable()
     }
 
     /// Creates the error for a shard whose changes this node cannot serve. Another node in the zone
@@ -314,17 +323,21 @@ impl Failure {
             "this node has no complete replica of shard {}; retry on another node in the zone",
             shard.0
         );
-        Self::refused("NO_REPLICA", Code::Unavailable, message)
+        Self::new("NO_REPLICA", Code::Unavailable, message)
             .retryable()
             .with("shard", shard.0)
     }
 
     /// Creates the error for a parallel read whose snapshot is no longer available.
-    pub(crate) fn moment_lost(why: &str) -> Self {
+    pub(crate) fn read_point_lost(cause: &str) -> Self {
         let message = format!(
-            "the snapshot for this parallel read (a scan split into parts) is no longer available: {why}. Start the read again"
+            "the snapshot for this parallel read (a scan split into parts) is no longer available: {cause}. Start the read again"
         );
-        Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
+        Self::new(
+            Error::ViewLost.reason(),
+            grpc_code(&Error::ViewLost),
+            message,
+        )
     }
 
     /// Creates the error for a cache request while the cluster's feature level does not support
@@ -332,112 +345,112 @@ impl Failure {
     ///
     /// The error is retryable because a program creates its cache at startup, and an upgrade must
     /// not prevent that. Until the upgrade is finished, the cache reads from the cluster.
-    pub(crate) fn caches_wait() -> Self {
+    pub(crate) fn caches_need_upgrade() -> Self {
         let message = "client-side caching is disabled until the cluster upgrade is finished: kv upgrade finish";
-        Self::refused("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
+        Self::new("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
     }
 
     /// Creates the error for a parallel read when the node's rate limit for such reads has been
     /// reached.
-    pub(crate) fn readers_wait(bytes_per_s: u64) -> Self {
+    pub(crate) fn readers_throttled(bytes_per_s: u64) -> Self {
         let message = format!(
             "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"
         );
-        Self::refused("RATE_LIMITED", Code::ResourceExhausted, message).retryable()
+        Self::new("RATE_LIMITED", Code::ResourceExhausted, message).retryable()
     }
 
     pub(crate) fn faults_disabled() -> Self {
         let message =
             "fault injection is disabled: the node was started without --allow-fault-injection";
-        Self::refused("FAULTS_DISABLED", Code::FailedPrecondition, message)
+        Self::new("FAULTS_DISABLED", Code::FailedPrecondition, message)
     }
 
     /// Creates the error for a lease that has no known holder, but may still be held because the
     /// zone lost its lease records.
-    pub(crate) fn holder_forgotten(keyspace: &str) -> Self {
+    pub(crate) fn lease_holder_unknown(keyspace: &str) -> Self {
         let message = format!(
             "a client may still hold this lock: the zone lost its lock records in a disk failure. Run kv status to see when keyspace \
              {keyspace} will grant locks again"
         );
-        Self::refused("LEASE_HELD", Code::Aborted, message)
+        Self::new("LEASE_HELD", Code::Aborted, message)
     }
 
     /// Creates the error for a request that a core did not respond to in time. The outcome is
     /// unknown.
-    pub(crate) fn unanswered(op_id: Option<OpId>) -> Self {
+    pub(crate) fn no_response(op_id: Option<OpId>) -> Self {
         Self::from_core(match op_id {
             Some(op_id) => Error::OutcomeUnknown { op_id },
             None => Error::DeadlineExceeded {
-                effect: EffectOf::Unknown,
+                effect: EffectStatus::Unknown,
             },
         })
     }
 
     /// Creates the error for a core response whose type does not match the request, which indicates
     /// a bug.
-    pub(crate) fn unexpected_answer() -> Self {
-        let mut failure = Self::refused(
+    pub(crate) fn unexpected_response() -> Self {
+        let mut error = Self::new(
             "INTERNAL",
             Code::Internal,
             "internal error: the response type does not match the request",
         );
-        failure.0.effect = EffectOf::Unknown;
-        failure
+        error.0.effect = EffectStatus::Unknown;
+        error
     }
 
     /// Converts a core error to a client error with its gRPC code and metadata.
     #[expect(clippy::too_many_lines, reason = "one arm for each error")]
     pub(crate) fn from_core(error: Error) -> Self {
         if let Error::TooLarge { what, found, limit } = &error
-            && what == ANSWER
+            && what == OVERSIZED_RESPONSE
         {
-            return Self::answer_too_large(*found, *limit, EffectOf::None);
+            return Self::response_too_large(*found, *limit, EffectStatus::None);
         }
         let message = if let Error::LeasesForgotten { keyspace, until_ms } = &error {
-            forgotten(keyspace, *until_ms)
+            lease_grace_message(keyspace, *until_ms)
         } else {
             error.to_string()
         };
-        let mut failure = Self::refused(error.reason(), code(&error), message);
-        failure.0.effect = error.effect();
-        failure.0.retry_after = error.is_retryable().then_some(RETRY_AFTER);
+        let mut result = Self::new(error.reason(), grpc_code(&error), message);
+        result.0.effect = error.effect();
+        result.0.retry_after = error.is_retryable().then_some(RETRY_AFTER);
         match error {
             Error::NotLeader {
                 leader: Some(leader),
-            } => failure.with("leader_id", leader),
+            } => result.with("leader_id", leader),
             Error::OutcomeUnknown { op_id } | Error::OpIdReused { op_id } => {
-                failure.of_operation(Some(op_id))
+                result.with_op_id(Some(op_id))
             }
             Error::TooManySiblings { siblings, limit } => {
-                failure.with("siblings", siblings).with("limit", limit)
+                result.with("siblings", siblings).with("limit", limit)
             }
             Error::SiblingsTooLarge { bytes, limit } => {
-                failure.with("bytes", bytes).with("limit", limit)
+                result.with("bytes", bytes).with("limit", limit)
             }
-            Error::NodesBehind { nodes } => failure.with("nodes", nodes.join(",")),
+            Error::NodesBehind { nodes } => result.with("nodes", nodes.join(",")),
             Error::TooLarge { found, limit, .. } => {
-                failure.with("found", found).with("limit", limit)
+                result.with("found", found).with("limit", limit)
             }
             Error::NotHomeZone { home, addr } => {
-                failure.with("home_zone", home).with("home_addr", addr)
+                result.with("home_zone", home).with("home_addr", addr)
             }
             Error::Stale { behind_ms, .. } => match behind_ms {
-                Some(behind_ms) => failure.with("behind_ms", behind_ms),
-                None => failure,
+                Some(behind_ms) => result.with("behind_ms", behind_ms),
+                None => result,
             },
-            Error::ZonesShort { need, .. } => failure.with("need", need),
+            Error::ZonesShort { need, .. } => result.with("need", need),
             Error::LevelNotReached {
                 need, op_id, zones, ..
-            } => failure
+            } => result
                 .with("need", need)
                 .with("held", zones.len())
-                .of_operation(Some(op_id)),
-            Error::LevelUnsupported { level } => failure.with("level", level),
-            Error::LeasesForgotten { until_ms, .. } => failure.with("until_ms", until_ms),
+                .with_op_id(Some(op_id)),
+            Error::LevelUnsupported { level } => result.with("level", level),
+            Error::LeasesForgotten { until_ms, .. } => result.with("until_ms", until_ms),
             Error::RateLimited {
                 retry_after_ms,
                 lag_ms,
-            } => failure
+            } => result
                 .retry_after(Duration::from_millis(retry_after_ms))
                 .with("lag_ms", lag_ms),
             Error::NotLeader { leader: None }
@@ -448,7 +461,7 @@ impl Failure {
             | Error::Overloaded { .. }
             | Error::DiskFull
             | Error::InvalidArgument { .. }
-            | Error::NotCounted(_)
+            | Error::InvalidUpdate(_)
             | Error::KeyspaceNotFound
             | Error::KeyspaceExists
             | Error::Corruption { .. }
@@ -461,46 +474,46 @@ impl Failure {
             | Error::LeaseNotFound
             | Error::Quarantined
             | Error::DiskLost
-            | Error::KeyspaceMoving => failure,
+            | Error::KeyspaceMoving => result,
         }
     }
 
     /// Converts the error to the status of a unary call.
     pub(crate) fn to_status(&self) -> Status {
-        let facts = &*self.0;
-        let mut metadata: HashMap<String, String> = facts
+        let fields = &*self.0;
+        let mut metadata: HashMap<String, String> = fields
             .metadata
             .iter()
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        metadata.insert("effect".to_owned(), effect_name(facts.effect).to_owned());
-        if let Some(op_id) = facts.op_id {
-            metadata.insert("op_id".to_owned(), op_id_text(op_id));
+        metadata.insert("effect".to_owned(), effect_name(fields.effect).to_owned());
+        if let Some(op_id) = fields.op_id {
+            metadata.insert("op_id".to_owned(), format_op_id(op_id));
         }
-        let mut details = ErrorDetails::with_error_info(facts.reason, DOMAIN, metadata);
-        if facts.retry_after.is_some() {
-            details.set_retry_info(facts.retry_after);
+        let mut details = ErrorDetails::with_error_info(fields.reason, DOMAIN, metadata);
+        if fields.retry_after.is_some() {
+            details.set_retry_info(fields.retry_after);
         }
-        Status::with_error_details(facts.code, facts.message.clone(), details)
+        Status::with_error_details(fields.code, fields.message.clone(), details)
     }
 
     /// Converts the error to the message that is sent on the stream.
     pub(crate) fn into_wire(self) -> kv::Error {
-        let facts = *self.0;
-        let retry_after_ms = facts.retry_after.map_or(0, |after| after.as_millis());
+        let fields = *self.0;
+        let retry_after_ms = fields.retry_after.map_or(0, |after| after.as_millis());
         kv::Error {
-            reason: facts.reason.to_owned(),
-            message: facts.message,
-            effect: i32::from(match facts.effect {
-                EffectOf::None => kv::Effect::None,
-                EffectOf::Applied => kv::Effect::Applied,
-                EffectOf::Unknown => kv::Effect::Unknown,
+            reason: fields.reason.to_owned(),
+            message: fields.message,
+            effect: i32::from(match fields.effect {
+                EffectStatus::None => kv::Effect::None,
+                EffectStatus::Applied => kv::Effect::Applied,
+                EffectStatus::Unknown => kv::Effect::Unknown,
             }),
-            retryable: facts.retry_after.is_some(),
+            retryable: fields.retry_after.is_some(),
             retry_after_ms: u32::try_from(retry_after_ms).unwrap_or(u32::MAX),
-            op_id: facts.op_id.map(op_id_to_wire),
-            metadata: facts.metadata.into_iter().collect(),
-            code: i32::from(facts.code),
+            op_id: fields.op_id.map(op_id_to_wire),
+            metadata: fields.metadata.into_iter().collect(),
+            code: i32::from(fields.code),
         }
     }
 }
@@ -514,13 +527,13 @@ pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
 }
 
 /// Formats an op id for error metadata: the timestamp in decimal, then the id in hexadecimal.
-fn op_id_text(op_id: OpId) -> String {
+fn format_op_id(op_id: OpId) -> String {
     format!("{}-{:032x}", op_id.stamp_ms, op_id.id)
 }
 
 /// Formats a message that explains why a keyspace grants no locks yet, and how to end that grace
 /// period.
-fn forgotten(keyspace: &str, until_ms: u64) -> String {
+fn lease_grace_message(keyspace: &str, until_ms: u64) -> String {
     let until = UNIX_EPOCH + Duration::from_millis(until_ms);
     let until = humantime::format_rfc3339_seconds(until);
     format!(
@@ -529,15 +542,15 @@ fn forgotten(keyspace: &str, until_ms: u64) -> String {
     )
 }
 
-const fn effect_name(effect: EffectOf) -> &'static str {
+const fn effect_name(effect: EffectStatus) -> &'static str {
     match effect {
-        EffectOf::None => "none",
-        EffectOf::Applied => "applied",
-        EffectOf::Unknown => "unknown",
+        EffectStatus::None => "none",
+        EffectStatus::Applied => "applied",
+        EffectStatus::Unknown => "unknown",
     }
 }
 
-const fn code(error: &Error) -> Code {
+const fn grpc_code(error: &Error) -> Code {
     match error {
         Error::NotLeader { .. }
         | Error::NoQuorum
@@ -562,11 +575,11 @@ const fn code(error: &Error) -> Code {
         | Error::LeaseNotFound
         | Error::NotHomeZone { .. }
         | Error::SessionLost
-        | Error::NotCounted(
-            NotCounted::NotANumber
-            | NotCounted::OutOfRange
-            | NotCounted::Conflict
-            | NotCounted::OtherKind,
+        | Error::InvalidUpdate(
+            UpdateError::NotANumber
+            | UpdateError::OutOfRange
+            | UpdateError::Conflict
+            | UpdateError::WrongType,
         )
         | Error::LevelUnsupported { .. } => Code::FailedPrecondition,
         Error::Overloaded { .. } | Error::DiskFull | Error::RateLimited { .. } => {
@@ -575,7 +588,7 @@ const fn code(error: &Error) -> Code {
         Error::TooLarge { .. } | Error::InvalidArgument { .. } | Error::OpIdReused { .. } => {
             Code::InvalidArgument
         }
-        Error::NotCounted(NotCounted::Absent) | Error::KeyspaceNotFound => Code::NotFound,
+        Error::InvalidUpdate(UpdateError::Absent) | Error::KeyspaceNotFound => Code::NotFound,
         Error::KeyspaceExists => Code::AlreadyExists,
         Error::Corruption { .. } => Code::DataLoss,
         Error::Poisoned => Code::Internal,
@@ -589,11 +602,11 @@ mod tests {
     const OP_ID: OpId = OpId { stamp_ms: 7, id: 9 };
 
     #[test]
-    fn a_status_and_a_stream_error_say_the_same() {
-        let failure = Failure::from_core(Error::OutcomeUnknown { op_id: OP_ID });
-        let status = failure.to_status();
+    fn status_and_stream_error_carry_the_same_information() {
+        let error = ApiError::from_core(Error::OutcomeUnknown { op_id: OP_ID });
+        let status = error.to_status();
         let info = status.get_error_details().error_info().unwrap().clone();
-        let wire = failure.into_wire();
+        let wire = error.into_wire();
         assert_eq!(
             (info.reason.as_str(), status.code()),
             ("OUTCOME_UNKNOWN", Code::DeadlineExceeded)
@@ -609,14 +622,14 @@ mod tests {
     }
 
     #[test]
-    fn what_retrying_does_not_cure_bears_no_retry_info() {
-        let failure = Failure::too_large("KEY_TOO_LARGE", "key", 5000, 4096);
-        let status = failure.to_status();
+    fn non_retryable_error_has_no_retry_info() {
+        let error = ApiError::too_large("KEY_TOO_LARGE", "key", 5000, 4096);
+        let status = error.to_status();
         assert!(status.get_error_details().retry_info().is_none());
         assert_eq!(
             status.message(),
             "key is 5000 bytes long, which exceeds the limit of 4096 bytes"
         );
-        assert_eq!(failure.into_wire().effect(), kv::Effect::None);
+        assert_eq!(error.into_wire().effect(), kv::Effect::None);
     }
 }

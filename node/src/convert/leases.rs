@@ -1,53 +1,58 @@
 //! Wire conversions for lease requests and responses.
 
-use meridian_core::api::lease::{Holding, LeaseAcquire, LeaseRecord, LeaseRef};
+use meridian_core::api::lease::{LeaseAcquire, LeaseGrant, LeaseRecord, LeaseRef};
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::{Prepared, Scope};
-use crate::access::{Verdict, What};
+use crate::access::{Authorized, Resource};
 
 impl Scope<'_> {
     /// Validates and authorizes a request to acquire a lease, and returns it with the lease's
     /// shard. `new_id` generates the op id if the client sent none.
-    pub(crate) fn lease_acquire(
+    pub(crate) fn prepare_lease_acquire(
         &self,
-        asked: kv::LeaseAcquireRequest,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<(ShardId, LeaseAcquire, Verdict), Failure> {
-        check_name(&asked.name)?;
-        let verdict = self.lease(Right::Write, &asked.name)?;
-        check_ttl(asked.ttl_ms)?;
-        let op_id = self.op_id(asked.op_id, fresh)?;
-        let shard = self.keyspace.shard_of(&asked.name);
+        request: kv::LeaseAcquireRequest,
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<(ShardId, LeaseAcquire, Authorized), ApiError> {
+        check_name(&request.name)?;
+        let authorized = self.authorize_lease(Permission::Write, &request.name)?;
+        check_ttl(request.ttl_ms)?;
+        let op_id = self.resolve_op_id(request.op_id, new_id)?;
+        let shard = self.keyspace.shard_of(&request.name);
         let acquire = LeaseAcquire {
             keyspace: self.keyspace.id,
-            name: asked.name,
-            ttl_ms: asked.ttl_ms,
+            name: request.name,
+            ttl_ms: request.ttl_ms,
             op_id,
-            wait: asked.wait,
+            wait: request.wait,
         };
-        Ok((shard, acquire, verdict))
+        Ok((shard, acquire, authorized))
     }
 
     /// Checks that the caller has `permission` on the lease `name`. Lease names are authorized like
     /// keys.
-    pub(crate) fn lease(&self, right: Right, name: &[u8]) -> Result<Verdict, Failure> {
-        self.rights.judge(right, What::Key(self.keyspace, name))
+    pub(crate) fn authorize_lease(
+        &self,
+        permission: Permission,
+        name: &[u8],
+    ) -> Result<Authorized, ApiError> {
+        self.permissions
+            .authorize(permission, Resource::Key(self.keyspace, name))
     }
 
     /// Validates a request to read a lease, and returns it with the lease's shard.
-    pub(crate) fn lease_get(
+    pub(crate) fn prepare_lease_get(
         &self,
-        asked: kv::LeaseGetRequest,
-    ) -> Result<(ShardId, Request), Failure> {
-        check_name(&asked.name)?;
-        let shard = self.keyspace.shard_of(&asked.name);
-        let names = vec![asked.name];
+        request: kv::LeaseGetRequest,
+    ) -> Result<(ShardId, Request), ApiError> {
+        check_name(&request.name)?;
+        let shard = self.keyspace.shard_of(&request.name);
+        let names = vec![request.name];
         let read = Read {
             keyspace: self.keyspace.id,
             level: ReadLevel::Linearizable,
@@ -60,7 +65,7 @@ impl Scope<'_> {
 
 impl Prepared {
     /// Attaches the write to `lease`, so that the key is deleted when the lease ends.
-    pub(crate) fn attached_to(mut self, lease: LeaseRef) -> Self {
+    pub(crate) fn with_lease(mut self, lease: LeaseRef) -> Self {
         if let Request::Write(write) = self.request {
             self.request = Request::LeasedWrite { lease, write };
         }
@@ -69,7 +74,7 @@ impl Prepared {
 }
 
 /// Validates and converts a reference to a lease.
-pub(crate) fn lease_from_wire(lease: kv::LeaseRef) -> Result<LeaseRef, Failure> {
+pub(crate) fn lease_from_wire(lease: kv::LeaseRef) -> Result<LeaseRef, ApiError> {
     check_name(&lease.name)?;
     Ok(LeaseRef {
         name: lease.name,
@@ -78,7 +83,11 @@ pub(crate) fn lease_from_wire(lease: kv::LeaseRef) -> Result<LeaseRef, Failure> 
 }
 
 /// Builds the response for a lease that the client now holds.
-pub(crate) fn held(holding: Holding, served_by: kv::ServedBy, stamp_ms: u64) -> kv::LeaseResponse {
+pub(crate) fn lease_response(
+    holding: LeaseGrant,
+    served_by: kv::ServedBy,
+    stamp_ms: u64,
+) -> kv::LeaseResponse {
     kv::LeaseResponse {
         lease: Some(kv::LeaseRef {
             name: holding.lease.name,
@@ -91,7 +100,7 @@ pub(crate) fn held(holding: Holding, served_by: kv::ServedBy, stamp_ms: u64) -> 
 }
 
 /// Builds the response to a read of a lease. `lease` is `None` if the lease is not held.
-pub(crate) fn shown(
+pub(crate) fn lease_get_response(
     name: bytes::Bytes,
     lease: Option<LeaseRecord>,
     served_by: kv::ServedBy,
@@ -115,23 +124,23 @@ pub(crate) fn shown(
 
 /// Checks that a lease TTL is within the allowed range. A TTL of 0 must not reach the core, which
 /// treats it as a cancellation.
-fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
+fn check_ttl(ttl_ms: u64) -> Result<(), ApiError> {
     if (LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());
     }
     let message = format!(
         "lease TTL of {ttl_ms} ms is out of range: it must be between {LEASE_TTL_MS_MIN} and {LEASE_TTL_MS_MAX} ms"
     );
-    Err(Failure::invalid("INVALID_ARGUMENT", message))
+    Err(ApiError::invalid("INVALID_ARGUMENT", message))
 }
 
-fn check_name(name: &[u8]) -> Result<(), Failure> {
+fn check_name(name: &[u8]) -> Result<(), ApiError> {
     match name.len() {
-        0 => Err(Failure::invalid(
+        0 => Err(ApiError::invalid(
             "INVALID_ARGUMENT",
             "the lease name must not be empty",
         )),
-        bytes if bytes > LEASE_NAME_BYTES_MAX => Err(Failure::too_large(
+        bytes if bytes > LEASE_NAME_BYTES_MAX => Err(ApiError::too_large(
             "INVALID_ARGUMENT",
             "lease name",
             bytes,

@@ -4,46 +4,54 @@ use meridian_causal::{Content, Field, FieldChange, Map, MapChange};
 use meridian_core::api::fields::check_fields;
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::Scope;
 
 /// Validates the field changes of a write and converts them to the write's content.
-pub(super) fn content_of(fields: Vec<kv::FieldChange>, renews: bool) -> Result<Content, Failure> {
+pub(super) fn content_from_wire(
+    fields: Vec<kv::FieldChange>,
+    renews: bool,
+) -> Result<Content, ApiError> {
     let fields = fields
         .into_iter()
-        .map(|one| Ok((one.name, change_of(one.change)?)));
-    let fields = fields.collect::<Result<_, Failure>>()?;
+        .map(|field| Ok((field.name, change_from_wire(field.change)?)));
+    let fields = fields.collect::<Result<_, ApiError>>()?;
     let content = Content::Fields(Box::new(MapChange { fields, renews }));
-    check_fields(&content).map_err(Failure::from_core)?;
+    check_fields(&content).map_err(ApiError::from_core)?;
     Ok(content)
 }
 
-fn change_of(change: Option<kv::field_change::Change>) -> Result<FieldChange, Failure> {
+fn change_from_wire(change: Option<kv::field_change::Change>) -> Result<FieldChange, ApiError> {
     use kv::field_change::Change as Wire;
     match change {
         Some(Wire::Put(value)) => Ok(FieldChange::Put(value)),
         Some(Wire::PutIfAbsent(value)) => Ok(FieldChange::PutIfAbsent(value)),
         Some(Wire::Delete(true)) => Ok(FieldChange::Delete),
-        Some(Wire::Add(by)) => Ok(FieldChange::Add(by)),
-        Some(Wire::Delete(false)) | None => Err(Failure::missing("map field change")),
+        Some(Wire::Add(delta)) => Ok(FieldChange::Add(delta)),
+        Some(Wire::Delete(false)) | None => Err(ApiError::missing("map field change")),
     }
 }
 
 impl Scope<'_> {
     /// Converts the fields of `content`, or returns `None` if it is not a map.
-    pub(super) fn map(&self, content: &Content) -> Option<kv::Map> {
-        let all = |fields: &[Field]| fields.iter().map(|field| self.field(field)).collect();
+    pub(super) fn map_to_wire(&self, content: &Content) -> Option<kv::Map> {
+        let convert = |fields: &[Field]| {
+            fields
+                .iter()
+                .map(|field| self.field_to_wire(field))
+                .collect()
+        };
         content.map().map(|map: &Map| kv::Map {
-            fields: all(map.fields()),
-            lost: all(map.lost()),
+            fields: convert(map.fields()),
+            lost: convert(map.losers()),
         })
     }
 
-    fn field(&self, field: &Field) -> kv::Field {
+    fn field_to_wire(&self, field: &Field) -> kv::Field {
         kv::Field {
             name: field.name.clone(),
             value: field.value.clone(),
-            count: field.is_count,
+            count: field.is_counter,
             zone: self.zone_name(field.dot.zone()),
             written_at_ms: field.written_at.wall_ms(),
         }

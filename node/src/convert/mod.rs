@@ -34,4 +34,4 @@ pub(crate) mod users;
 pub(crate) mod views;
 pub(crate) mod wire;
 
-pub(crate) use failure::Failure;
+pub(crate) use failure::ApiError;

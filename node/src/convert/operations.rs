@@ -6,27 +6,27 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::fields::check_unreserved;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request, Write};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::{Prepared, Scope};
 use super::{leases, maps, views};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 
 impl Scope<'_> {
     /// Validates and authorizes a read of one key.
-    pub(crate) fn get(&self, get: kv::Get) -> Result<Prepared, Failure> {
+    pub(crate) fn prepare_get(&self, get: kv::Get) -> Result<Prepared, ApiError> {
         check_key(&get.key)?;
-        let verdict = self.may(Right::Read, &get.key)?;
+        let authorized = self.authorize_key(Permission::Read, &get.key)?;
         let shard = self.keyspace.shard_of(&get.key);
-        let level = self.level_of_get(&get, shard)?;
-        let session = self.session_of(&get.session, get.level.as_ref(), level, shard)?;
+        let level = self.level_for_get(&get, shard)?;
+        let session = self.session_for_read(&get.session, get.level.as_ref(), level, shard)?;
         let key = get.key.clone();
         let query = if get.stamped {
-            Query::Examine { key }
+            Query::StampedGet { key }
         } else {
             Query::Get { key }
         };
@@ -41,17 +41,17 @@ impl Scope<'_> {
             key: get.key,
             session: get.session,
             level,
-            every_version: get.every_version,
+            all_versions: get.every_version,
             op_id: None,
             action_keys: None,
-            verdict,
+            authorized,
         })
     }
 
     /// Prepares a stamped read of one key's metadata.
-    pub(crate) fn metadata(&self, get: kv::Get) -> Result<Prepared, Failure> {
+    pub(crate) fn prepare_metadata(&self, get: kv::Get) -> Result<Prepared, ApiError> {
         let key = get.key.clone();
-        let mut prepared = self.get(get)?;
+        let mut prepared = self.prepare_get(get)?;
         if let Request::Read(read) = &mut prepared.request {
             read.query = Query::Metadata { key };
         }
@@ -60,47 +60,47 @@ impl Scope<'_> {
 
     /// Returns the level for a read: the requested level, or else the keyspace's default. A stamped
     /// read can only be linearizable, so that is its default.
-    pub(crate) fn read_level(
+    pub(crate) fn resolve_read_level(
         &self,
-        named: Option<kv::ReadLevel>,
+        requested: Option<kv::ReadLevel>,
         stamped: bool,
-    ) -> Result<ReadLevel, Failure> {
-        match named {
-            Some(named) => read_level(named),
+    ) -> Result<ReadLevel, ApiError> {
+        match requested {
+            Some(requested) => read_level_from_wire(requested),
             None if stamped => Ok(ReadLevel::Linearizable),
-            None => Ok(self.keyspace.policy.read_level.level()),
+            None => Ok(self.keyspace.policy.read_level.to_read_level()),
         }
     }
 
     /// Returns the level for a read of `shard`. If the request has a view token, the read uses that
     /// view.
-    fn level_of_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, Failure> {
+    fn level_for_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, ApiError> {
         if get.view.is_empty() {
-            let level = self.read_level(get.level, get.stamped)?;
+            let level = self.resolve_read_level(get.level, get.stamped)?;
             check_stamped(get.stamped, level)?;
             return Ok(level);
         }
-        let level = views::level_of(&self.view(&get.view)?, shard)?;
+        let level = views::read_level_for(&self.open_view_token(&get.view)?, shard)?;
         check_stamped(get.stamped, level)?;
         Ok(level)
     }
 
     /// Validates and authorizes a put. `new_id` generates the op id if the client sent none.
-    pub(crate) fn put(
+    pub(crate) fn prepare_put(
         &self,
         put: kv::Put,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
         check_value(&put.value)?;
-        let expires_at_ms = self.end_ms(put.expires_at_ms, put.ttl_ms);
+        let expires_at_ms = self.resolve_expiry(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
-        if lease.is_some() && self.zones_of(put.level)?.is_some() {
+        if lease.is_some() && self.required_zones(put.level)?.is_some() {
             let level =
                 "a write that is attached to a lease cannot use the write level `zones:N` or `all`";
-            return Err(Failure::level_unsupported(level));
+            return Err(ApiError::level_unsupported(level));
         }
-        let prepared = self.write(
-            WriteParts {
+        let prepared = self.prepare_write(
+            WriteArgs {
                 key: put.key,
                 content: Content::Value(put.value),
                 intent: put.intent,
@@ -111,22 +111,22 @@ impl Scope<'_> {
                 expected: put.expected,
                 expires_at_ms,
             },
-            fresh,
+            new_id,
         )?;
         Ok(match lease {
-            Some(lease) => prepared.attached_to(lease),
+            Some(lease) => prepared.with_lease(lease),
             None => prepared,
         })
     }
 
     /// Validates and authorizes a delete.
-    pub(crate) fn delete(
+    pub(crate) fn prepare_delete(
         &self,
         delete: kv::Delete,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
-        self.write(
-            WriteParts {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
+        self.prepare_write(
+            WriteArgs {
                 key: delete.key,
                 content: Content::Tombstone,
                 intent: delete.intent,
@@ -137,159 +137,166 @@ impl Scope<'_> {
                 expected: delete.expected,
                 expires_at_ms: None,
             },
-            fresh,
+            new_id,
         )
     }
 
     /// Validates and authorizes a counter increment. The response contains the sum, so the caller
     /// also needs the read permission.
-    pub(crate) fn add(
+    pub(crate) fn prepare_add(
         &self,
         add: kv::Add,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
-        self.may(Right::Read, &add.key)?;
-        let parts = WriteParts {
-            content: content_of(&add),
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
+        self.authorize_key(Permission::Read, &add.key)?;
+        let args = WriteArgs {
+            content: increment_content(&add),
             key: add.key,
             level: add.level,
             op_id: add.op_id,
             session: add.session,
-            expires_at_ms: self.end_ms(add.expires_at_ms, add.ttl_ms),
-            ..WriteParts::default()
+            expires_at_ms: self.resolve_expiry(add.expires_at_ms, add.ttl_ms),
+            ..WriteArgs::default()
         };
-        self.write(parts, fresh)
+        self.prepare_write(args, new_id)
     }
 
     /// Validates and authorizes a change of a key's TTL.
-    pub(crate) fn expire(
+    pub(crate) fn prepare_expire(
         &self,
         expire: kv::Expire,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
-        self.may(Right::Read, &expire.key)?;
-        let parts = WriteParts {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
+        self.authorize_key(Permission::Read, &expire.key)?;
+        let args = WriteArgs {
             key: expire.key,
-            content: Content::Same,
+            content: Content::SetExpiry,
             level: expire.level,
             op_id: expire.op_id,
             session: expire.session,
-            expires_at_ms: self.end_ms(expire.expires_at_ms, expire.ttl_ms),
-            ..WriteParts::default()
+            expires_at_ms: self.resolve_expiry(expire.expires_at_ms, expire.ttl_ms),
+            ..WriteArgs::default()
         };
-        self.write(parts, fresh)
+        self.prepare_write(args, new_id)
     }
 
     /// Validates and authorizes a change of map fields. The response reveals the map's previous
     /// state, so the caller also needs the read permission.
-    pub(crate) fn change_fields(
+    pub(crate) fn prepare_change_fields(
         &self,
         change: kv::ChangeFields,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
-        self.may(Right::Read, &change.key)?;
-        let parts = WriteParts {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
+        self.authorize_key(Permission::Read, &change.key)?;
+        let args = WriteArgs {
             key: change.key,
-            content: maps::content_of(change.fields, change.renews)?,
+            content: maps::content_from_wire(change.fields, change.renews)?,
             intent: change.intent,
             context: change.context,
             level: change.level,
             op_id: change.op_id,
             session: change.session,
             expected: change.expected,
-            expires_at_ms: self.end_ms(change.expires_at_ms, change.ttl_ms),
+            expires_at_ms: self.resolve_expiry(change.expires_at_ms, change.ttl_ms),
         };
-        self.write(parts, fresh)
+        self.prepare_write(args, new_id)
     }
 
-    fn write(&self, parts: WriteParts, fresh: impl FnOnce() -> u128) -> Result<Prepared, Failure> {
-        check_key(&parts.key)?;
-        self.session(&parts.session)?;
-        let zones = self.zones_of(parts.level)?;
-        let op_id = self.op_id(parts.op_id, fresh)?;
-        let intent = self.intent(&parts.key, parts.intent, &parts.context, &parts.expected)?;
-        let verdict = self.may(Right::Write, &parts.key)?;
-        if intent.tells() {
-            self.may(Right::Read, &parts.key)?;
+    fn prepare_write(
+        &self,
+        args: WriteArgs,
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
+        check_key(&args.key)?;
+        self.decode_session(&args.session)?;
+        let zones = self.required_zones(args.level)?;
+        let op_id = self.resolve_op_id(args.op_id, new_id)?;
+        let intent =
+            self.intent_from_wire(&args.key, args.intent, &args.context, &args.expected)?;
+        let authorized = self.authorize_key(Permission::Write, &args.key)?;
+        if intent.is_conditional() {
+            self.authorize_key(Permission::Read, &args.key)?;
         }
         let write = Write {
             keyspace: self.keyspace.id,
-            key: parts.key.clone(),
-            content: parts.content,
+            key: args.key.clone(),
+            content: args.content,
             intent,
             op_id,
-            expires_at_ms: parts.expires_at_ms,
+            expires_at_ms: args.expires_at_ms,
         };
         Ok(Prepared {
-            shard: self.keyspace.shard_of(&parts.key),
+            shard: self.keyspace.shard_of(&args.key),
             request: match zones {
                 Some(zones) => Request::WriteAt { write, zones },
                 None => Request::Write(write),
             },
-            key: parts.key,
-            session: parts.session,
+            key: args.key,
+            session: args.session,
             level: ReadLevel::Linearizable,
-            every_version: false,
+            all_versions: false,
             op_id: Some(op_id),
             action_keys: None,
-            verdict,
+            authorized,
         })
     }
 
     /// Returns the expiry time, by the cluster's agreed clock, of a version with the given TTL.
     /// Returns `None` for a TTL of 0, which means no expiry.
-    pub(super) fn expires_at_ms(&self, ttl_ms: u64) -> Option<u64> {
+    pub(super) fn expiry_from_ttl(&self, ttl_ms: u64) -> Option<u64> {
         (ttl_ms > 0).then(|| self.times.wall_ms.saturating_add(ttl_ms))
     }
 
     /// Returns the absolute expiry time `at_ms` if it is not 0, or else the expiry time for
     /// `ttl_ms`.
-    pub(super) fn end_ms(&self, at_ms: u64, ttl_ms: u64) -> Option<u64> {
-        (at_ms > 0).then_some(at_ms).or(self.expires_at_ms(ttl_ms))
+    pub(super) fn resolve_expiry(&self, at_ms: u64, ttl_ms: u64) -> Option<u64> {
+        (at_ms > 0)
+            .then_some(at_ms)
+            .or(self.expiry_from_ttl(ttl_ms))
     }
 
-    pub(super) fn op_id(
+    pub(super) fn resolve_op_id(
         &self,
         given: Option<kv::OpId>,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<OpId, Failure> {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<OpId, ApiError> {
         let Some(given) = given else {
             return Ok(OpId {
                 stamp_ms: self.times.stamp_ms,
-                id: fresh(),
+                id: new_id(),
             });
         };
         let op_id = op_id_from_wire(&given)?;
-        let ahead = op_id.stamp_ms.saturating_sub(self.times.stamp_ms);
-        if ahead > OP_ID_AHEAD_MS_MAX {
+        let ahead_ms = op_id.stamp_ms.saturating_sub(self.times.stamp_ms);
+        if ahead_ms > OP_ID_AHEAD_MS_MAX {
             let message = format!(
-                "the timestamp in the op id (idempotency key) is {ahead} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} \
+                "the timestamp in the op id (idempotency key) is {ahead_ms} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} \
                  ms; check the client's clock"
             );
-            return Err(Failure::invalid("BAD_OP_ID", message));
+            return Err(ApiError::invalid("BAD_OP_ID", message));
         }
         Ok(op_id)
     }
 
-    pub(super) fn intent(
+    pub(super) fn intent_from_wire(
         &self,
         key: &[u8],
         intent: i32,
         context: &[u8],
         expected: &Bytes,
-    ) -> Result<WriteIntent, Failure> {
+    ) -> Result<WriteIntent, ApiError> {
         let intent = kv::Intent::try_from(intent)
-            .map_err(|unknown| Failure::intent_unsupported(unknown.0))?;
+            .map_err(|unknown| ApiError::intent_unsupported(unknown.0))?;
         let needs_context = matches!(intent, kv::Intent::Context | kv::Intent::IfContext);
         if !needs_context && !context.is_empty() {
-            return Err(Failure::invalid(
+            return Err(ApiError::invalid(
                 "INVALID_ARGUMENT",
                 "the write includes a context token from a read, but its `intent` field is neither INTENT_CONTEXT nor \
                  INTENT_IF_CONTEXT; set one of them or omit the token",
             ));
         }
         if intent != kv::Intent::IfValue && !expected.is_empty() {
-            return Err(Failure::invalid(
+            return Err(ApiError::invalid(
                 "INVALID_ARGUMENT",
                 "the write has an expected value, but its `intent` field is not INTENT_IF_VALUE; set that intent or omit the \
                  expected value",
@@ -300,14 +307,14 @@ impl Scope<'_> {
             kv::Intent::Overwrite => WriteIntent::Overwrite,
             kv::Intent::IfAbsent => WriteIntent::IfAbsent,
             kv::Intent::IfValue => WriteIntent::IfValue(expected.clone()),
-            kv::Intent::Context => WriteIntent::Context(self.open(key, context)?),
-            kv::Intent::IfContext => WriteIntent::IfContext(self.open(key, context)?),
+            kv::Intent::Context => WriteIntent::Context(self.open_context(key, context)?),
+            kv::Intent::IfContext => WriteIntent::IfContext(self.open_context(key, context)?),
         })
     }
 }
 
 /// Converts a counter increment to the content of a write.
-pub(super) const fn content_of(add: &kv::Add) -> Content {
+pub(super) const fn increment_content(add: &kv::Add) -> Content {
     if add.renews {
         Content::AddAndExpire(add.by)
     } else {
@@ -316,7 +323,7 @@ pub(super) const fn content_of(add: &kv::Add) -> Content {
 }
 
 /// The arguments that all kinds of writes have in common.
-struct WriteParts {
+struct WriteArgs {
     key: Bytes,
     content: Content,
     intent: i32,
@@ -328,7 +335,7 @@ struct WriteParts {
     expires_at_ms: Option<u64>,
 }
 
-impl Default for WriteParts {
+impl Default for WriteArgs {
     fn default() -> Self {
         Self {
             key: Bytes::new(),
@@ -344,9 +351,9 @@ impl Default for WriteParts {
     }
 }
 
-fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
+fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, ApiError> {
     let id = <[u8; 16]>::try_from(op_id.id.as_ref()).map_err(|_size| {
-        Failure::invalid(
+        ApiError::invalid(
             "BAD_OP_ID",
             format!(
                 "the `id` field of an op id (idempotency key) must be 16 bytes long, not {}",
@@ -361,23 +368,23 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
 }
 
 /// Checks that a key is not empty, too large or reserved.
-pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
+pub(crate) fn check_key(key: &[u8]) -> Result<(), ApiError> {
     match key.len() {
-        0 => Err(Failure::invalid("KEY_EMPTY", "the key must not be empty")),
-        bytes if bytes > KEY_SIZE_BYTES_MAX => Err(Failure::too_large(
+        0 => Err(ApiError::invalid("KEY_EMPTY", "the key must not be empty")),
+        bytes if bytes > KEY_SIZE_BYTES_MAX => Err(ApiError::too_large(
             "KEY_TOO_LARGE",
             "key",
             bytes,
             KEY_SIZE_BYTES_MAX,
         )),
-        _ => check_unreserved(key).map_err(Failure::from_core),
+        _ => check_unreserved(key).map_err(ApiError::from_core),
     }
 }
 
 /// Checks that a value is within the size limit.
-pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
+pub(crate) fn check_value(value: &[u8]) -> Result<(), ApiError> {
     if value.len() > VALUE_SIZE_BYTES_MAX {
-        return Err(Failure::too_large(
+        return Err(ApiError::too_large(
             "VALUE_TOO_LARGE",
             "value",
             value.len(),
@@ -389,7 +396,7 @@ pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
 
 /// Checks that a stamped read is linearizable. A stamp must identify the latest version, or else a
 /// transaction that compares it could not commit.
-pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failure> {
+pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), ApiError> {
     match level {
         ReadLevel::Linearizable => Ok(()),
         ReadLevel::Eventual
@@ -407,7 +414,7 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
         | ReadLevel::Session
         | ReadLevel::Bounded { .. }
         | ReadLevel::Zones { .. }
-        | ReadLevel::Mirror { .. } => Err(Failure::invalid(
+        | ReadLevel::Mirror { .. } => Err(ApiError::invalid(
             "INVALID_ARGUMENT",
             "the `stamped` option requires the linearizable read level; the option returns the key's version for use in a later \
              transaction",
@@ -416,9 +423,9 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
 }
 
 /// Checks that a session token from a client is within the size limit.
-pub(crate) fn check_session(session: &[u8]) -> Result<(), Failure> {
+pub(crate) fn check_session(session: &[u8]) -> Result<(), ApiError> {
     if session.len() > SESSION_SIZE_BYTES_MAX {
-        return Err(Failure::too_large(
+        return Err(ApiError::too_large(
             "BAD_TOKEN",
             "session token",
             session.len(),
@@ -429,7 +436,7 @@ pub(crate) fn check_session(session: &[u8]) -> Result<(), Failure> {
 }
 
 /// Converts the requested read level. An unknown kind of level is rejected.
-fn read_level(level: kv::ReadLevel) -> Result<ReadLevel, Failure> {
+fn read_level_from_wire(level: kv::ReadLevel) -> Result<ReadLevel, ApiError> {
     use kv::read_level::Kind;
     match Kind::try_from(level.kind) {
         Ok(Kind::Linearizable) => Ok(ReadLevel::Linearizable),
@@ -441,18 +448,18 @@ fn read_level(level: kv::ReadLevel) -> Result<ReadLevel, Failure> {
         Ok(Kind::Zones) => Ok(ReadLevel::Zones {
             count: zone_count(level.zones)?,
         }),
-        Err(unknown) => Err(Failure::level_unsupported(&unknown.0.to_string())),
+        Err(unknown) => Err(ApiError::level_unsupported(&unknown.0.to_string())),
     }
 }
 
 /// Converts the number of zones in a level. The core checks whether the keyspace has that many
 /// zones.
-fn zone_count(zones: u32) -> Result<u16, Failure> {
+fn zone_count(zones: u32) -> Result<u16, ApiError> {
     u16::try_from(zones)
         .ok()
         .filter(|zones| *zones > 0)
         .ok_or_else(|| {
-            Failure::invalid(
+            ApiError::invalid(
                 "INVALID_ARGUMENT",
                 format!("invalid level zones:{zones}: the number of zones is out of range"),
             )
@@ -462,7 +469,7 @@ fn zone_count(zones: u32) -> Result<u16, Failure> {
 impl Scope<'_> {
     /// Returns the number of zones that must have a write before it is acknowledged, or `None` if
     /// the local zone is enough.
-    fn zones_of(&self, level: Option<kv::WriteLevel>) -> Result<Option<u16>, Failure> {
+    fn required_zones(&self, level: Option<kv::WriteLevel>) -> Result<Option<u16>, ApiError> {
         use kv::write_level::Kind;
         let level = level.unwrap_or_default();
         match Kind::try_from(level.kind) {
@@ -473,7 +480,7 @@ impl Scope<'_> {
                 let zones = u32::try_from(self.keyspace.policy.zones.len()).unwrap_or(u32::MAX);
                 zone_count(zones.max(1)).map(Some)
             }
-            Err(unknown) => Err(Failure::level_unsupported(&unknown.0.to_string())),
+            Err(unknown) => Err(ApiError::level_unsupported(&unknown.0.to_string())),
         }
     }
 }

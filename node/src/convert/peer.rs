@@ -3,24 +3,24 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::detour::Detour;
-use meridian_core::api::fitness::Fitness;
-use meridian_core::api::message::{Admission, PeerMessage, RaftSnapshot, Standing};
+use meridian_core::api::detour::RelayedMessage;
+use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::message::{Admission, BootstrapState, PeerMessage, RaftSnapshot};
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::ActionResult;
-use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId, Side};
+use meridian_core::ids::{KeyspaceId, NodeId, ReplicationSide, RequestId, ShardId};
 use meridian_proto::peer::v1 as pb;
 use pb::peer_message::Message as Wire;
 
 use super::wire::{
-    WireError, group_from_wire, group_to_wire, kind, pack, pairs_from_wire, pairs_to_wire, small,
-    unpack, wide, wide_bytes,
+    WireError, group_from_wire, group_to_wire, pack, pairs_from_wire, pairs_to_wire,
+    require_variant, u16_from_wire, u128_from_wire, u128_to_wire, unpack,
 };
 use super::{raft, replication};
 
 /// The subject of the `Error::TooLarge` for an oversized response between nodes. It distinguishes
 /// that case from an oversized argument when the error is converted for the client.
-pub(super) const ANSWER: &str = "bytes of an answer between nodes";
+pub(super) const OVERSIZED_RESPONSE: &str = "bytes of an answer between nodes";
 
 /// Converts a message for sending to a peer.
 pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
@@ -38,7 +38,7 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             deadline_ms,
             request: pack(&*request),
         }),
-        PeerMessage::Forwarded { id, result } => Wire::Forwarded(pb::Forwarded {
+        PeerMessage::ForwardResponse { id, result } => Wire::Forwarded(pb::Forwarded {
             id: id.0,
             result: pack(&*result),
         }),
@@ -47,7 +47,7 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             from,
             to,
             reply_to,
-            passed,
+            forwarded: passed,
             body,
         } => Wire::Exchange(pb::Exchange {
             keyspace: to.keyspace.0,
@@ -66,11 +66,11 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
         PeerMessage::Admission(admission) => Wire::Admission(pb::Admission {
             body: Some(admission_to_wire(admission)),
         }),
-        PeerMessage::Detour(detour) => Wire::Detour(Box::new(pb::Detour {
-            from: detour.from.0,
-            to: detour.to.0,
-            again: detour.again,
-            message: Some(Box::new(to_wire(*detour.message))),
+        PeerMessage::Relayed(relayed) => Wire::Detour(Box::new(pb::Detour {
+            from: relayed.from.0,
+            to: relayed.to.0,
+            again: relayed.can_relay_again,
+            message: Some(Box::new(to_wire(*relayed.message))),
         })),
     };
     pb::PeerMessage {
@@ -83,18 +83,18 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
 ///
 /// A transaction's response keeps only the results of its writes. Any other response is replaced by
 /// `Error::TooLarge`.
-pub(crate) fn without_answer(
+pub(crate) fn shrink_response(
     message: pb::PeerMessage,
     found: usize,
     limit: usize,
 ) -> Option<pb::PeerMessage> {
     let forwarded = match message.message? {
         Wire::Forwarded(forwarded) => forwarded,
-        Wire::Detour(mut detour) => {
-            let message = without_answer(*detour.message.take()?, found, limit)?;
-            detour.message = Some(Box::new(message));
+        Wire::Detour(mut relayed) => {
+            let message = shrink_response(*relayed.message.take()?, found, limit)?;
+            relayed.message = Some(Box::new(message));
             return Some(pb::PeerMessage {
-                message: Some(Wire::Detour(detour)),
+                message: Some(Wire::Detour(relayed)),
             });
         }
         Wire::Raft(_)
@@ -106,18 +106,19 @@ pub(crate) fn without_answer(
         }
     };
     let result = match unpack::<Result<Response, Error>>("result", &forwarded.result).ok()? {
-        Ok(Response::Transacted(mut done)) => {
-            done.results
+        Ok(Response::Transacted(mut transacted)) => {
+            transacted
+                .results
                 .retain(|result| matches!(result, ActionResult::Written(_)));
-            Ok(Response::Transacted(done))
+            Ok(Response::Transacted(transacted))
         }
         Ok(_) | Err(_) => Err(Error::TooLarge {
-            what: ANSWER.to_owned(),
+            what: OVERSIZED_RESPONSE.to_owned(),
             found: u64::try_from(found).unwrap_or(u64::MAX),
             limit: u64::try_from(limit).unwrap_or(u64::MAX),
         }),
     };
-    Some(to_wire(PeerMessage::Forwarded {
+    Some(to_wire(PeerMessage::ForwardResponse {
         id: RequestId(forwarded.id),
         result: Box::new(result),
     }))
@@ -125,7 +126,7 @@ pub(crate) fn without_answer(
 
 /// Validates and converts a message received from a peer.
 pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireError> {
-    Ok(match kind("message", message.message)? {
+    Ok(match require_variant("message", message.message)? {
         Wire::Raft(raft_message) => PeerMessage::Raft {
             group: group_from_wire(raft_message.group)?,
             message: Box::new(raft::from_wire(raft_message.message)?),
@@ -135,75 +136,75 @@ pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireErr
             deadline_ms: forward.deadline_ms,
             request: Box::new(unpack("request", &forward.request)?),
         },
-        Wire::Forwarded(forwarded) => PeerMessage::Forwarded {
+        Wire::Forwarded(forwarded) => PeerMessage::ForwardResponse {
             id: RequestId(forwarded.id),
             result: Box::new(unpack("result", &forwarded.result)?),
         },
         Wire::Exchange(message) => PeerMessage::Replication {
-            shard: ShardId(small("shard", message.shard)?),
-            from: Side {
+            shard: ShardId(u16_from_wire("shard", message.shard)?),
+            from: ReplicationSide {
                 keyspace: KeyspaceId(message.from_keyspace),
-                zone: ZoneId(small("zone", message.from_zone)?),
+                zone: ZoneId(u16_from_wire("zone", message.from_zone)?),
             },
-            to: Side {
+            to: ReplicationSide {
                 keyspace: KeyspaceId(message.keyspace),
-                zone: ZoneId(small("zone", message.to_zone)?),
+                zone: ZoneId(u16_from_wire("zone", message.to_zone)?),
             },
             reply_to: NodeId(message.reply_to),
-            passed: message.passed,
+            forwarded: message.passed,
             body: replication::from_wire(message.body)?,
         },
         Wire::Image(image) => PeerMessage::RaftSnapshot {
             group: group_from_wire(image.group)?,
-            body: snapshot_from_wire(kind("image", image.body)?),
+            body: snapshot_from_wire(require_variant("image", image.body)?),
         },
-        Wire::Admission(admission) => {
-            PeerMessage::Admission(admission_from_wire(kind("admission", admission.body)?)?)
-        }
-        Wire::Detour(detour) => PeerMessage::Detour(detour_from_wire(*detour)?),
+        Wire::Admission(admission) => PeerMessage::Admission(admission_from_wire(
+            require_variant("admission", admission.body)?,
+        )?),
+        Wire::Detour(relayed) => PeerMessage::Relayed(relayed_from_wire(*relayed)?),
     })
 }
 
-pub(crate) const fn fitness_to_wire(fitness: Fitness) -> pb::Fitness {
-    match fitness {
-        Fitness::Fit => pb::Fitness::Fit,
-        Fitness::Low => pb::Fitness::Low,
-        Fitness::Full => pb::Fitness::Full,
-        Fitness::Stopping => pb::Fitness::Stopping,
-        Fitness::Damaged => pb::Fitness::Damaged,
+pub(crate) const fn condition_to_wire(condition: NodeCondition) -> pb::Fitness {
+    match condition {
+        NodeCondition::Healthy => pb::Fitness::Fit,
+        NodeCondition::DiskLow => pb::Fitness::Low,
+        NodeCondition::DiskFull => pb::Fitness::Full,
+        NodeCondition::Stopping => pb::Fitness::Stopping,
+        NodeCondition::Damaged => pb::Fitness::Damaged,
     }
 }
 
 /// Converts a peer's condition. An unknown value, which a node of another release may send, is
 /// treated like an absent one: the node counts as healthy.
-pub(crate) fn fitness_from_wire(fitness: i32) -> Fitness {
-    match pb::Fitness::try_from(fitness) {
-        Ok(pb::Fitness::Fit) | Err(_) => Fitness::Fit,
-        Ok(pb::Fitness::Low) => Fitness::Low,
-        Ok(pb::Fitness::Full) => Fitness::Full,
-        Ok(pb::Fitness::Stopping) => Fitness::Stopping,
-        Ok(pb::Fitness::Damaged) => Fitness::Damaged,
+pub(crate) fn condition_from_wire(condition: i32) -> NodeCondition {
+    match pb::Fitness::try_from(condition) {
+        Ok(pb::Fitness::Fit) | Err(_) => NodeCondition::Healthy,
+        Ok(pb::Fitness::Low) => NodeCondition::DiskLow,
+        Ok(pb::Fitness::Full) => NodeCondition::DiskFull,
+        Ok(pb::Fitness::Stopping) => NodeCondition::Stopping,
+        Ok(pb::Fitness::Damaged) => NodeCondition::Damaged,
     }
 }
 
-fn snapshot_to_wire(said: RaftSnapshot) -> pb::image::Body {
-    match said {
-        RaftSnapshot::Fetch {
-            snapshot: image,
+fn snapshot_to_wire(message: RaftSnapshot) -> pb::image::Body {
+    match message {
+        RaftSnapshot::Fetch { snapshot, after } => pb::image::Body::Fetch(pb::ImageFetch {
+            image: snapshot,
             after,
-        } => pb::image::Body::Fetch(pb::ImageFetch { image, after }),
+        }),
         RaftSnapshot::Page {
-            snapshot: image,
+            snapshot,
             after,
             records,
             done,
         } => pb::image::Body::Page(pb::ImagePage {
-            image,
+            image: snapshot,
             after,
             records: pairs_to_wire(records),
             done,
         }),
-        RaftSnapshot::Lost { snapshot: image } => pb::image::Body::Lost(pb::ImageLost { image }),
+        RaftSnapshot::Lost { snapshot } => pb::image::Body::Lost(pb::ImageLost { image: snapshot }),
     }
 }
 
@@ -225,19 +226,19 @@ fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshot {
     }
 }
 
-fn detour_from_wire(detour: pb::Detour) -> Result<Detour, WireError> {
-    let message = *kind("relayed message", detour.message)?;
+fn relayed_from_wire(relayed: pb::Detour) -> Result<RelayedMessage, WireError> {
+    let message = *require_variant("relayed message", relayed.message)?;
     // Nested relays are not allowed. Neither are admission messages, because a relayed hello would
     // suggest a direct link that does not exist.
     if let Some(Wire::Detour(_) | Wire::Admission(_)) = message.message {
-        return Err(WireError::Kind {
-            what: "relayed message",
+        return Err(WireError::UnknownVariant {
+            field: "relayed message",
         });
     }
-    Ok(Detour {
-        from: NodeId(detour.from),
-        to: NodeId(detour.to),
-        again: detour.again,
+    Ok(RelayedMessage {
+        from: NodeId(relayed.from),
+        to: NodeId(relayed.to),
+        can_relay_again: relayed.again,
         message: Box::new(from_wire(message)?),
     })
 }
@@ -247,15 +248,15 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
         Admission::Hello {
             cluster,
             store,
-            standing,
-            unheard,
+            state,
+            unreachable: unheard,
             contact_ages_ms,
             progress,
             run,
         } => pb::admission::Body::Hello(pb::Hello {
             cluster,
-            store: wide_bytes(store),
-            standing: i32::from(standing_to_wire(standing)),
+            store: u128_to_wire(store),
+            standing: i32::from(bootstrap_state_to_wire(state)),
             unheard: unheard.map(|nodes| pb::Unheard {
                 nodes: nodes.into_iter().map(|node| node.0).collect(),
             }),
@@ -266,16 +267,16 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
             progress,
             run,
         }),
-        Admission::Known {
+        Admission::HelloResponse {
             store,
             on_record,
             admitted,
-            instead,
+            replaced_by: instead,
             run,
-            earlier,
+            earlier_progress: earlier,
         } => pb::admission::Body::Known(pb::StoreKnown {
-            store: wide_bytes(store),
-            on_record: wide_bytes(on_record),
+            store: u128_to_wire(store),
+            on_record: u128_to_wire(on_record),
             admitted,
             instead,
             run,
@@ -287,12 +288,12 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
 fn admission_from_wire(body: pb::admission::Body) -> Result<Admission, WireError> {
     Ok(match body {
         pb::admission::Body::Hello(hello) => Admission::Hello {
-            store: wide("store", &hello.store)?,
-            standing: standing_from_wire(hello.standing)?,
+            store: u128_from_wire("store", &hello.store)?,
+            state: bootstrap_state_from_wire(hello.standing)?,
             progress: hello.progress,
             run: hello.run,
             cluster: hello.cluster,
-            unheard: hello
+            unreachable: hello
                 .unheard
                 .map(|unheard| unheard.nodes.into_iter().map(NodeId).collect()),
             contact_ages_ms: hello
@@ -301,33 +302,33 @@ fn admission_from_wire(body: pb::admission::Body) -> Result<Admission, WireError
                 .map(|(node, age)| (NodeId(node), age))
                 .collect(),
         },
-        pb::admission::Body::Known(known) => Admission::Known {
-            store: wide("store", &known.store)?,
-            on_record: wide("store", &known.on_record)?,
+        pb::admission::Body::Known(known) => Admission::HelloResponse {
+            store: u128_from_wire("store", &known.store)?,
+            on_record: u128_from_wire("store", &known.on_record)?,
             admitted: known.admitted,
-            instead: known.instead,
+            replaced_by: known.instead,
             run: known.run,
-            earlier: known.earlier,
+            earlier_progress: known.earlier,
         },
     })
 }
 
-const fn standing_to_wire(standing: Standing) -> pb::Standing {
-    match standing {
-        Standing::Asking => pb::Standing::Asking,
-        Standing::Wiped => pb::Standing::Wiped,
-        Standing::Member => pb::Standing::Member,
+const fn bootstrap_state_to_wire(state: BootstrapState) -> pb::Standing {
+    match state {
+        BootstrapState::Checking => pb::Standing::Asking,
+        BootstrapState::Wiped => pb::Standing::Wiped,
+        BootstrapState::Member => pb::Standing::Member,
     }
 }
 
-fn standing_from_wire(standing: i32) -> Result<Standing, WireError> {
-    match pb::Standing::try_from(standing) {
-        Ok(pb::Standing::Asking) => Ok(Standing::Asking),
-        Ok(pb::Standing::Wiped) => Ok(Standing::Wiped),
-        Ok(pb::Standing::Member) => Ok(Standing::Member),
-        Ok(pb::Standing::Unspecified) | Err(_) => Err(WireError::Unknown {
-            what: "standing",
-            found: standing,
+fn bootstrap_state_from_wire(state: i32) -> Result<BootstrapState, WireError> {
+    match pb::Standing::try_from(state) {
+        Ok(pb::Standing::Asking) => Ok(BootstrapState::Checking),
+        Ok(pb::Standing::Wiped) => Ok(BootstrapState::Wiped),
+        Ok(pb::Standing::Member) => Ok(BootstrapState::Member),
+        Ok(pb::Standing::Unspecified) | Err(_) => Err(WireError::UnknownValue {
+            field: "standing",
+            found: state,
         }),
     }
 }

@@ -2,16 +2,16 @@
 //! strings map to enums.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::request::AlterAsk;
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::api::request::AlterRequest;
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::catalog::{
-    Ack, Alter, Catalog, DefaultLevel, Divergence, Keyspace, Mode, OnBreach, OnZoneLoss, Policy,
-    PolicyChange, Returned,
+    Ack, Alter, Catalog, DefaultReadLevel, Divergence, Keyspace, Mode, OnBreach, OnZoneLoss,
+    Policy, PolicyChange, RecoveryStatus,
 };
 use meridian_core::ids::GroupId;
 use meridian_proto::admin::v1 as pb;
 
-use super::Failure;
+use super::ApiError;
 
 /// Converts the policy in a request.
 ///
@@ -21,7 +21,7 @@ pub(crate) fn from_wire(
     catalog: &Catalog,
     mode: &str,
     policy: Option<pb::Policy>,
-) -> Result<Policy, Failure> {
+) -> Result<Policy, ApiError> {
     let policy = policy.unwrap_or_default();
     let mode = match (mode, policy.mode.as_str()) {
         (name, "") | ("", name) => name,
@@ -34,22 +34,22 @@ pub(crate) fn from_wire(
     };
     let mode = match mode {
         "" => Mode::default(),
-        name => Mode::named(name).ok_or_else(|| Failure::mode_unsupported(name))?,
+        name => Mode::from_name(name).ok_or_else(|| ApiError::mode_unsupported(name))?,
     };
-    let zone = |name: &String| zone_named(catalog, name);
+    let zone = |name: &String| zone_id_by_name(catalog, name);
     Ok(Policy {
         mode,
         zones: policy.zones.iter().map(zone).collect::<Result<_, _>>()?,
-        ack: choice("ack", &policy.ack, &ACKS)?,
-        on_zone_loss: choice("on_zone_loss", &policy.on_zone_loss, &ON_ZONE_LOSS)?,
+        ack: parse_choice("ack", &policy.ack, &ACKS)?,
+        on_zone_loss: parse_choice("on_zone_loss", &policy.on_zone_loss, &ON_ZONE_LOSS)?,
         home: match policy.home.as_str() {
             "" => None,
-            name => Some(zone_named(catalog, name)?),
+            name => Some(zone_id_by_name(catalog, name)?),
         },
         interval_ms: policy.interval_ms,
         max_lag_ms: (policy.max_lag_ms > 0).then_some(policy.max_lag_ms),
-        on_breach: choice("on_breach", &policy.on_breach, &ON_BREACH)?,
-        read_level: default_level(&policy)?.unwrap_or_default(),
+        on_breach: parse_choice("on_breach", &policy.on_breach, &ON_BREACH)?,
+        read_level: default_level_from_wire(&policy)?.unwrap_or_default(),
         epoch: 0,
     })
 }
@@ -60,14 +60,14 @@ pub(crate) fn change_from_wire(
     catalog: &Catalog,
     policy: &pb::Policy,
     no_max_lag: bool,
-) -> Result<PolicyChange, Failure> {
-    let zone = |name: &String| zone_named(catalog, name);
+) -> Result<PolicyChange, ApiError> {
+    let zone = |name: &String| zone_id_by_name(catalog, name);
     let zones: Vec<ZoneId> = policy.zones.iter().map(zone).collect::<Result<_, _>>()?;
     let mode = match policy.mode.as_str() {
         "" => None,
-        name => Some(Mode::named(name).ok_or_else(|| Failure::mode_unsupported(name))?),
+        name => Some(Mode::from_name(name).ok_or_else(|| ApiError::mode_unsupported(name))?),
     };
-    let named = |ms: u64| (ms > 0).then_some(ms);
+    let nonzero = |ms: u64| (ms > 0).then_some(ms);
     if no_max_lag && policy.max_lag_ms > 0 {
         return Err(invalid(
             "max_lag_ms cannot be combined with no_max_lag".to_owned(),
@@ -76,47 +76,47 @@ pub(crate) fn change_from_wire(
     Ok(PolicyChange {
         mode,
         zones: (!zones.is_empty()).then_some(zones),
-        ack: named_choice("ack", &policy.ack, &ACKS)?,
-        on_zone_loss: named_choice("on_zone_loss", &policy.on_zone_loss, &ON_ZONE_LOSS)?,
+        ack: parse_optional_choice("ack", &policy.ack, &ACKS)?,
+        on_zone_loss: parse_optional_choice("on_zone_loss", &policy.on_zone_loss, &ON_ZONE_LOSS)?,
         home: match policy.home.as_str() {
             "" => None,
-            name => Some(zone_named(catalog, name)?),
+            name => Some(zone_id_by_name(catalog, name)?),
         },
-        interval_ms: named(policy.interval_ms),
-        max_lag_ms: named(policy.max_lag_ms)
+        interval_ms: nonzero(policy.interval_ms),
+        max_lag_ms: nonzero(policy.max_lag_ms)
             .map(Some)
             .or(no_max_lag.then_some(None)),
-        on_breach: named_choice("on_breach", &policy.on_breach, &ON_BREACH)?,
-        read_level: default_level(policy)?,
+        on_breach: parse_optional_choice("on_breach", &policy.on_breach, &ON_BREACH)?,
+        read_level: default_level_from_wire(policy)?,
     })
 }
 
 /// Returns the conflict policy that a request specifies, or `None` if it specifies none. `current`
 /// is the keyspace's present conflict policy, which supplies the omitted settings.
 pub(crate) fn conflicts_from_wire(
-    now: Conflicts,
+    current: ConflictPolicy,
     policy: Option<&pb::Policy>,
-) -> Result<Option<Conflicts>, Failure> {
+) -> Result<Option<ConflictPolicy>, ApiError> {
     let Some(policy) = policy else {
         return Ok(None);
     };
-    let kept = if let Conflicts::Newest { keep_ms } = now {
+    let current_keep_ms = if let ConflictPolicy::Newest { keep_ms } = current {
         keep_ms
     } else {
         KEEP_LOSERS_MS_DEFAULT
     };
-    let keep_ms = policy.keep_losers_ms.unwrap_or(kept);
+    let keep_ms = policy.keep_losers_ms.unwrap_or(current_keep_ms);
     match policy.conflicts.as_str() {
         "" if policy.keep_losers_ms.is_none() => Ok(None),
-        "" if now.shows_newest() => Ok(Some(Conflicts::Newest { keep_ms })),
-        "newest" => Ok(Some(Conflicts::Newest { keep_ms })),
-        "siblings" if policy.keep_losers_ms.is_none() => Ok(Some(Conflicts::Siblings)),
+        "" if current.is_lww() => Ok(Some(ConflictPolicy::Newest { keep_ms })),
+        "newest" => Ok(Some(ConflictPolicy::Newest { keep_ms })),
+        "siblings" if policy.keep_losers_ms.is_none() => Ok(Some(ConflictPolicy::Siblings)),
         "" | "siblings" => Err(invalid(
             "keep_losers_ms applies only when `conflicts` is set to `newest` (last-writer-wins)"
                 .to_owned(),
         )),
-        word => Err(invalid(format!(
-            "invalid value {word:?} for `conflicts`: use siblings or newest"
+        name => Err(invalid(format!(
+            "invalid value {name:?} for `conflicts`: use siblings or newest"
         ))),
     }
 }
@@ -128,14 +128,14 @@ const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Converts an alter request, which must specify at most one action.
 ///
 /// A cancellation, a promotion or `give_up_return` cannot be combined with changes to settings.
-pub(crate) fn ask_from_wire(
+pub(crate) fn alter_from_wire(
     catalog: &Catalog,
     request: &pb::KeyspaceAlterRequest,
-) -> Result<AlterAsk, Failure> {
+) -> Result<AlterRequest, ApiError> {
     let policy = request.policy.clone().unwrap_or_default();
     let change = change_from_wire(catalog, &policy, request.no_max_lag)?;
     let promote = !request.promote.is_empty();
-    let asked = [
+    let actions = [
         change != PolicyChange::default()
             || !policy.conflicts.is_empty()
             || policy.keep_losers_ms.is_some(),
@@ -143,7 +143,7 @@ pub(crate) fn ask_from_wire(
         promote,
         request.give_up_return,
     ];
-    if asked.into_iter().filter(|asked| *asked).count() > 1 || (request.force && !promote) {
+    if actions.into_iter().filter(|actions| *actions).count() > 1 || (request.force && !promote) {
         return Err(invalid(
             "a request to alter a keyspace can do only one of the following: change settings, cancel a change (`cancel`), promote a \
              mirror (`promote`), or stop waiting for the former home zone (`give_up_return`). `force` is valid only with `promote`"
@@ -151,44 +151,44 @@ pub(crate) fn ask_from_wire(
         ));
     }
     if request.cancel {
-        return Ok(AlterAsk::Cancel);
+        return Ok(AlterRequest::Cancel);
     }
     if request.give_up_return {
-        return Ok(AlterAsk::GiveUpReturn);
+        return Ok(AlterRequest::AbandonRecovery);
     }
     if promote {
-        let zone = zone_named(catalog, &request.promote)?;
+        let zone = zone_id_by_name(catalog, &request.promote)?;
         let force = request.force;
-        return Ok(AlterAsk::Promote { zone, force });
+        return Ok(AlterRequest::Promote { zone, force });
     }
-    Ok(AlterAsk::Change(change))
+    Ok(AlterRequest::Change(change))
 }
 
 /// Returns the default read level that `policy` specifies, if any.
-fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
+fn default_level_from_wire(policy: &pb::Policy) -> Result<Option<DefaultReadLevel>, ApiError> {
     let (max_age_ms, zones) = (policy.read_max_age_ms, policy.read_zones);
     let level = match policy.read_level.as_str() {
         "" => None,
-        "linearizable" => Some(DefaultLevel::Linearizable),
-        "session" => Some(DefaultLevel::Session),
-        "eventual" => Some(DefaultLevel::Eventual),
-        "bounded" => Some(DefaultLevel::Bounded { max_age_ms }),
-        "zones" => Some(DefaultLevel::Zones {
+        "linearizable" => Some(DefaultReadLevel::Linearizable),
+        "session" => Some(DefaultReadLevel::Session),
+        "eventual" => Some(DefaultReadLevel::Eventual),
+        "bounded" => Some(DefaultReadLevel::Bounded { max_age_ms }),
+        "zones" => Some(DefaultReadLevel::Zones {
             count: u16::try_from(zones).map_err(|_out_of_range| {
                 invalid(format!(
                     "invalid read level zones:{zones}: the number of zones is out of range"
                 ))
             })?,
         }),
-        word => {
+        name => {
             return Err(invalid(format!(
-                "invalid value {word:?} for read_level: use linearizable, session, bounded, eventual or zones"
+                "invalid value {name:?} for read_level: use linearizable, session, bounded, eventual or zones"
             )));
         }
     };
-    let bounded = matches!(level, Some(DefaultLevel::Bounded { .. }));
-    let of_zones = matches!(level, Some(DefaultLevel::Zones { .. }));
-    if (max_age_ms > 0 && !bounded) || (zones > 0 && !of_zones) {
+    let bounded = matches!(level, Some(DefaultReadLevel::Bounded { .. }));
+    let is_zones_level = matches!(level, Some(DefaultReadLevel::Zones { .. }));
+    if (max_age_ms > 0 && !bounded) || (zones > 0 && !is_zones_level) {
         let message = "invalid option for this read level: only `bounded` accepts a maximum age, and only `zones` accepts a \
             number of zones";
         return Err(invalid(message.to_owned()));
@@ -198,21 +198,25 @@ fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
 
 /// Returns the name of a default read level, its maximum age and its number of zones. Parameters
 /// that do not apply are 0.
-const fn read_level_to_wire(level: DefaultLevel) -> (&'static str, u64, u16) {
+const fn read_level_to_wire(level: DefaultReadLevel) -> (&'static str, u64, u16) {
     match level {
-        DefaultLevel::Linearizable => ("linearizable", 0, 0),
-        DefaultLevel::Session => ("session", 0, 0),
-        DefaultLevel::Bounded { max_age_ms } => ("bounded", max_age_ms, 0),
-        DefaultLevel::Eventual => ("eventual", 0, 0),
-        DefaultLevel::Zones { count } => ("zones", 0, count),
+        DefaultReadLevel::Linearizable => ("linearizable", 0, 0),
+        DefaultReadLevel::Session => ("session", 0, 0),
+        DefaultReadLevel::Bounded { max_age_ms } => ("bounded", max_age_ms, 0),
+        DefaultReadLevel::Eventual => ("eventual", 0, 0),
+        DefaultReadLevel::Zones { count } => ("zones", 0, count),
     }
 }
 
-fn named_choice<T: Copy>(field: &str, word: &str, words: &Words<T>) -> Result<Option<T>, Failure> {
-    if word.is_empty() {
+fn parse_optional_choice<T: Copy>(
+    field: &str,
+    name: &str,
+    choices: &Choices<T>,
+) -> Result<Option<T>, ApiError> {
+    if name.is_empty() {
         return Ok(None);
     }
-    choice(field, word, words).map(Some)
+    parse_choice(field, name, choices).map(Some)
 }
 
 /// Converts all open keyspaces for a response.
@@ -233,51 +237,55 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         shards: u32::from(keyspace.shards),
         policy: Some(with_conflicts(
             to_wire(catalog, &keyspace.policy),
-            catalog.conflicts_of(keyspace),
+            catalog.conflict_policy(keyspace),
         )),
         altering: keyspace
             .alter
             .as_ref()
-            .and_then(|alter| altering(catalog, keyspace, alter)),
+            .and_then(|alter| alter_progress_to_wire(catalog, keyspace, alter)),
         divergence: keyspace
             .divergence
             .as_ref()
-            .map(|divergence| diverged(catalog, divergence)),
+            .map(|divergence| divergence_to_wire(catalog, divergence)),
     }
 }
 
-fn with_conflicts(policy: pb::Policy, conflicts: Conflicts) -> pb::Policy {
-    let (word, keep_losers_ms) = match conflicts {
-        Conflicts::Siblings => ("siblings", None),
-        Conflicts::Newest { keep_ms } => ("newest", Some(keep_ms)),
+fn with_conflicts(policy: pb::Policy, conflicts: ConflictPolicy) -> pb::Policy {
+    let (name, keep_losers_ms) = match conflicts {
+        ConflictPolicy::Siblings => ("siblings", None),
+        ConflictPolicy::Newest { keep_ms } => ("newest", Some(keep_ms)),
     };
     pb::Policy {
-        conflicts: word.to_owned(),
+        conflicts: name.to_owned(),
         keep_losers_ms,
         ..policy
     }
 }
 
-fn diverged(catalog: &Catalog, divergence: &Divergence) -> pb::Divergence {
+fn divergence_to_wire(catalog: &Catalog, divergence: &Divergence) -> pb::Divergence {
     let zone = catalog.zones.get(&divergence.old_home);
-    let shown = &divergence.shown;
-    let returned = match divergence.returned {
-        Returned::Awaited => "awaited",
-        Returned::Whole => "whole",
-        Returned::GivenUp => "given_up",
+    let point = &divergence.point;
+    let returned = match divergence.recovery {
+        RecoveryStatus::Pending => "awaited",
+        RecoveryStatus::Complete => "whole",
+        RecoveryStatus::Abandoned => "given_up",
     };
     pb::Divergence {
         old_home: zone.cloned().unwrap_or_default(),
-        generation: shown.generation,
-        cut_time_ms: shown.cut_ms,
-        heard_time_ms: shown.heard_ms,
-        stopped_time_ms: shown.stopped_ms,
-        lacking_keys: shown.lacking_keys,
+        generation: point.generation,
+        cut_time_ms: point.cut_ms,
+        heard_time_ms: point.last_contact_ms,
+        stopped_time_ms: point.stopped_ms,
+        lacking_keys: point.missing_keys,
         returned: returned.to_owned(),
     }
 }
 
-fn altering(catalog: &Catalog, old: &Keyspace, alter: &Alter) -> Option<pb::Altering> {
+fn alter_progress_to_wire(
+    catalog: &Catalog,
+    old: &Keyspace,
+    alter: &Alter,
+) -> Option<pb::Altering> {
     let successor = catalog.keyspaces.get(&alter.successor)?;
     let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
     let stage = if alter.sealing > 0 {
@@ -288,7 +296,8 @@ fn altering(catalog: &Catalog, old: &Keyspace, alter: &Alter) -> Option<pb::Alte
     let behind = successor.groups.iter().map(|group| group.id);
     let behind = behind.filter(|group| !stage.contains(group));
     let unsealed = old.groups.iter().map(|group| group.id);
-    let unsealed = unsealed.filter(|group| alter.sealing > 0 && !alter.finals.contains_key(group));
+    let unsealed =
+        unsealed.filter(|group| alter.sealing > 0 && !alter.final_vectors.contains_key(group));
     let name = |group: GroupId| {
         let zone = catalog.zones.get(&group.zone).cloned();
         format!(
@@ -297,7 +306,7 @@ fn altering(catalog: &Catalog, old: &Keyspace, alter: &Alter) -> Option<pb::Alte
             group.shard.0
         )
     };
-    let conflicts = catalog.conflicts_of(successor);
+    let conflicts = catalog.conflict_policy(successor);
     Some(pb::Altering {
         to: Some(with_conflicts(
             to_wire(catalog, &successor.policy),
@@ -306,7 +315,7 @@ fn altering(catalog: &Catalog, old: &Keyspace, alter: &Alter) -> Option<pb::Alte
         successor_groups: count(successor.groups.len()),
         old_groups: count(old.groups.len()),
         filled: count(alter.filled.len()),
-        sealed: count(alter.finals.len()),
+        sealed: count(alter.final_vectors.len()),
         ready: count(alter.ready.len()),
         sealing: alter.sealing > 0,
         waits_for: unsealed
@@ -329,19 +338,25 @@ const WAITS_FOR_MAX: usize = 8;
 fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
     let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
     let sync = policy.mode == Mode::Sync;
-    let all = sync && policy.ack == Ack::All;
+    let acks_all = sync && policy.ack == Ack::All;
     let bounded = policy.max_lag_ms.is_some();
     let (read_level, read_max_age_ms, read_zones) = read_level_to_wire(policy.read_level);
-    let word = |told: bool, word: &'static str| if told { word.to_owned() } else { String::new() };
+    let label = |applies: bool, label: &'static str| {
+        if applies {
+            label.to_owned()
+        } else {
+            String::new()
+        }
+    };
     pb::Policy {
         mode: policy.mode.name().to_owned(),
         zones: policy.zones.iter().map(name).collect(),
-        ack: word(sync, name_of(policy.ack, &ACKS)),
-        on_zone_loss: word(all, name_of(policy.on_zone_loss, &ON_ZONE_LOSS)),
+        ack: label(sync, choice_name(policy.ack, &ACKS)),
+        on_zone_loss: label(acks_all, choice_name(policy.on_zone_loss, &ON_ZONE_LOSS)),
         home: policy.home.as_ref().map(name).unwrap_or_default(),
         interval_ms: policy.interval_ms,
         max_lag_ms: policy.max_lag_ms.unwrap_or_default(),
-        on_breach: word(bounded, name_of(policy.on_breach, &ON_BREACH)),
+        on_breach: label(bounded, choice_name(policy.on_breach, &ON_BREACH)),
         epoch: policy.epoch,
         read_level: read_level.to_owned(),
         read_max_age_ms,
@@ -353,46 +368,46 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
 
 /// The two values of an option, with their names on the wire. The first is the default, which an
 /// empty string selects.
-type Words<T> = [(&'static str, T); 2];
+type Choices<T> = [(&'static str, T); 2];
 
-const ACKS: Words<Ack> = [("majority", Ack::Majority), ("all", Ack::All)];
-const ON_ZONE_LOSS: Words<OnZoneLoss> = [
+const ACKS: Choices<Ack> = [("majority", Ack::Majority), ("all", Ack::All)];
+const ON_ZONE_LOSS: Choices<OnZoneLoss> = [
     ("refuse", OnZoneLoss::Refuse),
     ("degrade", OnZoneLoss::Degrade),
 ];
-const ON_BREACH: Words<OnBreach> = [
+const ON_BREACH: Choices<OnBreach> = [
     ("throttle", OnBreach::Throttle),
     ("reject", OnBreach::Reject),
 ];
 
-fn choice<T: Copy>(field: &str, word: &str, words: &Words<T>) -> Result<T, Failure> {
-    let [(first, default), (second, other)] = *words;
-    match word {
+fn parse_choice<T: Copy>(field: &str, name: &str, choices: &Choices<T>) -> Result<T, ApiError> {
+    let [(first, default), (second, other)] = *choices;
+    match name {
         "" => Ok(default),
-        word if word == first => Ok(default),
-        word if word == second => Ok(other),
-        word => Err(invalid(format!(
-            "invalid value {word:?} for {field}: use {first} or {second}"
+        name if name == first => Ok(default),
+        name if name == second => Ok(other),
+        name => Err(invalid(format!(
+            "invalid value {name:?} for {field}: use {first} or {second}"
         ))),
     }
 }
 
-fn name_of<T: Copy + PartialEq>(value: T, words: &Words<T>) -> &'static str {
-    let [(first, default), (second, _)] = *words;
+fn choice_name<T: Copy + PartialEq>(value: T, choices: &Choices<T>) -> &'static str {
+    let [(first, default), (second, _)] = *choices;
     if value == default { first } else { second }
 }
 
-pub(crate) fn zone_named(catalog: &Catalog, name: &str) -> Result<ZoneId, Failure> {
+pub(crate) fn zone_id_by_name(catalog: &Catalog, name: &str) -> Result<ZoneId, ApiError> {
     catalog
         .zones
         .iter()
-        .find(|(_, known)| *known == name)
+        .find(|(_, zone_name)| *zone_name == name)
         .map(|(id, _)| *id)
-        .ok_or_else(|| Failure::zone_not_found(name))
+        .ok_or_else(|| ApiError::zone_not_found(name))
 }
 
-fn invalid(message: String) -> Failure {
-    Failure::invalid("BAD_POLICY", message)
+fn invalid(message: String) -> ApiError {
+    ApiError::invalid("BAD_POLICY", message)
 }
 
 #[cfg(test)]
@@ -406,12 +421,12 @@ mod tests {
         }
     }
 
-    fn read(mode: &str, policy: pb::Policy) -> Result<Policy, Failure> {
+    fn decode(mode: &str, policy: pb::Policy) -> Result<Policy, ApiError> {
         from_wire(&catalog(), mode, Some(policy))
     }
 
     #[test]
-    fn a_policy_survives_the_wire() {
+    fn policy_round_trips() {
         let policy = Policy {
             mode: Mode::Sync,
             zones: vec![ZoneId(1), ZoneId(2)],
@@ -421,47 +436,54 @@ mod tests {
             ..Policy::default()
         };
         let wire = to_wire(&catalog(), &policy);
-        assert_eq!(read("", wire).unwrap(), policy);
+        assert_eq!(decode("", wire).unwrap(), policy);
         let policy = Policy {
             max_lag_ms: Some(5_000),
             on_breach: OnBreach::Reject,
             ..Policy::default()
         };
         let wire = to_wire(&catalog(), &policy);
-        assert_eq!(read("async", wire).unwrap(), policy);
+        assert_eq!(decode("async", wire).unwrap(), policy);
     }
 
     #[test]
-    fn what_is_shown_of_conflicts_stays_unless_it_is_named() {
-        let newest = |keep_ms| Conflicts::Newest { keep_ms };
-        let asked = |now, conflicts: &str, keep_losers_ms| {
+    fn conflict_policy_is_unchanged_unless_specified() {
+        let newest = |keep_ms| ConflictPolicy::Newest { keep_ms };
+        let convert = |current, conflicts: &str, keep_losers_ms| {
             let policy = pb::Policy {
                 conflicts: conflicts.to_owned(),
                 keep_losers_ms,
                 ..pb::Policy::default()
             };
-            conflicts_from_wire(now, Some(&policy)).ok()
+            conflicts_from_wire(current, Some(&policy)).ok()
         };
-        assert_eq!(asked(newest(5), "", None), Some(None));
-        assert_eq!(asked(newest(5), "newest", None), Some(Some(newest(5))));
-        assert_eq!(asked(newest(5), "", Some(9)), Some(Some(newest(9))));
+        assert_eq!(convert(newest(5), "", None), Some(None));
+        assert_eq!(convert(newest(5), "newest", None), Some(Some(newest(5))));
+        assert_eq!(convert(newest(5), "", Some(9)), Some(Some(newest(9))));
         let week = newest(KEEP_LOSERS_MS_DEFAULT);
-        assert_eq!(asked(Conflicts::Siblings, "newest", None), Some(Some(week)));
-        let siblings = Some(Some(Conflicts::Siblings));
-        assert_eq!(asked(newest(5), "siblings", None), siblings);
-        for (word, keep_ms) in [("", Some(9)), ("siblings", Some(9)), ("oldest", None)] {
-            assert_eq!(asked(Conflicts::Siblings, word, keep_ms), None, "{word:?}");
+        assert_eq!(
+            convert(ConflictPolicy::Siblings, "newest", None),
+            Some(Some(week))
+        );
+        let siblings = Some(Some(ConflictPolicy::Siblings));
+        assert_eq!(convert(newest(5), "siblings", None), siblings);
+        for (name, keep_ms) in [("", Some(9)), ("siblings", Some(9)), ("oldest", None)] {
+            assert_eq!(
+                convert(ConflictPolicy::Siblings, name, keep_ms),
+                None,
+                "{name:?}"
+            );
         }
     }
 
     #[test]
-    fn a_default_read_level_survives_the_wire_and_an_alter_that_names_none_keeps_it() {
+    fn default_read_level_round_trips_and_is_kept_by_an_alter_that_omits_it() {
         let levels = [
-            DefaultLevel::Linearizable,
-            DefaultLevel::Session,
-            DefaultLevel::Bounded { max_age_ms: 500 },
-            DefaultLevel::Eventual,
-            DefaultLevel::Zones { count: 2 },
+            DefaultReadLevel::Linearizable,
+            DefaultReadLevel::Session,
+            DefaultReadLevel::Bounded { max_age_ms: 500 },
+            DefaultReadLevel::Eventual,
+            DefaultReadLevel::Zones { count: 2 },
         ];
         for read_level in levels {
             let policy = Policy {
@@ -471,14 +493,14 @@ mod tests {
             let wire = to_wire(&catalog(), &policy);
             let change = change_from_wire(&catalog(), &wire, false).unwrap();
             assert_eq!(change.read_level, Some(read_level));
-            assert_eq!(read("", wire).unwrap(), policy);
+            assert_eq!(decode("", wire).unwrap(), policy);
         }
-        let unnamed = change_from_wire(&catalog(), &pb::Policy::default(), false).unwrap();
-        assert_eq!(unnamed.read_level, None);
+        let omitted = change_from_wire(&catalog(), &pb::Policy::default(), false).unwrap();
+        assert_eq!(omitted.read_level, None);
     }
 
     #[test]
-    fn a_default_read_level_of_no_sense_is_refused() {
+    fn invalid_default_read_level_is_rejected() {
         let policy = |read_level: &str, read_max_age_ms, read_zones| pb::Policy {
             read_level: read_level.to_owned(),
             read_max_age_ms,
@@ -492,14 +514,15 @@ mod tests {
             policy("zones", 0, 70_000),
             policy("", 0, 2),
         ] {
-            assert!(read("", bad.clone()).is_err(), "{bad:?}");
+            assert!(decode("", bad.clone()).is_err(), "{bad:?}");
             assert!(change_from_wire(&catalog(), &bad, false).is_err());
         }
     }
 
     #[test]
-    fn an_alter_names_what_it_changes_and_takes_a_bound_away_when_told() {
-        let change = |policy: pb::Policy, none| change_from_wire(&catalog(), &policy, none);
+    fn alter_changes_only_specified_settings_and_can_remove_the_lag_limit() {
+        let change =
+            |policy: pb::Policy, no_max_lag| change_from_wire(&catalog(), &policy, no_max_lag);
         let nothing = change(pb::Policy::default(), false).unwrap();
         assert_eq!(nothing, PolicyChange::default());
         let bounded = pb::Policy {
@@ -516,8 +539,8 @@ mod tests {
     }
 
     #[test]
-    fn an_alter_is_asked_one_thing_only() {
-        let ask = |request: pb::KeyspaceAlterRequest| ask_from_wire(&catalog(), &request);
+    fn alter_request_allows_only_one_action() {
+        let convert = |request: pb::KeyspaceAlterRequest| alter_from_wire(&catalog(), &request);
         let promote = pb::KeyspaceAlterRequest {
             promote: "b".to_owned(),
             force: true,
@@ -525,47 +548,47 @@ mod tests {
         };
         let (zone, force) = (ZoneId(2), true);
         assert_eq!(
-            ask(promote.clone()).unwrap(),
-            AlterAsk::Promote { zone, force }
+            convert(promote.clone()).unwrap(),
+            AlterRequest::Promote { zone, force }
         );
         let both = pb::KeyspaceAlterRequest {
             cancel: true,
             ..promote.clone()
         };
-        assert!(ask(both).is_err());
-        let nowhere = pb::KeyspaceAlterRequest {
+        assert!(convert(both).is_err());
+        let unknown_zone = pb::KeyspaceAlterRequest {
             promote: "nowhere".to_owned(),
             ..promote
         };
-        assert!(ask(nowhere).is_err());
+        assert!(convert(unknown_zone).is_err());
         let forced = pb::KeyspaceAlterRequest {
             force: true,
             ..pb::KeyspaceAlterRequest::default()
         };
-        assert!(ask(forced).is_err(), "force of nothing");
+        assert!(convert(forced).is_err(), "force of nothing");
     }
 
     #[test]
-    fn an_empty_request_is_an_async_keyspace() {
+    fn empty_request_yields_the_default_async_policy() {
         assert_eq!(from_wire(&catalog(), "", None).unwrap(), Policy::default());
     }
 
     #[test]
-    fn unknown_words_and_contradictions_are_refused() {
-        let word = |policy: pb::Policy| assert!(read("", policy).is_err());
-        word(pb::Policy {
+    fn unknown_names_and_conflicting_modes_are_rejected() {
+        let assert_rejected = |policy: pb::Policy| assert!(decode("", policy).is_err());
+        assert_rejected(pb::Policy {
             mode: "quorum".to_owned(),
             ..pb::Policy::default()
         });
-        word(pb::Policy {
+        assert_rejected(pb::Policy {
             ack: "none".to_owned(),
             ..pb::Policy::default()
         });
-        word(pb::Policy {
+        assert_rejected(pb::Policy {
             zones: vec!["c".to_owned()],
             ..pb::Policy::default()
         });
-        word(pb::Policy {
+        assert_rejected(pb::Policy {
             home: "c".to_owned(),
             ..pb::Policy::default()
         });
@@ -573,7 +596,7 @@ mod tests {
             mode: "sync".to_owned(),
             ..pb::Policy::default()
         };
-        assert!(read("async", sync.clone()).is_err());
-        assert!(read("sync", sync).is_ok());
+        assert!(decode("async", sync.clone()).is_err());
+        assert!(decode("sync", sync).is_ok());
     }
 }

@@ -3,7 +3,7 @@
 use meridian_proto::peer::v1 as pb;
 use raft::eraftpb;
 
-use super::wire::{WireError, needed};
+use super::wire::{WireError, require_field};
 
 pub(crate) fn to_wire(message: eraftpb::Message) -> pb::RaftMessage {
     pb::RaftMessage {
@@ -27,8 +27,8 @@ pub(crate) fn to_wire(message: eraftpb::Message) -> pb::RaftMessage {
 }
 
 pub(crate) fn from_wire(message: Option<pb::RaftMessage>) -> Result<eraftpb::Message, WireError> {
-    let message = needed("raft message", message)?;
-    known(
+    let message = require_field("raft message", message)?;
+    check_enum_value(
         "message type",
         message.msg_type,
         eraftpb::MessageType::from_i32(message.msg_type).is_some(),
@@ -69,7 +69,7 @@ fn entry_to_wire(entry: eraftpb::Entry) -> pb::RaftEntry {
 }
 
 fn entry_from_wire(entry: pb::RaftEntry) -> Result<eraftpb::Entry, WireError> {
-    known(
+    check_enum_value(
         "entry type",
         entry.entry_type,
         eraftpb::EntryType::from_i32(entry.entry_type).is_some(),
@@ -125,10 +125,10 @@ fn conf_state_from_wire(state: pb::RaftConfState) -> eraftpb::ConfState {
     }
 }
 
-fn known(what: &'static str, found: i32, is_known: bool) -> Result<(), WireError> {
+fn check_enum_value(field: &'static str, found: i32, is_known: bool) -> Result<(), WireError> {
     if is_known {
         Ok(())
     } else {
-        Err(WireError::Unknown { what, found })
+        Err(WireError::UnknownValue { field, found })
     }
 }

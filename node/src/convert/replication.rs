@@ -10,8 +10,9 @@ use meridian_proto::peer::v1 as pb;
 use pb::exchange::Body;
 
 use super::wire::{
-    WireError, context, context_bytes, kind, pack, pairs_from_wire, pairs_to_wire, small, unpack,
-    vector, vector_bytes, wide, wide_bytes,
+    WireError, context_from_wire, context_to_wire, pack, pairs_from_wire, pairs_to_wire,
+    require_variant, u16_from_wire, u128_from_wire, u128_to_wire, unpack, vector_from_wire,
+    vector_to_wire,
 };
 
 #[expect(
@@ -26,9 +27,9 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             relay,
             rewind,
             incarnation,
-            nothing_ends_by_ms,
+            no_expiry_by_ms: nothing_ends_by_ms,
         } => Body::Subscribe(pb::Subscribe {
-            received: vector_bytes(&received),
+            received: vector_to_wire(&received),
             known: known_to_wire(known),
             relay: relay.into_iter().map(Incarnation::raw).collect(),
             rewind,
@@ -44,20 +45,20 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             incarnation: incarnation.raw(),
             first,
             effects: effects.into_iter().map(effect_to_wire).collect(),
-            received: vector_bytes(&received),
+            received: vector_to_wire(&received),
         }),
-        Replication::MustCompare => Body::MustCompare(pb::MustCompare {}),
-        Replication::CompareOpen { session } => Body::CompareOpen(pb::CompareOpen { session }),
-        Replication::CompareOpened { session, snapshot } => {
+        Replication::NeedsAntiEntropy => Body::MustCompare(pb::MustCompare {}),
+        Replication::AntiEntropyOpen { session } => Body::CompareOpen(pb::CompareOpen { session }),
+        Replication::AntiEntropyOpened { session, snapshot } => {
             Body::CompareOpened(pb::CompareOpened {
                 session,
-                snapshot: vector_bytes(&snapshot),
+                snapshot: vector_to_wire(&snapshot),
             })
         }
-        Replication::CompareHashes { session, from } => {
+        Replication::AntiEntropyHashes { session, from } => {
             Body::CompareHashes(pb::CompareHashes { session, from })
         }
-        Replication::CompareRanges {
+        Replication::AntiEntropyRanges {
             session,
             from,
             ranges,
@@ -66,10 +67,10 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             from,
             ranges: ranges.into_iter().map(range_to_wire).collect(),
         }),
-        Replication::CompareFetch { session, from, to } => {
+        Replication::AntiEntropyFetch { session, from, to } => {
             Body::CompareFetch(pb::CompareFetch { session, from, to })
         }
-        Replication::CompareStates {
+        Replication::AntiEntropyStates {
             session,
             from,
             to,
@@ -80,16 +81,16 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             to,
             states: pairs_to_wire(states),
         }),
-        Replication::CompareRecall {
+        Replication::AntiEntropyFetchOpIds {
             session,
             from,
             received,
         } => Body::CompareRecall(pb::CompareRecall {
             session,
             from,
-            received: vector_bytes(&received),
+            received: vector_to_wire(&received),
         }),
-        Replication::CompareRecalled {
+        Replication::AntiEntropyOpIds {
             session,
             from,
             next,
@@ -102,27 +103,27 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             floor_ms,
             operations: pairs_to_wire(operations),
         }),
-        Replication::CompareLost { session } => Body::CompareLost(pb::CompareLost { session }),
+        Replication::AntiEntropyLost { session } => Body::CompareLost(pb::CompareLost { session }),
     }
 }
 
 fn range_to_wire((to, hash): (bytes::Bytes, u128)) -> pb::RangeHash {
     pb::RangeHash {
         to,
-        hash: wide_bytes(hash),
+        hash: u128_to_wire(hash),
     }
 }
 
 fn known_to_wire(known: BTreeMap<Incarnation, VersionVector>) -> Vec<pb::Known> {
-    let known_of = |(group, received): (Incarnation, VersionVector)| pb::Known {
+    let entry_to_wire = |(group, received): (Incarnation, VersionVector)| pb::Known {
         incarnation: group.raw(),
-        received: vector_bytes(&received),
+        received: vector_to_wire(&received),
     };
-    known.into_iter().map(known_of).collect()
+    known.into_iter().map(entry_to_wire).collect()
 }
 
 pub(crate) fn from_wire(body: Option<Body>) -> Result<Replication, WireError> {
-    Ok(match kind("exchange", body)? {
+    Ok(match require_variant("exchange", body)? {
         Body::Subscribe(subscribe) => subscribe_from_wire(subscribe)?,
         Body::Effects(effects) => Replication::Effects {
             incarnation: Incarnation::from_raw(effects.incarnation),
@@ -132,45 +133,45 @@ pub(crate) fn from_wire(body: Option<Body>) -> Result<Replication, WireError> {
                 .into_iter()
                 .map(effect_from_wire)
                 .collect::<Result<_, _>>()?,
-            received: vector("received", &effects.received)?,
+            received: vector_from_wire("received", &effects.received)?,
         },
-        Body::MustCompare(pb::MustCompare {}) => Replication::MustCompare,
-        Body::CompareOpen(open) => Replication::CompareOpen {
+        Body::MustCompare(pb::MustCompare {}) => Replication::NeedsAntiEntropy,
+        Body::CompareOpen(open) => Replication::AntiEntropyOpen {
             session: open.session,
         },
-        Body::CompareOpened(opened) => Replication::CompareOpened {
+        Body::CompareOpened(opened) => Replication::AntiEntropyOpened {
             session: opened.session,
-            snapshot: vector("snapshot", &opened.snapshot)?,
+            snapshot: vector_from_wire("snapshot", &opened.snapshot)?,
         },
-        Body::CompareHashes(hashes) => Replication::CompareHashes {
+        Body::CompareHashes(hashes) => Replication::AntiEntropyHashes {
             session: hashes.session,
             from: hashes.from,
         },
         Body::CompareRanges(ranges) => ranges_from_wire(ranges)?,
-        Body::CompareFetch(fetch) => Replication::CompareFetch {
+        Body::CompareFetch(fetch) => Replication::AntiEntropyFetch {
             session: fetch.session,
             from: fetch.from,
             to: fetch.to,
         },
-        Body::CompareStates(states) => Replication::CompareStates {
+        Body::CompareStates(states) => Replication::AntiEntropyStates {
             session: states.session,
             from: states.from,
             to: states.to,
             states: pairs_from_wire(states.states),
         },
-        Body::CompareRecall(recall) => Replication::CompareRecall {
+        Body::CompareRecall(recall) => Replication::AntiEntropyFetchOpIds {
             session: recall.session,
             from: recall.from,
-            received: vector("received", &recall.received)?,
+            received: vector_from_wire("received", &recall.received)?,
         },
-        Body::CompareRecalled(recalled) => Replication::CompareRecalled {
+        Body::CompareRecalled(recalled) => Replication::AntiEntropyOpIds {
             session: recalled.session,
             from: recalled.from,
             next: recalled.next,
             floor_ms: recalled.floor_ms,
             operations: pairs_from_wire(recalled.operations),
         },
-        Body::CompareLost(lost) => Replication::CompareLost {
+        Body::CompareLost(lost) => Replication::AntiEntropyLost {
             session: lost.session,
         },
     })
@@ -181,11 +182,11 @@ fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<Replication, WireErro
     for entry in subscribe.known {
         known.insert(
             Incarnation::from_raw(entry.incarnation),
-            vector("known", &entry.received)?,
+            vector_from_wire("known", &entry.received)?,
         );
     }
     Ok(Replication::Subscribe {
-        received: vector("received", &subscribe.received)?,
+        received: vector_from_wire("received", &subscribe.received)?,
         known,
         relay: subscribe
             .relay
@@ -194,16 +195,16 @@ fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<Replication, WireErro
             .collect(),
         rewind: subscribe.rewind,
         incarnation: Incarnation::from_raw(subscribe.incarnation),
-        nothing_ends_by_ms: subscribe.nothing_ends_by_ms,
+        no_expiry_by_ms: subscribe.nothing_ends_by_ms,
     })
 }
 
 fn ranges_from_wire(ranges: pb::CompareRanges) -> Result<Replication, WireError> {
     let mut hashes = Vec::with_capacity(ranges.ranges.len());
     for range in ranges.ranges {
-        hashes.push((range.to, wide("range hash", &range.hash)?));
+        hashes.push((range.to, u128_from_wire("range hash", &range.hash)?));
     }
-    Ok(Replication::CompareRanges {
+    Ok(Replication::AntiEntropyRanges {
         session: ranges.session,
         from: ranges.from,
         ranges: hashes,
@@ -223,15 +224,15 @@ fn effect_to_wire(effect: Effect) -> pb::Effect {
         } else {
             None
         },
-        replaced: context_bytes(&effect.replaced),
+        replaced: context_to_wire(&effect.replaced),
         written_at: effect.written_at.0,
         expires_at_ms: effect.expires_at_ms,
         op_id: effect.op_id.map(|op_id| pb::OpId {
             stamp_ms: op_id.stamp_ms,
-            id: wide_bytes(op_id.id),
+            id: u128_to_wire(op_id.id),
         }),
         transaction: effect.transaction.map(|tag| pb::TransactionTag {
-            id: wide_bytes(tag.id),
+            id: u128_to_wire(tag.id),
             parts: u32::from(tag.parts),
         }),
     }
@@ -245,7 +246,7 @@ fn effect_from_wire(effect: pb::Effect) -> Result<Effect, WireError> {
         } else {
             content_from_wire(&effect.content)?
         },
-        replaced: context("replaced", &effect.replaced)?,
+        replaced: context_from_wire("replaced", &effect.replaced)?,
         written_at: Hlc(effect.written_at),
         expires_at_ms: effect.expires_at_ms,
         op_id: effect.op_id.map(op_id_from_wire).transpose()?,
@@ -253,23 +254,23 @@ fn effect_from_wire(effect: pb::Effect) -> Result<Effect, WireError> {
     })
 }
 
-fn content_from_wire(packed: &[u8]) -> Result<Content, WireError> {
-    let what = "content";
-    let content: Content = unpack(what, packed)?;
-    let left = Some(content).filter(Content::may_be_left);
-    left.ok_or(WireError::Packed { what })
+fn content_from_wire(encoded: &[u8]) -> Result<Content, WireError> {
+    let field = "content";
+    let content: Content = unpack(field, encoded)?;
+    let valid = Some(content).filter(Content::is_allowed_in_effect);
+    valid.ok_or(WireError::Malformed { field })
 }
 
 fn op_id_from_wire(op_id: pb::OpId) -> Result<OpId, WireError> {
     Ok(OpId {
         stamp_ms: op_id.stamp_ms,
-        id: wide("op id", &op_id.id)?,
+        id: u128_from_wire("op id", &op_id.id)?,
     })
 }
 
 fn tag_from_wire(tag: pb::TransactionTag) -> Result<TransactionTag, WireError> {
     Ok(TransactionTag {
-        id: wide("transaction", &tag.id)?,
-        parts: small("parts", tag.parts)?,
+        id: u128_from_wire("transaction", &tag.id)?,
+        parts: u16_from_wire("parts", tag.parts)?,
     })
 }

@@ -6,11 +6,11 @@
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::reads::changes::Position;
+use meridian_core::reads::changes::ChangePosition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::Scope;
 
 const TOKEN_VERSION: u8 = 2;
@@ -18,7 +18,7 @@ const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian watch revision";
 
 /// A watcher's position in each shard.
-pub(crate) type Positions = BTreeMap<ShardId, Position>;
+pub(crate) type Positions = BTreeMap<ShardId, ChangePosition>;
 
 /// The payload of a revision token.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,9 @@ struct Revision {
 
 /// Creates the revision token for `positions` in `zone`, which is this node's zone.
 pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> Bytes {
-    let entry = |(shard, at): (&ShardId, &Position)| (shard.0, at.incarnation, at.change);
+    let entry = |(shard, position): (&ShardId, &ChangePosition)| {
+        (shard.0, position.incarnation, position.change)
+    };
     let revision = Revision {
         zone: zone.0,
         keyspace: scope.keyspace.id.0,
@@ -45,7 +47,7 @@ pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> By
     let body = postcard::to_allocvec(&revision).unwrap_or_default();
     let mut token = Vec::with_capacity(1 + MAC_BYTES + body.len());
     token.push(TOKEN_VERSION);
-    token.extend_from_slice(&code(scope, &body));
+    token.extend_from_slice(&compute_mac(scope, &body));
     token.extend_from_slice(&body);
     token.into()
 }
@@ -57,8 +59,8 @@ pub(crate) fn open(
     zone: ZoneId,
     token: &[u8],
     shards: impl IntoIterator<Item = ShardId>,
-) -> Result<Positions, Failure> {
-    let revision = authentic(scope, token)?;
+) -> Result<Positions, ApiError> {
+    let revision = verify_and_decode(scope, token)?;
     if revision.zone != zone.0 {
         return Err(bad_token(
             "the watch revision (resume token) was issued in another zone and is valid only there",
@@ -72,20 +74,20 @@ pub(crate) fn open(
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
         // The keyspace was altered after the token was issued. It has new groups, which number
         // their changes from the beginning.
-        return Err(Failure::compacted());
+        return Err(ApiError::compacted());
     }
     let entry = |(shard, incarnation, change)| {
         (
             ShardId(shard),
-            Position {
+            ChangePosition {
                 incarnation,
                 change,
             },
         )
     };
-    let known: Positions = revision.shards.into_iter().map(entry).collect();
-    let of = |shard| known.get(&shard).map(|position| (shard, *position));
-    let found: Option<Positions> = shards.into_iter().map(of).collect();
+    let in_token: Positions = revision.shards.into_iter().map(entry).collect();
+    let lookup = |shard| in_token.get(&shard).map(|position| (shard, *position));
+    let found: Option<Positions> = shards.into_iter().map(lookup).collect();
     found.ok_or_else(|| {
         bad_token(
             "cannot resume the watch: the revision (resume token) was issued for a watch on other keys and does not cover all the \
@@ -94,33 +96,36 @@ pub(crate) fn open(
     })
 }
 
-fn authentic(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, Failure> {
-    let foreign = || bad_token("the watch revision (resume token) was not issued by this cluster");
-    let (version, rest) = token.split_first().ok_or_else(foreign)?;
-    let (claimed, body) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(foreign)?;
+fn verify_and_decode(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, ApiError> {
+    let not_issued_here =
+        || bad_token("the watch revision (resume token) was not issued by this cluster");
+    let (version, rest) = token.split_first().ok_or_else(not_issued_here)?;
+    let (claimed, body) = rest
+        .split_first_chunk::<MAC_BYTES>()
+        .ok_or_else(not_issued_here)?;
     // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
-    let same = blake3::hash(claimed) == blake3::hash(&code(scope, body));
-    if *version != TOKEN_VERSION || !same {
-        return Err(foreign());
+    let is_authentic = blake3::hash(claimed) == blake3::hash(&compute_mac(scope, body));
+    if *version != TOKEN_VERSION || !is_authentic {
+        return Err(not_issued_here());
     }
     match postcard::from_bytes(body) {
         Ok(revision) => Ok(revision),
-        Err(_malformed) => Err(foreign()),
+        Err(_malformed) => Err(not_issued_here()),
     }
 }
 
-fn code(scope: &Scope<'_>, body: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(scope: &Scope<'_>, body: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
     hasher.update(DOMAIN);
     hasher.update(&scope.catalog.cluster_id.to_be_bytes());
     hasher.update(body);
-    let mut code = [0; MAC_BYTES];
-    hasher.finalize_xof().fill(&mut code);
-    code
+    let mut mac = [0; MAC_BYTES];
+    hasher.finalize_xof().fill(&mut mac);
+    mac
 }
 
-fn bad_token(message: &str) -> Failure {
-    Failure::invalid("BAD_TOKEN", message)
+fn bad_token(message: &str) -> ApiError {
+    ApiError::invalid("BAD_TOKEN", message)
 }
 
 #[cfg(test)]
@@ -143,21 +148,21 @@ mod tests {
     }
 
     fn positions(shards: &[u16]) -> Positions {
-        let at = |shard: &u16| {
+        let entry = |shard: &u16| {
             let (incarnation, change) = (7, 1_000_000 + u64::from(*shard));
             (
                 ShardId(*shard),
-                Position {
+                ChangePosition {
                     incarnation,
                     change,
                 },
             )
         };
-        shards.iter().map(at).collect()
+        shards.iter().map(entry).collect()
     }
 
     #[test]
-    fn a_revision_opens_as_the_positions_it_names() {
+    fn revision_token_round_trips_its_positions() {
         let catalog = catalog(1);
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = seal(&scope, ZoneId(2), &positions(&[0, 1, 2]));
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_of_another_zone_keyspace_or_cluster_is_refused_and_so_is_a_forged_one() {
+    fn forged_revision_or_revision_of_another_zone_keyspace_or_cluster_is_rejected() {
         let (catalog, foreign) = (catalog(1), catalog(2));
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let other = Scope::find(&catalog, "other", ZoneId(1), 0).unwrap();
@@ -187,8 +192,8 @@ mod tests {
             forged,
         ];
         for token in bad {
-            let refused = open(&scope, zone, &token, [0, 1, 2].map(ShardId)).unwrap_err();
-            assert_eq!(refused.reason(), "BAD_TOKEN");
+            let error = open(&scope, zone, &token, [0, 1, 2].map(ShardId)).unwrap_err();
+            assert_eq!(error.reason(), "BAD_TOKEN");
         }
     }
 }

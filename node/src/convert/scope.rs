@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Incarnation, OpId, TokenKey, TokenScope, ZoneId, token};
 use meridian_core::api::request::{ReadLevel, Request};
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::ShardId;
 use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
 
-use super::failure::Failure;
-use crate::access::{Rights, Verdict, What};
-use crate::clock::Times;
+use super::failure::ApiError;
+use crate::access::{Authorized, Permissions, Resource};
+use crate::clock::RequestTimes;
 
 /// The context of one operation: its keyspace, which its tokens are bound to, and the zone, time
 /// and permissions of the request.
@@ -22,9 +22,9 @@ pub(crate) struct Scope<'a> {
     /// The zone that received the request.
     pub(crate) zone: ZoneId,
     /// The clock readings at the time when the request arrived.
-    pub(crate) times: Times,
+    pub(crate) times: RequestTimes,
     /// The caller's permissions.
-    pub(crate) rights: &'a Rights,
+    pub(crate) permissions: &'a Permissions,
 }
 
 /// A validated and authorized operation, with the data that is needed to build its response.
@@ -36,13 +36,13 @@ pub(crate) struct Prepared {
     pub(crate) session: Bytes,
     pub(crate) level: ReadLevel,
     /// Whether the read returns all versions, regardless of the keyspace's conflict policy.
-    pub(crate) every_version: bool,
+    pub(crate) all_versions: bool,
     /// The op id of a write.
     pub(crate) op_id: Option<OpId>,
     /// The keys of a transaction's actions.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
     /// Proof that the caller is allowed to perform the operation.
-    pub(crate) verdict: Verdict,
+    pub(crate) authorized: Authorized,
 }
 
 /// The keys in a transaction's two action lists, which are needed to build its response.
@@ -56,12 +56,20 @@ impl<'a> Scope<'a> {
     /// Sets the caller's permissions. A scope without permissions denies every operation, and can
     /// only build responses.
     #[must_use]
-    pub(crate) const fn by(self, rights: &'a Rights) -> Self {
-        Self { rights, ..self }
+    pub(crate) const fn with_permissions(self, permissions: &'a Permissions) -> Self {
+        Self {
+            permissions,
+            ..self
+        }
     }
 
-    pub(super) fn may(&self, right: Right, key: &[u8]) -> Result<Verdict, Failure> {
-        self.rights.judge(right, What::Key(self.keyspace, key))
+    pub(super) fn authorize_key(
+        &self,
+        permission: Permission,
+        key: &[u8],
+    ) -> Result<Authorized, ApiError> {
+        self.permissions
+            .authorize(permission, Resource::Key(self.keyspace, key))
     }
 
     /// Returns the scope for the keyspace `name` in `catalog`. An empty name selects `default`.
@@ -69,46 +77,53 @@ impl<'a> Scope<'a> {
         catalog: &'a Catalog,
         name: &str,
         zone: ZoneId,
-        times: impl Into<Times>,
-    ) -> Result<Self, Failure> {
+        times: impl Into<RequestTimes>,
+    ) -> Result<Self, ApiError> {
         if catalog.revision == 0 {
-            return Err(Failure::from_core(meridian_core::Error::NotAdmitted));
+            return Err(ApiError::from_core(meridian_core::Error::NotAdmitted));
         }
         let name = if name.is_empty() { "default" } else { name };
         let keyspace = catalog
             .keyspace_named(name)
-            .ok_or_else(|| Failure::keyspace_not_found(name))?;
+            .ok_or_else(|| ApiError::keyspace_not_found(name))?;
         Ok(Self {
             catalog,
             keyspace,
             zone,
             times: times.into(),
-            rights: Rights::nothing(),
+            permissions: Permissions::none(),
         })
     }
 
     /// Returns the current incarnation of the group that serves `shard` in this zone. The
     /// incarnation identifies the group's log.
-    pub(crate) fn log_of(&self, shard: ShardId) -> Incarnation {
-        let group = self.catalog.serving(self.keyspace.id, shard, self.zone);
+    pub(crate) fn log_incarnation(&self, shard: ShardId) -> Incarnation {
+        let group = self
+            .catalog
+            .serving_group(self.keyspace.id, shard, self.zone);
         group.map_or(Incarnation::from_raw(0), |group| group.incarnation)
     }
 
     /// Verifies and decodes a context token that a client sent for `key`. An empty token is the
     /// empty context.
-    pub(crate) fn open(&self, key: &[u8], context: &[u8]) -> Result<CausalContext, Failure> {
+    pub(crate) fn open_context(
+        &self,
+        key: &[u8],
+        context: &[u8],
+    ) -> Result<CausalContext, ApiError> {
         if context.is_empty() {
             return Ok(CausalContext::new());
         }
         if context.len() > CONTEXT_SIZE_BYTES_MAX {
-            return Err(Failure::too_large(
+            return Err(ApiError::too_large(
                 "BAD_TOKEN",
                 "context",
                 context.len(),
                 CONTEXT_SIZE_BYTES_MAX,
             ));
         }
-        token::open(&self.token_key(), self.token_scope(), key, context).map_err(Failure::bad_token)
+        token::open(&self.token_key(), self.token_scope(), key, context)
+            .map_err(ApiError::bad_token)
     }
 
     pub(crate) fn token_key(&self) -> TokenKey {

@@ -8,43 +8,43 @@
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::levels::{OnBehind, Session, Shown};
+use meridian_core::api::levels::{AnnotatedRead, OnBehind, Session};
 use meridian_core::api::mirror::MirrorStamp;
-use meridian_core::api::request::{Answer, ReadLevel, Receipt, Response};
+use meridian_core::api::request::{ReadLevel, ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
 use super::answers::mirror_to_wire;
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::operations::check_session;
 use super::scope::Scope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
 /// The token that a client sends to start a session.
-const BEGIN: [u8; 1] = [0];
+const NEW_SESSION: [u8; 1] = [0];
 
 /// The first byte of a bundle of session tokens. A client with concurrent requests receives several
 /// tokens and cannot merge them, so it sends them as a bundle.
-const BUNDLE: u8 = 255;
+const BUNDLE_TAG: u8 = 255;
 
 /// Splits a bundle into its tokens, each of which has a four-byte length prefix. Input that is not
 /// a bundle is returned as a single token.
-fn tokens_of(bundle: &[u8]) -> Result<Vec<&[u8]>, Failure> {
-    let Some((&BUNDLE, mut rest)) = bundle.split_first() else {
+fn split_bundle(bundle: &[u8]) -> Result<Vec<&[u8]>, ApiError> {
+    let Some((&BUNDLE_TAG, mut rest)) = bundle.split_first() else {
         return Ok(vec![bundle]);
     };
-    let cut = || {
-        Failure::invalid(
+    let truncated = || {
+        ApiError::invalid(
             "BAD_TOKEN",
             "the session token is truncated; pass it exactly as it was returned",
         )
     };
     let mut tokens = Vec::new();
     while !rest.is_empty() {
-        let (length, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
+        let (length, after) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
         let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        let (token, after) = after.split_at_checked(length).ok_or_else(cut)?;
+        let (token, after) = after.split_at_checked(length).ok_or_else(truncated)?;
         tokens.push(token);
         rest = after;
     }
@@ -54,24 +54,24 @@ fn tokens_of(bundle: &[u8]) -> Result<Vec<&[u8]>, Failure> {
 impl Scope<'_> {
     /// Verifies and decodes a request's session token or bundle. Returns `None` if the request has
     /// no session.
-    pub(crate) fn session(&self, token: &[u8]) -> Result<Option<SessionVector>, Failure> {
+    pub(crate) fn decode_session(&self, token: &[u8]) -> Result<Option<SessionVector>, ApiError> {
         check_session(token)?;
         if token.is_empty() {
             return Ok(None);
         }
         let mut session = SessionVector::new();
-        for token in tokens_of(token)? {
+        for token in split_bundle(token)? {
             session.absorb(&self.open_session(token)?);
         }
         Ok(Some(session))
     }
 
-    fn open_session(&self, token: &[u8]) -> Result<SessionVector, Failure> {
-        if token == BEGIN {
+    fn open_session(&self, token: &[u8]) -> Result<SessionVector, ApiError> {
+        if token == NEW_SESSION {
             return Ok(SessionVector::new());
         }
         let opened = SessionVector::open(&self.token_key(), self.token_scope(), token);
-        opened.map_err(Failure::bad_token)
+        opened.map_err(ApiError::bad_token)
     }
 
     /// Returns the part of the session that a read of `shard` needs.
@@ -79,22 +79,25 @@ impl Scope<'_> {
     /// `requested` is the level in the request, and `level` is the level at which the read is
     /// served. A request that explicitly specifies a level other than `session` does not wait for
     /// its session.
-    pub(crate) fn session_of(
+    pub(crate) fn session_for_read(
         &self,
         token: &[u8],
-        named: Option<&kv::ReadLevel>,
+        requested: Option<&kv::ReadLevel>,
         level: ReadLevel,
         shard: ShardId,
-    ) -> Result<Option<Box<Session>>, Failure> {
-        let behind = on_behind(named.map_or(0, |level| level.on_behind))?;
-        let session = self.session(token)?;
+    ) -> Result<Option<Box<Session>>, ApiError> {
+        let behind = on_behind_from_wire(requested.map_or(0, |level| level.on_behind))?;
+        let session = self.decode_session(token)?;
         // A read that is not linearizable reports its staleness, so it needs a `Session` even
         // without a token.
-        let asked = !matches!(level, ReadLevel::Linearizable | ReadLevel::View { .. });
-        Ok((asked || session.is_some()).then(|| {
-            let session = session.filter(|_| named.is_none() || level == ReadLevel::Session);
-            let after = session.unwrap_or_default().of(shard.0);
-            Box::new(Session { after, behind })
+        let reports_staleness = !matches!(level, ReadLevel::Linearizable | ReadLevel::View { .. });
+        Ok((reports_staleness || session.is_some()).then(|| {
+            let session = session.filter(|_| requested.is_none() || level == ReadLevel::Session);
+            let after = session.unwrap_or_default().for_shard(shard.0);
+            Box::new(Session {
+                after,
+                on_behind: behind,
+            })
         }))
     }
 
@@ -120,10 +123,10 @@ impl Scope<'_> {
         shard: ShardId,
         receipt: &Receipt,
     ) -> Bytes {
-        self.session_after(token, |session| {
+        self.update_session(token, |session| {
             session.join(
                 shard.0,
-                &self.surviving(&receipt.context, &VersionVector::new()),
+                &self.surviving_writes(&receipt.context, &VersionVector::new()),
             );
             session.join_dot(shard.0, receipt.dot);
         })
@@ -134,14 +137,14 @@ impl Scope<'_> {
         &self,
         token: &[u8],
         shard: ShardId,
-        answer: &Answer,
+        result: &ReadResult,
         seen: &VersionVector,
     ) -> Bytes {
-        self.session_after(token, |session| {
-            if let Answer::Key(set) | Answer::Examined { set, .. } = answer
+        self.update_session(token, |session| {
+            if let ReadResult::Key(set) | ReadResult::StampedKey { set, .. } = result
                 && !set.is_empty()
             {
-                session.join(shard.0, &self.surviving(set.context(), seen));
+                session.join(shard.0, &self.surviving_writes(set.context(), seen));
             } else {
                 session.join(shard.0, seen);
             }
@@ -154,7 +157,7 @@ impl Scope<'_> {
     /// A context can contain writes that were lost with their zone, if a client read them there and
     /// then wrote in another zone. A session that merely encounters that context has not observed
     /// those writes, and must not get `SESSION_LOST` because of them.
-    fn surviving(&self, context: &CausalContext, received: &VersionVector) -> VersionVector {
+    fn surviving_writes(&self, context: &CausalContext, received: &VersionVector) -> VersionVector {
         let dots = context.dots().iter();
         let dots = dots.map(|dot| (dot.incarnation, dot.counter));
         let mut surviving = VersionVector::new();
@@ -173,17 +176,17 @@ impl Scope<'_> {
         token: &[u8],
         seen: &[(ShardId, VersionVector)],
     ) -> Bytes {
-        self.session_after(token, |session| {
+        self.update_session(token, |session| {
             for (shard, seen) in seen {
                 session.join(shard.0, seen);
             }
         })
     }
 
-    fn session_after(&self, token: &[u8], join: impl FnOnce(&mut SessionVector)) -> Bytes {
+    fn update_session(&self, token: &[u8], join: impl FnOnce(&mut SessionVector)) -> Bytes {
         // The token was already verified when the request arrived, so an error is not expected
         // here.
-        let Ok(Some(mut session)) = self.session(token) else {
+        let Ok(Some(mut session)) = self.decode_session(token) else {
             return Bytes::new();
         };
         join(&mut session);
@@ -192,26 +195,28 @@ impl Scope<'_> {
 
     /// Adds read metadata to a response: its staleness, the zones and mirrors that responded, and
     /// the zones that store each sibling.
-    pub(crate) fn say_shown(&self, get: &mut kv::GetResponse, shown: &Shown) {
-        get.staleness_ms = shown.age_ms.unwrap_or(0);
-        get.staleness_unknown = shown.age_ms.is_none();
-        get.zones = self.zone_names(&shown.zones);
+    pub(crate) fn add_read_metadata(&self, get: &mut kv::GetResponse, annotated: &AnnotatedRead) {
+        get.staleness_ms = annotated.age_ms.unwrap_or(0);
+        get.staleness_unknown = annotated.age_ms.is_none();
+        get.zones = self.zone_names(&annotated.zones);
         let mirrored = |(zone, stamp): &(ZoneId, MirrorStamp)| kv::ZoneMirrored {
             zone: self.catalog.zones.get(zone).cloned().unwrap_or_default(),
             mirror: Some(mirror_to_wire(*stamp)),
             age_ms: stamp.age_ms,
         };
-        get.mirrors = shown.mirrors.iter().map(mirrored).collect();
+        get.mirrors = annotated.mirrors.iter().map(mirrored).collect();
         for sibling in &mut get.siblings {
-            let mut holders = shown.held.iter().filter(|(dot, _)| {
-                let named = sibling.dot.iter().chain(&sibling.dots);
-                let is = |one: &kv::Dot| {
-                    one.incarnation == dot.incarnation.raw() && one.counter == dot.counter
+            let mut holders = annotated.sibling_zones.iter().filter(|(dot, _)| {
+                let sibling_dots = sibling.dot.iter().chain(&sibling.dots);
+                let is_same_dot = |other: &kv::Dot| {
+                    other.incarnation == dot.incarnation.raw() && other.counter == dot.counter
                 };
-                named.into_iter().any(is)
+                sibling_dots.into_iter().any(is_same_dot)
             });
             let mut zones: Vec<ZoneId> = Vec::new();
-            holders.by_ref().for_each(|(_, more)| zones.extend(more));
+            holders
+                .by_ref()
+                .for_each(|(_, holder_zones)| zones.extend(holder_zones));
             zones.sort();
             zones.dedup();
             sibling.held_by = self.zone_names(&zones);
@@ -219,51 +224,51 @@ impl Scope<'_> {
     }
 }
 
-fn on_behind(number: i32) -> Result<OnBehind, Failure> {
+fn on_behind_from_wire(number: i32) -> Result<OnBehind, ApiError> {
     match kv::OnBehind::try_from(number) {
         Ok(kv::OnBehind::Wait) => Ok(OnBehind::Wait),
         Ok(kv::OnBehind::Redirect) => Ok(OnBehind::Redirect),
         Ok(kv::OnBehind::Fail) => Ok(OnBehind::Fail),
         Err(unknown) => {
             let level = format!("session with on_behind {}", unknown.0);
-            Err(Failure::level_unsupported(&level))
+            Err(ApiError::level_unsupported(&level))
         }
     }
 }
 
 /// Splits an annotated read response into the plain response and its metadata. Other responses are
 /// returned unchanged.
-pub(crate) fn unwrap(response: Response) -> (Response, Option<Box<Shown>>) {
-    if let Response::Read(Answer::Shown(mut shown)) = response {
-        let answer = std::mem::replace(&mut shown.answer, Answer::Holds(false));
-        (Response::Read(answer), Some(shown))
+pub(crate) fn split_metadata(response: Response) -> (Response, Option<Box<AnnotatedRead>>) {
+    if let Response::Read(ReadResult::Annotated(mut annotated)) = response {
+        let result = std::mem::replace(&mut annotated.result, ReadResult::Validated(false));
+        (Response::Read(result), Some(annotated))
     } else {
         (response, None)
     }
 }
 
-impl Failure {
+impl ApiError {
     /// Converts a core error, and adds the names of the zones and nodes that it refers to.
-    pub(crate) fn named(error: Error, catalog: &Catalog) -> Self {
+    pub(crate) fn from_core_with_names(error: Error, catalog: &Catalog) -> Self {
         let name = |zone: &ZoneId| {
             let name = catalog.zones.get(zone).cloned();
             name.unwrap_or_else(|| zone.to_string())
         };
         let names = |zones: &[ZoneId]| zones.iter().map(name).collect::<Vec<_>>().join(",");
-        let failure = Self::from_core(error.clone());
+        let api_error = Self::from_core(error.clone());
         if let Error::LevelNotReached { dot, zones, .. } = error {
             let (zone, nonce) = (name(&dot.zone()), dot.incarnation.nonce());
             let text = format!("{zone}.{nonce:012x}:{}", dot.counter);
-            failure.with("dot", text).with("zones", names(&zones))
+            api_error.with("dot", text).with("zones", names(&zones))
         } else if let Error::ZonesShort { zones, .. } = error {
-            failure.with("zones", names(&zones))
+            api_error.with("zones", names(&zones))
         } else if let Error::Stale {
             node: Some(node), ..
         } = error
         {
-            failure.with_node(node, catalog, name)
+            api_error.with_node(node, catalog, name)
         } else {
-            failure
+            api_error
         }
     }
 
@@ -291,7 +296,10 @@ mod tests {
         Catalog {
             revision: 1,
             zones: [(ZoneId(1), "east".to_owned())].into(),
-            keyspaces: keyspaces.into_iter().map(|one| (one.id, one)).collect(),
+            keyspaces: keyspaces
+                .into_iter()
+                .map(|entry| (entry.id, entry))
+                .collect(),
             ..Catalog::default()
         }
     }
@@ -313,80 +321,89 @@ mod tests {
     }
 
     #[test]
-    fn a_session_begins_with_a_zero_byte_and_keeps_what_it_wrote() {
+    fn session_starts_with_a_zero_byte_and_records_its_writes() {
         let catalog = catalog();
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
-        let token = scope.session_after_write(&BEGIN, ShardId(1), &receipt(5));
-        let session = scope.session(&token).unwrap().unwrap();
-        assert!(session.of(1).covers(dot(5)) && session.of(0).is_empty());
-        assert!(scope.session(&[]).unwrap().is_none());
+        let token = scope.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5));
+        let session = scope.decode_session(&token).unwrap().unwrap();
+        assert!(session.for_shard(1).covers(dot(5)) && session.for_shard(0).is_empty());
+        assert!(scope.decode_session(&[]).unwrap().is_none());
         let none = scope.session_after_write(&[], ShardId(1), &receipt(5));
         assert!(none.is_empty());
     }
 
     #[test]
-    fn a_bundle_is_the_join_of_its_tokens_and_a_cut_one_is_refused() {
+    fn bundle_merges_its_tokens_and_a_truncated_bundle_is_rejected() {
         let catalog = catalog();
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
-        let tokens =
-            [1, 0].map(|shard| scope.session_after_write(&BEGIN, ShardId(shard), &receipt(5)));
-        let mut bundle = vec![BUNDLE];
+        let tokens = [1, 0]
+            .map(|shard| scope.session_after_write(&NEW_SESSION, ShardId(shard), &receipt(5)));
+        let mut bundle = vec![BUNDLE_TAG];
         for token in &tokens {
             bundle.extend_from_slice(&u32::try_from(token.len()).unwrap().to_be_bytes());
             bundle.extend_from_slice(token);
         }
-        let session = scope.session(&bundle).unwrap().unwrap();
-        assert!(session.of(0).covers(dot(5)) && session.of(1).covers(dot(5)));
+        let session = scope.decode_session(&bundle).unwrap().unwrap();
+        assert!(session.for_shard(0).covers(dot(5)) && session.for_shard(1).covers(dot(5)));
         bundle.pop();
-        assert_eq!(scope.session(&bundle).unwrap_err().reason(), "BAD_TOKEN");
+        assert_eq!(
+            scope.decode_session(&bundle).unwrap_err().reason(),
+            "BAD_TOKEN"
+        );
     }
 
     #[test]
-    fn a_token_of_another_keyspace_is_refused() {
+    fn token_of_another_keyspace_is_rejected() {
         let catalog = catalog();
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
-        let token = scope.session_after_write(&BEGIN, ShardId(1), &receipt(5));
+        let token = scope.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5));
         let other = Scope::find(&catalog, "other", ZoneId(1), 0).unwrap();
-        assert_eq!(other.session(&token).unwrap_err().reason(), "BAD_TOKEN");
+        assert_eq!(
+            other.decode_session(&token).unwrap_err().reason(),
+            "BAD_TOKEN"
+        );
     }
 
     #[test]
-    fn an_absent_key_is_remembered_by_all_that_had_been_received() {
+    fn read_of_an_absent_key_adds_all_received_writes_to_the_session() {
         let catalog = catalog();
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let seen = [(dot(1).incarnation, 8)].into_iter().collect();
-        let absent = Answer::Key(SiblingSet::new());
-        let token = scope.session_after_read(&BEGIN, ShardId(0), &absent, &seen);
-        assert_eq!(scope.session(&token).unwrap().unwrap().of(0), seen);
+        let absent = ReadResult::Key(SiblingSet::new());
+        let token = scope.session_after_read(&NEW_SESSION, ShardId(0), &absent, &seen);
+        assert_eq!(
+            scope.decode_session(&token).unwrap().unwrap().for_shard(0),
+            seen
+        );
     }
 
     #[test]
-    fn a_level_not_reached_names_the_zones_that_have_the_write() {
+    fn level_not_reached_error_names_the_zones_that_have_the_write() {
         let error = Error::LevelNotReached {
             dot: dot(3),
             zones: vec![ZoneId(1)],
             need: 2,
             op_id: OpId { stamp_ms: 1, id: 1 },
         };
-        let wire = Failure::named(error, &catalog()).into_wire();
+        let wire = ApiError::from_core_with_names(error, &catalog()).into_wire();
         assert_eq!(wire.metadata["zones"], "east");
         assert_eq!(wire.effect(), kv::Effect::Applied);
     }
 
     #[test]
-    fn a_context_adds_no_lost_write_of_a_retired_zone_to_a_session() {
+    fn context_adds_no_lost_write_of_a_retired_zone_to_a_session() {
         let mut catalog = catalog();
-        catalog.zone_states.last = ZoneId(2);
+        catalog.zone_states.last_id = ZoneId(2);
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let [retired, newer] = [2, 3].map(|zone| Incarnation::new(ZoneId(zone), 9));
         let mut receipt = receipt(5);
         receipt.context.insert(Dot::new(retired, 12));
         receipt.context.insert(Dot::new(newer, 12));
         let received = [(retired, 10)].into_iter().collect();
-        let read = scope.surviving(&receipt.context, &received);
+        let read = scope.surviving_writes(&receipt.context, &received);
         assert_eq!((read.get(retired), read.get(newer)), (10, 12));
-        let token = scope.session_after_write(&BEGIN, ShardId(0), &receipt);
-        let written = scope.session(&token).unwrap().unwrap().of(0);
+        let token = scope.session_after_write(&NEW_SESSION, ShardId(0), &receipt);
+        let written = scope.decode_session(&token).unwrap().unwrap().for_shard(0);
         assert_eq!((written.get(retired), written.get(newer)), (0, 12));
         assert!(written.covers(dot(5)));
     }

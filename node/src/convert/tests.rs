@@ -4,13 +4,15 @@ use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, Dot, Hlc, Incarnation, OpId, TransactionTag, VersionVector, ZoneId,
 };
-use meridian_core::api::detour::Detour;
-use meridian_core::api::inner::InnerResponse;
-use meridian_core::api::message::{Admission, PeerMessage, RaftSnapshot, Replication, Standing};
+use meridian_core::api::detour::RelayedMessage;
+use meridian_core::api::inner::InternalResponse;
+use meridian_core::api::message::{
+    Admission, BootstrapState, PeerMessage, RaftSnapshot, Replication,
+};
 use meridian_core::api::mirror::MirrorPage;
 use meridian_core::api::request::{Request, Response, Write};
 use meridian_core::api::write::{Effect, WriteIntent};
-use meridian_core::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId, Side};
+use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ReplicationSide, RequestId, ShardId};
 use meridian_proto::peer::v1 as pb;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -18,7 +20,7 @@ use raft::eraftpb;
 
 use super::peer;
 
-fn through_bytes(message: PeerMessage) -> PeerMessage {
+fn round_trip(message: PeerMessage) -> PeerMessage {
     let bytes = peer::to_wire(message).encode_to_vec();
     peer::from_wire(pb::PeerMessage::decode(&bytes[..]).unwrap()).unwrap()
 }
@@ -78,7 +80,7 @@ fn effect() -> impl Strategy<Value = Effect> {
     )
 }
 
-fn known() -> impl Strategy<Value = BTreeMap<Incarnation, VersionVector>> {
+fn known_vectors() -> impl Strategy<Value = BTreeMap<Incarnation, VersionVector>> {
     prop::collection::btree_map(incarnation(), vector(), 0..3)
 }
 
@@ -94,7 +96,7 @@ fn replication() -> impl Strategy<Value = Replication> {
     prop_oneof![
         (
             vector(),
-            known(),
+            known_vectors(),
             prop::collection::vec(incarnation(), 0..3),
             any::<bool>(),
             incarnation(),
@@ -108,7 +110,7 @@ fn replication() -> impl Strategy<Value = Replication> {
                         relay,
                         rewind,
                         incarnation,
-                        nothing_ends_by_ms,
+                        no_expiry_by_ms: nothing_ends_by_ms,
                     }
                 }
             ),
@@ -126,26 +128,26 @@ fn replication() -> impl Strategy<Value = Replication> {
                     received
                 }
             ),
-        Just(Replication::MustCompare),
-        any::<u64>().prop_map(|session| Replication::CompareOpen { session }),
+        Just(Replication::NeedsAntiEntropy),
+        any::<u64>().prop_map(|session| Replication::AntiEntropyOpen { session }),
         (any::<u64>(), vector())
-            .prop_map(|(session, snapshot)| Replication::CompareOpened { session, snapshot }),
+            .prop_map(|(session, snapshot)| Replication::AntiEntropyOpened { session, snapshot }),
         (any::<u64>(), bytes())
-            .prop_map(|(session, from)| Replication::CompareHashes { session, from }),
+            .prop_map(|(session, from)| Replication::AntiEntropyHashes { session, from }),
         (
             any::<u64>(),
             bytes(),
             prop::collection::vec((bytes(), any::<u128>()), 0..3)
         )
-            .prop_map(|(session, from, ranges)| Replication::CompareRanges {
+            .prop_map(|(session, from, ranges)| Replication::AntiEntropyRanges {
                 session,
                 from,
                 ranges
             }),
         (any::<u64>(), bytes(), bytes())
-            .prop_map(|(session, from, to)| Replication::CompareFetch { session, from, to }),
+            .prop_map(|(session, from, to)| Replication::AntiEntropyFetch { session, from, to }),
         (any::<u64>(), bytes(), bytes(), pairs()).prop_map(|(session, from, to, states)| {
-            Replication::CompareStates {
+            Replication::AntiEntropyStates {
                 session,
                 from,
                 to,
@@ -153,14 +155,14 @@ fn replication() -> impl Strategy<Value = Replication> {
             }
         }),
         (any::<u64>(), bytes(), vector()).prop_map(|(session, from, received)| {
-            Replication::CompareRecall {
+            Replication::AntiEntropyFetchOpIds {
                 session,
                 from,
                 received,
             }
         }),
         (any::<(u64, u64)>(), bytes(), bytes(), pairs()).prop_map(
-            |((session, floor_ms), from, next, operations)| Replication::CompareRecalled {
+            |((session, floor_ms), from, next, operations)| Replication::AntiEntropyOpIds {
                 session,
                 from,
                 next,
@@ -168,7 +170,7 @@ fn replication() -> impl Strategy<Value = Replication> {
                 operations,
             }
         ),
-        any::<u64>().prop_map(|session| Replication::CompareLost { session }),
+        any::<u64>().prop_map(|session| Replication::AntiEntropyLost { session }),
     ]
 }
 
@@ -238,7 +240,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
             message: Box::new(message)
         }),
         (any::<(u32, u32, u16, u16, u16, u64, bool)>(), replication()).prop_map(|(n, body)| {
-            let side = |keyspace, zone| Side {
+            let side = |keyspace, zone| ReplicationSide {
                 keyspace: KeyspaceId(keyspace),
                 zone: ZoneId(zone),
             };
@@ -247,16 +249,16 @@ fn message() -> impl Strategy<Value = PeerMessage> {
                 from: side(n.0, n.3),
                 to: side(n.1, n.4),
                 reply_to: NodeId(n.5),
-                passed: n.6,
+                forwarded: n.6,
                 body,
             }
         }),
         (group(), any::<u64>(), bytes(), pairs(), any::<bool>()).prop_map(
-            |(group, image, after, records, done)| {
+            |(group, snapshot_id, after, records, done)| {
                 PeerMessage::RaftSnapshot {
                     group,
                     body: RaftSnapshot::Page {
-                        snapshot: image,
+                        snapshot: snapshot_id,
                         after,
                         records,
                         done,
@@ -264,43 +266,43 @@ fn message() -> impl Strategy<Value = PeerMessage> {
                 }
             }
         ),
-        (group(), any::<u64>(), bytes()).prop_map(|(group, image, after)| {
+        (group(), any::<u64>(), bytes()).prop_map(|(group, snapshot_id, after)| {
             PeerMessage::RaftSnapshot {
                 group,
                 body: RaftSnapshot::Fetch {
-                    snapshot: image,
+                    snapshot: snapshot_id,
                     after,
                 },
             }
         }),
         admission(),
         forwarding(),
-        (forwarding(), any::<(u64, u64, bool)>()).prop_map(|(message, n)| detour(n, message)),
+        (forwarding(), any::<(u64, u64, bool)>()).prop_map(|(message, n)| relayed(n, message)),
     ]
 }
 
-fn detour((from, to, again): (u64, u64, bool), message: PeerMessage) -> PeerMessage {
-    PeerMessage::Detour(Detour {
+fn relayed((from, to, again): (u64, u64, bool), message: PeerMessage) -> PeerMessage {
+    PeerMessage::Relayed(RelayedMessage {
         from: NodeId(from),
         to: NodeId(to),
-        again,
+        can_relay_again: again,
         message: Box::new(message),
     })
 }
 
 #[test]
-fn a_hello_or_a_detour_that_takes_a_detour_is_dropped() {
-    let hello = PeerMessage::Admission(Admission::Known {
+fn relayed_admission_message_and_nested_relay_are_dropped() {
+    let hello = PeerMessage::Admission(Admission::HelloResponse {
         store: 1,
         on_record: 1,
         admitted: None,
-        instead: None,
+        replaced_by: None,
         run: 0,
-        earlier: 0,
+        earlier_progress: 0,
     });
-    for message in [detour((1, 2, true), hello.clone()), hello] {
-        let refused = peer::from_wire(peer::to_wire(detour((3, 2, true), message))).unwrap_err();
-        assert!(refused.is_other_version(), "{refused}");
+    for message in [relayed((1, 2, true), hello.clone()), hello] {
+        let error = peer::from_wire(peer::to_wire(relayed((3, 2, true), message))).unwrap_err();
+        assert!(error.is_version_mismatch(), "{error}");
     }
 }
 
@@ -308,30 +310,33 @@ fn admission() -> impl Strategy<Value = PeerMessage> {
     prop_oneof![
         any::<(u128, u128, [Option<u32>; 2], [u64; 2])>().prop_map(
             |(store, on_record, generations, [run, earlier])| {
-                PeerMessage::Admission(Admission::Known {
+                PeerMessage::Admission(Admission::HelloResponse {
                     store,
                     on_record,
                     admitted: generations[0],
-                    instead: generations[1],
+                    replaced_by: generations[1],
                     run,
-                    earlier,
+                    earlier_progress: earlier,
                 })
             }
         ),
         (0..3_u8, any::<(u128, u64, u64, Option<Vec<u64>>)>()).prop_map(
-            |(standing, (store, progress, run, unheard))| {
-                let standing = [Standing::Asking, Standing::Wiped, Standing::Member]
-                    [usize::from(standing % 3)];
+            |(state, (store, progress, run, unheard))| {
+                let state = [
+                    BootstrapState::Checking,
+                    BootstrapState::Wiped,
+                    BootstrapState::Member,
+                ][usize::from(state % 3)];
                 PeerMessage::Admission(Admission::Hello {
                     cluster: "demo".into(),
                     store,
-                    standing,
+                    state,
                     contact_ages_ms: unheard
                         .iter()
                         .flatten()
                         .map(|node| (NodeId(*node), node ^ run))
                         .collect(),
-                    unheard: unheard.map(|nodes| nodes.into_iter().map(NodeId).collect()),
+                    unreachable: unheard.map(|nodes| nodes.into_iter().map(NodeId).collect()),
                     progress,
                     run,
                 })
@@ -364,7 +369,7 @@ fn forwarding() -> impl Strategy<Value = PeerMessage> {
                 }
             }
         ),
-        any::<(u64, u64, u128)>().prop_map(|n| PeerMessage::Forwarded {
+        any::<(u64, u64, u128)>().prop_map(|n| PeerMessage::ForwardResponse {
             id: RequestId(n.0),
             result: Box::new(Err(meridian_core::Error::OutcomeUnknown {
                 op_id: OpId {
@@ -378,12 +383,12 @@ fn forwarding() -> impl Strategy<Value = PeerMessage> {
 
 proptest! {
     #[test]
-    fn messages_between_nodes_read_back(message in message()) {
-        prop_assert_eq!(through_bytes(message.clone()), message);
+    fn peer_messages_round_trip(message in message()) {
+        prop_assert_eq!(round_trip(message.clone()), message);
     }
 
     #[test]
-    fn foreign_bytes_are_refused_or_understood_and_never_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(wire) = pb::PeerMessage::decode(&bytes[..]) {
             drop(peer::from_wire(wire));
         }
@@ -391,7 +396,7 @@ proptest! {
 }
 
 #[test]
-fn a_message_packed_by_another_version_is_told_from_a_damaged_one() {
+fn message_in_another_format_version_is_distinguished_from_a_corrupt_one() {
     let forward = |request: &'static [u8]| pb::PeerMessage {
         message: Some(pb::peer_message::Message::Forward(pb::Forward {
             id: 1,
@@ -402,45 +407,45 @@ fn a_message_packed_by_another_version_is_told_from_a_damaged_one() {
     assert!(
         peer::from_wire(forward(&[1, 0]))
             .unwrap_err()
-            .is_other_version()
+            .is_version_mismatch()
     );
     assert!(
         !peer::from_wire(forward(&[2, 0xff]))
             .unwrap_err()
-            .is_other_version()
+            .is_version_mismatch()
     );
     assert!(
         !peer::from_wire(forward(&[]))
             .unwrap_err()
-            .is_other_version()
+            .is_version_mismatch()
     );
 }
 
 #[test]
-fn a_page_to_a_mirror_weighs_what_is_told_of_it() {
-    for (key_bytes, packed_bytes) in [(0, 0), (1, 100), (16, 70_000), (4096, 1 << 20)] {
+fn reported_size_of_a_mirror_page_is_a_close_upper_bound() {
+    for (key_bytes, record_bytes) in [(0, 0), (1, 100), (16, 70_000), (4096, 1 << 20)] {
         let mut received = VersionVector::new();
         received.advance(Incarnation::from_raw(u64::MAX), u64::MAX);
         let page = MirrorPage {
             received,
-            same: vec![(vec![4; key_bytes].into(), vec![5; key_bytes].into())],
+            unchanged: vec![(vec![4; key_bytes].into(), vec![5; key_bytes].into())],
             source: Incarnation::from_raw(u64::MAX),
             index: u64::MAX,
             full: true,
             from: vec![1; key_bytes].into(),
-            records: vec![2; packed_bytes].into(),
+            records: vec![2; record_bytes].into(),
             next: Some(vec![3; key_bytes].into()),
         };
-        let told = page.shipped_bytes();
-        let answer: Response = InnerResponse::MirrorPage(Box::new(page)).into();
-        let message = PeerMessage::Forwarded {
+        let reported = page.shipped_bytes();
+        let response: Response = InternalResponse::MirrorPage(Box::new(page)).into();
+        let message = PeerMessage::ForwardResponse {
             id: RequestId(u64::MAX),
-            result: Box::new(Ok(answer)),
+            result: Box::new(Ok(response)),
         };
         let sent = peer::to_wire(message).encoded_len();
         assert!(
-            sent <= told && told < sent + 64,
-            "{told} told and {sent} sent"
+            sent <= reported && reported < sent + 64,
+            "{reported} told and {sent} sent"
         );
     }
 }

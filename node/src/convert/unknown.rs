@@ -18,10 +18,10 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 use raft::eraftpb;
 
 use super::scope::{Prepared, Scope};
-use super::{Failure, backups, peer};
-use crate::access::Rights;
+use super::{ApiError, backups, peer};
+use crate::access::Permissions;
 
-const NEWER: i32 = 77;
+const UNKNOWN_VALUE: i32 = 77;
 
 const INTENT: &str = "kv.v1.Intent";
 const READ_LEVEL: &str = "kv.v1.ReadLevel.Kind";
@@ -36,24 +36,25 @@ const FITNESS: &str = "peer.v1.Fitness";
 const EFFECT: &str = "kv.v1.Effect";
 
 /// Returns the full names of all enums in the protobuf definitions.
-fn enums() -> BTreeSet<String> {
-    fn nested(prefix: &str, message: &DescriptorProto, into: &mut BTreeSet<String>) {
+fn all_enums() -> BTreeSet<String> {
+    fn collect_nested(prefix: &str, message: &DescriptorProto, names: &mut BTreeSet<String>) {
         let prefix = format!("{prefix}.{}", message.name());
-        let own = message.enum_type.iter();
-        into.extend(own.map(|one| format!("{prefix}.{}", one.name())));
+        let declared = message.enum_type.iter();
+        names.extend(declared.map(|descriptor| format!("{prefix}.{}", descriptor.name())));
         message
             .nested_type
             .iter()
-            .for_each(|inner| nested(&prefix, inner, into));
+            .for_each(|inner| collect_nested(&prefix, inner, names));
     }
     let set = FileDescriptorSet::decode(meridian_proto::FILE_DESCRIPTOR_SET).unwrap();
     let mut found = BTreeSet::new();
     for file in &set.file {
-        let own = file.enum_type.iter();
-        found.extend(own.map(|one| format!("{}.{}", file.package(), one.name())));
+        let declared = file.enum_type.iter();
+        found
+            .extend(declared.map(|descriptor| format!("{}.{}", file.package(), descriptor.name())));
         file.message_type
             .iter()
-            .for_each(|message| nested(file.package(), message, &mut found));
+            .for_each(|message| collect_nested(file.package(), message, &mut found));
     }
     found
 }
@@ -72,7 +73,7 @@ fn delete() -> kv::Delete {
     }
 }
 
-fn at_level(level: kv::ReadLevel) -> kv::Get {
+fn get_at_level(level: kv::ReadLevel) -> kv::Get {
     kv::Get {
         key: "k".into(),
         level: Some(level),
@@ -80,7 +81,7 @@ fn at_level(level: kv::ReadLevel) -> kv::Get {
     }
 }
 
-fn together(action: kv::action::Action) -> kv::Transact {
+fn transaction_with(action: kv::action::Action) -> kv::Transact {
     kv::Transact {
         then: vec![kv::Action {
             action: Some(action),
@@ -91,10 +92,10 @@ fn together(action: kv::action::Action) -> kv::Transact {
 
 /// Converts each client request that can contain an unknown enum value, and returns the enum's name
 /// with the result.
-fn asked(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, Failure>)> {
-    let intent = NEWER;
+fn convert_requests(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, ApiError>)> {
+    let intent = UNKNOWN_VALUE;
     let level = Some(kv::WriteLevel {
-        kind: NEWER,
+        kind: UNKNOWN_VALUE,
         zones: 0,
     });
     let lease = Some(kv::LeaseRef {
@@ -103,40 +104,43 @@ fn asked(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, Failure>)> {
     });
     let in_session = i32::from(kv::read_level::Kind::Session);
     let read = |kind, on_behind| {
-        scope.get(at_level(kv::ReadLevel {
+        scope.prepare_get(get_at_level(kv::ReadLevel {
             kind,
             on_behind,
             ..kv::ReadLevel::default()
         }))
     };
-    let put_as_one = together(kv::action::Action::Put(kv::Put { intent, ..put() }));
-    let delete_as_one = together(kv::action::Action::Delete(kv::Delete {
+    let put_in_txn = transaction_with(kv::action::Action::Put(kv::Put { intent, ..put() }));
+    let delete_in_txn = transaction_with(kv::action::Action::Delete(kv::Delete {
         intent,
         ..delete()
     }));
-    let wanted = admin::ChangedRequest {
-        want: NEWER,
+    let backup = admin::ChangedRequest {
+        want: UNKNOWN_VALUE,
         ..admin::ChangedRequest::default()
     };
-    let wanted = backups::changed_from_wire(ShardId(0), wanted);
+    let backup = backups::changed_from_wire(ShardId(0), backup);
     vec![
         (
             WANT,
-            wanted.and_then(|_taken| scope.get(kv::Get::default())),
+            backup.and_then(|_accepted| scope.prepare_get(kv::Get::default())),
         ),
-        (INTENT, scope.put(kv::Put { intent, ..put() }, || 1)),
+        (INTENT, scope.prepare_put(kv::Put { intent, ..put() }, || 1)),
         (
             INTENT,
-            scope.delete(kv::Delete { intent, ..delete() }, || 1),
+            scope.prepare_delete(kv::Delete { intent, ..delete() }, || 1),
         ),
-        (INTENT, scope.transact(put_as_one, || 1)),
-        (INTENT, scope.transact(delete_as_one, || 1)),
-        (READ_LEVEL, read(NEWER, 0)),
-        (ON_BEHIND, read(in_session, NEWER)),
-        (WRITE_LEVEL, scope.put(kv::Put { level, ..put() }, || 1)),
+        (INTENT, scope.prepare_transaction(put_in_txn, || 1)),
+        (INTENT, scope.prepare_transaction(delete_in_txn, || 1)),
+        (READ_LEVEL, read(UNKNOWN_VALUE, 0)),
+        (ON_BEHIND, read(in_session, UNKNOWN_VALUE)),
         (
             WRITE_LEVEL,
-            scope.put(
+            scope.prepare_put(kv::Put { level, ..put() }, || 1),
+        ),
+        (
+            WRITE_LEVEL,
+            scope.prepare_put(
                 kv::Put {
                     level,
                     lease,
@@ -147,13 +151,13 @@ fn asked(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, Failure>)> {
         ),
         (
             WRITE_LEVEL,
-            scope.delete(kv::Delete { level, ..delete() }, || 1),
+            scope.prepare_delete(kv::Delete { level, ..delete() }, || 1),
         ),
     ]
 }
 
 #[test]
-fn a_number_without_a_meaning_is_refused_wherever_a_request_may_bear_it() {
+fn unknown_enum_value_is_rejected_in_every_request_field() {
     let keyspace = Keyspace::new(KeyspaceId(1), "default", 4, Policy::default());
     let catalog = Catalog {
         revision: 1,
@@ -162,19 +166,19 @@ fn a_number_without_a_meaning_is_refused_wherever_a_request_may_bear_it() {
     };
     let scope = Scope::find(&catalog, "", ZoneId(1), 0)
         .unwrap()
-        .by(Rights::all());
+        .with_permissions(Permissions::all());
     let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS].map(str::to_owned));
-    for (what, outcome) in asked(&scope) {
-        let refused = outcome.unwrap_err().into_wire();
+    for (enum_name, outcome) in convert_requests(&scope) {
+        let error = outcome.unwrap_err().into_wire();
         assert!(
-            refused.reason.ends_with("_UNSUPPORTED"),
-            "{what}: {refused:?}"
+            error.reason.ends_with("_UNSUPPORTED"),
+            "{enum_name}: {error:?}"
         );
-        assert!(refused.message.contains("77"), "{what}: {refused:?}");
-        assert_eq!(refused.effect(), kv::Effect::None);
-        covered.insert(what.to_owned());
+        assert!(error.message.contains("77"), "{enum_name}: {error:?}");
+        assert_eq!(error.effect(), kv::Effect::None);
+        covered.insert(enum_name.to_owned());
     }
-    assert_eq!(covered, enums(), "each enum has its line");
+    assert_eq!(covered, all_enums(), "each enum has its line");
 }
 
 fn raft_message(msg_type: i32, entry_type: i32) -> pb::peer_message::Message {
@@ -195,11 +199,11 @@ fn raft_message(msg_type: i32, entry_type: i32) -> pb::peer_message::Message {
 }
 
 #[test]
-fn what_only_newer_nodes_know_costs_the_message_and_not_the_link() {
+fn unknown_value_from_a_newer_node_drops_the_message_but_keeps_the_link() {
     use pb::peer_message::Message;
     let hello = pb::Hello {
         store: vec![1; 16].into(),
-        standing: NEWER,
+        standing: UNKNOWN_VALUE,
         ..pb::Hello::default()
     };
     let hello = pb::Admission {
@@ -208,8 +212,14 @@ fn what_only_newer_nodes_know_costs_the_message_and_not_the_link() {
     let group = Some(pb::GroupId::default());
     let cases = [
         (None, "message has an unknown type"),
-        (Some(raft_message(NEWER, 0)), "unknown message type 77"),
-        (Some(raft_message(0, NEWER)), "unknown entry type 77"),
+        (
+            Some(raft_message(UNKNOWN_VALUE, 0)),
+            "unknown message type 77",
+        ),
+        (
+            Some(raft_message(0, UNKNOWN_VALUE)),
+            "unknown entry type 77",
+        ),
         (Some(Message::Admission(hello)), "unknown standing 77"),
         (
             Some(Message::Admission(pb::Admission::default())),
@@ -225,8 +235,8 @@ fn what_only_newer_nodes_know_costs_the_message_and_not_the_link() {
         ),
     ];
     for (message, expected) in cases {
-        let refused = peer::from_wire(pb::PeerMessage { message }).unwrap_err();
-        assert_eq!(refused.to_string(), expected);
-        assert!(refused.is_other_version());
+        let error = peer::from_wire(pb::PeerMessage { message }).unwrap_err();
+        assert_eq!(error.to_string(), expected);
+        assert!(error.is_version_mismatch());
     }
 }

@@ -10,7 +10,7 @@ use meridian_core::api::transaction::OpenView;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::Scope;
 
 const TOKEN_VERSION: u8 = 1;
@@ -24,20 +24,20 @@ pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
     // rejected by `open`.
     let body = postcard::to_allocvec(view).unwrap_or_default();
     let mut token = vec![TOKEN_VERSION];
-    token.extend_from_slice(&code(catalog, &body));
+    token.extend_from_slice(&compute_mac(catalog, &body));
     token.extend_from_slice(&body);
     token.into()
 }
 
 /// Decodes the view in `token`. Fails unless this cluster issued the token.
-pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, Failure> {
+pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, ApiError> {
     let (version, rest) = token.split_first().ok_or_else(bad_token)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()
         .ok_or_else(bad_token)?;
     // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
-    let same = blake3::hash(claimed) == blake3::hash(&code(catalog, body));
-    if *version != TOKEN_VERSION || !same {
+    let is_authentic = blake3::hash(claimed) == blake3::hash(&compute_mac(catalog, body));
+    if *version != TOKEN_VERSION || !is_authentic {
         return Err(bad_token());
     }
     match postcard::from_bytes(body) {
@@ -49,10 +49,10 @@ pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, Failure>
 impl Scope<'_> {
     /// Decodes the view in `token`, and checks that it belongs to this keyspace and covers all of
     /// its shards.
-    pub(crate) fn view(&self, token: &[u8]) -> Result<OpenView, Failure> {
+    pub(crate) fn open_view_token(&self, token: &[u8]) -> Result<OpenView, ApiError> {
         let view = open(self.catalog, token)?;
-        let whole = view.pins.len() == usize::from(self.keyspace.shards);
-        if view.keyspace == self.keyspace.id && whole {
+        let covers_all_shards = view.pins.len() == usize::from(self.keyspace.shards);
+        if view.keyspace == self.keyspace.id && covers_all_shards {
             Ok(view)
         } else {
             Err(bad_token())
@@ -62,24 +62,24 @@ impl Scope<'_> {
 
 /// Returns the read level that directs a read of `shard` to the node on which `view` pins that
 /// shard.
-pub(crate) fn level_of(view: &OpenView, shard: ShardId) -> Result<ReadLevel, Failure> {
+pub(crate) fn read_level_for(view: &OpenView, shard: ShardId) -> Result<ReadLevel, ApiError> {
     let pin = view.pins.get(usize::from(shard.0));
     let node = *pin.ok_or_else(bad_token)?;
     Ok(ReadLevel::View { id: view.id, node })
 }
 
-fn code(catalog: &Catalog, body: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(catalog: &Catalog, body: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&catalog.token_key);
     hasher.update(DOMAIN);
     hasher.update(&catalog.cluster_id.to_be_bytes());
     hasher.update(body);
-    let mut code = [0; MAC_BYTES];
-    hasher.finalize_xof().fill(&mut code);
-    code
+    let mut mac = [0; MAC_BYTES];
+    hasher.finalize_xof().fill(&mut mac);
+    mac
 }
 
-fn bad_token() -> Failure {
-    Failure::invalid(
+fn bad_token() -> ApiError {
+    ApiError::invalid(
         "BAD_TOKEN",
         "the token of the read view (a read-only snapshot) was not issued for this keyspace",
     )
@@ -111,20 +111,20 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_as_the_view_it_names() {
+    fn token_round_trips_its_view() {
         let catalog = catalog(1);
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = seal(&catalog, &view(1, 2));
-        let opened = scope.view(&token).unwrap();
+        let opened = scope.open_view_token(&token).unwrap();
         assert_eq!(opened, view(1, 2));
-        let level = level_of(&opened, ShardId(1)).unwrap();
+        let level = read_level_for(&opened, ShardId(1)).unwrap();
         let (id, node) = (7, NodeId(3));
         assert_eq!(level, ReadLevel::View { id, node });
-        assert!(level_of(&opened, ShardId(2)).is_err());
+        assert!(read_level_for(&opened, ShardId(2)).is_err());
     }
 
     #[test]
-    fn forged_cut_and_foreign_tokens_are_refused() {
+    fn forged_truncated_and_foreign_tokens_are_rejected() {
         let catalog = catalog(1);
         let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let good = seal(&catalog, &view(1, 2));
@@ -139,7 +139,10 @@ mod tests {
             seal(&catalog, &view(1, 1)).to_vec(),
         ];
         for token in bad {
-            assert_eq!(scope.view(&token).unwrap_err().reason(), "BAD_TOKEN");
+            assert_eq!(
+                scope.open_view_token(&token).unwrap_err().reason(),
+                "BAD_TOKEN"
+            );
         }
     }
 }

@@ -8,17 +8,17 @@ use meridian_core::Outputs;
 use meridian_core::api::address;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::{Notice, ReleasedRead};
-use meridian_core::api::request::{Answer, Query, ReadLevel, Response};
+use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
 use meridian_core::catalog::mirrors::mirror_node;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
 use super::FailedRead;
-use super::replies::{Done, Replies, Ticket};
+use super::replies::{Completion, ResponseQueue, Ticket};
 use super::thread::CoreThread;
 
 /// Maximum number of comparisons in a validation that runs on the core's own thread.
-const SHORT_COMPARISONS: usize = 64;
+const INLINE_COMPARISONS_MAX: usize = 64;
 
 impl CoreThread {
     /// Passes outgoing messages to their links, or to other cores of this node. They may be sent
@@ -34,10 +34,10 @@ impl CoreThread {
                 .or_default()
                 .push(address::outgoing(message, self.index));
         }
-        if let Some(own) = by_node.remove(&self.shared.node)
+        if let Some(local) = by_node.remove(&self.shared.node)
             && let Some(cores) = self.cores.upgrade()
         {
-            cores.loop_back(own);
+            cores.deliver_local(local);
         }
         for (node, messages) in by_node {
             self.links.send(node, messages);
@@ -60,52 +60,59 @@ impl CoreThread {
             reads,
             catalog,
             users,
-            clearance,
-            detours,
-            is_old_copy,
+            store_validity: clearance,
+            relay_routes: detours,
+            is_rolled_back: is_old_copy,
             notices,
             changed,
             ..
         } = std::mem::take(&mut self.out);
         if let Some(users) = users {
-            self.shared.learn_users(users);
+            self.shared.set_users(users);
         }
         if let Some(catalog) = catalog {
             self.catalog = Arc::clone(&catalog);
-            self.share_catalog(catalog);
+            self.publish_catalog(catalog);
         }
         if is_old_copy {
-            self.share_old_copy();
+            self.publish_rollback();
         }
         if let Some(clearance) = clearance {
-            self.share_clearance(clearance);
+            self.publish_store_validity(clearance);
         }
         if let Some(detours) = detours {
-            self.share_detours(&detours);
+            self.publish_relay_routes(&detours);
         }
-        self.shared.watched.changed(&changed);
+        self.shared.change_notifier.notify_changed(&changed);
         for notice in notices {
-            self.note(notice);
+            self.handle_notice(notice);
         }
-        let mut touched: Vec<Arc<Replies>> = Vec::new();
+        let mut to_wake: Vec<Arc<ResponseQueue>> = Vec::new();
         for (id, result) in replies {
-            if let Some(ticket) = self.waiting.remove(&id.0) {
-                let by = self.answered_elsewhere(&ticket, &result);
-                self.finish(&mut touched, Done { ticket, by, result });
+            if let Some(ticket) = self.pending.remove(&id.0) {
+                let served_by = self.remote_responder(&ticket, &result);
+                self.complete(
+                    &mut to_wake,
+                    Completion {
+                        ticket,
+                        served_by,
+                        result,
+                    },
+                );
             }
         }
         for released in reads {
-            self.serve(&mut touched, released);
+            self.serve_read(&mut to_wake, released);
         }
-        for replies in touched {
+        for replies in to_wake {
             replies.wake();
         }
     }
 
     /// Serves a read that the core has released. Point reads run immediately on this thread. Range
     /// reads run on the blocking pool, from a view.
-    fn serve(&mut self, touched: &mut Vec<Arc<Replies>>, released: ReleasedRead) {
-        let Some(ticket) = self.waiting.remove(&released.id.0) else {
+    fn serve_read(&mut self, to_wake: &mut Vec<Arc<ResponseQueue>>, released: ReleasedRead) {
+        let Some(ticket) = self.pending.remove(&released.id.0) else {
             return;
         };
         let shards = self
@@ -114,21 +121,28 @@ impl CoreThread {
             .get(&released.keyspace)
             .map_or(0, |keyspace| keyspace.shards);
         if shards == 0 {
-            self.finish(
-                touched,
-                Done {
+            self.complete(
+                to_wake,
+                Completion {
                     ticket,
-                    by: None,
+                    served_by: None,
                     result: Err(Error::KeyspaceNotFound),
                 },
             );
             return;
         }
-        if is_short(&released.query) {
-            match self.core.read_released(&released, shards) {
-                Ok(answer) => {
-                    let (by, result) = (None, Ok(Response::Read(answer)));
-                    self.finish(touched, Done { ticket, by, result });
+        if is_small_query(&released.query) {
+            match self.core.serve_released_read(&released, shards) {
+                Ok(read_result) => {
+                    let (served_by, result) = (None, Ok(Response::Read(read_result)));
+                    self.complete(
+                        to_wake,
+                        Completion {
+                            ticket,
+                            served_by,
+                            result,
+                        },
+                    );
                 }
                 Err(error) => self.step_failed_read(FailedRead {
                     ticket,
@@ -137,13 +151,13 @@ impl CoreThread {
                 }),
             }
         } else {
-            self.serve_apart(ticket, released, shards);
+            self.serve_read_blocking(ticket, released, shards);
         }
     }
 
     /// Runs a range read on the blocking pool. The core has already pinned the state that the read
     /// must see.
-    fn serve_apart(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
+    fn serve_read_blocking(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
@@ -160,33 +174,38 @@ impl CoreThread {
                     };
                     (unsent.ticket, Err(unsent.error))
                 }
-                (answer, _) => (ticket, answer.map(Response::Read)),
+                (read_result, _) => (ticket, read_result.map(Response::Read)),
             };
-            shared.finished(1);
-            let by = None;
-            Done { ticket, by, result }.deliver();
+            shared.remove_in_flight(1);
+            let served_by = None;
+            Completion {
+                ticket,
+                served_by,
+                result,
+            }
+            .deliver();
         };
         // The task responds through the ticket, so its handle is not awaited.
         drop(self.runtime.spawn_blocking(serve));
     }
 
-    pub(super) fn finish(&self, touched: &mut Vec<Arc<Replies>>, done: Done) {
-        self.shared.finished(1);
-        let replies = Arc::clone(&done.ticket.replies);
-        if replies.push(done) {
-            touched.push(replies);
+    pub(super) fn complete(&self, to_wake: &mut Vec<Arc<ResponseQueue>>, completion: Completion) {
+        self.shared.remove_in_flight(1);
+        let replies = Arc::clone(&completion.ticket.responses);
+        if replies.push(completion) {
+            to_wake.push(replies);
         }
     }
 
     /// Returns the other node that served a request, if it is known: the shard's leader, or the
     /// node that holds the view. Reads that this node serves itself are released and do not pass
     /// through here.
-    fn answered_elsewhere(
+    fn remote_responder(
         &self,
         ticket: &Ticket,
         result: &Result<Response, Error>,
     ) -> Option<NodeId> {
-        let pin = match ticket.level {
+        let view_node = match ticket.level {
             ReadLevel::View { node, .. } => Some(node),
             ReadLevel::Linearizable
             | ReadLevel::Eventual
@@ -196,15 +215,15 @@ impl CoreThread {
             | ReadLevel::Mirror { .. } => None,
         };
         match result {
-            Ok(Response::Read(Answer::Shown(shown))) => {
-                Some(shown.by).filter(|node| *node != self.shared.node)
+            Ok(Response::Read(ReadResult::Annotated(annotated))) => {
+                Some(annotated.served_by).filter(|node| *node != self.shared.node)
             }
-            Ok(Response::Read(Answer::Mirrored(..))) => {
-                let place = (ticket.keyspace, ticket.shard);
-                mirror_node(&self.catalog, place, self.shared.zone)
+            Ok(Response::Read(ReadResult::Mirrored(..))) => {
+                let shard_key = (ticket.keyspace, ticket.shard);
+                mirror_node(&self.catalog, shard_key, self.shared.zone)
                     .filter(|node| *node != self.shared.node)
             }
-            Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => pin
+            Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => view_node
                 .or_else(|| self.shared.leader_of(ticket.keyspace, ticket.shard))
                 .filter(|node| *node != self.shared.node),
             Ok(
@@ -217,22 +236,22 @@ impl CoreThread {
                 | Response::Lag(_)
                 | Response::Groups(_)
                 | Response::Backup(_)
-                | Response::Copies(_)
+                | Response::ReplicaHealth(_)
                 | Response::ViewOpened(_)
                 | Response::ViewClosed
-                | Response::Inner(_)
-                | Response::Counted(..)
+                | Response::Internal(_)
+                | Response::CounterWritten(..)
                 | Response::LeasesFreed(_)
                 | Response::LeaseHeld(_)
                 | Response::LeaseEnded
                 | Response::Mirror(_)
-                | Response::MirrorShown(_),
+                | Response::MirrorGeneration(_),
             )
             | Err(_) => None,
         }
     }
 
-    fn note(&self, notice: Notice) {
+    fn handle_notice(&self, notice: Notice) {
         let core = self.index;
         match notice {
             Notice::Leader {
@@ -241,7 +260,7 @@ impl CoreThread {
                 term,
             } => {
                 tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "Raft leader changed");
-                self.shared.learn_leader(group, leader, term);
+                self.shared.set_leader(group, leader, term);
             }
             Notice::Wiped => tracing::warn!(
                 core,
@@ -254,7 +273,7 @@ impl CoreThread {
                     difference,
                     "the cluster file differs from the stored cluster metadata; using the stored metadata"
                 );
-                self.shared.learn_difference(difference);
+                self.shared.record_config_mismatch(difference);
             }
             Notice::Comparing { group } => {
                 tracing::info!(core, %group, "started anti-entropy to catch up with another zone");
@@ -264,7 +283,7 @@ impl CoreThread {
             }
             Notice::SnapshotInstalled { group, index } => {
                 tracing::info!(core, %group, index, "installed a Raft snapshot");
-                self.shared.watched.changed(&[group]);
+                self.shared.change_notifier.notify_changed(&[group]);
             }
             Notice::Damaged { detail } => {
                 if let Some(suppressed) = self.damage_log.allow() {
@@ -275,7 +294,7 @@ impl CoreThread {
                         "detected damaged or inconsistent data"
                     );
                 }
-                self.shared.metrics.damaged();
+                self.shared.metrics.record_damage();
             }
             Notice::StoreFailed => self
                 .shared
@@ -285,21 +304,22 @@ impl CoreThread {
 }
 
 /// Returns whether `query` reads so few keys that running it on another thread is not worthwhile.
-fn is_short(query: &Query) -> bool {
+fn is_small_query(query: &Query) -> bool {
     match query {
         Query::Get { .. }
-        | Query::Examine { .. }
+        | Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Leases { .. } => true,
         Query::Validate { compare, .. } => {
-            compare.len() <= SHORT_COMPARISONS && compare.iter().all(|one| one.key().is_some())
+            compare.len() <= INLINE_COMPARISONS_MAX
+                && compare.iter().all(|comparison| comparison.key().is_some())
         }
         Query::Scan { .. }
         | Query::Digest { .. }
         | Query::Count { .. }
         | Query::Range { .. }
-        | Query::Changed(_)
-        | Query::Touched(_)
-        | Query::Returned { .. } => false,
+        | Query::BackupDelta(_)
+        | Query::Invalidation(_)
+        | Query::RecoveredWrites { .. } => false,
     }
 }

@@ -23,28 +23,28 @@ use std::time::Duration;
 
 use meridian_core::Error;
 use meridian_core::api::address;
-use meridian_core::api::clearance::{Clearance, Denial};
-use meridian_core::api::detour::Detours;
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::clearance::{StoreRejection, StoreValidity};
+use meridian_core::api::detour::RelayRoutes;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::ReleasedRead;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::level::Announcement;
+use meridian_core::catalog::level::VersionAnnouncement;
 use meridian_core::ids::{NodeId, ShardId};
 
 use crate::convert::transactions;
 use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
-use crate::shared::Shared;
+use crate::shared::NodeState;
 
-pub(crate) use replies::{Done, Kind, Replies, Ticket};
+pub(crate) use replies::{Completion, RequestKind, ResponseQueue, Ticket};
 pub(crate) use thread::{StartError, start};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Interval at which a full inbox is checked for capacity.
-const PEER_RETRY: Duration = Duration::from_millis(1);
+const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A request to submit to a core, with the ticket that routes its response.
 #[derive(Debug)]
@@ -74,12 +74,12 @@ fn value_bytes(request: &Request) -> usize {
         | Request::AlterReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
-        | Request::Conflicts(_)
+        | Request::SetConflictPolicy(_)
         | Request::Reincarnate { .. }
         | Request::Lag { .. }
         | Request::ViewOpen { .. }
         | Request::ViewClose { .. }
-        | Request::Inner(_)
+        | Request::Internal(_)
         | Request::LeaseAcquire(_)
         | Request::LeaseRenew { .. }
         | Request::LeaseEnd { .. }
@@ -87,7 +87,7 @@ fn value_bytes(request: &Request) -> usize {
         | Request::UpgradeFinish
         | Request::Groups
         | Request::Backup(_)
-        | Request::Copies => 0,
+        | Request::ReplicaHealth => 0,
         Request::AtHome(inner) => value_bytes(inner),
     }
 }
@@ -104,17 +104,17 @@ enum Work {
     /// A read that failed on the blocking pool.
     ReadFailed(Box<FailedRead>),
     Catalog(Arc<Catalog>),
-    Clearance(Clearance),
-    Detours(Arc<Detours>),
-    OldCopy,
+    StoreValidity(StoreValidity),
+    RelayRoutes(Arc<RelayRoutes>),
+    StoreRolledBack,
     /// The condition that a node has reported. The node may be this one.
-    Fitness {
+    NodeCondition {
         node: NodeId,
-        fitness: Fitness,
+        condition: NodeCondition,
     },
     Announced {
         node: NodeId,
-        said: Option<Announcement>,
+        announcement: Option<VersionAnnouncement>,
     },
     Stop,
 }
@@ -132,7 +132,7 @@ struct FailedRead {
 #[derive(Clone, Debug)]
 struct Inbox {
     sender: Sender<Work>,
-    depth: Arc<Depth>,
+    depth: Arc<InboxDepth>,
 }
 
 impl Inbox {
@@ -144,7 +144,7 @@ impl Inbox {
 
 /// The amount of work that is queued in a core's inbox.
 #[derive(Debug, Default)]
-pub(crate) struct Depth {
+pub(crate) struct InboxDepth {
     requests: AtomicUsize,
     peer_bytes: AtomicUsize,
 }
@@ -153,7 +153,7 @@ pub(crate) struct Depth {
 #[derive(Debug)]
 pub(crate) struct Cores {
     inboxes: Vec<Inbox>,
-    shared: Arc<Shared>,
+    shared: Arc<NodeState>,
 }
 
 impl Cores {
@@ -170,7 +170,7 @@ impl Cores {
     /// Returns, for each core, the number of queued requests and the size of the queued peer
     /// messages in bytes.
     pub(crate) fn depths(&self) -> Vec<(usize, usize)> {
-        let read = |depth: &Depth| {
+        let read = |depth: &InboxDepth| {
             (
                 depth.requests.load(Ordering::Relaxed),
                 depth.peer_bytes.load(Ordering::Relaxed),
@@ -185,51 +185,51 @@ impl Cores {
     /// Submits each request to the core that owns its shard. Requests that do not fit into the
     /// inbox fail immediately with `OVERLOADED`.
     pub(crate) fn submit(&self, batch: Vec<Submission>) {
-        let mut parts: Vec<Vec<Submission>> = Vec::new();
-        parts.resize_with(self.inboxes.len(), Vec::new);
+        let mut by_core: Vec<Vec<Submission>> = Vec::new();
+        by_core.resize_with(self.inboxes.len(), Vec::new);
         for submission in batch {
             let index = self.index_of(submission.ticket.shard);
-            if let Some(part) = parts.get_mut(index) {
-                part.push(submission);
+            if let Some(submissions) = by_core.get_mut(index) {
+                submissions.push(submission);
             }
         }
-        for (index, part) in parts.into_iter().enumerate() {
-            for piece in pieces(part) {
-                self.submit_to(index, piece);
+        for (index, submissions) in by_core.into_iter().enumerate() {
+            for chunk in split_into_turns(submissions) {
+                self.submit_to(index, chunk);
             }
         }
     }
 
     /// Submits requests to the core at `index`, regardless of their shards.
-    pub(crate) fn submit_to(&self, index: usize, part: Vec<Submission>) {
+    pub(crate) fn submit_to(&self, index: usize, submissions: Vec<Submission>) {
         let Some(inbox) = self.inboxes.get(index) else {
             return;
         };
-        if part.is_empty() {
+        if submissions.is_empty() {
             return;
         }
-        let count = part.len();
+        let count = submissions.len();
         let before = inbox.depth.requests.fetch_add(count, Ordering::Relaxed);
-        self.shared.began(count);
-        let refused = if before.saturating_add(count) > CORE_REQUESTS_MAX {
+        self.shared.add_in_flight(count);
+        let rejected = if before.saturating_add(count) > CORE_REQUESTS_MAX {
             Some((
-                part,
+                submissions,
                 Error::Overloaded {
                     what: "the request queue of a core thread".to_owned(),
                 },
             ))
         } else {
-            unsent_requests(inbox.send(Work::Requests(part)).err())
-                .map(|part| (part, Error::Poisoned))
+            unsent_requests(inbox.send(Work::Requests(submissions)).err())
+                .map(|submissions| (submissions, Error::Poisoned))
         };
-        if let Some((part, error)) = refused {
+        if let Some((submissions, error)) = rejected {
             inbox.depth.requests.fetch_sub(count, Ordering::Relaxed);
-            self.shared.finished(count);
-            for submission in part {
+            self.shared.remove_in_flight(count);
+            for submission in submissions {
                 // The request was never started, so a failure of the store cannot have affected it.
-                Done {
+                Completion {
                     ticket: submission.ticket,
-                    by: None,
+                    served_by: None,
                     result: Err(error.clone()),
                 }
                 .deliver();
@@ -244,18 +244,18 @@ impl Cores {
     /// stream, and then drops the messages for that core.
     pub(crate) async fn deliver(&self, from: NodeId, messages: Vec<PeerMessage>, bytes: usize) {
         let count = messages.len().max(1);
-        let mut parts: Vec<Vec<PeerMessage>> = Vec::new();
-        parts.resize_with(self.inboxes.len(), Vec::new);
+        let mut by_core: Vec<Vec<PeerMessage>> = Vec::new();
+        by_core.resize_with(self.inboxes.len(), Vec::new);
         let catalog = self.shared.catalog();
         for message in messages {
             let (index, message) = address::incoming(message, &catalog, self.inboxes.len());
-            if let Some(part) = parts.get_mut(index) {
-                part.push(message);
+            if let Some(batch) = by_core.get_mut(index) {
+                batch.push(message);
             }
         }
-        for (inbox, part) in self.inboxes.iter().zip(parts) {
-            let share = bytes.saturating_mul(part.len()) / count;
-            self.deliver_to(inbox, from, part, share).await;
+        for (inbox, batch) in self.inboxes.iter().zip(by_core) {
+            let batch_bytes = bytes.saturating_mul(batch.len()) / count;
+            self.deliver_to(inbox, from, batch, batch_bytes).await;
         }
     }
 
@@ -269,24 +269,24 @@ impl Cores {
         if messages.is_empty() {
             return;
         }
-        let waiting = &inbox.depth.peer_bytes;
+        let queued_bytes = &inbox.depth.peer_bytes;
         let mut waited = Duration::ZERO;
-        while waiting.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
+        while queued_bytes.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
             if waited >= PEER_TIMEOUT {
-                self.shared.metrics.dropped_incoming(messages.len());
+                self.shared.metrics.record_dropped_in(messages.len());
                 return;
             }
-            tokio::time::sleep(PEER_RETRY).await;
-            waited += PEER_RETRY;
+            tokio::time::sleep(PEER_RETRY_INTERVAL).await;
+            waited += PEER_RETRY_INTERVAL;
         }
-        waiting.fetch_add(bytes, Ordering::Relaxed);
+        queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let work = Work::Peer {
             from,
             messages,
             bytes,
         };
         if inbox.send(work).is_err() {
-            waiting.fetch_sub(bytes, Ordering::Relaxed);
+            queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
@@ -307,26 +307,30 @@ impl Cores {
     }
 
     /// Notifies every core of a node's condition.
-    pub(crate) fn tell_fitness(&self, node: NodeId, fitness: Fitness) {
+    pub(crate) fn report_condition(&self, node: NodeId, condition: NodeCondition) {
         for inbox in &self.inboxes {
             // A thread that has exited neither leads nor writes, so it does not need the update.
-            drop(inbox.send(Work::Fitness { node, fitness }));
+            drop(inbox.send(Work::NodeCondition { node, condition }));
         }
     }
 
     /// Passes a peer's version announcement to the first core, which runs the control group. `None`
     /// means that the peer's link has closed.
-    pub(crate) fn announced(&self, node: NodeId, said: Option<Announcement>) {
+    pub(crate) fn report_announcement(
+        &self,
+        node: NodeId,
+        announcement: Option<VersionAnnouncement>,
+    ) {
         if let Some(inbox) = self.inboxes.first() {
-            drop(inbox.send(Work::Announced { node, said }));
+            drop(inbox.send(Work::Announced { node, announcement }));
         }
     }
 
     /// Notifies the first core that this node must stop serving clients. The first core notifies
     /// the others.
-    pub(crate) fn deny(&self, denial: Denial) {
+    pub(crate) fn stop_serving(&self, rejection: StoreRejection) {
         if let Some(inbox) = self.inboxes.first() {
-            drop(inbox.send(Work::Clearance(Clearance::Denied(denial))));
+            drop(inbox.send(Work::StoreValidity(StoreValidity::Rejected(rejection))));
         }
     }
 
@@ -340,34 +344,34 @@ impl Cores {
 }
 
 /// Splits requests into chunks that each fit into one turn.
-fn pieces(part: Vec<Submission>) -> Vec<Vec<Submission>> {
-    let mut pieces = Vec::new();
-    let mut piece = Vec::new();
+fn split_into_turns(submissions: Vec<Submission>) -> Vec<Vec<Submission>> {
+    let mut chunks = Vec::new();
+    let mut chunk = Vec::new();
     let mut bytes = 0;
-    for submission in part {
+    for submission in submissions {
         bytes += submission.bytes();
-        piece.push(submission);
+        chunk.push(submission);
         if bytes >= TURN_BYTES_MAX {
-            pieces.push(std::mem::take(&mut piece));
+            chunks.push(std::mem::take(&mut chunk));
             bytes = 0;
         }
     }
-    pieces.push(piece);
-    pieces
+    chunks.push(chunk);
+    chunks
 }
 
 /// Extracts the unsent requests from the error of a failed send.
 fn unsent_requests(error: Option<SendError<Work>>) -> Option<Vec<Submission>> {
     match error?.0 {
-        Work::Requests(part) => Some(part),
+        Work::Requests(submissions) => Some(submissions),
         Work::Peer { .. }
         | Work::ReadFailed(_)
         | Work::Catalog(_)
-        | Work::Clearance(_)
-        | Work::Detours(_)
-        | Work::OldCopy
+        | Work::StoreValidity(_)
+        | Work::RelayRoutes(_)
+        | Work::StoreRolledBack
         | Work::Announced { .. }
-        | Work::Fitness { .. }
+        | Work::NodeCondition { .. }
         | Work::Stop => None,
     }
 }

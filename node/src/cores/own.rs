@@ -11,27 +11,27 @@ use meridian_core::catalog::Catalog;
 
 use super::{Cores, Inbox, Work};
 use crate::limits::CORE_PEER_BYTES_MAX;
-use crate::links::weight;
+use crate::links::estimate_size;
 
 impl Cores {
     /// Delivers messages that this node addressed to itself to their destination cores.
-    pub(super) fn loop_back(&self, messages: Vec<PeerMessage>) {
-        let parts = by_core(messages, &self.shared.catalog(), self.inboxes.len());
-        for (inbox, (part, bytes)) in self.inboxes.iter().zip(parts) {
-            self.loop_back_to(inbox, part, bytes);
+    pub(super) fn deliver_local(&self, messages: Vec<PeerMessage>) {
+        let batches = group_by_core(messages, &self.shared.catalog(), self.inboxes.len());
+        for (inbox, (batch, bytes)) in self.inboxes.iter().zip(batches) {
+            self.deliver_local_to(inbox, batch, bytes);
         }
     }
 
-    fn loop_back_to(&self, inbox: &Inbox, messages: Vec<PeerMessage>, bytes: usize) {
+    fn deliver_local_to(&self, inbox: &Inbox, messages: Vec<PeerMessage>, bytes: usize) {
         if messages.is_empty() {
             return;
         }
-        let waiting = &inbox.depth.peer_bytes;
-        if waiting.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
-            self.shared.metrics.dropped_incoming(messages.len());
+        let queued_bytes = &inbox.depth.peer_bytes;
+        if queued_bytes.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
+            self.shared.metrics.record_dropped_in(messages.len());
             return;
         }
-        waiting.fetch_add(bytes, Ordering::Relaxed);
+        queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let from = self.shared.node;
         let work = Work::Peer {
             from,
@@ -40,29 +40,29 @@ impl Cores {
         };
         if inbox.send(work).is_err() {
             // The thread has exited, so nothing is waiting for these messages.
-            waiting.fetch_sub(bytes, Ordering::Relaxed);
+            queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }
 
 /// Groups messages by destination core. Returns, for each of the `cores` cores, its messages with
 /// their ids translated for that core, and their approximate size in bytes.
-fn by_core(
+fn group_by_core(
     messages: Vec<PeerMessage>,
     catalog: &Catalog,
     cores: usize,
 ) -> Vec<(Vec<PeerMessage>, usize)> {
-    let mut parts: Vec<(Vec<PeerMessage>, usize)> = Vec::new();
-    parts.resize_with(cores, Default::default);
+    let mut batches: Vec<(Vec<PeerMessage>, usize)> = Vec::new();
+    batches.resize_with(cores, Default::default);
     for message in messages {
-        let weight = weight(&message);
+        let size = estimate_size(&message);
         let (index, message) = address::incoming(message, catalog, cores);
-        if let Some((part, bytes)) = parts.get_mut(index) {
-            part.push(message);
-            *bytes += weight;
+        if let Some((batch, bytes)) = batches.get_mut(index) {
+            batch.push(message);
+            *bytes += size;
         }
     }
-    parts
+    batches
 }
 
 #[cfg(test)]
@@ -85,27 +85,33 @@ mod tests {
     }
 
     #[test]
-    fn a_question_to_another_core_finds_it_and_its_answer_finds_back() {
+    fn request_reaches_another_core_and_its_response_returns() {
         let catalog = Catalog::default();
-        let asked = by_core(vec![address::outgoing(forward(6), 2)], &catalog, 4);
-        let sizes: Vec<_> = asked.iter().map(|(part, _)| part.len()).collect();
+        let requests = group_by_core(vec![address::outgoing(forward(6), 2)], &catalog, 4);
+        let sizes: Vec<_> = requests.iter().map(|(batch, _)| batch.len()).collect();
         assert_eq!(sizes, [0, 0, 1, 0]);
 
-        let asked = by_core(vec![address::outgoing(forward(5), 2)], &catalog, 4);
-        let (part, bytes) = asked.into_iter().nth(1).unwrap();
+        let requests = group_by_core(vec![address::outgoing(forward(5), 2)], &catalog, 4);
+        let (batch, bytes) = requests.into_iter().nth(1).unwrap();
         assert!(bytes > 0);
-        let Some(PeerMessage::Forward { id, .. }) = part.into_iter().next() else {
+        let Some(PeerMessage::Forward { id, .. }) = batch.into_iter().next() else {
             panic!("another message")
         };
         let result = Box::new(Err(Error::NoQuorum));
-        let answered = by_core(vec![PeerMessage::Forwarded { id, result }], &catalog, 4);
-        let (part, _) = answered.into_iter().nth(2).unwrap();
+        let responses = group_by_core(
+            vec![PeerMessage::ForwardResponse { id, result }],
+            &catalog,
+            4,
+        );
+        let (batch, _) = responses.into_iter().nth(2).unwrap();
         let id = RequestId(77);
-        assert!(matches!(part.as_slice(), [PeerMessage::Forwarded { id: own, .. }] if *own == id));
+        assert!(
+            matches!(batch.as_slice(), [PeerMessage::ForwardResponse { id: returned, .. }] if *returned == id)
+        );
     }
 
     #[test]
-    fn a_message_for_no_core_is_dropped() {
-        assert!(by_core(vec![forward(1)], &Catalog::default(), 0).is_empty());
+    fn message_without_a_destination_core_is_dropped() {
+        assert!(group_by_core(vec![forward(1)], &Catalog::default(), 0).is_empty());
     }
 }

@@ -12,13 +12,13 @@ use meridian_core::api::request::{ReadLevel, Response};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use tokio::sync::Notify;
 
-use crate::access::Verdict;
+use crate::access::Authorized;
 use crate::convert::scope::ActionKeys;
 
 /// The kind of a request, which determines how its response is encoded and how it is labeled in
 /// metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum RequestKind {
     /// A read of one key.
     Get,
     /// A put.
@@ -40,11 +40,11 @@ pub(crate) enum Kind {
     /// Any lease operation.
     Lease,
     /// One shard's part of a scan.
-    Page,
+    Scan,
     /// One shard's part of a digest.
     Digest,
     /// One shard's part of a client cache's request for invalidations.
-    Touched,
+    Invalidation,
     /// Any `admin.v1` request.
     Admin,
 }
@@ -52,10 +52,10 @@ pub(crate) enum Kind {
 /// The state that is kept for a pending request in order to route and encode its response.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    pub(crate) replies: Arc<Replies>,
+    pub(crate) responses: Arc<ResponseQueue>,
     /// The id that the client gave the request, or the request's position within its call.
     pub(crate) slot: u64,
-    pub(crate) kind: Kind,
+    pub(crate) kind: RequestKind,
     pub(crate) started: Instant,
     pub(crate) deadline_ns: u64,
     pub(crate) keyspace: KeyspaceId,
@@ -65,78 +65,78 @@ pub(crate) struct Ticket {
     pub(crate) level: ReadLevel,
     /// Whether the read returns all versions, including those that the keyspace's conflict policy
     /// hides.
-    pub(crate) every_version: bool,
+    pub(crate) all_versions: bool,
     pub(crate) op_id: Option<OpId>,
     /// The keys of a transaction's actions.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
     /// Proof that the request was authorized. No request can be submitted to a core without it.
     #[expect(dead_code, reason = "that there is one says all")]
-    pub(crate) verdict: Verdict,
+    pub(crate) authorized: Authorized,
 }
 
 /// A completed request: its ticket and its result.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct Completion {
     pub(crate) ticket: Ticket,
     /// The node that served the request, if it was not this one.
-    pub(crate) by: Option<NodeId>,
+    pub(crate) served_by: Option<NodeId>,
     pub(crate) result: Result<Response, Error>,
 }
 
 /// A queue of completed requests whose responses have not been sent yet.
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
-    ready: Mutex<Vec<Done>>,
-    some: Notify,
+pub(crate) struct ResponseQueue {
+    ready: Mutex<Vec<Completion>>,
+    notify: Notify,
 }
 
-impl Replies {
+impl ResponseQueue {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
     /// Adds a completed request. Returns `true` if the queue was empty, in which case the caller
     /// must call [`ResponseQueue::wake`] after it has added the rest of its batch.
-    pub(crate) fn push(&self, done: Done) -> bool {
+    pub(crate) fn push(&self, completion: Completion) -> bool {
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        ready.push(done);
+        ready.push(completion);
         ready.len() == 1
     }
 
     /// Wakes the task that drains the queue.
     pub(crate) fn wake(&self) {
-        self.some.notify_one();
+        self.notify.notify_one();
     }
 
     /// Waits until the queue is not empty, and then takes all of its entries.
-    pub(crate) async fn take(&self) -> Vec<Done> {
+    pub(crate) async fn take(&self) -> Vec<Completion> {
         loop {
-            let taken = self.take_ready();
-            if !taken.is_empty() {
-                return taken;
+            let completions = self.take_ready();
+            if !completions.is_empty() {
+                return completions;
             }
-            self.some.notified().await;
+            self.notify.notified().await;
         }
     }
 
     /// Waits for a call to [`ResponseQueue::wake`]. Returns immediately if there was such a call
     /// while no task was waiting.
-    pub(crate) async fn changed(&self) {
-        self.some.notified().await;
+    pub(crate) async fn notified(&self) {
+        self.notify.notified().await;
     }
 
     /// Takes all entries without waiting.
-    pub(crate) fn take_ready(&self) -> Vec<Done> {
+    pub(crate) fn take_ready(&self) -> Vec<Completion> {
         std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Done {
+impl Completion {
     /// Adds this single completion to its queue and wakes the consumer.
     pub(crate) fn deliver(self) {
-        let replies = Arc::clone(&self.ticket.replies);
-        if replies.push(self) {
-            replies.wake();
+        let queue = Arc::clone(&self.ticket.responses);
+        if queue.push(self) {
+            queue.wake();
         }
     }
 }

@@ -10,10 +10,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-use meridian_core::error::{EffectOf, Error};
+use meridian_core::error::{EffectStatus, Error};
 use meridian_storage::{Batch, Durability, StorageError};
 
-use super::replies::Done;
+use super::replies::Completion;
 use super::replies::Ticket;
 use super::thread::{CoreThread, Flow};
 use super::{Submission, Work};
@@ -23,7 +23,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 
 impl CoreThread {
     /// Retries the write until it succeeds, it fails with another error, or the node is stopped.
-    pub(super) fn wait_for_room(
+    pub(super) fn retry_until_space_is_free(
         &mut self,
         batch: &Batch,
         durability: Durability,
@@ -32,14 +32,14 @@ impl CoreThread {
             core = self.index,
             "the disk is full; writes are paused until space is freed"
         );
-        self.shared.stalls(true);
+        self.shared.record_disk_stall(true);
         loop {
-            match self.refuse_for(DISK_FULL_RETRY) {
+            match self.reject_requests_for(DISK_FULL_RETRY) {
                 Flow::Stop => {
-                    self.shared.stalls(false);
+                    self.shared.record_disk_stall(false);
                     break Err(StorageError::Poisoned);
                 }
-                Flow::Go => {}
+                Flow::Continue => {}
             }
             match self.engine.write(batch, durability) {
                 Err(StorageError::DiskFull { .. }) => {}
@@ -48,7 +48,7 @@ impl CoreThread {
                         core = self.index,
                         "disk space is available again; resuming writes"
                     );
-                    self.shared.stalls(false);
+                    self.shared.record_disk_stall(false);
                     break outcome;
                 }
             }
@@ -57,43 +57,47 @@ impl CoreThread {
 
     /// Rejects incoming requests for the duration of `timeout`, because no new work can start. Then
     /// fails the pending requests whose deadline has passed.
-    fn refuse_for(&mut self, timeout: Duration) -> Flow {
+    fn reject_requests_for(&mut self, timeout: Duration) -> Flow {
         let until = Instant::now() + timeout;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            match self.inbox.recv_timeout(left) {
-                Ok(Work::Requests(part)) => {
-                    self.depth.requests.fetch_sub(part.len(), Ordering::Relaxed);
-                    for Submission { ticket, .. } in part {
-                        let refusal = self.refusal(&ticket);
-                        self.answer(ticket, refusal);
+            let remaining = until.saturating_duration_since(Instant::now());
+            match self.inbox.recv_timeout(remaining) {
+                Ok(Work::Requests(submissions)) => {
+                    self.depth
+                        .requests
+                        .fetch_sub(submissions.len(), Ordering::Relaxed);
+                    for Submission { ticket, .. } in submissions {
+                        let error = self.stall_error(&ticket);
+                        self.fail_request(ticket, error);
                     }
                 }
-                Ok(Work::ReadFailed(failed)) => self.answer(failed.ticket, failed.error),
+                Ok(Work::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
                 Ok(Work::Peer { bytes, .. }) => {
                     self.depth.peer_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 }
                 Ok(
-                    later @ (Work::Catalog(_)
-                    | Work::Clearance(_)
-                    | Work::Detours(_)
-                    | Work::OldCopy
-                    | Work::Fitness { .. }
+                    work @ (Work::Catalog(_)
+                    | Work::StoreValidity(_)
+                    | Work::RelayRoutes(_)
+                    | Work::StoreRolledBack
+                    | Work::NodeCondition { .. }
                     | Work::Announced { .. }),
-                ) => self.deferred.push(later),
+                ) => self.deferred.push(work),
                 Ok(Work::Stop) | Err(RecvTimeoutError::Disconnected) => return Flow::Stop,
                 Err(RecvTimeoutError::Timeout) => break,
             }
         }
-        self.expire_waiting();
-        Flow::Go
+        self.expire_pending();
+        Flow::Continue
     }
 
     /// Returns the error for a request that arrives during a stall. If the group has other voters,
     /// they soon elect a leader without this core, so `NotLeader` sends the client to another node.
-    fn refusal(&self, ticket: &Ticket) -> Error {
+    fn stall_error(&self, ticket: &Ticket) -> Error {
         let zone = self.shared.zone;
-        let group = self.catalog.serving(ticket.keyspace, ticket.shard, zone);
+        let group = self
+            .catalog
+            .serving_group(ticket.keyspace, ticket.shard, zone);
         if group.is_some_and(|group| group.voters.len() > 1) {
             Error::NotLeader { leader: None }
         } else {
@@ -101,32 +105,32 @@ impl CoreThread {
         }
     }
 
-    fn expire_waiting(&mut self) {
+    fn expire_pending(&mut self) {
         let now = self.shared.clock.mono_ns();
-        let late: Vec<u64> = self
-            .waiting
+        let expired: Vec<u64> = self
+            .pending
             .iter()
             .filter(|(_, ticket)| ticket.deadline_ns <= now)
             .map(|(id, _)| *id)
             .collect();
-        for id in late {
-            if let Some(ticket) = self.waiting.remove(&id) {
+        for id in expired {
+            if let Some(ticket) = self.pending.remove(&id) {
                 let error = match ticket.op_id {
                     Some(op_id) => Error::OutcomeUnknown { op_id },
                     None => Error::DeadlineExceeded {
-                        effect: EffectOf::Unknown,
+                        effect: EffectStatus::Unknown,
                     },
                 };
-                self.answer(ticket, error);
+                self.fail_request(ticket, error);
             }
         }
     }
 
-    pub(super) fn answer(&self, ticket: Ticket, error: Error) {
-        self.shared.finished(1);
-        Done {
+    pub(super) fn fail_request(&self, ticket: Ticket, error: Error) {
+        self.shared.remove_in_flight(1);
+        Completion {
             ticket,
-            by: None,
+            served_by: None,
             result: Err(error),
         }
         .deliver();

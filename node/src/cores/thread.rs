@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::clearance::Clearance;
-use meridian_core::api::detour::Detours;
+use meridian_core::api::clearance::StoreValidity;
+use meridian_core::api::detour::RelayRoutes;
 use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
 use meridian_core::ids::RequestId;
@@ -27,11 +27,11 @@ use meridian_storage::{Engine, StorageError};
 use thiserror::Error as ThisError;
 
 use super::replies::Ticket;
-use super::{Cores, Depth, FailedRead, Inbox, Submission, Work};
+use super::{Cores, FailedRead, Inbox, InboxDepth, Submission, Work};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
-use crate::links::log_limit::LogLimit;
-use crate::shared::Shared;
+use crate::links::log_limit::LogLimiter;
+use crate::shared::NodeState;
 
 /// The reason that the cores could not be started.
 #[derive(Debug, ThisError)]
@@ -60,36 +60,36 @@ pub(super) struct CoreThread {
     pub(super) core: Core,
     pub(super) engine: Arc<dyn Engine>,
     pub(super) inbox: Receiver<Work>,
-    pub(super) depth: Arc<Depth>,
+    pub(super) depth: Arc<InboxDepth>,
     /// The inboxes of the node's other cores, to which the catalog is broadcast. This is empty
     /// except on the first core.
-    pub(super) others: Vec<Inbox>,
+    pub(super) other_inboxes: Vec<Inbox>,
     /// The handle to all cores of the node, including this one. It is weak so that the threads exit
     /// when the last strong reference is dropped.
     pub(super) cores: Weak<Cores>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<NodeState>,
     pub(super) links: Arc<Links>,
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) out: Outputs,
-    pub(super) waiting: BTreeMap<u64, Ticket>,
+    pub(super) pending: BTreeMap<u64, Ticket>,
     /// Work that arrived during a disk-full stall and must be processed afterwards.
     pub(super) deferred: Vec<Work>,
     /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
     /// produce.
-    pub(super) damage_log: LogLimit,
+    pub(super) damage_log: LogLimiter,
     next_id: u64,
     tick: Duration,
 }
 
 /// The amount of input that has been collected for a turn.
 #[derive(Clone, Copy, Debug, Default)]
-struct Taken {
+struct InputSize {
     inputs: usize,
     bytes: usize,
 }
 
-impl Taken {
+impl InputSize {
     /// One input without a payload.
     const ONE: Self = Self {
         inputs: 1,
@@ -114,17 +114,17 @@ const TURNS_MAX: usize = 2;
 /// Whether the event loop continues or stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
-    Go,
+    Continue,
     Stop,
 }
 
 /// The event loop's next action after a series of turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum NextAction {
     /// The core has nothing left to do, so the thread waits for work.
-    Rest,
+    Wait,
     /// The core may have more to do, so the thread checks its inbox without waiting and continues.
-    Again,
+    Poll,
     Stop,
 }
 
@@ -132,7 +132,7 @@ enum Next {
 pub(crate) fn start(
     configs: Vec<CoreConfig>,
     engine: &Arc<dyn Engine>,
-    shared: &Arc<Shared>,
+    shared: &Arc<NodeState>,
     links: &Arc<Links>,
 ) -> Result<(Arc<Cores>, Vec<JoinHandle<()>>), StartError> {
     let mut inboxes = Vec::new();
@@ -146,7 +146,7 @@ pub(crate) fn start(
         threads.push(open(config, engine, shared, links, receiver, &inbox)?);
         inboxes.push(inbox);
     }
-    introduce(&mut threads, &inboxes);
+    init_first_core(&mut threads, &inboxes);
     let cores = Arc::new(Cores {
         inboxes,
         shared: Arc::clone(shared),
@@ -161,7 +161,7 @@ pub(crate) fn start(
 fn open(
     config: CoreConfig,
     engine: &Arc<dyn Engine>,
-    shared: &Arc<Shared>,
+    shared: &Arc<NodeState>,
     links: &Arc<Links>,
     receiver: Receiver<Work>,
     inbox: &Inbox,
@@ -170,7 +170,7 @@ fn open(
     let tick = Duration::from_millis(config.timing.tick_ms);
     let core = Core::open(config, Arc::clone(engine), shared.clock.now())
         .map_err(|source| StartError::Open { index, source })?;
-    shared.clock.saw_stamp(core.stamp_ms());
+    shared.clock.observe_stamp(core.max_op_id_stamp_ms());
     Ok(CoreThread {
         index: u64::from(index),
         catalog: core.catalog(),
@@ -178,15 +178,15 @@ fn open(
         engine: Arc::clone(engine),
         inbox: receiver,
         depth: Arc::clone(&inbox.depth),
-        others: Vec::new(),
+        other_inboxes: Vec::new(),
         cores: Weak::new(),
         shared: Arc::clone(shared),
         links: Arc::clone(links),
         runtime: tokio::runtime::Handle::current(),
         out: Outputs::default(),
-        waiting: BTreeMap::new(),
+        pending: BTreeMap::new(),
         deferred: Vec::new(),
-        damage_log: LogLimit::default(),
+        damage_log: LogLimiter::default(),
         next_id: 0,
         tick,
     })
@@ -194,18 +194,18 @@ fn open(
 
 /// Gives the first core the inboxes of the others, and publishes the state that it loaded from
 /// disk, including the catalog.
-fn introduce(threads: &mut [CoreThread], inboxes: &[Inbox]) {
+fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
     let Some(first) = threads.first_mut() else {
         return;
     };
-    first.others = inboxes.iter().skip(1).cloned().collect();
-    first.shared.learn_clearance(first.core.clearance());
+    first.other_inboxes = inboxes.iter().skip(1).cloned().collect();
+    first.shared.set_store_validity(first.core.store_validity());
     // Publish the users before the catalog, so that no client is served with a permission that may
     // have been revoked.
-    first.shared.learn_users(first.core.users());
+    first.shared.set_users(first.core.users());
     let catalog = Arc::clone(&first.catalog);
     if catalog.revision > 0 {
-        first.share_catalog(catalog);
+        first.publish_catalog(catalog);
     }
 }
 
@@ -229,26 +229,26 @@ impl Drop for CoreThread {
 impl CoreThread {
     fn run(mut self) {
         let mut next_tick = Instant::now();
-        let mut next = Next::Rest;
+        let mut next = NextAction::Wait;
         loop {
             let until = match next {
-                Next::Rest => self.wakes_at(next_tick),
-                Next::Again => Instant::now(),
-                Next::Stop => return,
+                NextAction::Wait => self.next_wakeup(next_tick),
+                NextAction::Poll => Instant::now(),
+                NextAction::Stop => return,
             };
-            let flow = self.gather(until);
+            let flow = self.collect_inputs(until);
             if Instant::now() >= next_tick {
                 // Check the certainty before reading the clock, so that a clock reported as certain
                 // is the one that the nodes agreed on.
-                self.core.clock_is_certain(self.shared.clock.is_certain());
-                self.core.stamps_are(self.shared.clock.stamp_ms());
+                self.core.set_clock_agreed(self.shared.clock.is_certain());
+                self.core.set_op_id_stamp(self.shared.clock.stamp_ms());
                 let now = self.shared.clock.now();
                 self.core.step(now, Input::Tick, &mut self.out);
                 next_tick = (next_tick + self.tick).max(Instant::now());
             }
-            next = self.take_turns();
-            while flow == Flow::Stop && next == Next::Again {
-                next = self.take_turns();
+            next = self.run_turns();
+            while flow == Flow::Stop && next == NextAction::Poll {
+                next = self.run_turns();
             }
             if flow == Flow::Stop {
                 return;
@@ -257,17 +257,17 @@ impl CoreThread {
     }
 
     /// Returns when the thread must wake up: at the next tick, or earlier if the core needs a turn.
-    fn wakes_at(&self, next_tick: Instant) -> Instant {
-        let Some(at_ns) = self.core.wakes_at_ns() else {
+    fn next_wakeup(&self, next_tick: Instant) -> Instant {
+        let Some(at_ns) = self.core.next_wakeup_ns() else {
             return next_tick;
         };
-        let left = at_ns.saturating_sub(self.shared.clock.now().mono_ns);
-        next_tick.min(Instant::now() + Duration::from_nanos(left))
+        let remaining_ns = at_ns.saturating_sub(self.shared.clock.now().mono_ns);
+        next_tick.min(Instant::now() + Duration::from_nanos(remaining_ns))
     }
 
     /// Waits for work until `until`, and then steps the core with all queued work, up to the limits
     /// of one turn.
-    fn gather(&mut self, until: Instant) -> Flow {
+    fn collect_inputs(&mut self, until: Instant) -> Flow {
         for work in std::mem::take(&mut self.deferred) {
             self.step_work(work);
         }
@@ -277,25 +277,25 @@ impl CoreThread {
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return Flow::Stop,
         };
-        let mut taken = Taken::default();
+        let mut collected = InputSize::default();
         while let Some(next) = work {
             let Some(more) = self.step_work(next) else {
                 return Flow::Stop;
             };
-            taken.add(more);
-            work = (!taken.is_full())
+            collected.add(more);
+            work = (!collected.is_full())
                 .then(|| self.inbox.try_recv().ok())
                 .flatten();
         }
-        Flow::Go
+        Flow::Continue
     }
 
     /// Steps the core with one work item and returns the item's size. Returns `None` if the thread
     /// must stop.
-    fn step_work(&mut self, work: Work) -> Option<Taken> {
+    fn step_work(&mut self, work: Work) -> Option<InputSize> {
         let now = self.shared.clock.now();
         match work {
-            Work::Requests(part) => Some(self.step_requests(now, part)),
+            Work::Requests(submissions) => Some(self.step_requests(now, submissions)),
             Work::Peer {
                 from,
                 messages,
@@ -307,39 +307,40 @@ impl CoreThread {
                     self.core
                         .step(now, Input::Peer { from, message }, &mut self.out);
                 }
-                Some(Taken { inputs, bytes })
+                Some(InputSize { inputs, bytes })
             }
             Work::ReadFailed(failed) => {
                 self.step_failed_read(*failed);
-                Some(Taken::ONE)
+                Some(InputSize::ONE)
             }
             Work::Catalog(catalog) => {
                 self.catalog = Arc::clone(&catalog);
                 self.core.step(now, Input::Catalog(catalog), &mut self.out);
-                Some(Taken::ONE)
+                Some(InputSize::ONE)
             }
-            Work::Clearance(clearance) => {
-                let input = Input::Clearance(clearance);
+            Work::StoreValidity(validity) => {
+                let input = Input::StoreValidity(validity);
                 self.core.step(now, input, &mut self.out);
-                Some(Taken::ONE)
+                Some(InputSize::ONE)
             }
-            Work::Detours(detours) => {
-                self.core.step(now, Input::Detours(detours), &mut self.out);
-                Some(Taken::ONE)
+            Work::RelayRoutes(routes) => {
+                self.core
+                    .step(now, Input::RelayRoutes(routes), &mut self.out);
+                Some(InputSize::ONE)
             }
-            Work::OldCopy => {
-                self.core.step(now, Input::OldCopy, &mut self.out);
-                Some(Taken::ONE)
+            Work::StoreRolledBack => {
+                self.core.step(now, Input::StoreRolledBack, &mut self.out);
+                Some(InputSize::ONE)
             }
-            Work::Fitness { node, fitness } => {
-                let input = Input::Fitness { node, fitness };
+            Work::NodeCondition { node, condition } => {
+                let input = Input::NodeCondition { node, condition };
                 self.core.step(now, input, &mut self.out);
-                Some(Taken::ONE)
+                Some(InputSize::ONE)
             }
-            Work::Announced { node, said } => {
-                let input = Input::Announced { node, said };
+            Work::Announced { node, announcement } => {
+                let input = Input::Announced { node, announcement };
                 self.core.step(now, input, &mut self.out);
-                Some(Taken::ONE)
+                Some(InputSize::ONE)
             }
             Work::Stop => None,
         }
@@ -354,24 +355,24 @@ impl CoreThread {
             error,
         }: FailedRead,
     ) {
-        self.waiting.insert(read.id.0, ticket);
+        self.pending.insert(read.id.0, ticket);
         let read = Box::new(read);
         let now = self.shared.clock.now();
         self.core
             .step(now, Input::ReadFailed { read, error }, &mut self.out);
     }
 
-    fn step_requests(&mut self, now: Now, part: Vec<Submission>) -> Taken {
-        let inputs = part.len();
+    fn step_requests(&mut self, now: Now, submissions: Vec<Submission>) -> InputSize {
+        let inputs = submissions.len();
         let mut bytes = 0;
         self.depth.requests.fetch_sub(inputs, Ordering::Relaxed);
-        for submission in part {
+        for submission in submissions {
             bytes += submission.bytes();
             let Submission { request, ticket } = submission;
             let id = self.next_id;
             self.next_id += 1;
             let deadline_ns = ticket.deadline_ns;
-            self.waiting.insert(id, ticket);
+            self.pending.insert(id, ticket);
             let id = RequestId(id);
             self.core.step(
                 now,
@@ -383,11 +384,11 @@ impl CoreThread {
                 &mut self.out,
             );
         }
-        Taken { inputs, bytes }
+        InputSize { inputs, bytes }
     }
 
     /// Runs up to `TURNS_MAX` turns. Each turn writes the core's batch and dispatches its outputs.
-    fn take_turns(&mut self) -> Next {
+    fn run_turns(&mut self) -> NextAction {
         for _ in 0..TURNS_MAX {
             let now = self.shared.clock.now();
             let Some(turn) = self.core.turn(now, &mut self.out) else {
@@ -396,49 +397,53 @@ impl CoreThread {
                         "core thread {} could not apply a Raft log entry",
                         self.index
                     ));
-                    return Next::Stop;
+                    return NextAction::Stop;
                 }
                 self.deliver_all();
-                return Next::Rest;
+                return NextAction::Wait;
             };
             self.deliver_messages();
-            if self.write(turn) == Flow::Stop {
-                return Next::Stop;
+            if self.write_turn(turn) == Flow::Stop {
+                return NextAction::Stop;
             }
-            self.core.wrote(self.shared.clock.now(), &mut self.out);
-            self.shared.clock.saw_stamp(self.core.stamp_ms());
+            self.core
+                .on_batch_written(self.shared.clock.now(), &mut self.out);
+            self.shared
+                .clock
+                .observe_stamp(self.core.max_op_id_stamp_ms());
             self.deliver_all();
-            if !self.core.has_committed() {
+            if !self.core.has_entries_to_apply() {
                 break;
             }
         }
-        Next::Again
+        NextAction::Poll
     }
 
-    fn write(&mut self, turn: Turn) -> Flow {
+    fn write_turn(&mut self, turn: Turn) -> Flow {
         let Turn { batch, durability } = turn;
-        let began = Instant::now();
+        let started = Instant::now();
         let bytes = batch.size_bytes();
         let mut outcome = self.engine.write(&batch, durability);
         if let Err(StorageError::DiskFull { .. }) = outcome {
-            outcome = self.wait_for_room(&batch, durability);
+            outcome = self.retry_until_space_is_free(&batch, durability);
         }
         match outcome {
             Ok(()) => {
                 self.shared
                     .metrics
-                    .wrote(began.elapsed(), bytes, durability);
-                Flow::Go
+                    .record_write(started.elapsed(), bytes, durability);
+                Flow::Continue
             }
-            Err(error) => self.fail(&error),
+            Err(error) => self.handle_write_failure(&error),
         }
     }
 
     /// Handles a write that failed with an unknown outcome: fails all pending requests and stops
     /// the node.
-    fn fail(&mut self, error: &StorageError) -> Flow {
+    fn handle_write_failure(&mut self, error: &StorageError) -> Flow {
         tracing::error!(core = self.index, %error, "a write to the store failed; stopping the node");
-        self.core.failed(self.shared.clock.now(), &mut self.out);
+        self.core
+            .on_write_failed(self.shared.clock.now(), &mut self.out);
         self.stop_node(format!("a write to the store failed: {error}"));
         Flow::Stop
     }
@@ -449,47 +454,47 @@ impl CoreThread {
         self.out.reads.clear();
         // The last error is the cause of the stop, so reset the rate limiter to ensure that it is
         // logged.
-        self.damage_log = LogLimit::default();
+        self.damage_log = LogLimiter::default();
         self.deliver_all();
-        for ticket in std::mem::take(&mut self.waiting).into_values() {
-            self.answer(ticket, Error::Poisoned);
+        for ticket in std::mem::take(&mut self.pending).into_values() {
+            self.fail_request(ticket, Error::Poisoned);
         }
         self.shared.poison(reason);
     }
 
     /// Publishes the store's validity to the other cores and the services.
-    pub(super) fn share_clearance(&self, clearance: Clearance) {
-        for other in &self.others {
-            drop(other.send(Work::Clearance(clearance)));
+    pub(super) fn publish_store_validity(&self, validity: StoreValidity) {
+        for other in &self.other_inboxes {
+            drop(other.send(Work::StoreValidity(validity)));
         }
-        self.shared.learn_clearance(clearance);
+        self.shared.set_store_validity(validity);
     }
 
     /// Sends the relay routes to the other cores.
-    pub(super) fn share_detours(&self, detours: &Arc<Detours>) {
-        for other in &self.others {
-            drop(other.send(Work::Detours(Arc::clone(detours))));
+    pub(super) fn publish_relay_routes(&self, routes: &Arc<RelayRoutes>) {
+        for other in &self.other_inboxes {
+            drop(other.send(Work::RelayRoutes(Arc::clone(routes))));
         }
     }
 
     /// Notifies the other cores that the node's store was rolled back to an old copy.
-    pub(super) fn share_old_copy(&self) {
-        for other in &self.others {
-            drop(other.send(Work::OldCopy));
+    pub(super) fn publish_rollback(&self) {
+        for other in &self.other_inboxes {
+            drop(other.send(Work::StoreRolledBack));
         }
     }
 
     /// Publishes the catalog to the other cores, the links and the services. Only the first core
     /// does this.
-    pub(super) fn share_catalog(&self, catalog: Arc<Catalog>) {
+    pub(super) fn publish_catalog(&self, catalog: Arc<Catalog>) {
         if self.index > 0 {
             return;
         }
-        for other in &self.others {
+        for other in &self.other_inboxes {
             // A core thread that has exited does not need the catalog.
             drop(other.send(Work::Catalog(Arc::clone(&catalog))));
         }
-        self.links.learn(&catalog);
-        self.shared.learn_catalog(catalog);
+        self.links.apply_catalog(&catalog);
+        self.shared.set_catalog(catalog);
     }
 }

@@ -9,17 +9,17 @@ use crate::limits::HISTORY_EVENTS_MAX;
 
 /// Two events with the same description are merged if the gap between them is at most this long.
 /// This covers brief interruptions, and nodes that observe an event at slightly different times.
-const TOGETHER_MS: u64 = 2_000;
+const MERGE_GAP_MS: u64 = 2_000;
 
 /// A bounded list of events. When it is full, the oldest event is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Events(VecDeque<Event>);
 
 impl Events {
-    pub(crate) fn are_one(one: &Event, other: &Event) -> bool {
-        let meets =
-            |one: &Event, other: &Event| one.from_ms <= other.to_ms.saturating_add(TOGETHER_MS);
-        one.what == other.what && meets(one, other) && meets(other, one)
+    pub(crate) fn is_same_event(left: &Event, right: &Event) -> bool {
+        let starts_before_end =
+            |left: &Event, right: &Event| left.from_ms <= right.to_ms.saturating_add(MERGE_GAP_MS);
+        left.what == right.what && starts_before_end(left, right) && starts_before_end(right, left)
     }
 
     /// Returns the text that the console displays for an event. `Event::what` itself must not
@@ -34,18 +34,22 @@ impl Events {
             ("takes part again", "is back in service"),
             ("is altered", "was altered"),
         ];
-        let label = ENDINGS.iter().find_map(|(ending, shown)| {
+        let label = ENDINGS.iter().find_map(|(ending, display)| {
             let subject = event.what.strip_suffix(ending)?;
-            Some(format!("{subject}{shown}"))
+            Some(format!("{subject}{display}"))
         });
         label.unwrap_or_else(|| event.what.clone())
     }
 
     /// Records an event. An ongoing event is reported repeatedly, and each report updates the end
     /// time of the existing entry.
-    pub(crate) fn note(&mut self, event: Event) {
-        if let Some(known) = self.0.iter_mut().find(|known| Self::are_one(known, &event)) {
-            known.to_ms = event.to_ms;
+    pub(crate) fn record(&mut self, event: Event) {
+        if let Some(existing) = self
+            .0
+            .iter_mut()
+            .find(|existing| Self::is_same_event(existing, &event))
+        {
+            existing.to_ms = event.to_ms;
             return;
         }
         if self.0.len() == HISTORY_EVENTS_MAX {
@@ -54,9 +58,9 @@ impl Events {
         self.0.push_back(event);
     }
 
-    pub(crate) fn note_changes(&mut self, before: &Catalog, after: &Catalog, now_ms: u64) {
-        for what in members(before, after).chain(modes(before, after)) {
-            self.note(Event {
+    pub(crate) fn record_changes(&mut self, before: &Catalog, after: &Catalog, now_ms: u64) {
+        for what in membership_changes(before, after).chain(policy_changes(before, after)) {
+            self.record(Event {
                 what,
                 from_ms: now_ms,
                 to_ms: now_ms,
@@ -65,39 +69,39 @@ impl Events {
         }
     }
 
-    pub(super) fn all(&self) -> Vec<Event> {
+    pub(super) fn to_vec(&self) -> Vec<Event> {
         self.0.iter().cloned().collect()
     }
 }
 
-fn members<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = String> {
+fn membership_changes<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = String> {
     before
         .nodes
         .iter()
         .chain(&after.nodes)
         .filter_map(|(id, node)| {
-            let drains = |catalog: &Catalog| {
+            let is_draining = |catalog: &Catalog| {
                 catalog
                     .nodes
                     .contains_key(id)
                     .then(|| catalog.members.draining.contains(id))
             };
-            let what = match (drains(before), drains(after)) {
+            let change = match (is_draining(before), is_draining(after)) {
                 (None, _) => "is added",
                 (_, None) => "is removed",
                 (Some(false), Some(true)) => "begins to drain",
                 (Some(true), Some(false)) => "takes part again",
                 _ => return None,
             };
-            Some(format!("{} {what}", node.name))
+            Some(format!("{} {change}", node.name))
         })
 }
 
-fn modes(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
-    let altered = after.open_keyspaces().filter(|now| {
+fn policy_changes(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    let altered = after.open_keyspaces().filter(|current| {
         before
-            .keyspace_named(&now.name)
-            .is_some_and(|was| was.policy != now.policy)
+            .keyspace_named(&current.name)
+            .is_some_and(|previous| previous.policy != current.policy)
     });
     altered.map(|keyspace| format!("{} is altered", keyspace.name))
 }
@@ -107,19 +111,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lasts_is_one_event_and_what_comes_again_another() {
+    fn ongoing_event_is_merged_and_a_later_recurrence_is_separate() {
         let mut events = Events::default();
         for (from_ms, to_ms) in [(0, 5_000), (0, 6_000), (20_000, 25_000)] {
-            events.note(Event {
+            events.record(Event {
                 from_ms,
                 to_ms,
                 ..Event::default()
             });
         }
         let spans: Vec<_> = events
-            .all()
+            .to_vec()
             .iter()
-            .map(|one| (one.from_ms, one.to_ms))
+            .map(|event| (event.from_ms, event.to_ms))
             .collect();
         assert_eq!(spans, [(0, 6_000), (20_000, 25_000)]);
     }

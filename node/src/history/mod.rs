@@ -22,7 +22,7 @@ use meridian_core::ids::KeyspaceId;
 use meridian_proto::peer::v1::{HistoryResponse, Sample, Traffic};
 use prost::Message as _;
 
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 use crate::limits::HISTORY_BYTES_MAX;
 pub(crate) use events::Events;
 
@@ -34,8 +34,8 @@ pub(crate) const STEPS: u64 = 360;
 /// The traffic of the current step, the samples of completed steps, and the recent events.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    open: Mutex<BTreeMap<KeyspaceId, Traffic>>,
-    closed: Mutex<VecDeque<Step>>,
+    current: Mutex<BTreeMap<KeyspaceId, Traffic>>,
+    completed: Mutex<VecDeque<Step>>,
     events: Mutex<Events>,
 }
 
@@ -45,15 +45,15 @@ struct Step {
     sample: Sample,
     /// The traffic of each keyspace that had any. It is stored in protobuf encoding, which takes a
     /// fifth of the memory.
-    each: Vec<(u64, Box<[u8]>)>,
+    by_keyspace: Vec<(u64, Box<[u8]>)>,
     bytes: usize,
 }
 
 impl Step {
-    fn sample_of(&self, keyspace: u64) -> Sample {
-        let own = self.each.iter().find(|(id, _)| *id == keyspace);
+    fn keyspace_sample(&self, keyspace: u64) -> Sample {
+        let entry = self.by_keyspace.iter().find(|(id, _)| *id == keyspace);
         Sample {
-            traffic: own.and_then(|(_, bytes)| Traffic::decode(&**bytes).ok()),
+            traffic: entry.and_then(|(_, bytes)| Traffic::decode(&**bytes).ok()),
             ..self.sample
         }
     }
@@ -61,74 +61,87 @@ impl Step {
 
 impl History {
     /// Records a completed client request. `outcome` is `ok` or an error reason.
-    pub(crate) fn answered(&self, keyspace: KeyspaceId, kind: Kind, outcome: &str, took: Duration) {
-        let writes = match kind {
-            Kind::Get | Kind::Page => false,
-            Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact => {
-                true
-            }
-            Kind::Validate
-            | Kind::View
-            | Kind::Lease
-            | Kind::Digest
-            | Kind::Touched
-            | Kind::Admin => return,
+    pub(crate) fn record_request(
+        &self,
+        keyspace: KeyspaceId,
+        kind: RequestKind,
+        outcome: &str,
+        latency: Duration,
+    ) {
+        let is_write = match kind {
+            RequestKind::Get | RequestKind::Scan => false,
+            RequestKind::Put
+            | RequestKind::Delete
+            | RequestKind::Add
+            | RequestKind::Expire
+            | RequestKind::Fields
+            | RequestKind::Transact => true,
+            RequestKind::Validate
+            | RequestKind::View
+            | RequestKind::Lease
+            | RequestKind::Digest
+            | RequestKind::Invalidation
+            | RequestKind::Admin => return,
         };
-        let mut open = held(&self.open);
-        let open = open.entry(keyspace).or_default();
-        match (outcome, writes) {
-            ("ok", true) => traffic::observe(open.writes.get_or_insert_default(), took),
-            ("ok", false) => traffic::observe(open.reads.get_or_insert_default(), took),
-            (reason, _) => traffic::fail(open, reason, 1),
+        let mut current = lock(&self.current);
+        let current = current.entry(keyspace).or_default();
+        match (outcome, is_write) {
+            ("ok", true) => traffic::observe(current.writes.get_or_insert_default(), latency),
+            ("ok", false) => traffic::observe(current.reads.get_or_insert_default(), latency),
+            (reason, _) => traffic::record_errors(current, reason, 1),
         }
     }
 
     /// Returns the traffic recorded since the previous call, and resets it.
-    pub(crate) fn take_open(&self) -> BTreeMap<KeyspaceId, Traffic> {
-        std::mem::take(&mut held(&self.open))
+    pub(crate) fn take_current(&self) -> BTreeMap<KeyspaceId, Traffic> {
+        std::mem::take(&mut lock(&self.current))
     }
 
     /// Stores the sample of a completed step, and evicts samples beyond the age and size limits. If
     /// the clock has moved backwards, samples of the same or later steps are dropped.
-    pub(crate) fn keep(&self, mut sample: Sample, each: &BTreeMap<u64, Traffic>) {
-        sample.traffic = Some(traffic::sum(each.values()));
-        let each: Vec<(u64, Box<[u8]>)> = each
+    pub(crate) fn push_sample(&self, mut sample: Sample, by_keyspace: &BTreeMap<u64, Traffic>) {
+        sample.traffic = Some(traffic::sum(by_keyspace.values()));
+        let by_keyspace: Vec<(u64, Box<[u8]>)> = by_keyspace
             .iter()
-            .map(|(id, one)| (*id, one.encode_to_vec().into()))
+            .map(|(id, entry)| (*id, entry.encode_to_vec().into()))
             .collect();
-        let bytes = each.iter().map(|one| size_of_val(one) + one.1.len()).sum();
-        let mut closed = held(&self.closed);
-        closed.retain(|old| {
+        let bytes = by_keyspace
+            .iter()
+            .map(|entry| size_of_val(entry) + entry.1.len())
+            .sum();
+        let mut completed = lock(&self.completed);
+        completed.retain(|old| {
             (sample.step.saturating_sub(STEPS)..sample.step).contains(&old.sample.step)
         });
-        closed.push_back(Step {
+        completed.push_back(Step {
             sample,
-            each,
+            by_keyspace,
             bytes,
         });
-        while closed.iter().map(|step| step.bytes).sum::<usize>() > HISTORY_BYTES_MAX {
-            closed.pop_front();
+        while completed.iter().map(|step| step.bytes).sum::<usize>() > HISTORY_BYTES_MAX {
+            completed.pop_front();
         }
     }
 
     pub(crate) fn events(&self) -> MutexGuard<'_, Events> {
-        held(&self.events)
+        lock(&self.events)
     }
 
     /// Returns the history of one keyspace, or of all keyspaces combined if `keyspace` is `None`.
-    pub(crate) fn of(&self, keyspace: Option<u64>, uptime_ms: u64) -> HistoryResponse {
-        let sample =
-            |step: &Step| keyspace.map_or_else(|| step.sample.clone(), |id| step.sample_of(id));
-        let samples = held(&self.closed).iter().map(sample).collect();
+    pub(crate) fn to_response(&self, keyspace: Option<u64>, uptime_ms: u64) -> HistoryResponse {
+        let sample = |step: &Step| {
+            keyspace.map_or_else(|| step.sample.clone(), |id| step.keyspace_sample(id))
+        };
+        let samples = lock(&self.completed).iter().map(sample).collect();
         HistoryResponse {
             samples,
-            events: self.events().all(),
+            events: self.events().to_vec(),
             uptime_ms,
         }
     }
 }
 
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -136,38 +149,45 @@ fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    fn kept(steps: impl IntoIterator<Item = u64>, reason_bytes: usize) -> Vec<u64> {
-        let (history, mut each) = (History::default(), BTreeMap::new());
-        traffic::fail(each.entry(1).or_default(), &"X".repeat(reason_bytes), 1);
+    fn retained_steps(steps: impl IntoIterator<Item = u64>, reason_bytes: usize) -> Vec<u64> {
+        let (history, mut by_keyspace) = (History::default(), BTreeMap::new());
+        traffic::record_errors(
+            by_keyspace.entry(1).or_default(),
+            &"X".repeat(reason_bytes),
+            1,
+        );
         for step in steps {
-            history.keep(
+            history.push_sample(
                 Sample {
                     step,
                     ..Sample::default()
                 },
-                &each,
+                &by_keyspace,
             );
         }
-        assert_eq!(history.of(Some(1), 0), history.of(None, 0));
+        assert_eq!(
+            history.to_response(Some(1), 0),
+            history.to_response(None, 0)
+        );
         assert!(
             history
-                .of(Some(2), 0)
+                .to_response(Some(2), 0)
                 .samples
                 .iter()
-                .all(|one| one.traffic.is_none())
+                .all(|sample| sample.traffic.is_none())
         );
         history
-            .of(None, 0)
+            .to_response(None, 0)
             .samples
             .iter()
-            .map(|one| one.step)
+            .map(|sample| sample.step)
             .collect()
     }
 
     #[test]
-    fn an_hour_is_kept_within_its_bytes_wherever_the_clock_goes() {
-        assert_eq!(kept(0..=500, 1), (140..=500).collect::<Vec<_>>());
-        assert_eq!(kept([7, 8, 9, 8], 1), [7, 8]);
-        assert_eq!(kept(0..6, HISTORY_BYTES_MAX / 4), [3, 4, 5]);
+    fn history_keeps_one_hour_within_its_size_limit_and_handles_clock_jumps() {
+        assert_eq!(retained_steps(0..=500, 1), (140..=500).collect::<Vec<_>>());
+        assert_eq!(retained_steps([7, 8, 9, 8], 1), [7, 8]);
+        assert_eq!(retained_steps(0..6, HISTORY_BYTES_MAX / 4), [3, 4, 5]);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use meridian_core::catalog::level::{Announcement, Level};
+use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
 
 use crate::cores::Cores;
@@ -14,54 +14,65 @@ use crate::cores::Cores;
 /// Links are numbered, because a peer that reconnects opens its new link before the old one is
 /// detected as closed.
 #[derive(Debug, Default)]
-pub(crate) struct Announced(Mutex<Standing>);
+pub(crate) struct PeerVersions(Mutex<OpenLinks>);
 
 #[derive(Debug, Default)]
-struct Standing {
+struct OpenLinks {
     last_link: u64,
-    links: BTreeMap<NodeId, (u64, Announcement)>,
+    links: BTreeMap<NodeId, (u64, VersionAnnouncement)>,
 }
 
-impl Announced {
+impl PeerVersions {
     /// Records the announcement on a new link from `node`, and returns the link's number.
-    pub(super) fn begin(&self, node: NodeId, said: Announcement, cores: &Cores) -> u64 {
-        let mut standing = self.standing();
-        standing.last_link += 1;
-        let link = standing.last_link;
-        standing.links.insert(node, (link, said));
+    pub(super) fn on_link_opened(
+        &self,
+        node: NodeId,
+        announcement: VersionAnnouncement,
+        cores: &Cores,
+    ) -> u64 {
+        let mut state = self.lock();
+        state.last_link += 1;
+        let link = state.last_link;
+        state.links.insert(node, (link, announcement));
         // Notify the core while holding the lock, so that it sees link events in order.
-        cores.announced(node, Some(said));
+        cores.report_announcement(node, Some(announcement));
         link
     }
 
     /// Records that a link has closed. The announcement is kept if a newer link has replaced that
     /// link.
-    pub(super) fn end(&self, node: NodeId, link: u64, cores: &Cores) {
-        let mut standing = self.standing();
-        if standing
+    pub(super) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
+        let mut state = self.lock();
+        if state
             .links
             .get(&node)
-            .is_some_and(|(own, _)| *own == link)
+            .is_some_and(|(current, _)| *current == link)
         {
-            standing.links.remove(&node);
-            cores.announced(node, None);
+            state.links.remove(&node);
+            cores.report_announcement(node, None);
         }
     }
 
     /// Returns the highest feature level that each connected peer supports.
-    pub(crate) fn levels(&self) -> BTreeMap<NodeId, Level> {
-        let standing = self.standing();
-        let links = standing.links.iter();
-        links.map(|(node, (_, said))| (*node, said.level)).collect()
+    pub(crate) fn levels(&self) -> BTreeMap<NodeId, FeatureLevel> {
+        let state = self.lock();
+        let links = state.links.iter();
+        links
+            .map(|(node, (_, announcement))| (*node, announcement.level))
+            .collect()
     }
 
     /// Returns the announcements of all connected peers.
-    pub(crate) fn all(&self) -> Vec<Announcement> {
-        let standing = self.standing();
-        standing.links.values().map(|(_, said)| *said).collect()
+    pub(crate) fn all(&self) -> Vec<VersionAnnouncement> {
+        let state = self.lock();
+        state
+            .links
+            .values()
+            .map(|(_, announcement)| *announcement)
+            .collect()
     }
 
-    fn standing(&self) -> MutexGuard<'_, Standing> {
+    fn lock(&self) -> MutexGuard<'_, OpenLinks> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 
 use super::Links;
 use super::connect::connect;
-use super::place::PeerPlace;
+use super::place::PeerAddress;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 
 pub(crate) type Peer = PeerClient<Channel>;
@@ -22,65 +22,72 @@ pub(crate) type Peer = PeerClient<Channel>;
 impl Links {
     /// Calls every connected and reachable peer concurrently, and returns the responses that arrive
     /// within `time_limit`.
-    pub(crate) async fn ask_all<T, F>(
+    pub(crate) async fn call_all_peers<T, F>(
         &self,
-        within: Duration,
-        question: impl Fn(Peer) -> F,
+        time_limit: Duration,
+        rpc: impl Fn(Peer) -> F,
     ) -> BTreeMap<NodeId, T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let question = &question;
-        let is_heard = |node| self.shared.hearing.silence(node, None).is_none();
-        let linked = self
+        let rpc = &rpc;
+        let is_reachable = |node| {
+            self.shared
+                .reachability
+                .unreachable_for(node, None)
+                .is_none()
+        };
+        let connected = self
             .peers()
             .into_iter()
-            .filter(|(node, _, stands)| *stands && is_heard(*node));
-        let answers = linked.map(|(node, ..)| async move {
-            let answer = timeout(within, self.ask(node, question)).await;
-            Some((node, answer.ok()??))
+            .filter(|(node, _, is_connected)| *is_connected && is_reachable(*node));
+        let calls = connected.map(|(node, ..)| async move {
+            let response = timeout(time_limit, self.call_peer(node, rpc)).await;
+            Some((node, response.ok()??))
         });
-        join_all(answers).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     /// Calls one peer. Returns `None` if the peer is unreachable or runs a release that lacks the
     /// RPC. The caller must apply its own deadline.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn call_peer<T, F>(
         &self,
         node: NodeId,
-        question: impl FnOnce(Peer) -> F,
+        rpc: impl FnOnce(Peer) -> F,
     ) -> Option<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let place = self.place_of(node)?;
-        let there = self.conditioner.rule(self.shared.zone, place.zone);
-        let back = self.conditioner.rule(place.zone, self.shared.zone);
-        if there.blocked || back.blocked {
+        let address = self.address_of(node)?;
+        let outbound = self.faults.rule(self.shared.zone, address.zone);
+        let inbound = self.faults.rule(address.zone, self.shared.zone);
+        if outbound.blocked || inbound.blocked {
             return None;
         }
-        sleep(there.delay).await;
-        let peer = PeerClient::new(self.channel_to(node, &place).await?);
-        let answer = question(peer.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)).await;
-        sleep(back.delay).await;
-        if answer.is_err() {
-            self.kept().remove(&node);
+        sleep(outbound.delay).await;
+        let peer = PeerClient::new(self.channel_to(node, &address).await?);
+        let response = rpc(peer.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)).await;
+        sleep(inbound.delay).await;
+        if response.is_err() {
+            self.lock_rpc_channels().remove(&node);
         }
-        answer.ok().map(Response::into_inner)
+        response.ok().map(Response::into_inner)
     }
 
-    async fn channel_to(&self, node: NodeId, place: &PeerPlace) -> Option<Channel> {
-        let known = self.kept().get(&node).cloned();
-        if let Some((_, channel)) = known.filter(|(addr, _)| *addr == place.peer_addr) {
+    async fn channel_to(&self, node: NodeId, address: &PeerAddress) -> Option<Channel> {
+        let cached = self.lock_rpc_channels().get(&node).cloned();
+        if let Some((_, channel)) = cached.filter(|(addr, _)| *addr == address.peer_addr) {
             return Some(channel);
         }
-        let channel = connect(place, &self.shared.tls).await.ok()?;
-        self.kept()
-            .insert(node, (place.peer_addr.clone(), channel.clone()));
+        let channel = connect(address, &self.shared.tls).await.ok()?;
+        self.lock_rpc_channels()
+            .insert(node, (address.peer_addr.clone(), channel.clone()));
         Some(channel)
     }
 
-    fn kept(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Channel)>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_rpc_channels(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Channel)>> {
+        self.rpc_channels
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,7 +17,7 @@ use meridian_causal::ZoneId;
 
 /// The faults that apply to messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Rule {
+pub(crate) struct FaultRule {
     pub(crate) blocked: bool,
     pub(crate) delay: Duration,
     /// Probability that a message is lost, 0 to 1.
@@ -26,7 +26,7 @@ pub(crate) struct Rule {
 
 /// The remaining duration of each fault in a rule. It is zero for a permanent fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Left {
+pub(crate) struct FaultTimeLeft {
     pub(crate) block: Duration,
     pub(crate) delay: Duration,
     pub(crate) loss: Duration,
@@ -34,7 +34,7 @@ pub(crate) struct Left {
 
 /// The zones that a fault applies to, in one direction or in both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Between {
+pub(crate) struct ZonePair {
     pub(crate) from: ZoneId,
     pub(crate) to: ZoneId,
     pub(crate) one_way: bool,
@@ -43,26 +43,26 @@ pub(crate) struct Between {
 /// One fault parameter: a permanent value and an optional temporary override.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Setting<T> {
-    stays: T,
+    permanent: T,
     /// A value that overrides the permanent one until the given time.
-    passes: Option<(T, Instant)>,
+    temporary: Option<(T, Instant)>,
 }
 
 impl<T: Copy> Setting<T> {
     fn set(&mut self, value: T, until: Option<Instant>) {
-        self.passes = until.map(|until| (value, until));
+        self.temporary = until.map(|until| (value, until));
         if until.is_none() {
-            self.stays = value;
+            self.permanent = value;
         }
     }
 
-    fn at(&self, now: Instant) -> T {
-        let passes = self.passes.filter(|(_, until)| now < *until);
-        passes.map_or(self.stays, |(value, _)| value)
+    fn value_at(&self, now: Instant) -> T {
+        let active = self.temporary.filter(|(_, until)| now < *until);
+        active.map_or(self.permanent, |(value, _)| value)
     }
 
-    fn left(&self, now: Instant) -> Duration {
-        let until = self.passes.map_or(now, |(_, until)| until);
+    fn time_left(&self, now: Instant) -> Duration {
+        let until = self.temporary.map_or(now, |(_, until)| until);
         until.saturating_duration_since(now)
     }
 }
@@ -76,19 +76,19 @@ struct Settings {
 }
 
 impl Settings {
-    fn at(&self, now: Instant) -> Rule {
-        Rule {
-            blocked: self.blocked.at(now),
-            delay: self.delay.at(now),
-            loss: self.loss.at(now),
+    fn rule_at(&self, now: Instant) -> FaultRule {
+        FaultRule {
+            blocked: self.blocked.value_at(now),
+            delay: self.delay.value_at(now),
+            loss: self.loss.value_at(now),
         }
     }
 
-    fn left(&self, now: Instant) -> Left {
-        Left {
-            block: self.blocked.left(now),
-            delay: self.delay.left(now),
-            loss: self.loss.left(now),
+    fn time_left(&self, now: Instant) -> FaultTimeLeft {
+        FaultTimeLeft {
+            block: self.blocked.time_left(now),
+            delay: self.delay.time_left(now),
+            loss: self.loss.time_left(now),
         }
     }
 
@@ -96,76 +96,80 @@ impl Settings {
     fn heal(&mut self) {
         self.blocked = Setting::default();
         self.loss = Setting::default();
-        self.delay.passes = None;
+        self.delay.temporary = None;
     }
 }
 
 /// The faults that are currently injected. A fault that is set with an expiry time ends
 /// automatically at that time.
 #[derive(Debug, Default)]
-pub(crate) struct Conditioner {
+pub(crate) struct FaultInjector {
     rules: RwLock<BTreeMap<(ZoneId, ZoneId), Settings>>,
     /// Whether any rule exists. Most clusters never have one, so this flag saves the lookup.
-    any: AtomicBool,
+    has_rules: AtomicBool,
 }
 
-impl Conditioner {
-    pub(crate) fn block(&self, between: Between, until: Option<Instant>) {
-        self.change(between, |settings| settings.blocked.set(true, until));
+impl FaultInjector {
+    pub(crate) fn block(&self, zones: ZonePair, until: Option<Instant>) {
+        self.update(zones, |settings| settings.blocked.set(true, until));
     }
 
-    pub(crate) fn delay(&self, between: Between, delay: Duration, until: Option<Instant>) {
-        self.change(between, |settings| settings.delay.set(delay, until));
+    pub(crate) fn set_delay(&self, zones: ZonePair, delay: Duration, until: Option<Instant>) {
+        self.update(zones, |settings| settings.delay.set(delay, until));
     }
 
-    pub(crate) fn lose(&self, between: Between, probability: f64, until: Option<Instant>) {
-        self.change(between, |settings| settings.loss.set(probability, until));
+    pub(crate) fn set_loss(&self, zones: ZonePair, probability: f64, until: Option<Instant>) {
+        self.update(zones, |settings| settings.loss.set(probability, until));
     }
 
     /// Removes blocks, losses and temporary delays, for one pair of zones or for all.
-    pub(crate) fn heal(&self, pair: Option<Between>) {
-        if let Some(between) = pair {
-            self.change(between, Settings::heal);
+    pub(crate) fn heal(&self, pair: Option<ZonePair>) {
+        if let Some(zones) = pair {
+            self.update(zones, Settings::heal);
             return;
         }
         let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
         rules.values_mut().for_each(Settings::heal);
-        self.tidy(&mut rules);
+        self.prune(&mut rules);
     }
 
     /// Returns the faults that currently apply to messages from `from` to `to`.
-    pub(crate) fn rule(&self, from: ZoneId, to: ZoneId) -> Rule {
-        if !self.any.load(Ordering::Acquire) {
-            return Rule::default();
+    pub(crate) fn rule(&self, from: ZoneId, to: ZoneId) -> FaultRule {
+        if !self.has_rules.load(Ordering::Acquire) {
+            return FaultRule::default();
         }
         let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
         let settings = rules.get(&(from, to));
-        settings.map_or_else(Rule::default, |settings| settings.at(Instant::now()))
+        settings.map_or_else(FaultRule::default, |settings| {
+            settings.rule_at(Instant::now())
+        })
     }
 
     /// Returns every rule that currently has an effect, with its zones and remaining durations.
-    pub(crate) fn list(&self) -> Vec<(ZoneId, ZoneId, Rule, Left)> {
+    pub(crate) fn list(&self) -> Vec<(ZoneId, ZoneId, FaultRule, FaultTimeLeft)> {
         let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         rules
             .iter()
-            .map(|((from, to), settings)| (*from, *to, settings.at(now), settings.left(now)))
-            .filter(|(_, _, rule, _)| *rule != Rule::default())
+            .map(|((from, to), settings)| {
+                (*from, *to, settings.rule_at(now), settings.time_left(now))
+            })
+            .filter(|(_, _, rule, _)| *rule != FaultRule::default())
             .collect()
     }
 
-    fn change(&self, between: Between, change: impl Fn(&mut Settings)) {
+    fn update(&self, zones: ZonePair, change: impl Fn(&mut Settings)) {
         let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
-        change(rules.entry((between.from, between.to)).or_default());
-        if !between.one_way {
-            change(rules.entry((between.to, between.from)).or_default());
+        change(rules.entry((zones.from, zones.to)).or_default());
+        if !zones.one_way {
+            change(rules.entry((zones.to, zones.from)).or_default());
         }
-        self.tidy(&mut rules);
+        self.prune(&mut rules);
     }
 
-    fn tidy(&self, rules: &mut BTreeMap<(ZoneId, ZoneId), Settings>) {
+    fn prune(&self, rules: &mut BTreeMap<(ZoneId, ZoneId), Settings>) {
         rules.retain(|_, settings| *settings != Settings::default());
-        self.any.store(!rules.is_empty(), Ordering::Release);
+        self.has_rules.store(!rules.is_empty(), Ordering::Release);
     }
 }
 
@@ -177,8 +181,8 @@ mod tests {
     const B: ZoneId = ZoneId(2);
     const DELAY: Duration = Duration::from_millis(30);
 
-    fn both() -> Between {
-        Between {
+    fn both_directions() -> ZonePair {
+        ZonePair {
             from: A,
             to: B,
             one_way: false,
@@ -186,62 +190,59 @@ mod tests {
     }
 
     #[test]
-    fn a_one_way_block_leaves_the_way_back_open() {
-        let conditioner = Conditioner::default();
-        let one_way = Between {
+    fn one_way_block_leaves_the_reverse_direction_open() {
+        let injector = FaultInjector::default();
+        let one_way = ZonePair {
             one_way: true,
-            ..both()
+            ..both_directions()
         };
-        conditioner.block(one_way, None);
-        assert!(conditioner.rule(A, B).blocked);
-        assert!(!conditioner.rule(B, A).blocked);
+        injector.block(one_way, None);
+        assert!(injector.rule(A, B).blocked);
+        assert!(!injector.rule(B, A).blocked);
     }
 
     #[test]
     fn healing_removes_blocks_and_losses_and_keeps_delays() {
-        let conditioner = Conditioner::default();
-        conditioner.delay(both(), DELAY, None);
-        conditioner.block(both(), None);
-        conditioner.lose(both(), 0.5, None);
-        conditioner.heal(None);
-        let healed = Rule {
+        let injector = FaultInjector::default();
+        injector.set_delay(both_directions(), DELAY, None);
+        injector.block(both_directions(), None);
+        injector.set_loss(both_directions(), 0.5, None);
+        injector.heal(None);
+        let healed = FaultRule {
             delay: DELAY,
-            ..Rule::default()
+            ..FaultRule::default()
         };
-        assert_eq!(
-            (conditioner.rule(A, B), conditioner.rule(B, A)),
-            (healed, healed)
-        );
-        conditioner.block(both(), None);
-        conditioner.heal(Some(both()));
-        assert_eq!(conditioner.list().len(), 2);
-        conditioner.delay(both(), Duration::ZERO, None);
-        assert_eq!(conditioner.list(), Vec::new());
+        assert_eq!((injector.rule(A, B), injector.rule(B, A)), (healed, healed));
+        injector.block(both_directions(), None);
+        injector.heal(Some(both_directions()));
+        assert_eq!(injector.list().len(), 2);
+        injector.set_delay(both_directions(), Duration::ZERO, None);
+        assert_eq!(injector.list(), Vec::new());
     }
 
     #[test]
-    fn a_fault_with_a_time_ends_then_and_what_stood_there_is_back() {
+    fn temporary_fault_expires_and_restores_the_permanent_setting() {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
         let mut settings = Settings::default();
         settings.delay.set(DELAY, None);
         settings.delay.set(DELAY * 10, Some(now + second));
         settings.blocked.set(true, Some(now + second * 2));
-        let seen = |after| {
-            let rule = settings.at(now + after);
+        let faults_after = |after| {
+            let rule = settings.rule_at(now + after);
             (rule.delay, rule.blocked)
         };
-        assert_eq!(seen(Duration::ZERO), (DELAY * 10, true));
-        assert_eq!(seen(second), (DELAY, true));
-        let left = Left {
+        assert_eq!(faults_after(Duration::ZERO), (DELAY * 10, true));
+        assert_eq!(faults_after(second), (DELAY, true));
+        let left = FaultTimeLeft {
             block: second,
-            ..Left::default()
+            ..FaultTimeLeft::default()
         };
-        assert_eq!(settings.left(now + second), left);
-        assert_eq!(seen(second * 2), (DELAY, false));
+        assert_eq!(settings.time_left(now + second), left);
+        assert_eq!(faults_after(second * 2), (DELAY, false));
     }
 
     #[test]
-    fn a_fault_that_stays_takes_the_place_of_one_with_a_time() {
+    fn permanent_fault_replaces_a_temporary_one() {
         let now = Instant::now();
         let later = Some(now + Duration::from_secs(1));
         let mut settings = Settings::default();

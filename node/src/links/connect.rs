@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_tls::{Dial, Trouble, connector};
+use meridian_tls::{Dialer, HandshakeError, connector};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::place::PeerPlace;
+use super::place::PeerAddress;
 use crate::config::TlsMode;
 use crate::limits::WINDOW_BYTES;
 use crate::tls::Tls;
@@ -17,26 +17,26 @@ use crate::tls::Tls;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-pub(super) async fn connect(place: &PeerPlace, tls: &Tls) -> Result<Channel, Status> {
-    connect_to(&place.peer_addr, tls.dial(&place.name), tls.mode).await
+pub(super) async fn connect(address: &PeerAddress, tls: &Tls) -> Result<Channel, Status> {
+    connect_to(&address.peer_addr, tls.dialer(&address.name), tls.mode).await
 }
 
 /// Connects to the node at `addr`, using TLS if `dial` is given.
 pub(crate) async fn connect_to(
     addr: &str,
-    dial: Option<Dial>,
+    dial: Option<Dialer>,
     mode: TlsMode,
 ) -> Result<Channel, Status> {
     let endpoint = endpoint(addr)?;
     if let Some(dial) = dial {
         match dial.connect(addr).await {
-            Ok(stream) => return over(&endpoint, stream).await,
-            Err(error) if mode.takes_plain_text() && speaks_plain_text(&error) => {}
+            Ok(stream) => return channel_from_stream(&endpoint, stream).await,
+            Err(error) if mode.accepts_plain_text() && is_plain_text_peer(&error) => {}
             Err(error) => return Err(Status::unavailable(error.to_string())),
         }
     }
     let connected = endpoint.connect().await;
-    connected.map_err(|error| Status::unavailable(chain(&error)))
+    connected.map_err(|error| Status::unavailable(format_error_chain(&error)))
 }
 
 fn endpoint(addr: &str) -> Result<Endpoint, Status> {
@@ -54,31 +54,29 @@ fn endpoint(addr: &str) -> Result<Endpoint, Status> {
 
 /// Returns whether `error` indicates a peer without TLS. Such a peer replies to the TLS hello with
 /// non-TLS data, or closes the connection.
-fn speaks_plain_text(error: &io::Error) -> bool {
-    let hung_up = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
-    Trouble::of(error) == Some(Trouble::PlainText) || hung_up.contains(&error.kind())
+fn is_plain_text_peer(error: &io::Error) -> bool {
+    let closed_kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
+    HandshakeError::from_io(error) == Some(HandshakeError::UnexpectedPlaintext)
+        || closed_kinds.contains(&error.kind())
 }
 
 /// Creates a channel over an established connection. The channel does not reconnect: when the
 /// connection breaks, the link creates a new channel.
-async fn over<S>(endpoint: &Endpoint, stream: S) -> Result<Channel, Status>
+async fn channel_from_stream<S>(endpoint: &Endpoint, stream: S) -> Result<Channel, Status>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
-    let standing = Arc::new(Mutex::new(Some(stream)));
+    let slot = Arc::new(Mutex::new(Some(stream)));
     let connector = connector(move |_authority| {
-        let stream = standing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let stream = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
         async { stream.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
     let connected = endpoint.connect_with_connector(connector).await;
-    connected.map_err(|error| Status::unavailable(chain(&error)))
+    connected.map_err(|error| Status::unavailable(format_error_chain(&error)))
 }
 
 /// Formats an error with all of its causes, because the transport's own message is uninformative.
-pub(super) fn chain(error: &dyn std::error::Error) -> String {
+pub(super) fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -11,41 +11,41 @@ use prost::Message as _;
 use crate::convert::peer;
 
 /// Bytes reserved for the frame that wraps a batch.
-const FRAME_BYTES: usize = 64;
+const FRAME_OVERHEAD_BYTES: usize = 64;
 
 /// Splits `batch` into batches that each fit within `limit`. Also returns the number of messages
 /// that were dropped because they are too large on their own.
-pub(super) fn batches(mut whole: Batch, limit: usize) -> (Vec<Batch>, usize) {
-    let limit = limit.saturating_sub(FRAME_BYTES);
-    if whole.encoded_len() <= limit {
-        return (vec![whole], 0);
+pub(super) fn split_batch(mut batch: Batch, limit: usize) -> (Vec<Batch>, usize) {
+    let limit = limit.saturating_sub(FRAME_OVERHEAD_BYTES);
+    if batch.encoded_len() <= limit {
+        return (vec![batch], 0);
     }
     let mut batches = Vec::new();
-    let mut left_out = 0;
-    let published = std::mem::take(&mut whole.published);
-    for message in std::mem::take(&mut whole.messages) {
-        match fitting(message, limit) {
+    let mut dropped = 0;
+    let published = std::mem::take(&mut batch.published);
+    for message in std::mem::take(&mut batch.messages) {
+        match fit_message(message, limit) {
             Some(message) => batches.push(Batch {
                 messages: vec![message],
-                ..whole.clone()
+                ..batch.clone()
             }),
-            None => left_out += 1,
+            None => dropped += 1,
         }
     }
     if !published.is_empty() {
-        batches.push(Batch { published, ..whole });
+        batches.push(Batch { published, ..batch });
     }
-    (batches, left_out)
+    (batches, dropped)
 }
 
 /// Returns `message` if it fits within `limit`, a substitute if it is an oversized response, and
 /// otherwise `None`.
-fn fitting(message: PeerMessage, limit: usize) -> Option<PeerMessage> {
+fn fit_message(message: PeerMessage, limit: usize) -> Option<PeerMessage> {
     let bytes = message.encoded_len();
     if bytes <= limit {
         Some(message)
     } else {
-        peer::without_answer(message, bytes, limit)
+        peer::shrink_response(message, bytes, limit)
     }
 }
 
@@ -57,17 +57,17 @@ mod tests {
         CausalContext, Content, Dot, Hlc, Incarnation, OpId, Sibling, SiblingSet, VersionVector,
     };
     use meridian_core::Error;
-    use meridian_core::api::detour::Detour;
-    use meridian_core::api::message::{PeerMessage as Said, RaftSnapshot};
-    use meridian_core::api::request::{Answer, Response};
-    use meridian_core::api::transaction::{ActionResult, Transacted};
+    use meridian_core::api::detour::RelayedMessage;
+    use meridian_core::api::message::{PeerMessage as CoreMessage, RaftSnapshot};
+    use meridian_core::api::request::{ReadResult, Response};
+    use meridian_core::api::transaction::{ActionResult, TransactionResult};
     use meridian_core::ids::{GroupId, NodeId, RequestId};
     use meridian_proto::peer::v1::Clocks;
 
     const LIMIT: usize = 10_000;
 
-    fn page(bytes: usize) -> Said {
-        Said::RaftSnapshot {
+    fn page(bytes: usize) -> CoreMessage {
+        CoreMessage::RaftSnapshot {
             group: GroupId::CONTROL,
             body: RaftSnapshot::Page {
                 snapshot: 1,
@@ -78,15 +78,15 @@ mod tests {
         }
     }
 
-    fn answer(response: Response) -> Said {
-        Said::Forwarded {
+    fn forwarded_response(response: Response) -> CoreMessage {
+        CoreMessage::ForwardResponse {
             id: RequestId(7),
             result: Box::new(Ok(response)),
         }
     }
 
     /// Returns a sibling set that makes a response exceed `LIMIT`.
-    fn large() -> SiblingSet {
+    fn oversized_set() -> SiblingSet {
         let mut set = SiblingSet::new();
         for counter in 1..=4 {
             let sibling = Sibling {
@@ -104,8 +104,8 @@ mod tests {
 
     /// Returns the messages that the peer would receive, frame by frame, and the number of dropped
     /// messages.
-    fn arrives(messages: Vec<Said>) -> (Vec<Vec<Said>>, usize) {
-        let whole = Batch {
+    fn round_trip(messages: Vec<CoreMessage>) -> (Vec<Vec<CoreMessage>>, usize) {
+        let original = Batch {
             published: Vec::new(),
             messages: messages.into_iter().map(peer::to_wire).collect(),
             wall_ms: u64::MAX,
@@ -117,52 +117,57 @@ mod tests {
                 was_set: true,
             }),
         };
-        let (batches, left_out) = batches(whole, LIMIT);
+        let (batches, dropped) = split_batch(original, LIMIT);
         assert!(batches.iter().all(|batch| batch.fitness == 1));
         assert!(batches.iter().all(|batch| batch.encoded_len() < LIMIT));
-        let read = |batch: Batch| {
+        let decode = |batch: Batch| {
             let messages = batch.messages.into_iter();
-            messages.map(|one| peer::from_wire(one).unwrap()).collect()
+            messages
+                .map(|message| peer::from_wire(message).unwrap())
+                .collect()
         };
-        (batches.into_iter().map(read).collect(), left_out)
+        (batches.into_iter().map(decode).collect(), dropped)
     }
 
     #[test]
-    fn what_fits_together_goes_together_and_what_fits_nowhere_is_left_out() {
+    fn small_messages_share_a_frame_and_oversized_ones_are_dropped() {
         let small = || page(LIMIT / 3);
         assert_eq!(
-            arrives(vec![small(), small()]),
+            round_trip(vec![small(), small()]),
             (vec![vec![small(), small()]], 0)
         );
         let all = vec![small(), page(LIMIT), small(), small()];
         let each = vec![vec![small()], vec![small()], vec![small()]];
-        assert_eq!(arrives(all), (each, 1));
+        assert_eq!(round_trip(all), (each, 1));
     }
 
     #[test]
-    fn an_answer_that_is_too_large_is_an_error_too_if_it_takes_a_detour() {
-        let detour = Said::Detour(Detour {
+    fn oversized_relayed_response_becomes_an_error() {
+        let relayed = CoreMessage::Relayed(RelayedMessage {
             from: NodeId(1),
             to: NodeId(2),
-            again: true,
-            message: Box::new(answer(Response::Read(Answer::Key(large())))),
+            can_relay_again: true,
+            message: Box::new(forwarded_response(Response::Read(ReadResult::Key(
+                oversized_set(),
+            )))),
         });
-        let (frames, left_out) = arrives(vec![detour]);
-        let [Said::Detour(Detour { message, .. })] = frames[0].as_slice() else {
+        let (frames, dropped) = round_trip(vec![relayed]);
+        let [CoreMessage::Relayed(RelayedMessage { message, .. })] = frames[0].as_slice() else {
             panic!("{frames:?}")
         };
-        let is_refused = matches!(&**message, Said::Forwarded { result, .. } if result.is_err());
-        assert!(is_refused && left_out == 0, "{message:?}");
+        let is_error =
+            matches!(&**message, CoreMessage::ForwardResponse { result, .. } if result.is_err());
+        assert!(is_error && dropped == 0, "{message:?}");
     }
 
     #[test]
-    fn an_answer_that_is_too_large_is_an_error_for_whoever_asked() {
-        let read = answer(Response::Read(Answer::Key(large())));
-        let (frames, left_out) = arrives(vec![read]);
-        let [Said::Forwarded { id, result }] = frames[0].as_slice() else {
+    fn oversized_response_becomes_an_error_for_the_requester() {
+        let read = forwarded_response(Response::Read(ReadResult::Key(oversized_set())));
+        let (frames, dropped) = round_trip(vec![read]);
+        let [CoreMessage::ForwardResponse { id, result }] = frames[0].as_slice() else {
             panic!("{frames:?}")
         };
-        assert_eq!((id.0, left_out), (7, 0));
+        assert_eq!((id.0, dropped), (7, 0));
         assert!(
             matches!(**result, Err(Error::TooLarge { .. })),
             "{result:?}"
@@ -170,22 +175,25 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_keeps_what_it_wrote_without_what_it_read() {
-        let done = Transacted {
+    fn oversized_transaction_response_keeps_writes_and_omits_reads() {
+        let full = TransactionResult {
             succeeded: true,
-            results: vec![ActionResult::Got(large()), ActionResult::Written(None)],
+            results: vec![
+                ActionResult::Read(oversized_set()),
+                ActionResult::Written(None),
+            ],
             parts: 1,
             zones: Vec::new(),
             op_id: OpId { stamp_ms: 1, id: 1 },
             repeated: false,
             degraded: false,
         };
-        let told = Transacted {
+        let trimmed = TransactionResult {
             results: vec![ActionResult::Written(None)],
-            ..done.clone()
+            ..full.clone()
         };
-        let done = answer(Response::Transacted(Box::new(done)));
-        let told = answer(Response::Transacted(Box::new(told)));
-        assert_eq!(arrives(vec![done]), (vec![vec![told]], 0));
+        let full = forwarded_response(Response::Transacted(Box::new(full)));
+        let trimmed = forwarded_response(Response::Transacted(Box::new(trimmed)));
+        assert_eq!(round_trip(vec![full]), (vec![vec![trimmed]], 0));
     }
 }

@@ -8,14 +8,14 @@ use meridian_tls::Identity;
 use thiserror::Error;
 use tonic::Status;
 
-use super::place::PeerPlace;
+use super::place::PeerAddress;
 
 /// The version of the `peer.v1` protocol that this build implements.
 pub(super) const PROTOCOL: u32 = 1;
 
 /// The reason that an incoming link was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(super) enum Refusal {
+pub(super) enum LinkRejection {
     /// The first frame is not a handshake.
     #[error("the peer's first frame is not a handshake")]
     NoHandshake,
@@ -31,7 +31,7 @@ pub(super) enum Refusal {
     #[error(
         "the connection was meant for node {meant} but reached node {this}; check the peer addresses"
     )]
-    NotMeant { meant: u64, this: NodeId },
+    WrongRecipient { meant: u64, this: NodeId },
     /// The peer is not a known member of the cluster.
     #[error("node {node} is not a known member of the cluster")]
     UnknownNode { node: u64 },
@@ -60,9 +60,12 @@ pub(super) enum Refusal {
 
 /// Checks that the peer's certificate was issued to `node`, so that no node can impersonate
 /// another. A plain-text connection has no certificate to check.
-pub(super) fn may_speak_as(certified: Option<&Identity>, node: &str) -> Result<(), Refusal> {
-    match certified {
-        Some(identity) if identity.name() != node => Err(Refusal::Certificate {
+pub(super) fn check_certificate(
+    presented: Option<&Identity>,
+    node: &str,
+) -> Result<(), LinkRejection> {
+    match presented {
+        Some(identity) if identity.name() != node => Err(LinkRejection::Certificate {
             found: identity.to_string(),
             node: node.to_owned(),
         }),
@@ -72,60 +75,60 @@ pub(super) fn may_speak_as(certified: Option<&Identity>, node: &str) -> Result<(
 
 /// Converts a rejection to the status that is sent to the peer. The code `NotFound` notifies a node
 /// that it was removed, after which it stops serving clients.
-pub(super) fn told(refusal: &Refusal, catalog: &Catalog) -> Status {
-    if let Refusal::UnknownNode { node } = refusal
+pub(super) fn rejection_status(rejection: &LinkRejection, catalog: &Catalog) -> Status {
+    if let LinkRejection::UnknownNode { node } = rejection
         && catalog.has_removed(NodeId(*node))
     {
         return Status::not_found(format!("node {node} was removed from the cluster"));
     }
-    Status::failed_precondition(refusal.to_string())
+    Status::failed_precondition(rejection.to_string())
 }
 
 /// Validates a handshake and returns the sender's id and address. `address_of` looks up the address
 /// of a known node.
-pub(super) fn judge(
+pub(super) fn validate_handshake(
     handshake: &Handshake,
     cluster: &str,
     this: NodeId,
-    place_of: impl Fn(NodeId) -> Option<PeerPlace>,
-) -> Result<(NodeId, PeerPlace), Refusal> {
+    address_of: impl Fn(NodeId) -> Option<PeerAddress>,
+) -> Result<(NodeId, PeerAddress), LinkRejection> {
     if handshake.protocol != PROTOCOL {
-        return Err(Refusal::Protocol {
+        return Err(LinkRejection::Protocol {
             found: handshake.protocol,
         });
     }
     if handshake.cluster != cluster {
-        return Err(Refusal::Cluster {
+        return Err(LinkRejection::Cluster {
             found: handshake.cluster.clone(),
             expected: cluster.to_owned(),
         });
     }
     if handshake.to != this.0 {
-        return Err(Refusal::NotMeant {
+        return Err(LinkRejection::WrongRecipient {
             meant: handshake.to,
             this,
         });
     }
     let node = NodeId(handshake.node);
-    let place = place_of(node).ok_or(Refusal::UnknownNode { node: node.0 })?;
-    if place.zone_name != handshake.zone {
-        let (found, expected) = (handshake.zone.clone(), place.zone_name);
-        return Err(Refusal::Zone {
+    let address = address_of(node).ok_or(LinkRejection::UnknownNode { node: node.0 })?;
+    if address.zone_name != handshake.zone {
+        let (found, expected) = (handshake.zone.clone(), address.zone_name);
+        return Err(LinkRejection::Zone {
             node: node.0,
             found,
             expected,
         });
     }
     // Nodes of early releases do not send their name.
-    if !handshake.name.is_empty() && place.name != handshake.name {
-        let (found, expected) = (handshake.name.clone(), place.name);
-        return Err(Refusal::Name {
+    if !handshake.name.is_empty() && address.name != handshake.name {
+        let (found, expected) = (handshake.name.clone(), address.name);
+        return Err(LinkRejection::Name {
             node: node.0,
             found,
             expected,
         });
     }
-    Ok((node, place))
+    Ok((node, address))
 }
 
 #[cfg(test)]
@@ -133,7 +136,7 @@ mod tests {
     use super::*;
     use meridian_causal::ZoneId;
 
-    fn good() -> Handshake {
+    fn valid_handshake() -> Handshake {
         Handshake {
             protocol: PROTOCOL,
             cluster: "demo".into(),
@@ -144,87 +147,95 @@ mod tests {
         }
     }
 
-    fn judged(handshake: &Handshake) -> Result<NodeId, Refusal> {
-        let place = PeerPlace {
+    fn validate(handshake: &Handshake) -> Result<NodeId, LinkRejection> {
+        let address = PeerAddress {
             name: "n2".into(),
             zone: ZoneId(2),
             zone_name: "eu".into(),
             peer_addr: "127.0.0.1:1".into(),
             file_addr: None,
         };
-        let place_of = |node: NodeId| (node == NodeId(2)).then(|| place.clone());
-        judge(handshake, "demo", NodeId(1), place_of).map(|(node, _)| node)
+        let address_of = |node: NodeId| (node == NodeId(2)).then(|| address.clone());
+        validate_handshake(handshake, "demo", NodeId(1), address_of).map(|(node, _)| node)
     }
 
     #[test]
-    fn a_known_node_of_the_cluster_is_welcome() {
-        assert_eq!(judged(&good()), Ok(NodeId(2)));
+    fn known_cluster_member_is_accepted() {
+        assert_eq!(validate(&valid_handshake()), Ok(NodeId(2)));
     }
 
     #[test]
-    fn a_certificate_speaks_for_its_own_node_alone() {
+    fn certificate_is_valid_only_for_its_own_node() {
         let identity = Identity::new("demo", meridian_tls::Role::Node, "n2").unwrap();
-        assert_eq!(may_speak_as(Some(&identity), "n2"), Ok(()));
-        assert_eq!(may_speak_as(None, "n1"), Ok(()));
-        let message = may_speak_as(Some(&identity), "n1").unwrap_err().to_string();
+        assert_eq!(check_certificate(Some(&identity), "n2"), Ok(()));
+        assert_eq!(check_certificate(None, "n1"), Ok(()));
+        let message = check_certificate(Some(&identity), "n1")
+            .unwrap_err()
+            .to_string();
         assert!(message.ends_with("was issued to node n2"), "{message}");
     }
 
     #[test]
-    fn whatever_does_not_fit_is_refused_by_name() {
+    fn rejection_names_the_mismatched_field() {
         let cases = [
             (
                 Handshake {
                     protocol: 9,
-                    ..good()
+                    ..valid_handshake()
                 },
                 "protocol version 9",
             ),
             (
                 Handshake {
                     cluster: "prod".into(),
-                    ..good()
+                    ..valid_handshake()
                 },
                 "cluster \"prod\", not to cluster \"demo\"",
             ),
             (
-                Handshake { to: 3, ..good() },
+                Handshake {
+                    to: 3,
+                    ..valid_handshake()
+                },
                 "meant for node 3 but reached node 1",
             ),
             (
-                Handshake { node: 7, ..good() },
+                Handshake {
+                    node: 7,
+                    ..valid_handshake()
+                },
                 "node 7 is not a known member",
             ),
             (
                 Handshake {
                     zone: "us".into(),
-                    ..good()
+                    ..valid_handshake()
                 },
                 "its zone as \"us\" but is registered in zone \"eu\"",
             ),
             (
                 Handshake {
                     name: "n4".into(),
-                    ..good()
+                    ..valid_handshake()
                 },
                 "its name as \"n4\" but is registered as \"n2\"",
             ),
             (Handshake::default(), "protocol version 0"),
         ];
         for (handshake, expected) in cases {
-            let message = judged(&handshake).unwrap_err().to_string();
+            let message = validate(&handshake).unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");
         }
     }
 
     #[test]
-    fn a_node_that_was_removed_is_told_apart_from_one_that_is_to_come() {
+    fn removed_node_gets_a_different_code_than_a_node_not_yet_added() {
         let mut catalog = Catalog {
             revision: 1,
             ..Catalog::default()
         };
         catalog.members.last_node = NodeId(4);
-        let code = |node| told(&Refusal::UnknownNode { node }, &catalog).code();
+        let code = |node| rejection_status(&LinkRejection::UnknownNode { node }, &catalog).code();
         assert_eq!(code(4), tonic::Code::NotFound);
         assert_eq!(code(5), tonic::Code::FailedPrecondition);
         assert!(!Catalog::default().has_removed(NodeId(0)));

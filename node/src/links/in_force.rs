@@ -11,53 +11,68 @@ use tonic::Status;
 
 use super::Links;
 use super::connect::connect;
-use super::place::PeerPlace;
-use crate::shared::Shared;
+use super::place::PeerAddress;
+use crate::shared::NodeState;
 
 /// How long a node waits to receive the change. This allows for several round trips between distant
 /// zones, and an election.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a node's response, including its `APPLY_TIMEOUT`, before treating the node
 /// as unreachable.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Waits for up to `APPLY_TIMEOUT` until this node has applied users revision `target`, and returns
 /// the revision that it then has.
-pub(super) async fn known_here(shared: &Shared, wanted: u64) -> u64 {
+pub(super) async fn await_users_revision(shared: &NodeState, target: u64) -> u64 {
     let mut users = shared.watch_users();
-    let heard = users.wait_for(|users| users.revision >= wanted);
-    drop(timeout(HEARD_WITHIN, heard).await);
+    let reached = users.wait_for(|users| users.revision >= target);
+    drop(timeout(APPLY_TIMEOUT, reached).await);
     shared.watch_users().borrow().revision
 }
 
 impl Links {
     /// Returns the names of the nodes, including this one, that do not confirm in time that they
     /// have applied users revision `revision`.
-    pub(crate) async fn users_behind(&self, revision: u64, within: Duration) -> Vec<String> {
-        let within = within.min(ANSWERED_WITHIN);
+    pub(crate) async fn nodes_with_stale_users(
+        &self,
+        revision: u64,
+        time_limit: Duration,
+    ) -> Vec<String> {
+        let time_limit = time_limit.min(RESPONSE_TIMEOUT);
         let catalog = self.shared.catalog();
-        let come = catalog.nodes.iter().filter(|(_, node)| !node.is_awaited());
-        let asked = come.map(|(id, node)| async move {
-            let known = match self.place_of(*id) {
-                Some(place) => self.users_known_by(&place, revision, within).await,
-                None => known_here(&self.shared, revision).await,
+        let joined = catalog
+            .nodes
+            .iter()
+            .filter(|(_, node)| !node.is_pending_join());
+        let checks = joined.map(|(id, node)| async move {
+            let applied = match self.address_of(*id) {
+                Some(address) => {
+                    self.fetch_users_revision(&address, revision, time_limit)
+                        .await
+                }
+                None => await_users_revision(&self.shared, revision).await,
             };
-            (known < revision).then(|| node.name.clone())
+            (applied < revision).then(|| node.name.clone())
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(checks).await.into_iter().flatten().collect()
     }
 
-    async fn users_known_by(&self, place: &PeerPlace, revision: u64, within: Duration) -> u64 {
-        let asked = async {
-            let channel = connect(place, &self.shared.tls).await?;
-            let answer = PeerClient::new(channel)
+    async fn fetch_users_revision(
+        &self,
+        address: &PeerAddress,
+        revision: u64,
+        time_limit: Duration,
+    ) -> u64 {
+        let call = async {
+            let channel = connect(address, &self.shared.tls).await?;
+            let response = PeerClient::new(channel)
                 .users(UsersRequest { revision })
                 .await?;
-            Ok::<_, Status>(answer.into_inner().revision)
+            Ok::<_, Status>(response.into_inner().revision)
         };
-        match timeout(within, asked).await {
-            Ok(Ok(known)) => known,
+        match timeout(time_limit, call).await {
+            Ok(Ok(applied)) => applied,
             // Without a response, assume that the node has not applied any revision.
             Ok(Err(_)) | Err(_) => 0,
         }

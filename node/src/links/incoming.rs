@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::catalog::level::{Announcement, Level};
+use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
@@ -19,59 +19,61 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Links;
-use super::handshake::{PROTOCOL, Refusal, judge, may_speak_as, told};
+use super::handshake::{
+    LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
+};
 use super::in_force;
-use super::log_limit::LogLimit;
-use super::looking::Telling;
-use super::place::PeerPlace;
-use crate::access::Caller as Remotely;
-use crate::clock::Said;
-use crate::connections::Remote;
+use super::log_limit::LogLimiter;
+use super::looking::StatusProvider;
+use super::place::PeerAddress;
+use crate::access::Caller;
+use crate::clock::PeerClockReport;
+use crate::connections::RemoteInfo;
 use crate::convert::wire::WireError;
 use crate::convert::{clocks, peer};
 use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::shared::Shared;
+use crate::shared::NodeState;
 
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `peer.v1` gRPC service, which is served on the peer address.
 #[derive(Clone, Debug)]
-pub(crate) struct Incoming {
-    pub(crate) shared: Arc<Shared>,
+pub(crate) struct PeerService {
+    pub(crate) shared: Arc<NodeState>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
-    refusals: Arc<LogLimit>,
-    telling: Telling,
+    rejection_log: Arc<LogLimiter>,
+    status_provider: StatusProvider,
 }
 
 /// The peer that opened a link, with its version announcement.
-struct Caller {
+struct ConnectedPeer {
     node: NodeId,
-    place: PeerPlace,
-    said: Announcement,
+    address: PeerAddress,
+    announcement: VersionAnnouncement,
 }
 
-impl Incoming {
+impl PeerService {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<NodeState>,
         cores: Arc<Cores>,
         links: Arc<Links>,
-        telling: Telling,
+        status_provider: StatusProvider,
     ) -> Self {
         Self {
             shared,
             cores,
             links,
-            telling,
-            refusals: Arc::default(),
+            status_provider,
+            rejection_log: Arc::default(),
         }
     }
 
-    fn refuse(&self, status: Status, remote: Option<&Remote>) -> Status {
-        self.shared.metrics.refused_link();
-        if let Some(suppressed) = self.refusals.allow() {
+    fn record_rejection(&self, status: Status, remote: Option<&RemoteInfo>) -> Status {
+        self.shared.metrics.record_rejected_link();
+        if let Some(suppressed) = self.rejection_log.allow() {
             let remote = remote.map(|remote| remote.address.to_string());
             let message = status.message();
             tracing::warn!(
@@ -84,45 +86,52 @@ impl Incoming {
         status
     }
 
-    async fn shake(
+    async fn accept_handshake(
         &self,
         frames: &mut Streaming<Frame>,
-        remote: Option<&Remote>,
-    ) -> Result<Caller, Status> {
+        remote: Option<&RemoteInfo>,
+    ) -> Result<ConnectedPeer, Status> {
         let first = timeout(HANDSHAKE_TIMEOUT, frames.message())
             .await
-            .map_err(|_late| {
+            .map_err(|_elapsed| {
                 Status::deadline_exceeded("timed out waiting for the peer's handshake")
             })??;
         let Some(Frame {
             frame: Some(Body::Handshake(handshake)),
         }) = first
         else {
-            return Err(Status::invalid_argument(Refusal::NoHandshake.to_string()));
+            return Err(Status::invalid_argument(
+                LinkRejection::NoHandshake.to_string(),
+            ));
         };
-        let (node, place) = judge(&handshake, &self.shared.cluster, self.shared.node, |node| {
-            let zone = self.shared.zone_named(&handshake.zone);
-            let known = self.links.place_of(node);
-            known.or_else(|| self.links.place_by_word(&handshake, zone))
-        })
-        .and_then(|(node, place)| {
-            let certified = remote.and_then(|remote| remote.caller.identity());
-            may_speak_as(certified, &place.name).map(|()| (node, place))
-        })
-        .map_err(|refusal| told(&refusal, &self.shared.catalog()))?;
-        self.links.meet(node, &place);
-        self.shared.clock.hear(
+        let (node, address) =
+            validate_handshake(&handshake, &self.shared.cluster, self.shared.node, |node| {
+                let zone = self.shared.zone_by_name(&handshake.zone);
+                let known = self.links.address_of(node);
+                known.or_else(|| self.links.address_from_handshake(&handshake, zone))
+            })
+            .and_then(|(node, address)| {
+                let identity = remote.and_then(|remote| remote.caller.identity());
+                check_certificate(identity, &address.name).map(|()| (node, address))
+            })
+            .map_err(|rejection| rejection_status(&rejection, &self.shared.catalog()))?;
+        self.links.on_peer_connected(node, &address);
+        self.shared.clock.receive_report(
             node,
-            Said {
-                clocks: clocks::from_wire(handshake.wall_ms, handshake.clocks),
+            PeerClockReport {
+                cluster: clocks::from_wire(handshake.wall_ms, handshake.clocks),
                 stamp_ms: handshake.stamp_ms,
             },
         );
-        let said = Announcement {
-            level: Level(handshake.level),
-            by_hand: handshake.rise_by_hand,
+        let announcement = VersionAnnouncement {
+            level: FeatureLevel(handshake.level),
+            manual_upgrade: handshake.rise_by_hand,
         };
-        Ok(Caller { node, place, said })
+        Ok(ConnectedPeer {
+            node,
+            address,
+            announcement,
+        })
     }
 
     /// Receives frames until the stream ends, breaks or carries a malformed frame.
@@ -130,9 +139,9 @@ impl Incoming {
         &self,
         frames: &mut Streaming<Frame>,
         from: NodeId,
-        place: &PeerPlace,
+        address: &PeerAddress,
     ) -> Result<(), Status> {
-        let mut known = None;
+        let mut last_condition = None;
         while let Some(frame) = frames.message().await? {
             let batch = match frame.frame {
                 Some(Body::Batch(batch)) => batch,
@@ -141,14 +150,14 @@ impl Incoming {
                 }
                 // The frame is of a kind that only newer releases know.
                 None => {
-                    self.shared.metrics.dropped_incoming(1);
+                    self.shared.metrics.record_dropped_in(1);
                     continue;
                 }
             };
             if self
                 .links
-                .conditioner
-                .rule(place.zone, self.shared.zone)
+                .faults
+                .rule(address.zone, self.shared.zone)
                 .blocked
             {
                 continue;
@@ -162,32 +171,40 @@ impl Incoming {
             if batch.wall_ms > 0 {
                 let clocks = clocks::from_wire(batch.wall_ms, batch.clocks);
                 let stamp_ms = batch.stamp_ms;
-                self.shared.clock.hear(from, Said { clocks, stamp_ms });
-                self.shared.hearing.hear(from);
+                self.shared.clock.receive_report(
+                    from,
+                    PeerClockReport {
+                        cluster: clocks,
+                        stamp_ms,
+                    },
+                );
+                self.shared.reachability.record_message(from);
             }
-            let fitness = peer::fitness_from_wire(batch.fitness);
-            if known.replace(fitness) != Some(fitness) {
-                self.cores.tell_fitness(from, fitness);
+            let condition = peer::condition_from_wire(batch.fitness);
+            if last_condition.replace(condition) != Some(condition) {
+                self.cores.report_condition(from, condition);
             }
-            self.take(batch, from)
+            self.deliver_batch(batch, from)
                 .await
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
         Ok(())
     }
 
-    async fn take(&self, batch: Batch, from: NodeId) -> Result<(), WireError> {
+    async fn deliver_batch(&self, batch: Batch, from: NodeId) -> Result<(), WireError> {
         let bytes = batch.encoded_len();
         for message in batch.published {
-            if !self.shared.channels.inbox.push(message) {
-                self.shared.metrics.dropped_incoming(1);
+            if !self.shared.pubsub.inbox.push(message) {
+                self.shared.metrics.record_dropped_in(1);
             }
         }
         let mut messages = Vec::with_capacity(batch.messages.len());
         for message in batch.messages {
             match peer::from_wire(message) {
                 Ok(message) => messages.push(message),
-                Err(error) if error.is_other_version() => self.shared.metrics.dropped_incoming(1),
+                Err(error) if error.is_version_mismatch() => {
+                    self.shared.metrics.record_dropped_in(1)
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -197,17 +214,17 @@ impl Incoming {
 }
 
 #[tonic::async_trait]
-impl Peer for Incoming {
+impl Peer for PeerService {
     type LinkStream = ReceiverStream<Result<Welcome, Status>>;
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let remote = request.extensions().get::<Remote>().cloned();
+        let remote = request.extensions().get::<RemoteInfo>().cloned();
         let caller = remote
             .as_ref()
-            .map_or(Remotely::Stranger, |one| one.caller.clone());
-        let joined = self.joined(&caller, request.into_inner()).await;
-        let joined = joined.map_err(|status| self.refuse(status, remote.as_ref()));
-        joined.map(Response::new)
+            .map_or(Caller::NoCertificate, |info| info.caller.clone());
+        let result = self.handle_join(&caller, request.into_inner()).await;
+        let result = result.map_err(|status| self.record_rejection(status, remote.as_ref()));
+        result.map(Response::new)
     }
 
     async fn users(
@@ -215,7 +232,7 @@ impl Peer for Incoming {
         request: Request<UsersRequest>,
     ) -> Result<Response<UsersResponse>, Status> {
         let revision = request.into_inner().revision;
-        let revision = in_force::known_here(&self.shared, revision).await;
+        let revision = in_force::await_users_revision(&self.shared, revision).await;
         Ok(Response::new(UsersResponse { revision }))
     }
 
@@ -224,10 +241,10 @@ impl Peer for Incoming {
             return Ok(Response::new(LookResponse::default()));
         }
         let round_trips = self.links.round_trips();
-        let told = (self.telling.0)().await;
+        let status = (self.status_provider.0)().await;
         Ok(Response::new(LookResponse {
             round_trips,
-            ..told
+            ..status
         }))
     }
 
@@ -235,7 +252,7 @@ impl Peer for Incoming {
         &self,
         request: Request<SubscribedRequest>,
     ) -> Result<Response<SubscribedResponse>, Status> {
-        let subscriptions = self.shared.channels.subscriptions().list(request.get_ref());
+        let subscriptions = self.shared.pubsub.subscriptions().list(request.get_ref());
         Ok(Response::new(SubscribedResponse { subscriptions }))
     }
 
@@ -264,7 +281,9 @@ impl Peer for Incoming {
     ) -> Result<Response<HistoryResponse>, Status> {
         let keyspace = request.into_inner().keyspace;
         Ok(Response::new(
-            self.shared.history.of(keyspace, self.shared.uptime_ms()),
+            self.shared
+                .history
+                .to_response(keyspace, self.shared.uptime_ms()),
         ))
     }
 
@@ -272,16 +291,23 @@ impl Peer for Incoming {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let remote = request.extensions().get::<Remote>().cloned();
+        let remote = request.extensions().get::<RemoteInfo>().cloned();
         let mut frames = request.into_inner();
-        let Caller { node, place, said } = self
-            .shake(&mut frames, remote.as_ref())
+        let ConnectedPeer {
+            node,
+            address,
+            announcement,
+        } = self
+            .accept_handshake(&mut frames, remote.as_ref())
             .await
-            .map_err(|status| self.refuse(status, remote.as_ref()))?;
-        let (answers, stream) = mpsc::channel(1);
+            .map_err(|status| self.record_rejection(status, remote.as_ref()))?;
+        let (responses, stream) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move {
-            let Said { clocks, stamp_ms } = service.shared.clock.say();
+            let PeerClockReport {
+                cluster: clocks,
+                stamp_ms,
+            } = service.shared.clock.report();
             let welcome = Welcome {
                 protocol: PROTOCOL,
                 node: service.shared.node.0,
@@ -290,19 +316,19 @@ impl Peer for Incoming {
                 stamp_ms,
                 clocks: Some(clocks::to_wire(clocks)),
             };
-            if answers.send(Ok(welcome)).await.is_err() {
+            if responses.send(Ok(welcome)).await.is_err() {
                 return;
             }
-            let (announced, cores) = (&service.links.announced, &service.cores);
-            let link = announced.begin(node, said, cores);
-            let received = service.receive(&mut frames, node, &place).await;
-            announced.end(node, link, cores);
+            let (versions, cores) = (&service.links.peer_versions, &service.cores);
+            let link = versions.on_link_opened(node, announcement, cores);
+            let received = service.receive(&mut frames, node, &address).await;
+            versions.on_link_closed(node, link, cores);
             // Only a malformed message is logged, because broken connections are routine.
             if let Err(status) = received
                 && status.code() == tonic::Code::InvalidArgument
             {
-                let status = service.refuse(status, remote.as_ref());
-                drop(answers.send(Err(status)).await);
+                let status = service.record_rejection(status, remote.as_ref());
+                drop(responses.send(Err(status)).await);
             }
         });
         Ok(Response::new(ReceiverStream::new(stream)))

@@ -6,24 +6,24 @@
 
 use std::time::Duration;
 
-use meridian_core::api::node::{NodeAdd, NodeAsk};
+use meridian_core::api::node::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse, Member};
 use tonic::Status;
 
-use super::Incoming;
+use super::PeerService;
 use crate::access::Caller;
-use crate::calls::{Ask, Calls};
-use crate::cores::Kind;
+use crate::calls::{CoreCall, CoreClient};
+use crate::cores::RequestKind;
 
 /// How long to wait for the new node to be added, and for it to appear in this node's catalog.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds the description of the cluster that a joining node needs.
-fn cluster_of(name: &str, catalog: &Catalog) -> JoinResponse {
+fn join_response(name: &str, catalog: &Catalog) -> JoinResponse {
     let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
     let nodes = catalog.nodes.iter().map(|(id, record)| Member {
         id: id.0,
@@ -40,8 +40,8 @@ fn cluster_of(name: &str, catalog: &Catalog) -> JoinResponse {
     }
 }
 
-impl Incoming {
-    pub(super) async fn joined(
+impl PeerService {
+    pub(super) async fn handle_join(
         &self,
         caller: &Caller,
         request: JoinRequest,
@@ -54,12 +54,12 @@ impl Incoming {
             return Err(Status::failed_precondition(message));
         }
         let catalog = self.shared.catalog();
-        let known = |catalog: &Catalog| {
+        let is_registered = |catalog: &Catalog| {
             let mut nodes = catalog.nodes.values();
             nodes.any(|record| record.name == request.node)
         };
-        if known(&catalog) {
-            return Ok(cluster_of(&self.shared.cluster, &catalog));
+        if is_registered(&catalog) {
+            return Ok(join_response(&self.shared.cluster, &catalog));
         }
         if identity.is_none() {
             let node = &request.node;
@@ -68,11 +68,11 @@ impl Incoming {
                  --peer-addr HOST:PORT"
             )));
         }
-        self.add(&catalog, &request).await?;
+        self.add_node(&catalog, &request).await?;
         let mut catalogs = self.shared.watch_catalog();
-        let here = catalogs.wait_for(|catalog| known(catalog));
-        match tokio::time::timeout(TIMEOUT, here).await {
-            Ok(Ok(catalog)) => Ok(cluster_of(&self.shared.cluster, &catalog)),
+        let registered = catalogs.wait_for(|catalog| is_registered(catalog));
+        match tokio::time::timeout(JOIN_TIMEOUT, registered).await {
+            Ok(Ok(catalog)) => Ok(join_response(&self.shared.cluster, &catalog)),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(
                 "the new node was added to the cluster, but the node that it contacted has not applied that change yet; retry the \
                  join to complete it",
@@ -80,7 +80,7 @@ impl Incoming {
         }
     }
 
-    async fn add(&self, catalog: &Catalog, request: &JoinRequest) -> Result<(), Status> {
+    async fn add_node(&self, catalog: &Catalog, request: &JoinRequest) -> Result<(), Status> {
         let mut zones = catalog.zones.iter();
         let zone = zones.find(|(_, name)| **name == request.zone);
         let Some((zone, _)) = zone else {
@@ -89,33 +89,33 @@ impl Incoming {
                 "zone {zone:?} does not exist; to add it: kv zone add {zone}"
             )));
         };
-        let ask = NodeAsk::Add(NodeAdd {
+        let call = NodeRequest::Add(NodeAdd {
             id: None,
             name: request.node.clone(),
             zone: *zone,
             addr: request.addr.clone(),
             peer_addr: request.peer_addr.clone(),
         });
-        if catalog.level < Level::MEMBERS {
+        if catalog.level < FeatureLevel::MEMBERS {
             return Err(Status::unavailable(
                 "nodes cannot join until the cluster has raised its feature level (the cluster-wide format version). Wait for that to \
                  happen automatically, or run: kv upgrade finish",
             ));
         }
-        let calls = Calls {
+        let calls = CoreClient {
             shared: std::sync::Arc::clone(&self.shared),
             cores: std::sync::Arc::clone(&self.cores),
             links: std::sync::Arc::clone(&self.links),
-            turn: std::sync::atomic::AtomicUsize::new(0),
+            round_robin: std::sync::atomic::AtomicUsize::new(0),
         };
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace: KeyspaceId::CONTROL,
             shard: ShardId(0),
-            request: CoreRequest::Nodes(Box::new(ask)),
-            verdict: crate::access::Verdict::of_node(),
+            request: CoreRequest::Nodes(Box::new(call)),
+            authorized: crate::access::Authorized::internal(),
         };
-        match calls.ask_one(ask, TIMEOUT).await {
+        match calls.call(call, JOIN_TIMEOUT).await {
             Ok(CoreResponse::NodeChanged(_)) => Ok(()),
             Ok(_) => Err(Status::internal(
                 "internal error: the response type does not match the request",

@@ -12,51 +12,51 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// Delayed items, each with its due time and size.
 #[derive(Debug)]
-pub(super) struct Line<T> {
-    waiting: VecDeque<(Instant, T, usize)>,
+pub(super) struct DelayQueue<T> {
+    items: VecDeque<(Instant, T, usize)>,
     bytes: usize,
 }
 
-impl<T> Line<T> {
+impl<T> DelayQueue<T> {
     pub(super) const fn new() -> Self {
         Self {
-            waiting: VecDeque::new(),
+            items: VecDeque::new(),
             bytes: 0,
         }
     }
 
     /// Adds an item of size `bytes`. It becomes due after `delay`, but not before any item that was
     /// added earlier.
-    pub(super) fn enter(&mut self, now: Instant, delay: Duration, item: T, bytes: usize) {
-        let earliest = self.waiting.back().map_or(now, |(last, ..)| *last);
+    pub(super) fn push(&mut self, now: Instant, delay: Duration, item: T, bytes: usize) {
+        let earliest = self.items.back().map_or(now, |(last, ..)| *last);
         self.bytes += bytes;
-        self.waiting
+        self.items
             .push_back((earliest.max(now + delay), item, bytes));
     }
 
     /// Removes and returns the oldest item, if it is due.
-    pub(super) fn leave(&mut self, now: Instant) -> Option<T> {
-        if self.waiting.front().is_none_or(|(due, ..)| *due > now) {
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<T> {
+        if self.items.front().is_none_or(|(due, ..)| *due > now) {
             return None;
         }
-        let (_, item, bytes) = self.waiting.pop_front()?;
+        let (_, item, bytes) = self.items.pop_front()?;
         self.bytes = self.bytes.saturating_sub(bytes);
         Some(item)
     }
 
     /// Waits until the oldest item is due. Never completes if the queue is empty.
-    pub(super) async fn due(&self) {
-        match self.waiting.front() {
+    pub(super) async fn wait_until_due(&self) {
+        match self.items.front() {
             Some((due, ..)) => tokio::time::sleep_until(*due).await,
             None => std::future::pending().await,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.items.is_empty()
     }
 
-    pub(super) const fn has_room(&self) -> bool {
+    pub(super) const fn has_capacity(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 }
@@ -68,35 +68,35 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]
-    async fn what_enters_leaves_in_order_though_the_delay_shrinks() {
-        let mut line = Line::new();
-        line.enter(Instant::now(), 50 * MS, "first", 1);
-        line.enter(Instant::now(), 10 * MS, "second", 1);
+    async fn items_keep_their_order_when_the_delay_shrinks() {
+        let mut queue = DelayQueue::new();
+        queue.push(Instant::now(), 50 * MS, "first", 1);
+        queue.push(Instant::now(), 10 * MS, "second", 1);
         tokio::time::advance(20 * MS).await;
-        assert_eq!(line.leave(Instant::now()), None);
+        assert_eq!(queue.pop_due(Instant::now()), None);
         tokio::time::advance(30 * MS).await;
-        assert_eq!(line.leave(Instant::now()), Some("first"));
-        assert_eq!(line.leave(Instant::now()), Some("second"));
-        assert!(line.is_empty());
+        assert_eq!(queue.pop_due(Instant::now()), Some("first"));
+        assert_eq!(queue.pop_due(Instant::now()), Some("second"));
+        assert!(queue.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_due_when_the_delay_is_over() {
-        let mut line = Line::new();
-        let began = Instant::now();
-        line.enter(began, 70 * MS, (), 1);
-        line.due().await;
-        assert_eq!(began.elapsed(), 70 * MS);
-        assert!(line.leave(Instant::now()).is_some());
+    async fn item_is_due_after_its_delay() {
+        let mut queue = DelayQueue::new();
+        let started = Instant::now();
+        queue.push(started, 70 * MS, (), 1);
+        queue.wait_until_due().await;
+        assert_eq!(started.elapsed(), 70 * MS);
+        assert!(queue.pop_due(Instant::now()).is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_line_says_so() {
-        let mut line = Line::new();
-        line.enter(Instant::now(), MS, (), BYTES_MAX);
-        assert!(!line.has_room());
+    async fn full_queue_has_no_capacity_until_it_is_drained() {
+        let mut queue = DelayQueue::new();
+        queue.push(Instant::now(), MS, (), BYTES_MAX);
+        assert!(!queue.has_capacity());
         tokio::time::advance(MS).await;
-        line.leave(Instant::now());
-        assert!(line.has_room());
+        queue.pop_due(Instant::now());
+        assert!(queue.has_capacity());
     }
 }

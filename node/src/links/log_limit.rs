@@ -4,26 +4,26 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Minimum interval between two log lines.
-const EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Allows one log line per interval, and counts the lines that it suppresses.
 #[derive(Debug, Default)]
-pub(crate) struct LogLimit {
+pub(crate) struct LogLimiter {
     state: Mutex<(Option<Instant>, u64)>,
 }
 
-impl LogLimit {
+impl LogLimiter {
     /// If a line may be logged now, returns the number of lines that were suppressed since the last
     /// one. Otherwise counts this line as suppressed and returns `None`.
     pub(crate) fn allow(&self) -> Option<u64> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (last, held_back) = &mut *state;
-        if last.is_some_and(|last| last.elapsed() < EVERY) {
-            *held_back += 1;
+        let (last, suppressed) = &mut *state;
+        if last.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
+            *suppressed += 1;
             return None;
         }
         *last = Some(Instant::now());
-        Some(std::mem::take(held_back))
+        Some(std::mem::take(suppressed))
     }
 }
 
@@ -32,8 +32,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_is_written_and_a_flood_is_held_back() {
-        let limit = LogLimit::default();
+    fn first_line_is_logged_and_a_flood_is_suppressed() {
+        let limit = LogLimiter::default();
         assert_eq!(limit.allow(), Some(0));
         assert!((0..100).all(|_| limit.allow().is_none()));
     }

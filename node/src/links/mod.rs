@@ -28,7 +28,7 @@ mod place;
 mod queue;
 mod weight;
 
-pub(crate) use weight::weight;
+pub(crate) use weight::estimate_size;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -42,37 +42,37 @@ use meridian_proto::peer::v1::{Handshake, Published};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::shared::Shared;
-use announced::Announced;
-use conditioner::Conditioner;
-use outgoing::Outgoing;
-use place::PeerPlace;
+use crate::shared::NodeState;
+use announced::PeerVersions;
+use conditioner::FaultInjector;
+use outgoing::OutgoingLink;
+use place::PeerAddress;
 
 pub(crate) use connect::connect_to;
-pub(crate) use incoming::Incoming;
-pub(crate) use looking::{Look, Telling};
+pub(crate) use incoming::PeerService;
+pub(crate) use looking::{PeerStatusSample, StatusProvider};
 
 /// This node's links to all of its peers.
 #[derive(Debug)]
 pub(crate) struct Links {
-    pub(crate) conditioner: Arc<Conditioner>,
-    pub(crate) announced: Announced,
-    shared: Arc<Shared>,
+    pub(crate) faults: Arc<FaultInjector>,
+    pub(crate) peer_versions: PeerVersions,
+    shared: Arc<NodeState>,
     /// Peer addresses from the cluster file.
     file_addrs: BTreeMap<NodeId, String>,
-    outgoing: RwLock<BTreeMap<NodeId, Arc<Outgoing>>>,
-    looks: looking::Looks,
+    outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
+    status_cache: looking::PeerStatusCache,
     /// Cached channels for peer RPCs, each with the address that it is connected to.
-    asked: Mutex<BTreeMap<NodeId, (String, Channel)>>,
+    rpc_channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     runtime: tokio::runtime::Handle,
 }
 
 impl Links {
     /// Starts links to the nodes in the cluster file. Must be called within the Tokio runtime.
-    pub(crate) fn start(seed: &ClusterSeed, shared: &Arc<Shared>) -> Arc<Self> {
+    pub(crate) fn start(seed: &ClusterSeed, shared: &Arc<NodeState>) -> Arc<Self> {
         let links = Arc::new(Self {
-            conditioner: Arc::new(Conditioner::default()),
-            announced: Announced::default(),
+            faults: Arc::new(FaultInjector::default()),
+            peer_versions: PeerVersions::default(),
             shared: Arc::clone(shared),
             file_addrs: seed
                 .nodes
@@ -80,8 +80,8 @@ impl Links {
                 .map(|node| (node.id, node.peer_addr.clone()))
                 .collect(),
             outgoing: RwLock::default(),
-            looks: looking::Looks::default(),
-            asked: Mutex::default(),
+            status_cache: looking::PeerStatusCache::default(),
+            rpc_channels: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         });
         for node in &seed.nodes {
@@ -90,9 +90,9 @@ impl Links {
                 .iter()
                 .find(|zone| zone.id == node.zone)
                 .map(|zone| zone.name.clone());
-            links.place(
+            links.upsert_peer(
                 node.id,
-                PeerPlace {
+                PeerAddress {
                     name: node.name.clone(),
                     zone: node.zone,
                     zone_name: zone_name.unwrap_or_default(),
@@ -106,11 +106,11 @@ impl Links {
 
     /// Updates the links to match `catalog`: adds new nodes, updates changed addresses and closes
     /// the links to removed nodes.
-    pub(crate) fn learn(&self, catalog: &Catalog) {
+    pub(crate) fn apply_catalog(&self, catalog: &Catalog) {
         for (id, node) in &catalog.nodes {
-            self.place(
+            self.upsert_peer(
                 *id,
-                PeerPlace {
+                PeerAddress {
                     name: node.name.clone(),
                     zone: node.zone,
                     zone_name: catalog.zones.get(&node.zone).cloned().unwrap_or_default(),
@@ -119,21 +119,21 @@ impl Links {
                 },
             );
         }
-        self.forget(catalog);
+        self.close_removed(catalog);
     }
 
     /// Closes the links to nodes that are no longer in `catalog`.
-    fn forget(&self, catalog: &Catalog) {
+    fn close_removed(&self, catalog: &Catalog) {
         let mut outgoing = self
             .outgoing
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         outgoing.retain(|node, link| {
-            let stays = catalog.nodes.contains_key(node);
-            if !stays {
-                link.end();
+            let is_member = catalog.nodes.contains_key(node);
+            if !is_member {
+                link.close();
             }
-            stays
+            is_member
         });
     }
 
@@ -141,29 +141,33 @@ impl Links {
     ///
     /// The report is trusted only while this node is joining and has no catalog of its own. The
     /// current leader may have been added after this node received the member list.
-    fn place_by_word(&self, said: &Handshake, zone: Option<ZoneId>) -> Option<PeerPlace> {
-        let joins = self.shared.joins && self.shared.catalog().revision == 0;
-        Some(PeerPlace {
-            name: said.name.clone(),
-            zone: zone.filter(|_| joins && !said.peer_addr.is_empty())?,
-            zone_name: said.zone.clone(),
-            peer_addr: said.peer_addr.clone(),
+    fn address_from_handshake(
+        &self,
+        handshake: &Handshake,
+        zone: Option<ZoneId>,
+    ) -> Option<PeerAddress> {
+        let is_joining = self.shared.joins && self.shared.catalog().revision == 0;
+        Some(PeerAddress {
+            name: handshake.name.clone(),
+            zone: zone.filter(|_| is_joining && !handshake.peer_addr.is_empty())?,
+            zone_name: handshake.zone.clone(),
+            peer_addr: handshake.peer_addr.clone(),
             file_addr: None,
         })
     }
 
     /// Connects without delay to a peer that has just identified itself on an incoming link.
-    fn meet(&self, node: NodeId, place: &PeerPlace) {
-        if self.place_of(node).is_none() {
-            self.place(node, place.clone());
+    fn on_peer_connected(&self, node: NodeId, address: &PeerAddress) {
+        if self.address_of(node).is_none() {
+            self.upsert_peer(node, address.clone());
         }
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = outgoing.get(&node) {
-            link.is_there();
+            link.skip_backoff();
         }
     }
 
-    fn place(&self, node: NodeId, place: PeerPlace) {
+    fn upsert_peer(&self, node: NodeId, address: PeerAddress) {
         if node == self.shared.node {
             return;
         }
@@ -172,10 +176,10 @@ impl Links {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = outgoing.get(&node) {
-            link.moved(place);
+            link.set_address(address);
             return;
         }
-        let link = Outgoing::new(node, place, &self.shared, &self.conditioner);
+        let link = OutgoingLink::new(node, address, &self.shared, &self.faults);
         self.runtime.spawn(Arc::clone(&link).run());
         outgoing.insert(node, link);
     }
@@ -185,7 +189,7 @@ impl Links {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         match outgoing.get(&node) {
             Some(link) => link.send(messages),
-            None => self.shared.metrics.dropped_outgoing(messages.len()),
+            None => self.shared.metrics.record_dropped_out(messages.len()),
         }
     }
 
@@ -194,21 +198,21 @@ impl Links {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         for link in outgoing.values() {
             if !link.is_connected() || !link.published.push(message.clone()) {
-                self.shared.metrics.dropped_outgoing(1);
+                self.shared.metrics.record_dropped_out(1);
             }
         }
     }
 
     /// Returns whether pub/sub messages are published faster than some link can send them.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_pubsub_congested(&self) -> bool {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
-        outgoing.values().any(|link| link.published.is_crowded())
+        outgoing.values().any(|link| link.published.is_congested())
     }
 
     /// Returns the address of `node`, if it is known.
-    pub(crate) fn place_of(&self, node: NodeId) -> Option<PeerPlace> {
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<PeerAddress> {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
-        outgoing.get(&node).map(|link| link.place())
+        outgoing.get(&node).map(|link| link.address())
     }
 
     /// Returns whether a peer reports that this node was removed from the cluster, and no peer
@@ -216,41 +220,47 @@ impl Links {
     ///
     /// If the whole zone was retired, the other nodes in it are equally unaware of that. Links to
     /// them therefore count only if there is no other zone.
-    pub(crate) fn say_removed(&self) -> bool {
+    pub(crate) fn is_reported_removed(&self) -> bool {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
-        let mut refusals = outgoing.values().filter_map(|link| link.refusal());
-        let is_said = refusals.any(|(code, _)| code == Code::NotFound);
-        let is_elsewhere = |link: &&Arc<Outgoing>| link.place().zone != self.shared.zone;
-        let is_only_zone = !outgoing.values().any(|link| is_elsewhere(&link));
-        let mut judges = outgoing
+        let mut rejections = outgoing.values().filter_map(|link| link.rejection());
+        let is_reported = rejections.any(|(code, _)| code == Code::NotFound);
+        let is_other_zone = |link: &&Arc<OutgoingLink>| link.address().zone != self.shared.zone;
+        let is_only_zone = !outgoing.values().any(|link| is_other_zone(&link));
+        let mut relevant_links = outgoing
             .values()
-            .filter(|link| is_only_zone || is_elsewhere(link));
-        is_said && !judges.any(|link| link.is_connected())
+            .filter(|link| is_only_zone || is_other_zone(link));
+        is_reported && !relevant_links.any(|link| link.is_connected())
     }
 
     /// Returns a message that explains what this node is waiting for before it can become a member.
-    pub(crate) fn awaited(&self) -> String {
+    pub(crate) fn join_wait_reason(&self) -> String {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let links = outgoing.values();
-        let mut refusals = links.filter_map(|link| Some((link.place().name, link.refusal()?.1)));
-        let yet = "the node has not joined the cluster yet";
-        if let Some((node, refusal)) = refusals.next() {
-            return format!("{yet}: node {node} rejected the connection from this node: {refusal}");
+        let mut rejections =
+            links.filter_map(|link| Some((link.address().name, link.rejection()?.1)));
+        let prefix = "the node has not joined the cluster yet";
+        if let Some((node, rejection)) = rejections.next() {
+            return format!(
+                "{prefix}: node {node} rejected the connection from this node: {rejection}"
+            );
         }
-        let silent = outgoing.values().filter(|link| !link.is_connected());
-        let silent: Vec<String> = silent.map(|link| link.place().name).collect();
-        if silent.is_empty() {
-            return yet.to_owned();
+        let disconnected = outgoing.values().filter(|link| !link.is_connected());
+        let disconnected: Vec<String> = disconnected.map(|link| link.address().name).collect();
+        if disconnected.is_empty() {
+            return prefix.to_owned();
         }
-        format!("{yet}: waiting for a connection to {}", silent.join(", "))
+        format!(
+            "{prefix}: waiting for a connection to {}",
+            disconnected.join(", ")
+        )
     }
 
     /// Returns every peer with its address and whether its link is connected.
-    pub(crate) fn peers(&self) -> Vec<(NodeId, PeerPlace, bool)> {
+    pub(crate) fn peers(&self) -> Vec<(NodeId, PeerAddress, bool)> {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         outgoing
             .iter()
-            .map(|(node, link)| (*node, link.place(), link.is_connected()))
+            .map(|(node, link)| (*node, link.address(), link.is_connected()))
             .collect()
     }
 

@@ -17,91 +17,91 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::conditioner::{Conditioner, Rule};
+use super::conditioner::{FaultInjector, FaultRule};
 use super::connect::{CONNECT_TIMEOUT, connect};
 use super::fit;
 use super::handshake::PROTOCOL;
-use super::line::Line;
-use super::log_limit::LogLimit;
-use super::place::PeerPlace;
-use super::queue::Queue;
+use super::line::DelayQueue;
+use super::log_limit::LogLimiter;
+use super::place::PeerAddress;
+use super::queue::SendQueue;
 use crate::channels::Mailbox;
-use crate::clock::Said;
+use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
-use crate::limits::{LINK_MESSAGE_BYTES_MAX, LINK_MESSAGE_BYTES_UNSAID};
-use crate::shared::Shared;
+use crate::limits::{LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
+use crate::shared::NodeState;
 
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 2_000;
 
 /// Interval at which a blocked link checks whether the block was lifted, before it connects.
-const BLOCKED_POLL: Duration = Duration::from_millis(100);
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval at which this node sends its clock readings to each peer, regardless of other traffic.
-const CLOCKS_EVERY: Duration = Duration::from_secs(1);
+const CLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of frames that are buffered in the transport ahead of the socket. Further messages wait
 /// in the send queue.
-const FRAMES_AHEAD: usize = 4;
+const FRAME_BUFFER_LEN: usize = 4;
 
 /// The outgoing link to one peer.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct OutgoingLink {
     node: NodeId,
-    place: Mutex<PeerPlace>,
-    queue: Queue,
+    address: Mutex<PeerAddress>,
+    queue: SendQueue,
     /// Pub/sub messages. They are queued separately, so that a flood of them cannot displace the
     /// cores' messages.
     pub(super) published: Mailbox,
     connected: AtomicBool,
-    ended: AtomicBool,
+    closed: AtomicBool,
     /// Notified when the peer opens a link to this node, to cut the reconnect backoff short.
-    heard: Notify,
+    peer_seen: Notify,
     /// The peer's status code and message, if it rejected the last connection attempt.
-    refusal: Mutex<Option<(Code, String)>>,
-    shared: Arc<Shared>,
-    conditioner: Arc<Conditioner>,
-    troubles: LogLimit,
+    rejection: Mutex<Option<(Code, String)>>,
+    shared: Arc<NodeState>,
+    faults: Arc<FaultInjector>,
+    log_limiter: LogLimiter,
 }
 
-impl Outgoing {
+impl OutgoingLink {
     pub(super) fn new(
         node: NodeId,
-        place: PeerPlace,
-        shared: &Arc<Shared>,
-        conditioner: &Arc<Conditioner>,
+        address: PeerAddress,
+        shared: &Arc<NodeState>,
+        faults: &Arc<FaultInjector>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node,
-            place: Mutex::new(place),
-            queue: Queue::default(),
+            address: Mutex::new(address),
+            queue: SendQueue::default(),
             published: Mailbox::default(),
             connected: AtomicBool::new(false),
-            ended: AtomicBool::new(false),
-            heard: Notify::new(),
-            refusal: Mutex::default(),
+            closed: AtomicBool::new(false),
+            peer_seen: Notify::new(),
+            rejection: Mutex::default(),
             shared: Arc::clone(shared),
-            conditioner: Arc::clone(conditioner),
-            troubles: LogLimit::default(),
+            faults: Arc::clone(faults),
+            log_limiter: LogLimiter::default(),
         })
     }
 
     pub(super) fn send(&self, messages: Vec<PeerMessage>) {
         let dropped = self.queue.push(messages);
         if dropped > 0 {
-            self.shared.metrics.dropped_outgoing(dropped);
+            self.shared.metrics.record_dropped_out(dropped);
         }
     }
 
-    pub(super) fn place(&self) -> PeerPlace {
-        self.place
+    pub(super) fn address(&self) -> PeerAddress {
+        self.address
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
-    pub(super) fn moved(&self, place: PeerPlace) {
-        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = place;
+    pub(super) fn set_address(&self, address: PeerAddress) {
+        *self.address.lock().unwrap_or_else(PoisonError::into_inner) = address;
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -112,45 +112,51 @@ impl Outgoing {
         self.queue.len()
     }
 
-    fn note_refusal(&self, status: &Status) {
-        let is_refusal = matches!(status.code(), Code::FailedPrecondition | Code::NotFound);
-        let refusal = is_refusal.then(|| (status.code(), status.message().to_owned()));
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
+    fn record_rejection(&self, status: &Status) {
+        let is_rejection = matches!(status.code(), Code::FailedPrecondition | Code::NotFound);
+        let rejection = is_rejection.then(|| (status.code(), status.message().to_owned()));
+        *self
+            .rejection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = rejection;
     }
 
     /// Returns the peer's reason for rejecting the link, for as long as the link is disconnected.
-    pub(super) fn refusal(&self) -> Option<(Code, String)> {
-        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
-        refusal.clone().filter(|_| !self.is_connected())
+    pub(super) fn rejection(&self) -> Option<(Code, String)> {
+        let rejection = self
+            .rejection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        rejection.clone().filter(|_| !self.is_connected())
     }
 
     /// Ends the reconnect backoff. This is called when the peer has opened a link to this node,
     /// which shows that it is back and is waiting for responses.
-    pub(super) fn is_there(&self) {
+    pub(super) fn skip_backoff(&self) {
         if !self.is_connected() {
-            self.heard.notify_one();
+            self.peer_seen.notify_one();
         }
     }
 
     /// Stops the link because the peer is no longer a member of the cluster.
-    pub(super) fn end(&self) {
-        self.ended.store(true, Ordering::Relaxed);
+    pub(super) fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
     }
 
     /// Keeps the link connected for as long as the peer is a member of the cluster.
     pub(super) async fn run(self: Arc<Self>) {
-        let mut rng = seeded();
+        let mut rng = new_rng();
         let mut backoff_ms = BACKOFF_MS_MIN;
         let mut attempt = 0_u64;
-        while !self.ended.load(Ordering::Relaxed) {
-            let place = self.place().at_attempt(attempt);
+        while !self.closed.load(Ordering::Relaxed) {
+            let address = self.address().for_attempt(attempt);
             attempt += 1;
-            let began = Instant::now();
-            let Err(status) = self.once(&place, &mut rng).await;
+            let started = Instant::now();
+            let Err(status) = self.connect_and_send(&address, &mut rng).await;
             self.connected.store(false, Ordering::Relaxed);
-            self.note_refusal(&status);
-            if let Some(suppressed) = self.troubles.allow() {
-                let (node, addr) = (&place.name, &place.peer_addr);
+            self.record_rejection(&status);
+            if let Some(suppressed) = self.log_limiter.allow() {
+                let (node, addr) = (&address.name, &address.peer_addr);
                 let (code, message) = (status.code(), status.message());
                 tracing::warn!(
                     node,
@@ -163,14 +169,14 @@ impl Outgoing {
             }
             // The messages that were queued meanwhile are too old for their protocols to still be
             // waiting for them.
-            self.drop_waiting();
-            if began.elapsed() > CONNECT_TIMEOUT {
+            self.drop_queued();
+            if started.elapsed() > CONNECT_TIMEOUT {
                 // An attempt that lasted this long is assumed to have connected, so reset the
                 // backoff and the address rotation.
                 (backoff_ms, attempt) = (BACKOFF_MS_MIN, 0);
             }
             let jittered = rng.random_range(backoff_ms / 2..=backoff_ms);
-            let waited = timeout(Duration::from_millis(jittered), self.heard.notified());
+            let waited = timeout(Duration::from_millis(jittered), self.peer_seen.notified());
             backoff_ms = match waited.await {
                 Ok(()) => BACKOFF_MS_MIN,
                 Err(_) => (backoff_ms * 2).min(BACKOFF_MS_MAX),
@@ -178,51 +184,51 @@ impl Outgoing {
         }
     }
 
-    async fn once(
+    async fn connect_and_send(
         &self,
-        place: &PeerPlace,
+        address: &PeerAddress,
         rng: &mut SmallRng,
     ) -> Result<std::convert::Infallible, Status> {
-        while self.rule(place).blocked {
+        while self.fault_rule(address).blocked {
             // Emulate a real network partition: make no connection that would reveal that the peer
             // is up.
-            self.drop_waiting();
-            tokio::time::sleep(BLOCKED_POLL).await;
+            self.drop_queued();
+            tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
         }
-        let channel = connect(place, &self.shared.tls).await?;
+        let channel = connect(address, &self.shared.tls).await?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
-        let (frames, outgoing) = mpsc::channel(FRAMES_AHEAD);
+        let (frames, outgoing) = mpsc::channel(FRAME_BUFFER_LEN);
         send(&frames, Body::Handshake(self.handshake())).await?;
         let link = timeout(CONNECT_TIMEOUT, client.link(ReceiverStream::new(outgoing))).await;
-        let mut answers = link.map_err(late)??.into_inner();
-        let welcome = timeout(CONNECT_TIMEOUT, answers.message())
+        let mut responses = link.map_err(handshake_timeout)??.into_inner();
+        let welcome = timeout(CONNECT_TIMEOUT, responses.message())
             .await
-            .map_err(late)??;
-        let (welcome, limit) = self.check(welcome)?;
-        let said = Said {
-            clocks: clocks::from_wire(welcome.wall_ms, welcome.clocks),
+            .map_err(handshake_timeout)??;
+        let (welcome, limit) = self.check_welcome(welcome)?;
+        let report = PeerClockReport {
+            cluster: clocks::from_wire(welcome.wall_ms, welcome.clocks),
             stamp_ms: welcome.stamp_ms,
         };
-        self.shared.clock.hear(self.node, said);
+        self.shared.clock.receive_report(self.node, report);
         self.connected.store(true, Ordering::Relaxed);
         tracing::info!(
-            node = place.name,
-            addr = place.peer_addr,
+            node = address.name,
+            addr = address.peer_addr,
             "connected to peer"
         );
-        let frames = Frames {
+        let frames = FrameSender {
             sender: frames,
             limit,
         };
-        self.pump(place, &frames, &mut answers, rng).await
+        self.send_loop(address, &frames, &mut responses, rng).await
     }
 
-    fn drop_waiting(&self) {
+    fn drop_queued(&self) {
         let dropped = self.queue.clear() + self.published.clear();
-        self.shared.metrics.dropped_outgoing(dropped);
+        self.shared.metrics.record_dropped_out(dropped);
     }
 
-    async fn ready(&self) {
+    async fn wait_for_messages(&self) {
         tokio::select! {
             biased;
             () = self.queue.ready() => {}
@@ -232,20 +238,23 @@ impl Outgoing {
 
     /// Takes the next batch from the queues and applies the injected faults. Returns the batch with
     /// its size, or `None` if no message remains.
-    fn take_batch(&self, rule: Rule, rng: &mut SmallRng) -> Option<(Batch, usize)> {
+    fn take_batch(&self, rule: FaultRule, rng: &mut SmallRng) -> Option<(Batch, usize)> {
         let (messages, bytes) = self.queue.take_frame();
-        let (published, more_bytes) = self.published.take();
-        let messages = condition(messages, rule, rng).into_iter();
+        let (published, published_bytes) = self.published.take_batch();
+        let messages = apply_faults(messages, rule, rng).into_iter();
         let batch = Batch {
-            published: condition(published, rule, rng),
+            published: apply_faults(published, rule, rng),
             ..self.batch(messages.map(peer::to_wire).collect())
         };
         let is_empty = batch.messages.is_empty() && batch.published.is_empty();
-        (!is_empty).then_some((batch, bytes + more_bytes))
+        (!is_empty).then_some((batch, bytes + published_bytes))
     }
 
     fn handshake(&self) -> Handshake {
-        let Said { clocks, stamp_ms } = self.shared.clock.say();
+        let PeerClockReport {
+            cluster: clocks,
+            stamp_ms,
+        } = self.shared.clock.report();
         Handshake {
             protocol: PROTOCOL,
             cluster: self.shared.cluster.clone(),
@@ -253,7 +262,7 @@ impl Outgoing {
             zone: self.shared.zone_name.clone(),
             to: self.node.0,
             level: self.shared.announcement.level.0,
-            rise_by_hand: self.shared.announcement.by_hand,
+            rise_by_hand: self.shared.announcement.manual_upgrade,
             wall_ms: clocks.wall_ms,
             stamp_ms,
             name: self.shared.node_name.clone(),
@@ -266,14 +275,17 @@ impl Outgoing {
     fn batch(&self, messages: Vec<wire::PeerMessage>) -> Batch {
         Batch {
             messages,
-            fitness: i32::from(peer::fitness_to_wire(self.shared.fitness())),
+            fitness: i32::from(peer::condition_to_wire(self.shared.condition())),
             ..Batch::default()
         }
     }
 
     /// Builds a batch without messages that carries this node's clock readings.
-    fn clocks(&self) -> Batch {
-        let Said { clocks, stamp_ms } = self.shared.clock.say();
+    fn clock_batch(&self) -> Batch {
+        let PeerClockReport {
+            cluster: clocks,
+            stamp_ms,
+        } = self.shared.clock.report();
         Batch {
             wall_ms: clocks.wall_ms,
             stamp_ms,
@@ -284,10 +296,10 @@ impl Outgoing {
 
     /// Checks that the handshake response comes from the expected node and protocol version.
     /// Returns it with the size of the largest message that the peer accepts.
-    fn check(&self, welcome: Option<Welcome>) -> Result<(Welcome, usize), Status> {
+    fn check_welcome(&self, welcome: Option<Welcome>) -> Result<(Welcome, usize), Status> {
         match welcome {
             Some(welcome) if welcome.node == self.node.0 && welcome.protocol == PROTOCOL => {
-                let limit = taken_by(&welcome);
+                let limit = peer_size_limit(&welcome);
                 Ok((welcome, limit))
             }
             Some(welcome) => {
@@ -302,16 +314,16 @@ impl Outgoing {
         }
     }
 
-    fn rule(&self, place: &PeerPlace) -> Rule {
-        self.conditioner.rule(self.shared.zone, place.zone)
+    fn fault_rule(&self, address: &PeerAddress) -> FaultRule {
+        self.faults.rule(self.shared.zone, address.zone)
     }
 
-    async fn send_batch(&self, frames: &Frames, batch: Batch) -> Result<(), Status> {
-        let (batches, left_out) = fit::batches(batch, frames.limit);
-        if left_out > 0 {
-            self.shared.metrics.dropped_outgoing(left_out);
-            if let Some(suppressed) = self.troubles.allow() {
-                let (node, limit) = (self.place().name, frames.limit);
+    async fn send_batch(&self, frames: &FrameSender, batch: Batch) -> Result<(), Status> {
+        let (batches, dropped) = fit::split_batch(batch, frames.limit);
+        if dropped > 0 {
+            self.shared.metrics.record_dropped_out(dropped);
+            if let Some(suppressed) = self.log_limiter.allow() {
+                let (node, limit) = (self.address().name, frames.limit);
                 tracing::warn!(
                     node,
                     limit,
@@ -327,53 +339,53 @@ impl Outgoing {
     }
 
     /// Sends the queued messages, subject to the injected faults, until the connection breaks.
-    async fn pump(
+    async fn send_loop(
         &self,
-        place: &PeerPlace,
-        frames: &Frames,
-        answers: &mut Streaming<Welcome>,
+        address: &PeerAddress,
+        frames: &FrameSender,
+        responses: &mut Streaming<Welcome>,
         rng: &mut SmallRng,
     ) -> Result<std::convert::Infallible, Status> {
-        let mut line: Line<Batch> = Line::new();
-        let mut clocks_due = interval(CLOCKS_EVERY);
+        let mut delayed: DelayQueue<Batch> = DelayQueue::new();
+        let mut clocks_due = interval(CLOCK_REPORT_INTERVAL);
         clocks_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             tokio::select! {
                 biased;
                 _ = clocks_due.tick() => {
-                    let is_elsewhere = !self.place().is_at(&place.peer_addr);
-                    if is_elsewhere || self.ended.load(Ordering::Relaxed) {
+                    let has_moved = !self.address().has_addr(&address.peer_addr);
+                    if has_moved || self.closed.load(Ordering::Relaxed) {
                         return Err(Status::unavailable("the peer was removed or has a new address"));
                     }
-                    let rule = self.rule(place);
+                    let rule = self.fault_rule(address);
                     if rule.blocked {
                         continue;
                     }
-                    if rule.delay.is_zero() && line.is_empty() {
-                        self.send_batch(frames, self.clocks()).await?;
+                    if rule.delay.is_zero() && delayed.is_empty() {
+                        self.send_batch(frames, self.clock_batch()).await?;
                     } else {
-                        line.enter(Instant::now(), rule.delay, self.clocks(), 0);
+                        delayed.push(Instant::now(), rule.delay, self.clock_batch(), 0);
                     }
                 }
-                () = line.due() => {
-                    while let Some(batch) = line.leave(Instant::now()) {
-                        if !self.rule(place).blocked {
+                () = delayed.wait_until_due() => {
+                    while let Some(batch) = delayed.pop_due(Instant::now()) {
+                        if !self.fault_rule(address).blocked {
                             self.send_batch(frames, batch).await?;
                         }
                     }
                 }
-                () = self.ready(), if line.has_room() => {
-                    let rule = self.rule(place);
+                () = self.wait_for_messages(), if delayed.has_capacity() => {
+                    let rule = self.fault_rule(address);
                     let Some((batch, bytes)) = self.take_batch(rule, rng) else {
                         continue;
                     };
-                    if rule.delay.is_zero() && line.is_empty() {
+                    if rule.delay.is_zero() && delayed.is_empty() {
                         self.send_batch(frames, batch).await?;
                     } else {
-                        line.enter(Instant::now(), rule.delay, batch, bytes);
+                        delayed.push(Instant::now(), rule.delay, batch, bytes);
                     }
                 }
-                end = answers.message() => {
+                end = responses.message() => {
                     end?;
                     return Err(Status::unavailable("the peer closed the connection"));
                 }
@@ -383,22 +395,22 @@ impl Outgoing {
 }
 
 /// The sending end of an established link.
-struct Frames {
+struct FrameSender {
     sender: mpsc::Sender<Frame>,
     /// The size of the largest message that the peer accepts.
     limit: usize,
 }
 
-fn taken_by(welcome: &Welcome) -> usize {
+fn peer_size_limit(welcome: &Welcome) -> usize {
     match usize::try_from(welcome.message_bytes_max) {
-        Ok(0) => LINK_MESSAGE_BYTES_UNSAID,
-        Ok(said) => said.min(LINK_MESSAGE_BYTES_MAX),
+        Ok(0) => LINK_MESSAGE_BYTES_DEFAULT,
+        Ok(announced) => announced.min(LINK_MESSAGE_BYTES_MAX),
         Err(_) => LINK_MESSAGE_BYTES_MAX,
     }
 }
 
 /// Removes the messages that an injected block or loss drops.
-fn condition<T>(mut messages: Vec<T>, rule: Rule, rng: &mut SmallRng) -> Vec<T> {
+fn apply_faults<T>(mut messages: Vec<T>, rule: FaultRule, rng: &mut SmallRng) -> Vec<T> {
     messages
         .retain(|_| !rule.blocked && (rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0))));
     messages
@@ -412,13 +424,13 @@ async fn send(frames: &mpsc::Sender<Frame>, body: Body) -> Result<(), Status> {
         .map_err(|_closed| Status::unavailable("the peer connection is closed"))
 }
 
-fn late(_elapsed: tokio::time::error::Elapsed) -> Status {
+fn handshake_timeout(_elapsed: tokio::time::error::Elapsed) -> Status {
     Status::deadline_exceeded("timed out waiting for the handshake response")
 }
 
 /// Creates the RNG for jitter and message loss, which need no cryptographic strength. If the system
 /// provides no entropy, the sequence is the same at each start.
-fn seeded() -> SmallRng {
+fn new_rng() -> SmallRng {
     SmallRng::seed_from_u64(getrandom::u64().unwrap_or(0))
 }
 
@@ -436,30 +448,30 @@ mod tests {
         (0..count).map(lost).collect()
     }
 
-    fn kept(rule: Rule) -> usize {
-        condition(messages(1000), rule, &mut SmallRng::seed_from_u64(1)).len()
+    fn count_surviving(rule: FaultRule) -> usize {
+        apply_faults(messages(1000), rule, &mut SmallRng::seed_from_u64(1)).len()
     }
 
     #[test]
-    fn a_block_swallows_everything_and_a_loss_its_share() {
-        assert_eq!(kept(Rule::default()), 1000);
+    fn block_drops_all_messages_and_loss_drops_a_fraction() {
+        assert_eq!(count_surviving(FaultRule::default()), 1000);
         assert_eq!(
-            kept(Rule {
+            count_surviving(FaultRule {
                 blocked: true,
-                ..Rule::default()
+                ..FaultRule::default()
             }),
             0
         );
         assert_eq!(
-            kept(Rule {
+            count_surviving(FaultRule {
                 loss: 1.0,
-                ..Rule::default()
+                ..FaultRule::default()
             }),
             0
         );
-        let half = kept(Rule {
+        let half = count_surviving(FaultRule {
             loss: 0.5,
-            ..Rule::default()
+            ..FaultRule::default()
         });
         assert!((400..600).contains(&half), "{half}");
     }

@@ -4,7 +4,7 @@ use meridian_causal::ZoneId;
 
 /// A peer's name and zone, and the addresses at which it may be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerPlace {
+pub(crate) struct PeerAddress {
     pub(crate) name: String,
     pub(crate) zone: ZoneId,
     pub(crate) zone_name: String,
@@ -15,10 +15,10 @@ pub(crate) struct PeerPlace {
     pub(crate) file_addr: Option<String>,
 }
 
-impl PeerPlace {
+impl PeerAddress {
     /// Selects the address for connection attempt number `attempt`, alternating between the
     /// catalog's address and the cluster file's.
-    pub(super) fn at_attempt(mut self, attempt: u64) -> Self {
+    pub(super) fn for_attempt(mut self, attempt: u64) -> Self {
         if let Some(addr) = self.file_addr.clone().filter(|_| attempt % 2 == 1) {
             self.peer_addr = addr;
         }
@@ -26,7 +26,7 @@ impl PeerPlace {
     }
 
     /// Returns whether `addr` is one of the peer's known addresses.
-    pub(super) fn is_at(&self, addr: &str) -> bool {
+    pub(super) fn has_addr(&self, addr: &str) -> bool {
         self.peer_addr == addr || self.file_addr.as_deref() == Some(addr)
     }
 }

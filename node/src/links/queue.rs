@@ -7,58 +7,57 @@ use std::sync::{Mutex, PoisonError};
 use meridian_core::api::message::PeerMessage;
 use tokio::sync::Notify;
 
-use super::weight::weight;
+use super::weight::estimate_size;
 use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueState {
     messages: VecDeque<(PeerMessage, usize)>,
     bytes: usize,
 }
 
 /// The send queue of one link.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
-    some: Notify,
+pub(super) struct SendQueue {
+    state: Mutex<QueueState>,
+    notify: Notify,
 }
 
-impl Queue {
+impl SendQueue {
     /// Adds messages, and returns the number that were dropped because the queue was full.
     pub(super) fn push(&self, messages: Vec<PeerMessage>) -> usize {
         let mut dropped = 0;
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         for message in messages {
-            let bytes = weight(&message);
+            let bytes = estimate_size(&message);
             // One message of any size may exceed the byte limit. Otherwise a large message would
             // never fit on a busy link.
-            let full =
-                waiting.messages.len() >= LINK_MESSAGES_MAX || waiting.bytes >= LINK_BYTES_MAX;
+            let full = state.messages.len() >= LINK_MESSAGES_MAX || state.bytes >= LINK_BYTES_MAX;
             if full {
                 dropped += 1;
             } else {
-                waiting.bytes += bytes;
-                waiting.messages.push_back((message, bytes));
+                state.bytes += bytes;
+                state.messages.push_back((message, bytes));
             }
         }
-        drop(waiting);
-        self.some.notify_one();
+        drop(state);
+        self.notify.notify_one();
         dropped
     }
 
     /// Takes as many messages as fit into one frame, and at least one if the queue is not empty.
     /// Also returns their total size.
     pub(super) fn take_frame(&self) -> (Vec<PeerMessage>, usize) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = Vec::new();
         let mut size = 0;
-        while let Some((_, bytes)) = waiting.messages.front() {
+        while let Some((_, bytes)) = state.messages.front() {
             let fits = taken.len() < FRAME_MESSAGES_MAX && size + bytes <= FRAME_BYTES_MAX;
             if !fits && !taken.is_empty() {
                 break;
             }
-            if let Some((message, bytes)) = waiting.messages.pop_front() {
-                waiting.bytes = waiting.bytes.saturating_sub(bytes);
+            if let Some((message, bytes)) = state.messages.pop_front() {
+                state.bytes = state.bytes.saturating_sub(bytes);
                 size += bytes;
                 taken.push(message);
             }
@@ -69,12 +68,12 @@ impl Queue {
     /// Waits until the queue is not empty.
     pub(super) async fn ready(&self) {
         while self.len() == 0 {
-            self.some.notified().await;
+            self.notify.notified().await;
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting
+        self.state
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .messages
@@ -83,10 +82,10 @@ impl Queue {
 
     /// Drops all queued messages, which have become stale, and returns their number.
     pub(super) fn clear(&self) -> usize {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.bytes = 0;
-        let dropped = waiting.messages.len();
-        waiting.messages.clear();
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.bytes = 0;
+        let dropped = state.messages.len();
+        state.messages.clear();
         dropped
     }
 }
@@ -113,8 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_the_newest_and_says_how_many() {
-        let queue = Queue::default();
+    fn full_queue_drops_and_counts_the_newest_messages() {
+        let queue = SendQueue::default();
         let pages = LINK_BYTES_MAX / (1 << 20);
         let dropped = queue.push((0..pages + 3).map(|_| page(1 << 20)).collect());
         assert!(dropped >= 3, "{dropped}");
@@ -122,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_bounded_and_holds_at_least_one_message() {
-        let queue = Queue::default();
+    fn frame_is_bounded_and_holds_at_least_one_message() {
+        let queue = SendQueue::default();
         queue.push(vec![page(FRAME_BYTES_MAX * 2), page(1)]);
         assert_eq!(queue.take_frame().0.len(), 1);
         assert_eq!(queue.take_frame().0.len(), 1);
@@ -133,8 +132,8 @@ mod tests {
     }
 
     #[test]
-    fn a_message_larger_than_the_queue_passes_and_those_behind_it_do_not() {
-        let queue = Queue::default();
+    fn message_larger_than_the_queue_is_accepted_and_later_ones_are_dropped() {
+        let queue = SendQueue::default();
         let dropped = queue.push(vec![page(1), page(LINK_BYTES_MAX + 1), page(1)]);
         assert_eq!((dropped, queue.len()), (1, 2));
     }

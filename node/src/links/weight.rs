@@ -3,28 +3,28 @@
 
 use bytes::Bytes;
 use meridian_causal::Content;
-use meridian_core::api::backup::{BackupAsk, Changed};
-use meridian_core::api::inner::{InnerRequest, InnerResponse};
+use meridian_core::api::backup::{BackupQuery, BackupRequest};
+use meridian_core::api::inner::{InternalRequest, InternalResponse};
 use meridian_core::api::message::{PeerMessage, RaftSnapshot, Replication};
-use meridian_core::api::request::{Answer, Query, Request, Response};
+use meridian_core::api::request::{Query, ReadResult, Request, Response};
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::api::write::Effect;
 
 use crate::convert::transactions;
 
 /// Estimated size of a message, excluding its keys and values.
-const BASE: usize = 64;
+const OVERHEAD: usize = 64;
 
 /// Estimated size of an effect, excluding its key and value.
-const EFFECT_BASE: usize = 96;
+const EFFECT_OVERHEAD: usize = 96;
 
-pub(crate) fn weight(message: &PeerMessage) -> usize {
+pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
     let body = match message {
         PeerMessage::Raft { group: _, message } => {
             let entries = message
                 .entries
                 .iter()
-                .map(|entry| entry.data.len() + entry.context.len() + BASE)
+                .map(|entry| entry.data.len() + entry.context.len() + OVERHEAD)
                 .sum();
             message
                 .snapshot
@@ -32,66 +32,68 @@ pub(crate) fn weight(message: &PeerMessage) -> usize {
                 .map_or(0, |snapshot| snapshot.data.len())
                 .saturating_add(entries)
         }
-        PeerMessage::Forward { request, .. } => request_weight(request),
-        PeerMessage::Forwarded { result, .. } => match &**result {
-            Ok(response) => response_weight(response),
-            Err(_) => BASE,
+        PeerMessage::Forward { request, .. } => request_size(request),
+        PeerMessage::ForwardResponse { result, .. } => match &**result {
+            Ok(response) => response_size(response),
+            Err(_) => OVERHEAD,
         },
-        PeerMessage::Replication { body, .. } => replication_weight(body),
+        PeerMessage::Replication { body, .. } => replication_size(body),
         PeerMessage::RaftSnapshot { group: _, body } => match body {
-            RaftSnapshot::Page { records, .. } => pairs(records),
+            RaftSnapshot::Page { records, .. } => pairs_size(records),
             RaftSnapshot::Fetch { after, .. } => after.len(),
             RaftSnapshot::Lost { .. } => 0,
         },
-        PeerMessage::Admission(_) => BASE,
-        PeerMessage::Detour(detour) => weight(&detour.message),
+        PeerMessage::Admission(_) => OVERHEAD,
+        PeerMessage::Relayed(relayed) => estimate_size(&relayed.message),
     };
-    body + BASE
+    body + OVERHEAD
 }
 
-fn replication_weight(body: &Replication) -> usize {
+fn replication_size(body: &Replication) -> usize {
     match body {
-        Replication::Subscribe { known, relay, .. } => BASE * (known.len() + relay.len() + 1),
-        Replication::Effects { effects, .. } => effects.iter().map(effect_weight).sum(),
-        Replication::CompareRanges { ranges, .. } => {
-            ranges.iter().map(|(to, _)| to.len() + BASE).sum()
+        Replication::Subscribe { known, relay, .. } => OVERHEAD * (known.len() + relay.len() + 1),
+        Replication::Effects { effects, .. } => effects.iter().map(effect_size).sum(),
+        Replication::AntiEntropyRanges { ranges, .. } => {
+            ranges.iter().map(|(to, _)| to.len() + OVERHEAD).sum()
         }
-        Replication::CompareStates { states, .. } => pairs(states),
-        Replication::CompareRecalled { operations, .. } => pairs(operations),
-        Replication::MustCompare
-        | Replication::CompareOpen { .. }
-        | Replication::CompareOpened { .. }
-        | Replication::CompareHashes { .. }
-        | Replication::CompareFetch { .. }
-        | Replication::CompareRecall { .. }
-        | Replication::CompareLost { .. } => BASE,
+        Replication::AntiEntropyStates { states, .. } => pairs_size(states),
+        Replication::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
+        Replication::NeedsAntiEntropy
+        | Replication::AntiEntropyOpen { .. }
+        | Replication::AntiEntropyOpened { .. }
+        | Replication::AntiEntropyHashes { .. }
+        | Replication::AntiEntropyFetch { .. }
+        | Replication::AntiEntropyFetchOpIds { .. }
+        | Replication::AntiEntropyLost { .. } => OVERHEAD,
     }
 }
 
-fn effect_weight(effect: &Effect) -> usize {
-    effect.key.len() + content(&effect.content) + EFFECT_BASE
+fn effect_size(effect: &Effect) -> usize {
+    effect.key.len() + content_size(&effect.content) + EFFECT_OVERHEAD
 }
 
-fn request_weight(request: &Request) -> usize {
+fn request_size(request: &Request) -> usize {
     match request {
         Request::Write(write)
         | Request::LeasedWrite { write, .. }
-        | Request::WriteAt { write, .. } => write.key.len() + content(&write.content) + BASE,
-        Request::Transact(transaction) => transactions::size_bytes(transaction) + BASE,
+        | Request::WriteAt { write, .. } => {
+            write.key.len() + content_size(&write.content) + OVERHEAD
+        }
+        Request::Transact(transaction) => transactions::size_bytes(transaction) + OVERHEAD,
         Request::Read(read) => match &read.query {
-            Query::Validate { compare, .. } => transactions::compare_bytes(compare) + BASE,
+            Query::Validate { compare, .. } => transactions::compare_bytes(compare) + OVERHEAD,
             Query::Get { .. }
             | Query::Scan { .. }
             | Query::Digest { .. }
             | Query::Count { .. }
-            | Query::Examine { .. }
+            | Query::StampedGet { .. }
             | Query::Metadata { .. }
-            | Query::Range { .. } => BASE,
-            Query::Returned { from, .. } | Query::Changed(Changed { from, .. }) => {
-                from.len() + BASE
+            | Query::Range { .. } => OVERHEAD,
+            Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
+                from.len() + OVERHEAD
             }
-            Query::Touched(asked) => asked.prefix.len() + BASE,
-            Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + BASE,
+            Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
+            Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
         },
         Request::KeyspaceCreate(_)
         | Request::KeyspaceDelete { .. }
@@ -99,7 +101,7 @@ fn request_weight(request: &Request) -> usize {
         | Request::AlterReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
-        | Request::Conflicts(_)
+        | Request::SetConflictPolicy(_)
         | Request::Reincarnate { .. }
         | Request::Lag { .. }
         | Request::ViewOpen { .. }
@@ -110,55 +112,55 @@ fn request_weight(request: &Request) -> usize {
         | Request::Mirrors { .. }
         | Request::UpgradeFinish
         | Request::Groups
-        | Request::Copies => BASE,
-        Request::Backup(ask) => backup_weight(ask) + BASE,
-        Request::AtHome(inner) => request_weight(inner),
-        Request::Inner(inner) => inner_weight(inner),
+        | Request::ReplicaHealth => OVERHEAD,
+        Request::Backup(backup) => backup_size(backup) + OVERHEAD,
+        Request::AtHome(inner) => request_size(inner),
+        Request::Internal(inner) => internal_request_size(inner),
     }
 }
 
-fn backup_weight(ask: &BackupAsk) -> usize {
-    match ask {
-        BackupAsk::RestoreWrite(restored) => restored.effects.iter().map(effect_weight).sum(),
-        BackupAsk::Begins { .. }
-        | BackupAsk::Whole { .. }
-        | BackupAsk::RestoreBegin(_)
-        | BackupAsk::RestoreEnd { .. } => BASE,
+fn backup_size(request: &BackupRequest) -> usize {
+    match request {
+        BackupRequest::RestoreWrite(restored) => restored.effects.iter().map(effect_size).sum(),
+        BackupRequest::Started { .. }
+        | BackupRequest::Completed { .. }
+        | BackupRequest::RestoreBegin(_)
+        | BackupRequest::RestoreEnd { .. } => OVERHEAD,
     }
 }
 
-fn inner_weight(inner: &InnerRequest) -> usize {
+fn internal_request_size(inner: &InternalRequest) -> usize {
     match inner {
-        InnerRequest::Prepare(prepare) => prepare.part.encoded_bytes() + BASE,
-        InnerRequest::ViewConfirm { pins, .. } => pins.len() * 16 + BASE,
-        InnerRequest::Resolve { .. }
-        | InnerRequest::Inquire { .. }
-        | InnerRequest::ViewPin { .. }
-        | InnerRequest::Measure { .. }
-        | InnerRequest::Read { .. }
-        | InnerRequest::ViewDrop { .. }
-        | InnerRequest::MirrorCut { .. }
-        | InnerRequest::MirrorPointer { .. } => BASE,
-        InnerRequest::Handover(request) => request.encoded_bytes() + BASE,
-        InnerRequest::Held { key, .. } => key.len() + BASE,
-        InnerRequest::MirrorFetch(fetch) => {
-            let known = fetch.known.iter();
-            let known: usize = known.map(|(end, _)| end.len() + BASE).sum();
-            fetch.from.len() + known + BASE
+        InternalRequest::Prepare(prepare) => prepare.part.encoded_bytes() + OVERHEAD,
+        InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
+        InternalRequest::Resolve { .. }
+        | InternalRequest::QueryOutcome { .. }
+        | InternalRequest::ViewPin { .. }
+        | InternalRequest::Measure { .. }
+        | InternalRequest::Read { .. }
+        | InternalRequest::ViewDrop { .. }
+        | InternalRequest::MirrorCut { .. }
+        | InternalRequest::MirrorPointer { .. } => OVERHEAD,
+        InternalRequest::Handover(request) => request.encoded_bytes() + OVERHEAD,
+        InternalRequest::ZoneKeyState { key, .. } => key.len() + OVERHEAD,
+        InternalRequest::MirrorFetch(fetch) => {
+            let known = fetch.range_hashes.iter();
+            let known: usize = known.map(|(end, _)| end.len() + OVERHEAD).sum();
+            fetch.from.len() + known + OVERHEAD
         }
-        InnerRequest::MirrorReceive { order, .. } => {
-            order.as_ref().map_or(0, |order| order.cut.pins.len() * 8) + BASE
+        InternalRequest::MirrorReceive { order, .. } => {
+            order.as_ref().map_or(0, |order| order.cut.pins.len() * 8) + OVERHEAD
         }
     }
 }
 
-fn response_weight(response: &Response) -> usize {
+fn response_size(response: &Response) -> usize {
     match response {
-        Response::Read(answer) => answer_weight(answer),
-        Response::Mirror(status) => status.zones.len() * BASE,
-        Response::Transacted(transacted) => transacted.results.iter().map(result_weight).sum(),
+        Response::Read(result) => read_result_size(result),
+        Response::Mirror(status) => status.zones.len() * OVERHEAD,
+        Response::Transacted(transacted) => transacted.results.iter().map(action_result_size).sum(),
         Response::Written(_)
-        | Response::Counted(..)
+        | Response::CounterWritten(..)
         | Response::LeasesFreed(_)
         | Response::KeyspaceCreated(_)
         | Response::KeyspaceDeleted(_)
@@ -171,86 +173,90 @@ fn response_weight(response: &Response) -> usize {
         | Response::ViewClosed
         | Response::LeaseHeld(_)
         | Response::LeaseEnded
-        | Response::MirrorShown(_)
+        | Response::MirrorGeneration(_)
         | Response::Groups(_)
         | Response::Backup(_)
-        | Response::Copies(_) => BASE,
-        Response::Inner(inner) => match &**inner {
-            InnerResponse::Voted(vote) => {
+        | Response::ReplicaHealth(_) => OVERHEAD,
+        Response::Internal(inner) => match &**inner {
+            InternalResponse::Voted(vote) => {
                 let read = vote.then.iter().chain(&vote.otherwise);
-                read.map(siblings).sum::<usize>() + BASE
+                read.map(siblings_size).sum::<usize>() + OVERHEAD
             }
-            InnerResponse::Measured { received, ages, .. } => {
-                (received.len() + ages.len()) * 16 + BASE
+            InternalResponse::Measured { received, ages, .. } => {
+                (received.len() + ages.len()) * 16 + OVERHEAD
             }
-            InnerResponse::Resolved
-            | InnerResponse::Inquired(_)
-            | InnerResponse::ViewPinned { .. }
-            | InnerResponse::ViewConfirmed
-            | InnerResponse::MirrorWait
-            | InnerResponse::MirrorPart(_) => BASE,
-            InnerResponse::Held(held) => siblings(&held.set) + held.seen.len() * 16 + BASE,
-            InnerResponse::HandoverPage(page) => page.encoded_bytes() + BASE,
-            InnerResponse::MirrorPage(page) => page.shipped_bytes() + BASE,
-            InnerResponse::MirrorCut { offer } => {
-                offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + BASE
+            InternalResponse::Resolved
+            | InternalResponse::Outcome(_)
+            | InternalResponse::ViewPinned { .. }
+            | InternalResponse::ViewConfirmed
+            | InternalResponse::MirrorWait
+            | InternalResponse::MirrorProgress(_) => OVERHEAD,
+            InternalResponse::ZoneKeyState(state) => {
+                siblings_size(&state.set) + state.seen.len() * 16 + OVERHEAD
             }
-            InnerResponse::MirrorPointed(shown) => {
+            InternalResponse::HandoverPage(page) => page.encoded_bytes() + OVERHEAD,
+            InternalResponse::MirrorPage(page) => page.shipped_bytes() + OVERHEAD,
+            InternalResponse::MirrorCut { offer } => {
+                offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + OVERHEAD
+            }
+            InternalResponse::MirrorPointer(shown) => {
                 let pins = shown.as_ref().map_or(0, |(shown, _)| shown.cut.pins.len());
-                pins * 8 + BASE
+                pins * 8 + OVERHEAD
             }
         },
     }
 }
 
-fn answer_weight(answer: &Answer) -> usize {
-    match answer {
-        Answer::Key(set) | Answer::Examined { set, .. } => siblings(set),
-        Answer::Page { keys, .. } | Answer::Range { keys, .. } => keys
+fn read_result_size(result: &ReadResult) -> usize {
+    match result {
+        ReadResult::Key(set) | ReadResult::StampedKey { set, .. } => siblings_size(set),
+        ReadResult::Page { keys, .. } | ReadResult::Range { keys, .. } => keys
             .iter()
-            .map(|(key, set)| key.len() + siblings(set))
+            .map(|(key, set)| key.len() + siblings_size(set))
             .sum(),
-        Answer::Leases(leases) => leases.len() * BASE,
-        Answer::Shown(shown) => answer_weight(&shown.answer) + shown.seen.len() * 16 + BASE,
-        Answer::Digest(_) | Answer::Count(_) | Answer::Holds(_) => BASE,
-        Answer::Returned { rows, .. } => rows
+        ReadResult::Leases(leases) => leases.len() * OVERHEAD,
+        ReadResult::Annotated(annotated) => {
+            read_result_size(&annotated.result) + annotated.seen.len() * 16 + OVERHEAD
+        }
+        ReadResult::Digest(_) | ReadResult::Count(_) | ReadResult::Validated(_) => OVERHEAD,
+        ReadResult::RecoveredWrites { rows, .. } => rows
             .iter()
-            .map(|row| row.key.len() + (1 + row.writes.len()) * BASE)
+            .map(|row| row.key.len() + (1 + row.writes.len()) * OVERHEAD)
             .sum(),
-        Answer::Changed(page) => {
+        ReadResult::BackupDelta(page) => {
             let keys = page.keys.iter();
-            keys.map(|key| key.key.len() + siblings(&key.set) + BASE)
+            keys.map(|key| key.key.len() + siblings_size(&key.set) + OVERHEAD)
                 .sum()
         }
-        Answer::Touched(touched) => {
-            let keys = touched.keys.iter().flatten();
-            keys.map(Bytes::len).sum::<usize>() + BASE
+        ReadResult::Invalidation(invalidation) => {
+            let keys = invalidation.keys.iter().flatten();
+            keys.map(Bytes::len).sum::<usize>() + OVERHEAD
         }
-        Answer::Mirrored(answer, _) => answer_weight(answer) + BASE,
+        ReadResult::Mirrored(result, _) => read_result_size(result) + OVERHEAD,
     }
 }
 
-fn result_weight(result: &ActionResult) -> usize {
+fn action_result_size(result: &ActionResult) -> usize {
     match result {
-        ActionResult::Got(set) => siblings(set) + BASE,
-        ActionResult::Written(_) => BASE,
+        ActionResult::Read(set) => siblings_size(set) + OVERHEAD,
+        ActionResult::Written(_) => OVERHEAD,
     }
 }
 
-fn siblings(set: &meridian_causal::SiblingSet) -> usize {
+fn siblings_size(set: &meridian_causal::SiblingSet) -> usize {
     set.siblings()
         .iter()
-        .map(|sibling| content(&sibling.content) + EFFECT_BASE)
+        .map(|sibling| content_size(&sibling.content) + EFFECT_OVERHEAD)
         .sum()
 }
 
-fn content(content: &Content) -> usize {
+fn content_size(content: &Content) -> usize {
     content.size_bytes()
 }
 
-fn pairs(pairs: &[(Bytes, Bytes)]) -> usize {
+fn pairs_size(pairs: &[(Bytes, Bytes)]) -> usize {
     pairs
         .iter()
-        .map(|(key, value)| key.len() + value.len() + BASE)
+        .map(|(key, value)| key.len() + value.len() + OVERHEAD)
         .sum()
 }

@@ -8,80 +8,87 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 
 use super::scrape::Scraper;
-use crate::access::{Access, Caller, What, log_in};
-use crate::connections::{Port, Remote};
+use crate::access::{Access, Caller, Resource, log_in};
+use crate::connections::{LimitedListener, RemoteInfo};
 
 /// Serves metrics until `stop` completes.
 pub(crate) async fn serve(
-    port: Port,
+    port: LimitedListener,
     scraper: Arc<Scraper>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
-    let pages = Router::new()
-        .route("/metrics", get(metrics))
+    let router = Router::new()
+        .route("/metrics", get(get_metrics))
         .with_state(scraper)
-        .into_make_service_with_connect_info::<Remote>();
-    axum::serve(port, pages).with_graceful_shutdown(stop).await
+        .into_make_service_with_connect_info::<RemoteInfo>();
+    axum::serve(port, router).with_graceful_shutdown(stop).await
 }
 
 /// Checks that the caller may read metrics. If permissions are determined by certificate alone, any
 /// certificate of this cluster is sufficient, because metrics contain no keys or values.
-async fn judge(
+async fn authorize(
     access: &Access,
-    remote: &Remote,
+    remote: &RemoteInfo,
     headers: &HeaderMap,
 ) -> Result<(), (StatusCode, String)> {
-    let refused = |code, why: &str| Err((code, format!("{why}\n")));
+    let reject = |code, reason: &str| Err((code, format!("{reason}\n")));
     if headers.contains_key(header::AUTHORIZATION) {
-        let named = log_in(remote, headers, &access.people, &access.passwords).await;
-        let judged =
-            named.and_then(|bearer| bearer.rights().judge(Right::Metrics, What::Everything));
-        return match judged {
+        let logged_in = log_in(remote, headers, &access.directory, &access.passwords).await;
+        let decision = logged_in.and_then(|principal| {
+            principal
+                .permissions()
+                .authorize(Permission::Metrics, Resource::Cluster)
+        });
+        return match decision {
             Ok(_) => Ok(()),
-            Err(failure) => refused(StatusCode::UNAUTHORIZED, failure.to_status().message()),
+            Err(failure) => reject(StatusCode::UNAUTHORIZED, failure.to_status().message()),
         };
     }
     match &remote.caller {
-        Caller::Known(identity) if *identity.cluster() == *access.cluster => {}
-        Caller::Anyone => {}
+        Caller::Certificate(identity) if *identity.cluster() == *access.cluster => {}
+        Caller::Anonymous => {}
         Caller::PlainText => {
-            return refused(
+            return reject(
                 StatusCode::UPGRADE_REQUIRED,
                 "the metrics port requires TLS: use https://",
             );
         }
-        Caller::Stranger | Caller::Known(_) | Caller::LoggedIn(_) => {
-            return refused(
+        Caller::NoCertificate | Caller::Certificate(_) | Caller::LoggedIn(_) => {
+            return reject(
                 StatusCode::UNAUTHORIZED,
                 "authentication required: present a client certificate of this cluster, or a user name and password",
             );
         }
     }
-    let bearer = remote.bearers.own(&remote.caller, &access.people);
-    let rights = bearer.rights();
-    let judged = if rights.by_certificate {
+    let principal = remote
+        .principals
+        .connection_principal(&remote.caller, &access.directory);
+    let permissions = principal.permissions();
+    let decision = if permissions.from_certificate {
         Ok(())
     } else {
-        rights.judge(Right::Metrics, What::Everything).map(drop)
+        permissions
+            .authorize(Permission::Metrics, Resource::Cluster)
+            .map(drop)
     };
-    judged.or_else(|failure| refused(StatusCode::FORBIDDEN, failure.to_status().message()))
+    decision.or_else(|failure| reject(StatusCode::FORBIDDEN, failure.to_status().message()))
 }
 
-async fn metrics(
+async fn get_metrics(
     State(scraper): State<Arc<Scraper>>,
-    ConnectInfo(remote): ConnectInfo<Remote>,
+    ConnectInfo(remote): ConnectInfo<RemoteInfo>,
     headers: HeaderMap,
 ) -> Response {
-    if let Err(refusal) = judge(&scraper.access, &remote, &headers).await {
-        return refusal.into_response();
+    if let Err(rejection) = authorize(&scraper.access, &remote, &headers).await {
+        return rejection.into_response();
     }
-    match scraper.text().await {
+    match scraper.render().await {
         Ok(text) => {
-            let form = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            ([(header::CONTENT_TYPE, form)], text).into_response()
+            let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+            ([(header::CONTENT_TYPE, content_type)], text).into_response()
         }
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

@@ -21,35 +21,35 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 pub(crate) use http::serve;
-pub(crate) use refused::{Refused, Why};
+pub(crate) use refused::{RejectionCounters, RejectionReason};
 pub(crate) use scrape::Scraper;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
+struct OutcomeLabels {
     kind: &'static str,
     outcome: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct KindOnly {
+struct KindLabel {
     kind: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct KeyspaceOnly {
+struct KeyspaceLabel {
     keyspace: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Direction {
+struct DirectionLabel {
     direction: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Pair {
+struct ReplicationLabels {
     to: String,
     keyspace: String,
 }
@@ -58,20 +58,20 @@ struct Pair {
 /// scraped node and renames an exported label of that name, so the name is also exported as
 /// `of_node`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Clock {
+struct ClockLabels {
     of_node: String,
     of_zone: String,
     node: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Peer {
+struct PeerLabels {
     of_node: String,
     of_zone: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CoreOnly {
+struct CoreLabel {
     core: String,
 }
 
@@ -87,46 +87,46 @@ pub(crate) struct Metrics {
     ///
     /// The lock also serializes scrapes. A scrape removes obsolete series and sets the others
     /// again, and a concurrent scrape must not see that half done.
-    told: tokio::sync::Mutex<Instant>,
-    cores_silent: Gauge<f64, std::sync::atomic::AtomicU64>,
-    requests: Family<Outcome, Counter>,
-    latency: Family<KindOnly, Histogram, fn() -> Histogram>,
+    last_core_response: tokio::sync::Mutex<Instant>,
+    core_staleness: Gauge<f64, std::sync::atomic::AtomicU64>,
+    requests: Family<OutcomeLabels, Counter>,
+    latency: Family<KindLabel, Histogram, fn() -> Histogram>,
     commit: Histogram,
     apply: Histogram,
     fsync: Histogram,
     written_bytes: Counter,
     siblings: Histogram,
     conflicts_read: Counter,
-    dropped: Family<Direction, Counter>,
-    refused_links: Counter,
+    dropped: Family<DirectionLabel, Counter>,
+    rejected_links: Counter,
     damaged: Counter,
     damaged_records: Gauge,
-    lag_seconds: Family<Pair, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    lag_entries: Family<Pair, Gauge>,
-    lag_untold: Family<Pair, Gauge>,
-    mirror_age_seconds: Family<Pair, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    mirror_bytes: Family<Pair, Gauge>,
-    backup_age_seconds: Family<KeyspaceOnly, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    lag_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    lag_entries: Family<ReplicationLabels, Gauge>,
+    lag_unknown: Family<ReplicationLabels, Gauge>,
+    mirror_age_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    mirror_bytes: Family<ReplicationLabels, Gauge>,
+    backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     log_entries: Gauge,
     log_bytes: Gauge,
     outbox_bytes: Gauge,
     store_bytes: Gauge,
-    led: Gauge,
+    groups_led: Gauge,
     degraded: Gauge,
     disk_lost: Gauge,
-    copies_missing: Gauge,
-    refusing: Gauge,
-    disk: Gauge,
+    replicas_missing: Gauge,
+    unwritable_shards: Gauge,
+    disk_state: Gauge,
     disk_free_bytes: Gauge,
     disk_size_bytes: Gauge,
     groups: Gauge,
     in_flight: Gauge,
-    core_requests: Family<CoreOnly, Gauge>,
-    core_peer_bytes: Family<CoreOnly, Gauge>,
+    core_requests: Family<CoreLabel, Gauge>,
+    core_peer_bytes: Family<CoreLabel, Gauge>,
     link_messages: Gauge,
-    clock_ahead_seconds: Family<Clock, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    silence_seconds: Family<Peer, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    certificate_ends: Gauge,
+    clock_ahead_seconds: Family<ClockLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    unreachable_seconds: Family<PeerLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    cert_expiry: Gauge,
 }
 
 fn latency_histogram() -> Histogram {
@@ -134,11 +134,11 @@ fn latency_histogram() -> Histogram {
 }
 
 impl Metrics {
-    pub(crate) fn new(refused: &Refused) -> Self {
+    pub(crate) fn new(rejections: &RejectionCounters) -> Self {
         let mut metrics = Self {
             registry: Registry::with_prefix("meridian"),
-            told: tokio::sync::Mutex::new(Instant::now()),
-            cores_silent: Gauge::default(),
+            last_core_response: tokio::sync::Mutex::new(Instant::now()),
+            core_staleness: Gauge::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
             commit: latency_histogram(),
@@ -148,12 +148,12 @@ impl Metrics {
             siblings: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             conflicts_read: Counter::default(),
             dropped: Family::default(),
-            refused_links: Counter::default(),
+            rejected_links: Counter::default(),
             damaged: Counter::default(),
             damaged_records: Gauge::default(),
             lag_seconds: Family::default(),
             lag_entries: Family::default(),
-            lag_untold: Family::default(),
+            lag_unknown: Family::default(),
             mirror_age_seconds: Family::default(),
             mirror_bytes: Family::default(),
             backup_age_seconds: Family::default(),
@@ -161,12 +161,12 @@ impl Metrics {
             log_bytes: Gauge::default(),
             outbox_bytes: Gauge::default(),
             store_bytes: Gauge::default(),
-            led: Gauge::default(),
+            groups_led: Gauge::default(),
             degraded: Gauge::default(),
             disk_lost: Gauge::default(),
-            copies_missing: Gauge::default(),
-            refusing: Gauge::default(),
-            disk: Gauge::default(),
+            replicas_missing: Gauge::default(),
+            unwritable_shards: Gauge::default(),
+            disk_state: Gauge::default(),
             disk_free_bytes: Gauge::default(),
             disk_size_bytes: Gauge::default(),
             groups: Gauge::default(),
@@ -175,34 +175,34 @@ impl Metrics {
             core_peer_bytes: Family::default(),
             link_messages: Gauge::default(),
             clock_ahead_seconds: Family::default(),
-            silence_seconds: Family::default(),
-            certificate_ends: Gauge::default(),
+            unreachable_seconds: Family::default(),
+            cert_expiry: Gauge::default(),
         };
         metrics.register_requests();
         metrics.register_store();
         metrics.register_groups();
         metrics.register_zones();
-        metrics.register_access(refused);
+        metrics.register_access(rejections);
         metrics
     }
 
-    fn register_access(&mut self, refused: &Refused) {
+    fn register_access(&mut self, rejections: &RejectionCounters) {
         let all = &mut self.registry;
         all.register(
             "tls_handshakes_failed",
             "Failed TLS handshakes, by cause",
-            refused.handshakes.clone(),
+            rejections.handshakes.clone(),
         );
         all.register(
             "calls_denied",
             "Requests denied by authentication or authorization, by error reason",
-            refused.calls.clone(),
+            rejections.calls.clone(),
         );
         all.register_with_unit(
             "certificate_ends_timestamp",
             "Expiry time of this node's TLS certificate as a Unix timestamp, or 0 without TLS",
             Unit::Seconds,
-            self.certificate_ends.clone(),
+            self.cert_expiry.clone(),
         );
     }
 
@@ -295,12 +295,12 @@ impl Metrics {
         all.register(
             "shards_refusing",
             "Shards that this node has been unable to write to for several seconds, including shards without a live replica",
-            self.refusing.clone(),
+            self.unwritable_shards.clone(),
         );
         all.register(
             "disk_full",
             "Disk state: 0 if there is enough free space, 1 if puts are rejected for lack of space, 2 if all writes are rejected",
-            self.disk.clone(),
+            self.disk_state.clone(),
         );
         let free = "Free space on the file system that holds the store";
         all.register_with_unit("disk_free", free, Unit::Bytes, self.disk_free_bytes.clone());
@@ -320,13 +320,13 @@ impl Metrics {
 
     fn register_groups(&mut self) {
         let all = &mut self.registry;
-        let silence = "How out of date this node's group, replica, mirror and lag metrics are. Normally 0; it grows while the worker \
+        let unresponsive_help = "How out of date this node's group, replica, mirror and lag metrics are. Normally 0; it grows while the worker \
          threads that report these metrics do not respond";
         all.register_with_unit(
             "cores_silent",
-            silence,
+            unresponsive_help,
             Unit::Seconds,
-            self.cores_silent.clone(),
+            self.core_staleness.clone(),
         );
         all.register(
             "groups",
@@ -336,7 +336,7 @@ impl Metrics {
         all.register(
             "groups_led",
             "Raft groups that this node leads",
-            self.led.clone(),
+            self.groups_led.clone(),
         );
         all.register(
             "groups_degraded",
@@ -353,7 +353,7 @@ impl Metrics {
             "copies_missing",
             "Replicas that are missing or incomplete in the Raft groups that this node leads. Also counts mirrors (read-only copies) \
              that are missing on this node",
-            self.copies_missing.clone(),
+            self.replicas_missing.clone(),
         );
     }
 
@@ -365,8 +365,8 @@ impl Metrics {
         let entries = "Replication backlog: number of writes that the destination zone has not received. Covers the shards that this \
             node leads";
         all.register("lag_entries", entries, self.lag_entries.clone());
-        let untold = "Shards led by this node whose lag is unknown because the destination zone has not reported its progress";
-        all.register("lag_untold_shards", untold, self.lag_untold.clone());
+        let unknown_help = "Shards led by this node whose lag is unknown because the destination zone has not reported its progress";
+        all.register("lag_untold_shards", unknown_help, self.lag_unknown.clone());
         let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
@@ -380,9 +380,9 @@ impl Metrics {
         let clocks = "Offset of a node's wall clock from the cluster's reference time (positive if the node's clock is ahead)";
         let ahead = self.clock_ahead_seconds.clone();
         all.register_with_unit("clock_ahead", clocks, Unit::Seconds, ahead);
-        let silence = "Time since this node last received a message from an unreachable peer, or 0 if the peer is reachable";
-        let silences = self.silence_seconds.clone();
-        all.register_with_unit("silence", silence, Unit::Seconds, silences);
+        let unresponsive_help = "Time since this node last received a message from an unreachable peer, or 0 if the peer is reachable";
+        let unreachable = self.unreachable_seconds.clone();
+        all.register_with_unit("silence", unresponsive_help, Unit::Seconds, unreachable);
         all.register(
             "link_messages_dropped",
             "Messages between nodes that were dropped, for example because a queue was full or the peer was disconnected",
@@ -396,34 +396,44 @@ impl Metrics {
         all.register(
             "links_refused",
             "Connections from other nodes that were rejected or closed because of an invalid identity or message",
-            self.refused_links.clone(),
+            self.rejected_links.clone(),
         );
     }
 
     /// Records the outcome and latency of a completed request.
-    pub(crate) fn answered(&self, kind: Kind, outcome: &'static str, took: Duration) {
+    pub(crate) fn record_request(
+        &self,
+        kind: RequestKind,
+        outcome: &'static str,
+        elapsed: Duration,
+    ) {
         let name = kind_name(kind);
         self.requests
-            .get_or_create(&Outcome {
+            .get_or_create(&OutcomeLabels {
                 kind: name,
                 outcome,
             })
             .inc();
         self.latency
-            .get_or_create(&KindOnly { kind: name })
-            .observe(took.as_secs_f64());
+            .get_or_create(&KindLabel { kind: name })
+            .observe(elapsed.as_secs_f64());
         if outcome == "ok"
             && matches!(
                 kind,
-                Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact
+                RequestKind::Put
+                    | RequestKind::Delete
+                    | RequestKind::Add
+                    | RequestKind::Expire
+                    | RequestKind::Fields
+                    | RequestKind::Transact
             )
         {
-            self.commit.observe(took.as_secs_f64());
+            self.commit.observe(elapsed.as_secs_f64());
         }
     }
 
     /// Records the number of siblings that a read found, and whether they conflict.
-    pub(crate) fn found(&self, siblings: usize, in_conflict: bool) {
+    pub(crate) fn record_read(&self, siblings: usize, in_conflict: bool) {
         self.siblings
             .observe(f64::from(u32::try_from(siblings).unwrap_or(u32::MAX)));
         if in_conflict {
@@ -432,61 +442,61 @@ impl Metrics {
     }
 
     /// Records the duration and size of a turn's write to the store.
-    pub(crate) fn wrote(&self, took: Duration, bytes: usize, durability: Durability) {
-        self.apply.observe(took.as_secs_f64());
+    pub(crate) fn record_write(&self, elapsed: Duration, bytes: usize, durability: Durability) {
+        self.apply.observe(elapsed.as_secs_f64());
         self.written_bytes
             .inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
         match durability {
-            Durability::Synced => self.fsync.observe(took.as_secs_f64()),
+            Durability::Synced => self.fsync.observe(elapsed.as_secs_f64()),
             Durability::Buffered => {}
         }
     }
 
     /// Sets the free space and the total size of the store's file system, in bytes.
-    pub(crate) fn has_room(&self, free: u64, total: u64) {
+    pub(crate) fn set_disk_space(&self, free: u64, total: u64) {
         let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         self.disk_free_bytes.set(signed(free));
         self.disk_size_bytes.set(signed(total));
     }
 
-    pub(crate) fn damaged(&self) {
+    pub(crate) fn record_damage(&self) {
         self.damaged.inc();
     }
 
-    pub(crate) fn dropped_incoming(&self, messages: usize) {
-        self.drop_messages("in", messages);
+    pub(crate) fn record_dropped_in(&self, messages: usize) {
+        self.record_dropped("in", messages);
     }
 
-    pub(crate) fn dropped_outgoing(&self, messages: usize) {
-        self.drop_messages("out", messages);
+    pub(crate) fn record_dropped_out(&self, messages: usize) {
+        self.record_dropped("out", messages);
     }
 
-    fn drop_messages(&self, direction: &'static str, messages: usize) {
-        let counter = self.dropped.get_or_create(&Direction { direction });
+    fn record_dropped(&self, direction: &'static str, messages: usize) {
+        let counter = self.dropped.get_or_create(&DirectionLabel { direction });
         counter.inc_by(u64::try_from(messages).unwrap_or(u64::MAX));
     }
 
-    pub(crate) fn refused_link(&self) {
-        self.refused_links.inc();
+    pub(crate) fn record_rejected_link(&self) {
+        self.rejected_links.inc();
     }
 }
 
-const fn kind_name(kind: Kind) -> &'static str {
+const fn kind_name(kind: RequestKind) -> &'static str {
     match kind {
-        Kind::Get => "get",
-        Kind::Put => "put",
-        Kind::Delete => "delete",
-        Kind::Add => "add",
-        Kind::Expire => "expire",
-        Kind::Fields => "fields",
-        Kind::Transact => "transact",
-        Kind::Validate => "validate",
-        Kind::View => "view",
-        Kind::Lease => "lease",
-        Kind::Page => "scan",
-        Kind::Digest => "digest",
-        Kind::Touched => "touched",
-        Kind::Admin => "admin",
+        RequestKind::Get => "get",
+        RequestKind::Put => "put",
+        RequestKind::Delete => "delete",
+        RequestKind::Add => "add",
+        RequestKind::Expire => "expire",
+        RequestKind::Fields => "fields",
+        RequestKind::Transact => "transact",
+        RequestKind::Validate => "validate",
+        RequestKind::View => "view",
+        RequestKind::Lease => "lease",
+        RequestKind::Scan => "scan",
+        RequestKind::Digest => "digest",
+        RequestKind::Invalidation => "touched",
+        RequestKind::Admin => "admin",
     }
 }
 

@@ -6,14 +6,14 @@ use prometheus_client::metrics::family::Family;
 
 /// The metric label that gives the reason for a failed handshake or a denied request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct Why {
+pub(crate) struct RejectionReason {
     pub(crate) why: &'static str,
 }
 
 /// Counters of failed TLS handshakes and denied requests. They are separate from `Metrics` because
 /// the ports use them before the rest of the node exists.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refused {
-    pub(crate) handshakes: Family<Why, Counter>,
-    pub(crate) calls: Family<Why, Counter>,
+pub(crate) struct RejectionCounters {
+    pub(crate) handshakes: Family<RejectionReason, Counter>,
+    pub(crate) calls: Family<RejectionReason, Counter>,
 }

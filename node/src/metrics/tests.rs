@@ -5,47 +5,56 @@ use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
 
-use super::{Clock, CoreOnly, KeyspaceOnly, Metrics, Pair, Peer, Refused, Why};
+use super::{
+    ClockLabels, CoreLabel, KeyspaceLabel, Metrics, PeerLabels, RejectionCounters, RejectionReason,
+    ReplicationLabels,
+};
 use crate::config::reference_tests::{differences, documented, read_file};
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 const PAGE: &str = "docs/reference/metrics.md";
 
 /// Returns metrics with one sample in every labeled family, because the encoder omits empty
 /// families.
 fn sampled_metrics() -> Metrics {
-    let refused = Refused::default();
-    refused.handshakes.get_or_create(&Why { why: "a" }).inc();
-    refused.calls.get_or_create(&Why { why: "a" }).inc();
-    let metrics = Metrics::new(&refused);
-    metrics.answered(Kind::Put, "ok", Duration::ZERO);
-    metrics.dropped_incoming(1);
+    let rejections = RejectionCounters::default();
+    rejections
+        .handshakes
+        .get_or_create(&RejectionReason { why: "a" })
+        .inc();
+    rejections
+        .calls
+        .get_or_create(&RejectionReason { why: "a" })
+        .inc();
+    let metrics = Metrics::new(&rejections);
+    metrics.record_request(RequestKind::Put, "ok", Duration::ZERO);
+    metrics.record_dropped_in(1);
     let name = || "a".to_owned();
-    let pair = Pair {
+    let pair = ReplicationLabels {
         to: name(),
         keyspace: name(),
     };
     metrics.lag_seconds.get_or_create(&pair).set(1.0);
     metrics.lag_entries.get_or_create(&pair).set(1);
-    metrics.lag_untold.get_or_create(&pair).set(1);
+    metrics.lag_unknown.get_or_create(&pair).set(1);
     metrics.mirror_age_seconds.get_or_create(&pair).set(1.0);
     metrics.mirror_bytes.get_or_create(&pair).set(1);
-    let keyspace = KeyspaceOnly { keyspace: name() };
+    let keyspace = KeyspaceLabel { keyspace: name() };
     metrics.backup_age_seconds.get_or_create(&keyspace).set(1.0);
-    let core = CoreOnly { core: name() };
+    let core = CoreLabel { core: name() };
     metrics.core_requests.get_or_create(&core).set(1);
     metrics.core_peer_bytes.get_or_create(&core).set(1);
-    let clock = Clock {
+    let clock = ClockLabels {
         of_node: name(),
         of_zone: name(),
         node: name(),
     };
     metrics.clock_ahead_seconds.get_or_create(&clock).set(1.0);
-    let peer = Peer {
+    let peer = PeerLabels {
         of_node: name(),
         of_zone: name(),
     };
-    metrics.silence_seconds.get_or_create(&peer).set(1.0);
+    metrics.unreachable_seconds.get_or_create(&peer).set(1.0);
     metrics
 }
 

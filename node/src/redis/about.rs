@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::arguments::is;
-use super::commands::{self, Does, Keys};
+use super::arguments::is_keyword;
+use super::commands::{self, Handler, KeySpec};
 use super::reply::Reply;
 use crate::pattern;
 
@@ -13,11 +13,11 @@ use crate::pattern;
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
 /// Handles `CONFIG GET pattern …`. Only the settings that clients are known to check are reported.
-pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> {
-    let [_, action, patterns @ ..] = words else {
+pub(super) fn config(args: &[Bytes], databases: usize) -> Result<Reply, Reply> {
+    let [_, subcommand, patterns @ ..] = args else {
         return Err(super::refusals::arity("config"));
     };
-    if !is(action, "GET") {
+    if !is_keyword(subcommand, "GET") {
         let message =
             "ERR only CONFIG GET is supported; change settings in the node's configuration file";
         return Ok(Reply::error(message));
@@ -36,82 +36,85 @@ pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> 
         ("save", ""),
         ("timeout", "0"),
     ];
-    let is_wanted = |name: &str| {
+    let is_requested = |name: &str| {
         let name = name.as_bytes();
         let mut patterns = patterns.iter();
         patterns.any(|pattern| pattern::matches(&pattern.to_ascii_lowercase(), name))
     };
-    let wanted = settings.into_iter().filter(|(name, _)| is_wanted(name));
-    let wanted = wanted.map(|(name, value)| (name, Reply::text(value)));
-    Ok(Reply::Map(wanted.collect()))
+    let requested = settings.into_iter().filter(|(name, _)| is_requested(name));
+    let requested = requested.map(|(name, value)| (name, Reply::text(value)));
+    Ok(Reply::Map(requested.collect()))
 }
 
 /// Handles `COMMAND [COUNT | DOCS | INFO name … | LIST]`.
-pub(super) fn command(words: &[Bytes]) -> Result<Reply, Reply> {
-    let all = || Reply::List(commands::ALL.iter().map(described).collect());
-    let Some(action) = words.get(1) else {
+pub(super) fn command(args: &[Bytes]) -> Result<Reply, Reply> {
+    let all = || Reply::List(commands::ALL.iter().map(describe_command).collect());
+    let Some(subcommand) = args.get(1) else {
         return Ok(all());
     };
-    let named = words.get(2..).unwrap_or_default();
-    if is(action, "COUNT") {
+    let given_names = args.get(2..).unwrap_or_default();
+    if is_keyword(subcommand, "COUNT") {
         let count = i64::try_from(commands::ALL.len()).unwrap_or(i64::MAX);
         return Ok(Reply::Number(count));
     }
-    if is(action, "LIST") {
+    if is_keyword(subcommand, "LIST") {
         let names = commands::ALL.iter().map(|spec| Reply::text(spec.name));
         return Ok(Reply::List(names.collect()));
     }
-    if is(action, "DOCS") {
+    if is_keyword(subcommand, "DOCS") {
         // The docs only provide hints to interactive clients, which also work without them.
         return Ok(Reply::Map(Vec::new()));
     }
-    if is(action, "INFO") {
-        let one = |name: &Bytes| commands::named(name).map_or(Reply::NotDone, described);
-        return Ok(if named.is_empty() {
+    if is_keyword(subcommand, "INFO") {
+        let describe =
+            |name: &Bytes| commands::lookup(name).map_or(Reply::NullArray, describe_command);
+        return Ok(if given_names.is_empty() {
             all()
         } else {
-            Reply::List(named.iter().map(one).collect())
+            Reply::List(given_names.iter().map(describe).collect())
         });
     }
-    Err(no_such_part("command", action, &[]))
+    Err(subcommand_error("command", subcommand, &[]))
 }
 
 /// Returns the reply to `TIME`: the Unix time in seconds, and the microseconds within that second.
 pub(super) fn time(now_us: u64) -> Reply {
-    let (seconds, rest) = (now_us / 1_000_000, now_us % 1_000_000);
+    let (seconds, micros) = (now_us / 1_000_000, now_us % 1_000_000);
     Reply::List(vec![
         Reply::text(&seconds.to_string()),
-        Reply::text(&rest.to_string()),
+        Reply::text(&micros.to_string()),
     ])
 }
 
 /// Returns the error for an unknown subcommand, or the arity error if the subcommand is in `known`
 /// and so must have had the wrong arguments.
-pub(super) fn no_such_part(command: &str, part: &Bytes, known: &[&str]) -> Reply {
-    if let Some(known) = known.iter().find(|known| is(part, known)) {
+pub(super) fn subcommand_error(command: &str, subcommand: &Bytes, known: &[&str]) -> Reply {
+    if let Some(known) = known.iter().find(|known| is_keyword(subcommand, known)) {
         return super::refusals::arity(&format!("{command}|{known}"));
     }
     let command = command.to_ascii_uppercase();
     Reply::error(format!(
         "ERR unknown subcommand '{}'. Meridian supports only some {command} subcommands.",
-        part.escape_ascii()
+        subcommand.escape_ascii()
     ))
 }
 
 /// Returns the `COMMAND` entry of one command: its name, arity, flags, and key positions (first,
 /// last, step).
-fn described(spec: &commands::Spec) -> Reply {
-    let (first, last, step) = match spec.does {
-        Does::Data(Keys::First, _) => (1, 1, 1),
-        Does::Data(Keys::FirstTwo, _) => (1, 2, 1),
-        Does::Data(Keys::All, _) | Does::Gathers(commands::Gathers::Watch) => (1, -1, 1),
-        Does::Data(Keys::Pairs, _) => (1, -1, 2),
-        Does::Data(Keys::None, _)
-        | Does::Listens(..)
-        | Does::Tells(_)
-        | Does::Gathers(_)
-        | Does::Scripts(_)
-        | Does::Alone(_) => (0, 0, 0),
+fn describe_command(spec: &commands::CommandSpec) -> Reply {
+    let (first, last, step) = match spec.handler {
+        Handler::Data(KeySpec::First, _) => (1, 1, 1),
+        Handler::Data(KeySpec::FirstTwo, _) => (1, 2, 1),
+        Handler::Data(KeySpec::All, _) | Handler::Multi(commands::MultiCommand::Watch) => {
+            (1, -1, 1)
+        }
+        Handler::Data(KeySpec::Pairs, _) => (1, -1, 2),
+        Handler::Data(KeySpec::None, _)
+        | Handler::Subscribe(..)
+        | Handler::Local(_)
+        | Handler::Multi(_)
+        | Handler::Script(_)
+        | Handler::Standalone(_) => (0, 0, 0),
     };
     Reply::List(vec![
         Reply::text(spec.name),

@@ -17,139 +17,151 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_proto::kv::v1 as kv;
 
-use super::retries::{Retries, pause_after};
-use super::telling::Telling;
-use crate::access::Rights;
-use crate::convert::Failure;
+use super::retries::{Retries, retry_delay};
+use super::telling::PipelineReplies;
+use crate::access::Permissions;
+use crate::convert::ApiError;
 use crate::service::CallContext;
-use crate::service::{KvService, Single, Worded};
+use crate::service::{KvService, ShardOp, WireResponse};
 
 /// The result of one operation.
-pub(super) type Answer = Result<Worded, Box<kv::Error>>;
+pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
 
 /// A handle for calling the service on behalf of a client: the keyspace, the client's permissions,
 /// and the deadline of the current commands.
 #[derive(Debug)]
-pub(super) struct Asker<'a> {
+pub(super) struct Backend<'a> {
     pub(super) service: &'a KvService,
     pub(super) keyspace: &'a str,
-    pub(super) rights: Arc<Rights>,
-    patience: Duration,
-    until: Instant,
+    pub(super) permissions: Arc<Permissions>,
+    timeout: Duration,
+    deadline: Instant,
 }
 
-impl<'a> Asker<'a> {
+impl<'a> Backend<'a> {
     pub(super) fn new(
         service: &'a KvService,
         keyspace: &'a str,
-        rights: Arc<Rights>,
-        patience: Duration,
+        permissions: Arc<Permissions>,
+        timeout: Duration,
     ) -> Self {
         Self {
             service,
             keyspace,
-            rights,
-            patience,
-            until: Instant::now() + patience,
+            permissions,
+            timeout,
+            deadline: Instant::now() + timeout,
         }
     }
 
     /// Returns a copy whose timeout starts now. Commands that process many pages use one copy per
     /// page.
-    pub(super) fn anew(&self) -> Self {
+    pub(super) fn with_new_deadline(&self) -> Self {
         Self::new(
             self.service,
             self.keyspace,
-            Arc::clone(&self.rights),
-            self.patience,
+            Arc::clone(&self.permissions),
+            self.timeout,
         )
     }
 
     /// Returns the `eventual` read level if this zone has only a mirror of the keyspace, because
     /// mirrors support no other level.
-    pub(super) fn level_at_mirror(&self) -> Option<kv::ReadLevel> {
-        self.service.mirrors(self.keyspace).then(|| kv::ReadLevel {
-            kind: kv::read_level::Kind::Eventual.into(),
-            ..kv::ReadLevel::default()
-        })
+    pub(super) fn mirror_read_level(&self) -> Option<kv::ReadLevel> {
+        self.service
+            .is_mirrored(self.keyspace)
+            .then(|| kv::ReadLevel {
+                kind: kv::read_level::Kind::Eventual.into(),
+                ..kv::ReadLevel::default()
+            })
     }
 
     /// Returns whether every node of the cluster supports the feature level `level`.
-    pub(super) fn has_level(&self, level: Level) -> bool {
+    pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
         self.service.calls.shared.catalog().level >= level
     }
 
-    pub(super) fn left(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Executes the operations concurrently and returns their results. Operations on the same key
     /// take effect in order.
-    pub(super) async fn ask(&self, singles: &[Single]) -> Vec<Answer> {
-        let mut answers = Vec::with_capacity(singles.len());
-        self.ask_each(singles, |answer| answers.push(answer)).await;
-        answers
+    pub(super) async fn execute_all(&self, ops: &[ShardOp]) -> Vec<OpResult> {
+        let mut results = Vec::with_capacity(ops.len());
+        self.execute_each(ops, |result| results.push(result)).await;
+        results
     }
 
     /// Like `execute_all`, but passes the results to `on_result` in order, each as soon as it is
     /// final.
-    pub(super) async fn ask_each(&self, singles: &[Single], tell: impl FnMut(Answer) + Send) {
-        let mut telling = Telling::new(singles.len(), tell);
-        let mut places: Vec<usize> = (0..singles.len()).collect();
-        let mut asked = singles.to_vec();
+    pub(super) async fn execute_each(
+        &self,
+        ops: &[ShardOp],
+        on_result: impl FnMut(OpResult) + Send,
+    ) {
+        let mut pipeline = PipelineReplies::new(ops.len(), on_result);
+        let mut indexes: Vec<usize> = (0..ops.len()).collect();
+        let mut pending = ops.to_vec();
         let mut retries: BTreeMap<usize, Retries> = BTreeMap::new();
         loop {
-            let take = |nth: usize, mut answer: Answer| {
-                let Some(&place) = places.get(nth) else {
+            let record = |nth: usize, mut result: OpResult| {
+                let Some(&index) = indexes.get(nth) else {
                     return;
                 };
-                if let Err(error) = &mut answer {
-                    let is_write = singles.get(place).is_none_or(Single::writes);
-                    retries.entry(place).or_default().record(error, is_write);
+                if let Err(error) = &mut result {
+                    let is_write = ops.get(index).is_none_or(ShardOp::is_write);
+                    retries.entry(index).or_default().record(error, is_write);
                 }
-                telling.take(place, answer, is_open);
+                pipeline.record(index, result, is_retryable);
             };
-            self.once(asked, take).await;
-            let again = again(singles, telling.untold());
+            self.send_once(pending, record).await;
+            let again = select_retries(ops, pipeline.undelivered());
             let pause = again.iter().map(|(_, pause)| *pause).max();
-            let Some(pause) = pause.filter(|pause| *pause < self.left()) else {
-                return telling.settle(singles.len());
+            let Some(pause) = pause.filter(|pause| *pause < self.time_left()) else {
+                return pipeline.deliver_until(ops.len());
             };
-            places = again.iter().map(|(place, _)| *place).collect();
-            telling.settle(places.first().copied().unwrap_or_default());
+            indexes = again.iter().map(|(index, _)| *index).collect();
+            pipeline.deliver_until(indexes.first().copied().unwrap_or_default());
             tokio::time::sleep(pause).await;
-            asked = anew(singles, &places, telling.untold());
+            pending = copies_for_retry(ops, &indexes, pipeline.undelivered());
         }
     }
 
     /// Executes one operation and returns its result.
-    pub(super) async fn ask_one(&self, single: Single) -> Answer {
-        let answer = self.ask(&[single]).await.pop();
-        answer.unwrap_or_else(|| Err(Box::new(Failure::unanswered(None).into_wire())))
+    pub(super) async fn execute_one(&self, op: ShardOp) -> OpResult {
+        let result = self.execute_all(&[op]).await.pop();
+        result.unwrap_or_else(|| Err(Box::new(ApiError::no_response(None).into_wire())))
     }
 
     /// Sends the operations once, without retries. Passes each result to `on_result` as it arrives,
     /// with the index of its operation.
-    async fn once(&self, singles: Vec<Single>, mut tell: impl FnMut(usize, Answer) + Send) {
-        let count = singles.len();
-        let by = CallContext {
-            rights: &self.rights,
-            timeout: self.left(),
+    async fn send_once(
+        &self,
+        ops: Vec<ShardOp>,
+        mut on_result: impl FnMut(usize, OpResult) + Send,
+    ) {
+        let count = ops.len();
+        let access = CallContext {
+            rights: &self.permissions,
+            timeout: self.time_left(),
         };
-        let told = |place, answer: Result<Worded, Failure>| {
-            tell(
-                place,
-                answer.map_err(|failure| Box::new(failure.into_wire())),
+        let forward = |index, result: Result<WireResponse, ApiError>| {
+            on_result(
+                index,
+                result.map_err(|failure| Box::new(failure.into_wire())),
             );
         };
-        let asked = self.service.each_single(self.keyspace, singles, by, told);
-        if let Err(failure) = asked.await {
-            let refusal = Box::new(failure.into_wire());
-            for place in 0..count {
-                tell(place, Err(refusal.clone()));
+        let request = self
+            .service
+            .execute_each(self.keyspace, ops, access, forward);
+        if let Err(failure) = request.await {
+            let error = Box::new(failure.into_wire());
+            for index in 0..count {
+                on_result(index, Err(error.clone()));
             }
         }
     }
@@ -157,48 +169,48 @@ impl<'a> Asker<'a> {
 
 /// Returns whether the result is an error after which the operation may be retried, so that the
 /// result is not final.
-fn is_open(answer: &Answer) -> bool {
-    answer
+fn is_retryable(result: &OpResult) -> bool {
+    result
         .as_ref()
-        .is_err_and(|error| pause_after(error).is_some())
+        .is_err_and(|error| retry_delay(error).is_some())
 }
 
 /// Returns copies of the operations at `indexes` for a retry. Each copy has the op id of its
 /// earlier attempt.
-fn anew<'a>(
-    singles: &[Single],
-    places: &[usize],
-    answers: impl Iterator<Item = (usize, &'a Answer)>,
-) -> Vec<Single> {
-    let again = answers.filter(|(place, _)| places.contains(place));
-    let named = again.filter_map(|(place, answer)| {
-        let op_id = answer.as_ref().err()?.op_id.clone();
-        singles.get(place).map(|single| single.named(op_id))
+fn copies_for_retry<'a>(
+    ops: &[ShardOp],
+    indexes: &[usize],
+    results: impl Iterator<Item = (usize, &'a OpResult)>,
+) -> Vec<ShardOp> {
+    let again = results.filter(|(index, _)| indexes.contains(index));
+    let copies = again.filter_map(|(index, result)| {
+        let op_id = result.as_ref().err()?.op_id.clone();
+        ops.get(index).map(|op| op.with_op_id(op_id))
     });
-    named.collect()
+    copies.collect()
 }
 
 /// Returns the indexes of the operations to retry, each with the delay before its retry.
 ///
 /// A write is not retried if a later write to the same key has succeeded, because the retry would
 /// undo that write.
-fn again<'a>(
-    singles: &'a [Single],
-    answers: impl DoubleEndedIterator<Item = (usize, &'a Answer)>,
+fn select_retries<'a>(
+    ops: &'a [ShardOp],
+    results: impl DoubleEndedIterator<Item = (usize, &'a OpResult)>,
 ) -> Vec<(usize, Duration)> {
     let mut again = Vec::new();
     let mut written: Vec<&Bytes> = Vec::new();
-    for (place, answer) in answers.rev() {
-        let Some(single) = singles.get(place) else {
+    for (index, result) in results.rev() {
+        let Some(op) = ops.get(index) else {
             continue;
         };
-        let key = single.key();
-        match answer {
-            Ok(_) => written.extend(key.filter(|_| single.writes())),
+        let key = op.key();
+        match result {
+            Ok(_) => written.extend(key.filter(|_| op.is_write())),
             Err(error) => {
-                let is_overtaken = key.is_some_and(|key| written.contains(&key));
-                let pause = pause_after(error).filter(|_| !(is_overtaken && single.writes()));
-                again.extend(pause.map(|pause| (place, pause)));
+                let is_superseded = key.is_some_and(|key| written.contains(&key));
+                let pause = retry_delay(error).filter(|_| !(is_superseded && op.is_write()));
+                again.extend(pause.map(|pause| (index, pause)));
             }
         }
     }
@@ -210,14 +222,14 @@ fn again<'a>(
 mod tests {
     use super::*;
 
-    fn put(key: &'static str) -> Single {
-        Single::Put(kv::Put {
+    fn put(key: &'static str) -> ShardOp {
+        ShardOp::Put(kv::Put {
             key: key.into(),
             ..kv::Put::default()
         })
     }
 
-    fn refused(effect: kv::Effect, reason: &str) -> Answer {
+    fn retryable_error(effect: kv::Effect, reason: &str) -> OpResult {
         Err(Box::new(kv::Error {
             reason: reason.to_owned(),
             effect: effect.into(),
@@ -226,29 +238,29 @@ mod tests {
         }))
     }
 
-    fn places(singles: &[Single], answers: &[Answer]) -> Vec<usize> {
-        let again = again(singles, answers.iter().enumerate()).into_iter();
-        again.map(|(place, _)| place).collect()
+    fn retried_indexes(ops: &[ShardOp], results: &[OpResult]) -> Vec<usize> {
+        let again = select_retries(ops, results.iter().enumerate()).into_iter();
+        again.map(|(index, _)| index).collect()
     }
 
     #[test]
-    fn a_write_that_a_later_one_has_overtaken_is_not_tried_again() {
-        let singles = [put("a"), put("b"), put("a"), put("a")];
-        let done = || Ok(Worded::Write(kv::WriteResponse::default()));
-        let lost = || refused(kv::Effect::None, "NOT_LEADER");
-        let answers = [lost(), lost(), done(), lost()];
-        assert_eq!(places(&singles, &answers), [1, 3]);
+    fn write_is_not_retried_after_a_later_write_to_its_key_succeeds() {
+        let ops = [put("a"), put("b"), put("a"), put("a")];
+        let done = || Ok(WireResponse::Write(kv::WriteResponse::default()));
+        let rejected = || retryable_error(kv::Effect::None, "NOT_LEADER");
+        let results = [rejected(), rejected(), done(), rejected()];
+        assert_eq!(retried_indexes(&ops, &results), [1, 3]);
     }
 
     #[test]
-    fn what_may_have_had_an_effect_is_tried_again_as_the_same_alone() {
-        let unknown = refused(kv::Effect::Unknown, "OUTCOME_UNKNOWN");
-        let mut named = unknown.clone();
-        if let Err(error) = &mut named {
+    fn write_with_unknown_outcome_is_retried_only_with_its_op_id() {
+        let unknown = retryable_error(kv::Effect::Unknown, "OUTCOME_UNKNOWN");
+        let mut with_op_id = unknown.clone();
+        if let Err(error) = &mut with_op_id {
             error.op_id = Some(kv::OpId::default());
         }
-        let ending = refused(kv::Effect::None, "DRAINING");
-        let singles = [put("a"), put("b"), put("c")];
-        assert_eq!(places(&singles, &[unknown, named, ending]), [1]);
+        let draining = retryable_error(kv::Effect::None, "DRAINING");
+        let ops = [put("a"), put("b"), put("c")];
+        assert_eq!(retried_indexes(&ops, &[unknown, with_op_id, draining]), [1]);
     }
 }

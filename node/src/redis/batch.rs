@@ -1,13 +1,13 @@
 //! Batches of pipelined fast-path commands, whose operations are sent to the service together.
 
-use super::simple::Says;
-use crate::service::Single;
+use super::simple::ReplyFormat;
+use crate::service::ShardOp;
 
 /// Operations that can be executed concurrently, each with the format of its reply.
 #[derive(Default)]
 pub(super) struct Batch {
-    pub(super) singles: Vec<Single>,
-    pub(super) says: Vec<Says>,
+    pub(super) ops: Vec<ShardOp>,
+    pub(super) formats: Vec<ReplyFormat>,
 }
 
 impl Batch {
@@ -15,19 +15,19 @@ impl Batch {
     ///
     /// The service preserves order only between writes to the same key. Any other pair of
     /// operations conflicts if both may access the same key and at least one is a write.
-    pub(super) fn precedes(&self, next: &Single) -> bool {
-        let is_plain = |single: &Single| single.writes() && single.key().is_some();
-        let touches = |single: &Single| match (single.key(), next.key()) {
+    pub(super) fn conflicts_with(&self, next: &ShardOp) -> bool {
+        let is_key_write = |op: &ShardOp| op.is_write() && op.key().is_some();
+        let may_overlap = |op: &ShardOp| match (op.key(), next.key()) {
             (Some(one), Some(other)) => one == other,
             // The keys of a transaction are not known here, so it may access any key.
             (None, _) | (_, None) => true,
         };
-        let waits = |before: &Single| {
-            let is_ordered = is_plain(before) && is_plain(next);
-            let is_free = !before.writes() && !next.writes();
-            !is_ordered && !is_free && touches(before)
+        let conflicts = |earlier: &ShardOp| {
+            let is_ordered = is_key_write(earlier) && is_key_write(next);
+            let are_reads = !earlier.is_write() && !next.is_write();
+            !is_ordered && !are_reads && may_overlap(earlier)
         };
-        self.singles.iter().any(waits)
+        self.ops.iter().any(conflicts)
     }
 }
 
@@ -36,38 +36,38 @@ mod tests {
     use super::*;
     use meridian_proto::kv::v1 as kv;
 
-    fn batch(singles: Vec<Single>) -> Batch {
+    fn batch(ops: Vec<ShardOp>) -> Batch {
         Batch {
-            singles,
-            says: Vec::new(),
+            ops,
+            formats: Vec::new(),
         }
     }
 
-    fn get(key: &'static str) -> Single {
-        Single::Get(kv::Get {
+    fn get(key: &'static str) -> ShardOp {
+        ShardOp::Get(kv::Get {
             key: key.into(),
             ..kv::Get::default()
         })
     }
 
-    fn put(key: &'static str) -> Single {
-        Single::Put(kv::Put {
+    fn put(key: &'static str) -> ShardOp {
+        ShardOp::Put(kv::Put {
             key: key.into(),
             ..kv::Put::default()
         })
     }
 
     #[test]
-    fn a_read_waits_for_the_write_before_it_and_a_write_for_the_read() {
-        assert!(batch(vec![put("a")]).precedes(&get("a")));
-        assert!(batch(vec![put("b"), get("a")]).precedes(&put("a")));
-        assert!(batch(vec![put("a")]).precedes(&Single::Transact(kv::Transact::default())));
+    fn read_and_write_of_the_same_key_conflict() {
+        assert!(batch(vec![put("a")]).conflicts_with(&get("a")));
+        assert!(batch(vec![put("b"), get("a")]).conflicts_with(&put("a")));
+        assert!(batch(vec![put("a")]).conflicts_with(&ShardOp::Transact(kv::Transact::default())));
     }
 
     #[test]
-    fn writes_of_one_key_and_all_on_others_go_together() {
-        assert!(!batch(vec![put("a")]).precedes(&put("a")));
-        assert!(!batch(vec![get("a"), get("b")]).precedes(&get("a")));
-        assert!(!batch(vec![put("a"), get("b")]).precedes(&put("c")));
+    fn writes_to_one_key_and_operations_on_other_keys_share_a_batch() {
+        assert!(!batch(vec![put("a")]).conflicts_with(&put("a")));
+        assert!(!batch(vec![get("a"), get("b")]).conflicts_with(&get("a")));
+        assert!(!batch(vec![put("a"), get("b")]).conflicts_with(&put("c")));
     }
 }

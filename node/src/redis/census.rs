@@ -11,63 +11,64 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// The maximum time that `INFO` waits for a count in progress.
-const WAIT: Duration = Duration::from_millis(250);
+const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// A count that finishes within this time has no cooldown, so every request starts a new one.
-const QUICK: Duration = Duration::from_millis(20);
+const FAST_COUNT: Duration = Duration::from_millis(20);
 
 /// After a slower count, the next one is delayed by this multiple of the time in excess of
 /// `FAST_COUNT`.
-const REST: u32 = 20;
+const COOLDOWN_FACTOR: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Figures {
+pub(super) struct KeyCounts {
     pub(super) keys: u64,
     /// The number of keys with a TTL, or `None` at a mirror, which cannot count them.
-    pub(super) ending: Option<u64>,
+    pub(super) expiring: Option<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    figures: Option<Figures>,
+struct CacheState {
+    counts: Option<KeyCounts>,
     is_counting: bool,
-    rests_until: Option<Instant>,
+    next_refresh: Option<Instant>,
 }
 
 /// The cached key counts of one database.
 #[derive(Debug, Default)]
-pub(super) struct Census(watch::Sender<Known>);
+pub(super) struct KeyCountCache(watch::Sender<CacheState>);
 
-impl Census {
+impl KeyCountCache {
     /// Returns the latest counts, and starts `count` to refresh them if a refresh is due.
     ///
     /// Returns `None` until the first count has finished, and after a count has failed.
-    pub(super) async fn figures(
+    pub(super) async fn get_or_refresh(
         self: &Arc<Self>,
-        count: impl Future<Output = Option<Figures>> + Send + 'static,
-    ) -> Option<Figures> {
-        let begins = self.0.send_if_modified(|known| {
-            let is_due = known
-                .rests_until
+        count: impl Future<Output = Option<KeyCounts>> + Send + 'static,
+    ) -> Option<KeyCounts> {
+        let should_refresh = self.0.send_if_modified(|state| {
+            let is_due = state
+                .next_refresh
                 .is_none_or(|until| until <= Instant::now());
-            is_due && !std::mem::replace(&mut known.is_counting, true)
+            is_due && !std::mem::replace(&mut state.is_counting, true)
         });
-        if begins {
-            tokio::spawn(Arc::clone(self).take(count));
+        if should_refresh {
+            tokio::spawn(Arc::clone(self).refresh(count));
         }
-        let mut known = self.0.subscribe();
-        drop(timeout(WAIT, known.wait_for(|known| !known.is_counting)).await);
-        known.borrow().figures
+        let mut state = self.0.subscribe();
+        drop(timeout(REFRESH_WAIT, state.wait_for(|state| !state.is_counting)).await);
+        state.borrow().counts
     }
 
-    async fn take(self: Arc<Self>, count: impl Future<Output = Option<Figures>>) {
-        let begun = Instant::now();
-        let figures = count.await;
-        let rest = begun.elapsed().saturating_sub(QUICK) * figures.map_or(1, |_| REST);
-        self.0.send_replace(Known {
-            figures,
+    async fn refresh(self: Arc<Self>, count: impl Future<Output = Option<KeyCounts>>) {
+        let started = Instant::now();
+        let counts = count.await;
+        let cooldown =
+            started.elapsed().saturating_sub(FAST_COUNT) * counts.map_or(1, |_| COOLDOWN_FACTOR);
+        self.0.send_replace(CacheState {
+            counts,
             is_counting: false,
-            rests_until: Some(Instant::now() + rest),
+            next_refresh: Some(Instant::now() + cooldown),
         });
     }
 }
@@ -77,20 +78,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_count_holds_nobody_up_and_stands_for_a_while() {
-        let census = Arc::<Census>::default();
-        let told = async |keys, takes| {
+    async fn slow_count_does_not_block_requests_and_is_cached() {
+        let cache = Arc::<KeyCountCache>::default();
+        let query = async |keys, duration| {
             let count = async move {
-                tokio::time::sleep(takes).await;
-                Some(Figures { keys, ending: None })
+                tokio::time::sleep(duration).await;
+                Some(KeyCounts {
+                    keys,
+                    expiring: None,
+                })
             };
-            census.figures(count).await.map(|figures| figures.keys)
+            cache.get_or_refresh(count).await.map(|counts| counts.keys)
         };
-        assert_eq!(told(1, Duration::ZERO).await, Some(1));
-        assert_eq!(told(2, WAIT + QUICK).await, Some(1));
-        assert_eq!(told(3, Duration::ZERO).await, Some(2));
-        assert_eq!(told(4, Duration::ZERO).await, Some(2));
-        tokio::time::advance(WAIT * (REST + 1)).await;
-        assert_eq!(told(5, Duration::ZERO).await, Some(5));
+        assert_eq!(query(1, Duration::ZERO).await, Some(1));
+        assert_eq!(query(2, REFRESH_WAIT + FAST_COUNT).await, Some(1));
+        assert_eq!(query(3, Duration::ZERO).await, Some(2));
+        assert_eq!(query(4, Duration::ZERO).await, Some(2));
+        tokio::time::advance(REFRESH_WAIT * (COOLDOWN_FACTOR + 1)).await;
+        assert_eq!(query(5, Duration::ZERO).await, Some(5));
     }
 }

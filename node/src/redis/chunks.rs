@@ -14,58 +14,58 @@ const CHUNK_BYTES_MAX: usize = 64 << 10;
 
 /// A queue of bytes to send, stored as a sequence of chunks.
 #[derive(Debug, Default)]
-pub(super) struct Chunks {
-    closed: VecDeque<Bytes>,
-    open: BytesMut,
+pub(super) struct OutputBuffer {
+    sealed: VecDeque<Bytes>,
+    current: BytesMut,
     bytes: usize,
 }
 
-impl Chunks {
+impl OutputBuffer {
     pub(super) const fn len(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn copy(&mut self, bytes: &[u8]) {
-        if self.open.len() + bytes.len() > CHUNK_BYTES_MAX {
-            self.close();
+    pub(super) fn push_copy(&mut self, bytes: &[u8]) {
+        if self.current.len() + bytes.len() > CHUNK_BYTES_MAX {
+            self.seal_current();
         }
-        self.open.extend_from_slice(bytes);
+        self.current.extend_from_slice(bytes);
         self.bytes += bytes.len();
     }
 
-    pub(super) fn share(&mut self, bytes: &Bytes) {
+    pub(super) fn push_shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
-            return self.copy(bytes);
+            return self.push_copy(bytes);
         }
-        self.close();
-        self.closed.push_back(bytes.clone());
+        self.seal_current();
+        self.sealed.push_back(bytes.clone());
         self.bytes += bytes.len();
     }
 
     /// Removes and returns the first chunk, or `None` if the buffer is empty.
-    pub(super) fn take(&mut self) -> Option<Bytes> {
-        if self.closed.is_empty() {
-            self.close();
+    pub(super) fn pop_chunk(&mut self) -> Option<Bytes> {
+        if self.sealed.is_empty() {
+            self.seal_current();
         }
-        let mut first = self.closed.pop_front()?;
+        let mut first = self.sealed.pop_front()?;
         if first.len() > CHUNK_BYTES_MAX {
-            self.closed.push_front(first.split_off(CHUNK_BYTES_MAX));
+            self.sealed.push_front(first.split_off(CHUNK_BYTES_MAX));
         }
         self.bytes -= first.len();
         Some(first)
     }
 
-    fn close(&mut self) {
-        if !self.open.is_empty() {
-            self.closed
-                .push_back(std::mem::take(&mut self.open).freeze());
+    fn seal_current(&mut self) {
+        if !self.current.is_empty() {
+            self.sealed
+                .push_back(std::mem::take(&mut self.current).freeze());
         }
     }
 }
 
-impl fmt::Write for Chunks {
+impl fmt::Write for OutputBuffer {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.copy(text.as_bytes());
+        self.push_copy(text.as_bytes());
         Ok(())
     }
 }
@@ -75,18 +75,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_and_large_leave_in_their_order() {
+    fn copied_and_shared_bytes_keep_their_order() {
         let sizes = [3, SHARED_BYTES_MIN, 0, 5, 3 * CHUNK_BYTES_MAX + 1, 2];
         let parts: Vec<Bytes> = (0..)
             .zip(sizes)
             .map(|(byte, size)| vec![byte; size].into())
             .collect();
-        let mut chunks = Chunks::default();
+        let mut buffer = OutputBuffer::default();
         for part in &parts {
-            chunks.share(part);
+            buffer.push_shared(part);
         }
-        assert_eq!(chunks.len(), sizes.iter().sum::<usize>());
-        let taken: Vec<Bytes> = std::iter::from_fn(|| chunks.take()).collect();
-        assert_eq!((taken.concat(), chunks.len()), (parts.concat(), 0));
+        assert_eq!(buffer.len(), sizes.iter().sum::<usize>());
+        let taken: Vec<Bytes> = std::iter::from_fn(|| buffer.pop_chunk()).collect();
+        assert_eq!((taken.concat(), buffer.len()), (parts.concat(), 0));
     }
 }

@@ -19,48 +19,48 @@ use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::Redis;
-use super::asking::Asker;
-use super::read_set::Watched;
+use super::RedisFrontend;
+use super::asking::Backend;
+use super::read_set::WatchedKeys;
 use super::reply::Reply;
 use super::steps::Step;
-use super::transaction::{Done, contended};
-use crate::access::Rights;
-use crate::limits::REDIS_CROWD_MAX;
+use super::transaction::{TxnOutcome, contended_error};
+use crate::access::Permissions;
+use crate::limits::REDIS_SCRIPT_BATCH_MAX;
 
 /// Identifies a queue of scripts: the keyspace, and the keys that the scripts declare.
-type Place = (String, BTreeSet<Bytes>);
+type QueueKey = (String, BTreeSet<Bytes>);
 
-type Outcome = Result<Done, Reply>;
+type Outcome = Result<TxnOutcome, Reply>;
 
 /// The message that wakes a waiting request.
-enum Word {
+enum Wakeup {
     /// The request is now the leader and must run the next batch.
-    Front(Front),
+    Lead(LeaderGuard),
     /// The request ran in another leader's batch, with this outcome.
-    Done(Outcome),
+    Finished(Outcome),
 }
 
-struct Waiting {
+struct Waiter {
     id: u64,
     steps: Vec<Step>,
-    rights: Arc<Rights>,
-    word: oneshot::Sender<Word>,
+    permissions: Arc<Permissions>,
+    wakeup: oneshot::Sender<Wakeup>,
 }
 
 #[derive(Default)]
-struct Table {
-    next: u64,
+struct Queues {
+    last_id: u64,
     /// The requests that wait behind each leader. A queue exists only while it has a leader.
-    places: BTreeMap<Place, VecDeque<Waiting>>,
+    by_key: BTreeMap<QueueKey, VecDeque<Waiter>>,
 }
 
 /// The queues of the scripts that wait to be batched on this node.
 #[derive(Default)]
-pub(super) struct Crowds(Mutex<Table>);
+pub(super) struct ScriptBatcher(Mutex<Queues>);
 
-impl Crowds {
-    fn table(&self) -> MutexGuard<'_, Table> {
+impl ScriptBatcher {
+    fn lock(&self) -> MutexGuard<'_, Queues> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -68,119 +68,130 @@ impl Crowds {
     /// and returns its waiter id and the receiver for its wakeup.
     fn enter(
         self: &Arc<Self>,
-        place: &Place,
+        place: &QueueKey,
         steps: &[Step],
-        rights: &Arc<Rights>,
-    ) -> Result<Front, (u64, oneshot::Receiver<Word>)> {
-        let mut table = self.table();
-        table.next += 1;
-        let id = table.next;
-        let Some(waiting) = table.places.get_mut(place) else {
-            table.places.insert(place.clone(), VecDeque::new());
-            return Ok(Front::new(self, place));
+        permissions: &Arc<Permissions>,
+    ) -> Result<LeaderGuard, (u64, oneshot::Receiver<Wakeup>)> {
+        let mut queues = self.lock();
+        queues.last_id += 1;
+        let id = queues.last_id;
+        let Some(queue) = queues.by_key.get_mut(place) else {
+            queues.by_key.insert(place.clone(), VecDeque::new());
+            return Ok(LeaderGuard::new(self, place));
         };
-        let (word, heard) = oneshot::channel();
-        waiting.push_back(Waiting {
+        let (sender, receiver) = oneshot::channel();
+        queue.push_back(Waiter {
             id,
             steps: steps.to_vec(),
-            rights: Arc::clone(rights),
-            word,
+            permissions: Arc::clone(permissions),
+            wakeup: sender,
         });
-        Err((id, heard))
+        Err((id, receiver))
     }
 
     /// Removes a waiter from its queue. Returns `false` if it is too late, because the waiter has
     /// already been dequeued.
-    fn leave(&self, place: &Place, id: u64) -> bool {
-        let mut table = self.table();
-        let waiting = table.places.get_mut(place);
-        waiting.is_some_and(|waiting| {
-            let before = waiting.len();
-            waiting.retain(|one| one.id != id);
-            waiting.len() < before
+    fn leave(&self, queue_key: &QueueKey, id: u64) -> bool {
+        let mut queues = self.lock();
+        let queue = queues.by_key.get_mut(queue_key);
+        queue.is_some_and(|queue| {
+            let before = queue.len();
+            queue.retain(|waiter| waiter.id != id);
+            queue.len() < before
         })
     }
 }
 
 /// The leadership of one queue. Dropping the guard passes leadership to the next waiter.
-struct Front {
-    crowds: Arc<Crowds>,
-    place: Place,
-    is_over: bool,
+struct LeaderGuard {
+    batcher: Arc<ScriptBatcher>,
+    queue_key: QueueKey,
+    is_disarmed: bool,
 }
 
-impl Front {
-    fn new(crowds: &Arc<Crowds>, place: &Place) -> Self {
+impl LeaderGuard {
+    fn new(batcher: &Arc<ScriptBatcher>, queue_key: &QueueKey) -> Self {
         Self {
-            crowds: Arc::clone(crowds),
-            place: place.clone(),
-            is_over: false,
+            batcher: Arc::clone(batcher),
+            queue_key: queue_key.clone(),
+            is_disarmed: false,
         }
     }
 
     /// Dequeues the waiters that join the leader's batch: a bounded number of those that have the
     /// same permissions as the leader.
-    fn company(&self, rights: &Rights) -> Vec<Waiting> {
-        let mut table = self.crowds.table();
-        let Some(waiting) = table.places.get_mut(&self.place) else {
+    fn take_followers(&self, permissions: &Permissions) -> Vec<Waiter> {
+        let mut queues = self.batcher.lock();
+        let Some(queue) = queues.by_key.get_mut(&self.queue_key) else {
             return Vec::new();
         };
-        let mut company = Vec::new();
-        for one in std::mem::take(waiting) {
-            if company.len() < REDIS_CROWD_MAX && one.rights.held() == rights.held() {
-                company.push(one);
+        let mut followers = Vec::new();
+        for waiter in std::mem::take(queue) {
+            if followers.len() < REDIS_SCRIPT_BATCH_MAX
+                && waiter.permissions.grants() == permissions.grants()
+            {
+                followers.push(waiter);
             } else {
-                waiting.push_back(one);
+                queue.push_back(waiter);
             }
         }
-        company
+        followers
     }
 }
 
-impl Drop for Front {
+impl Drop for LeaderGuard {
     fn drop(&mut self) {
-        if self.is_over {
+        if self.is_disarmed {
             return;
         }
-        let mut table = self.crowds.table();
-        while let Some(next) = table
-            .places
-            .get_mut(&self.place)
+        let mut queues = self.batcher.lock();
+        while let Some(next) = queues
+            .by_key
+            .get_mut(&self.queue_key)
             .and_then(VecDeque::pop_front)
         {
-            let front = Self::new(&self.crowds, &self.place);
-            match next.word.send(Word::Front(front)) {
+            let leader = Self::new(&self.batcher, &self.queue_key);
+            match next.wakeup.send(Wakeup::Lead(leader)) {
                 Ok(()) => return,
                 // This waiter has been dropped, so try the next one.
-                Err(Word::Front(mut front)) => front.is_over = true,
-                Err(Word::Done(_)) => {}
+                Err(Wakeup::Lead(mut leader)) => leader.is_disarmed = true,
+                Err(Wakeup::Finished(_)) => {}
             }
         }
-        table.places.remove(&self.place);
+        queues.by_key.remove(&self.queue_key);
     }
 }
 
-impl Asker<'_> {
+impl Backend<'_> {
     /// Runs a transaction that contains scripts, in a batch with concurrent transactions on the
     /// same keys if possible.
-    pub(super) async fn in_company(&self, steps: Vec<Step>, door: &Redis) -> Outcome {
+    pub(super) async fn transact_batched(
+        &self,
+        steps: Vec<Step>,
+        frontend: &RedisFrontend,
+    ) -> Outcome {
         let keys: BTreeSet<Bytes> = steps.iter().flat_map(Step::keys).cloned().collect();
-        if keys.is_empty() || steps.iter().all(Step::reads_only) {
-            return self.transact(steps, &Watched::new(), door).await;
+        if keys.is_empty() || steps.iter().all(Step::is_read_only) {
+            return self.transact(steps, &WatchedKeys::new(), frontend).await;
         }
-        let place = (self.keyspace.to_owned(), keys);
-        let front = match door.crowds.enter(&place, &steps, &self.rights) {
-            Ok(front) => front,
-            Err((id, mut heard)) => {
-                let word = match timeout(self.left(), &mut heard).await {
-                    Ok(word) => word,
-                    Err(_elapsed) if door.crowds.leave(&place, id) => return Err(contended()),
-                    Err(_elapsed) => heard.await,
+        let queue_key = (self.keyspace.to_owned(), keys);
+        let leader = match frontend
+            .script_batcher
+            .enter(&queue_key, &steps, &self.permissions)
+        {
+            Ok(leader) => leader,
+            Err((id, mut receiver)) => {
+                let wakeup = match timeout(self.time_left(), &mut receiver).await {
+                    Ok(wakeup) => wakeup,
+                    Err(_elapsed) if frontend.script_batcher.leave(&queue_key, id) => {
+                        return Err(contended_error());
+                    }
+                    Err(_elapsed) => receiver.await,
                 };
-                match word {
-                    Ok(Word::Front(front)) => front,
-                    Ok(Word::Done(outcome)) => return outcome,
-                    Err(_gone) => {
+                match wakeup {
+                    Ok(Wakeup::Lead(leader)) => leader,
+                    Ok(Wakeup::Finished(outcome)) => return outcome,
+                    Err(_closed) => {
                         let message = "UNKNOWN the script may have been applied: it ran in a batch with other scripts, and the batch returned \
                              no result";
                         return Err(Reply::error(message));
@@ -188,60 +199,74 @@ impl Asker<'_> {
                 }
             }
         };
-        let company = front.company(&self.rights);
-        self.anew().lead(steps, company, door).await
+        let followers = leader.take_followers(&self.permissions);
+        self.with_new_deadline()
+            .run_batch(steps, followers, frontend)
+            .await
     }
 
     /// Runs the leader's steps and those of its followers as one transaction, and sends each
     /// follower its replies.
-    async fn lead(&self, own: Vec<Step>, company: Vec<Waiting>, door: &Redis) -> Outcome {
-        if company.is_empty() {
-            return self.transact(own, &Watched::new(), door).await;
+    async fn run_batch(
+        &self,
+        own: Vec<Step>,
+        followers: Vec<Waiter>,
+        frontend: &RedisFrontend,
+    ) -> Outcome {
+        if followers.is_empty() {
+            return self.transact(own, &WatchedKeys::new(), frontend).await;
         }
-        let others = company.iter().flat_map(|one| one.steps.iter().cloned());
+        let others = followers
+            .iter()
+            .flat_map(|waiter| waiter.steps.iter().cloned());
         let all = own.iter().cloned().chain(others).collect();
-        let (replies, has_written) = match self.transact(all, &Watched::new(), door).await {
+        let (replies, has_written) = match self.transact(all, &WatchedKeys::new(), frontend).await {
             Ok(done) => done,
-            Err(Reply::Error(why)) if why.starts_with("ERR ") => {
-                return self.one_by_one(own, company, door).await;
+            Err(Reply::Error(message)) if message.starts_with("ERR ") => {
+                return self.run_separately(own, followers, frontend).await;
             }
-            Err(refusal) => {
-                for one in company {
-                    one.tell(Err(refusal.clone()));
+            Err(error) => {
+                for waiter in followers {
+                    waiter.finish(Err(error.clone()));
                 }
-                return Err(refusal);
+                return Err(error);
             }
         };
         let mut replies = replies.unwrap_or_default().into_iter();
         let mut take = |count| (Some(replies.by_ref().take(count).collect()), has_written);
         let done = take(own.len());
-        for one in company {
-            let done = take(one.steps.len());
-            one.tell(Ok(done));
+        for waiter in followers {
+            let done = take(waiter.steps.len());
+            waiter.finish(Ok(done));
         }
         Ok(done)
     }
 
     /// Runs each member of a failed batch as a separate transaction, so that an error caused by one
     /// member does not affect the others.
-    async fn one_by_one(&self, own: Vec<Step>, company: Vec<Waiting>, door: &Redis) -> Outcome {
-        let alone = |steps| async {
-            let asker = self.anew();
-            asker.transact(steps, &Watched::new(), door).await
+    async fn run_separately(
+        &self,
+        own: Vec<Step>,
+        followers: Vec<Waiter>,
+        frontend: &RedisFrontend,
+    ) -> Outcome {
+        let run_one = |steps| async {
+            let backend = self.with_new_deadline();
+            backend.transact(steps, &WatchedKeys::new(), frontend).await
         };
-        let others = company.into_iter().map(|one| async {
-            let outcome = alone(one.steps.clone()).await;
-            one.tell(outcome);
+        let others = followers.into_iter().map(|waiter| async {
+            let outcome = run_one(waiter.steps.clone()).await;
+            waiter.finish(outcome);
         });
-        let (outcome, _) = tokio::join!(alone(own), join_all(others));
+        let (outcome, _) = tokio::join!(run_one(own), join_all(others));
         outcome
     }
 }
 
-impl Waiting {
-    fn tell(self, outcome: Outcome) {
+impl Waiter {
+    fn finish(self, outcome: Outcome) {
         // The send fails only if the waiter has been dropped and no longer needs the outcome.
-        let _unheard = self.word.send(Word::Done(outcome)).is_err();
+        let _is_dropped = self.wakeup.send(Wakeup::Finished(outcome)).is_err();
     }
 }
 
@@ -249,45 +274,51 @@ impl Waiting {
 mod tests {
     use super::*;
 
-    fn place() -> Place {
+    fn test_queue_key() -> QueueKey {
         ("ks".to_owned(), BTreeSet::from([Bytes::from_static(b"a")]))
     }
 
-    fn enter(crowds: &Arc<Crowds>) -> Result<Front, (u64, oneshot::Receiver<Word>)> {
-        let rights = Arc::new(Rights::all().clone());
-        crowds.enter(&place(), &[Step::Said(Reply::OK)], &rights)
+    fn enter(
+        batcher: &Arc<ScriptBatcher>,
+    ) -> Result<LeaderGuard, (u64, oneshot::Receiver<Wakeup>)> {
+        let permissions = Arc::new(Permissions::all().clone());
+        batcher.enter(
+            &test_queue_key(),
+            &[Step::Precomputed(Reply::OK)],
+            &permissions,
+        )
     }
 
     #[tokio::test]
-    async fn the_first_goes_alone_and_those_who_wait_go_together() {
-        let crowds = Arc::new(Crowds::default());
-        let first = enter(&crowds).ok().unwrap();
-        let behind: Vec<_> = (0..3).map(|_| enter(&crowds).err().unwrap()).collect();
-        assert!(crowds.leave(&place(), behind[1].0));
+    async fn first_script_runs_alone_and_waiters_form_one_batch() {
+        let batcher = Arc::new(ScriptBatcher::default());
+        let first = enter(&batcher).ok().unwrap();
+        let waiters: Vec<_> = (0..3).map(|_| enter(&batcher).err().unwrap()).collect();
+        assert!(batcher.leave(&test_queue_key(), waiters[1].0));
         drop(first);
-        let mut behind = behind.into_iter();
-        let Ok(Word::Front(front)) = behind.next().unwrap().1.await else {
+        let mut waiters = waiters.into_iter();
+        let Ok(Wakeup::Lead(leader)) = waiters.next().unwrap().1.await else {
             panic!("no turn")
         };
-        let company = front.company(Rights::all());
-        assert_eq!(company.len(), 1);
-        let last = behind.next_back().unwrap();
+        let followers = leader.take_followers(Permissions::all());
+        assert_eq!(followers.len(), 1);
+        let last = waiters.next_back().unwrap();
         assert!(
-            !crowds.leave(&place(), last.0),
+            !batcher.leave(&test_queue_key(), last.0),
             "it goes with the one in front"
         );
-        drop((front, company));
-        assert!(enter(&crowds).is_ok(), "nobody is there any more");
+        drop((leader, followers));
+        assert!(enter(&batcher).is_ok(), "nobody is there any more");
     }
 
     #[tokio::test]
-    async fn whoever_has_gone_is_passed_over() {
-        let crowds = Arc::new(Crowds::default());
-        let first = enter(&crowds).ok().unwrap();
-        drop(enter(&crowds).err().unwrap());
-        let last = enter(&crowds).err().unwrap();
+    async fn leadership_skips_a_dropped_waiter() {
+        let batcher = Arc::new(ScriptBatcher::default());
+        let first = enter(&batcher).ok().unwrap();
+        drop(enter(&batcher).err().unwrap());
+        let last = enter(&batcher).err().unwrap();
         drop(first);
-        assert!(matches!(last.1.await, Ok(Word::Front(_))));
-        assert!(enter(&crowds).is_ok());
+        assert!(matches!(last.1.await, Ok(Wakeup::Lead(_))));
+        assert!(enter(&batcher).is_ok());
     }
 }

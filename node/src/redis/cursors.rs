@@ -13,55 +13,57 @@ use crate::limits::REDIS_CURSORS_MAX;
 
 /// The number of random bits in the first cursor. Some clients cannot handle cursors of more than
 /// 53 bits.
-const FIRST_BITS: u32 = 48;
+const INITIAL_CURSOR_BITS: u32 = 48;
 
 /// The position of a scan: the request that returns its next page.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Place {
+pub(super) struct ScanPosition {
     pub(super) keyspace: String,
     pub(super) scan: kv::Scan,
     /// The cursor of the previous page, if that page had one.
-    pub(super) before: Option<u64>,
+    pub(super) previous: Option<u64>,
 }
 
 /// The positions of the recent scans on this node, by cursor.
 #[derive(Debug)]
-pub(super) struct Cursors(Mutex<Table>);
+pub(super) struct Cursors(Mutex<CursorTable>);
 
 #[derive(Debug)]
-struct Table {
-    next: u64,
-    places: BTreeMap<u64, Place>,
+struct CursorTable {
+    next_cursor: u64,
+    positions: BTreeMap<u64, ScanPosition>,
 }
 
 impl Cursors {
     /// Creates an empty table whose cursors start at a random number. Two nodes, or one node before
     /// and after a restart, are therefore very unlikely to issue the same cursor.
     pub(super) fn new(entropy: u64) -> Self {
-        Self(Mutex::new(Table {
-            next: (entropy >> (u64::BITS - FIRST_BITS)) + 1,
-            places: BTreeMap::new(),
+        Self(Mutex::new(CursorTable {
+            next_cursor: (entropy >> (u64::BITS - INITIAL_CURSOR_BITS)) + 1,
+            positions: BTreeMap::new(),
         }))
     }
 
-    pub(super) fn keep(&self, place: Place) -> u64 {
+    pub(super) fn register(&self, position: ScanPosition) -> u64 {
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = place.before.and_then(|number| table.places.get(&number));
-        if let Some(gone) = before.and_then(|before| before.before) {
-            table.places.remove(&gone);
+        let previous = position
+            .previous
+            .and_then(|cursor| table.positions.get(&cursor));
+        if let Some(obsolete) = previous.and_then(|previous| previous.previous) {
+            table.positions.remove(&obsolete);
         }
-        if table.places.len() >= REDIS_CURSORS_MAX {
-            table.places.pop_first();
+        if table.positions.len() >= REDIS_CURSORS_MAX {
+            table.positions.pop_first();
         }
-        let number = table.next;
-        table.next += 1;
-        table.places.insert(number, place);
-        number
+        let cursor = table.next_cursor;
+        table.next_cursor += 1;
+        table.positions.insert(cursor, position);
+        cursor
     }
 
-    pub(super) fn find(&self, number: u64) -> Option<Place> {
+    pub(super) fn find(&self, cursor: u64) -> Option<ScanPosition> {
         let table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        table.places.get(&number).cloned()
+        table.positions.get(&cursor).cloned()
     }
 }
 
@@ -69,33 +71,33 @@ impl Cursors {
 mod tests {
     use super::*;
 
-    fn place(before: Option<u64>) -> Place {
-        Place {
+    fn position_after(previous: Option<u64>) -> ScanPosition {
+        ScanPosition {
             keyspace: "default".to_owned(),
             scan: kv::Scan::default(),
-            before,
+            previous,
         }
     }
 
     #[test]
-    fn a_scan_can_repeat_its_last_page_and_keeps_no_more() {
+    fn only_the_last_page_of_a_scan_can_be_repeated() {
         let cursors = Cursors::new(u64::MAX);
-        let first = cursors.keep(place(None));
-        let second = cursors.keep(place(Some(first)));
+        let first = cursors.register(position_after(None));
+        let second = cursors.register(position_after(Some(first)));
         assert!(cursors.find(first).is_some());
-        let third = cursors.keep(place(Some(second)));
+        let third = cursors.register(position_after(Some(second)));
         assert!(cursors.find(first).is_none() && cursors.find(third).is_some());
         assert!(third < 1 << 53);
     }
 
     #[test]
-    fn the_oldest_scan_goes_where_there_are_too_many() {
+    fn oldest_cursor_is_evicted_when_the_table_is_full() {
         let cursors = Cursors::new(0);
-        let numbers: Vec<u64> = (0..=REDIS_CURSORS_MAX)
-            .map(|_| cursors.keep(place(None)))
+        let issued: Vec<u64> = (0..=REDIS_CURSORS_MAX)
+            .map(|_| cursors.register(position_after(None)))
             .collect();
-        assert_eq!(cursors.find(numbers[0]), None);
-        assert!(cursors.find(numbers[1]).is_some());
+        assert_eq!(cursors.find(issued[0]), None);
+        assert!(cursors.find(issued[1]).is_some());
         assert_eq!(cursors.find(0), None);
     }
 }

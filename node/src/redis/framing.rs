@@ -20,11 +20,11 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// The size limits for one command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
+pub(super) struct ParseLimits {
     /// The maximum number of arguments. Exceeding it closes the connection.
     pub(super) arguments: usize,
     /// The maximum declared length of an argument. Exceeding it closes the connection.
-    pub(super) announced_bytes: usize,
+    pub(super) declared_bytes: usize,
     /// The maximum size of a stored argument. A longer argument is skipped, and its command is
     /// rejected.
     pub(super) argument_bytes: usize,
@@ -35,10 +35,10 @@ pub(super) struct Bounds {
 /// A parsed command: its name, followed by its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Command {
-    pub(super) words: Vec<Bytes>,
+    pub(super) args: Vec<Bytes>,
     /// The size of the largest argument that was skipped because of a limit, or 0 if none was
     /// skipped.
-    pub(super) passed_over: usize,
+    pub(super) skipped_bytes: usize,
 }
 
 impl Command {
@@ -48,145 +48,152 @@ impl Command {
     /// in it. However the page makes the request, `POST` or `Host:` comes before any of those
     /// lines.
     pub(super) fn is_http(&self) -> bool {
-        let is = |word: &Bytes, name: &[u8]| word.eq_ignore_ascii_case(name);
-        let first = self.words.first();
-        first.is_some_and(|word| is(word, b"post") || is(word, b"host:"))
+        let matches_name = |arg: &Bytes, name: &[u8]| arg.eq_ignore_ascii_case(name);
+        let first = self.args.first();
+        first.is_some_and(|arg| matches_name(arg, b"post") || matches_name(arg, b"host:"))
     }
 }
 
 /// Malformed input, after which nothing more can be parsed on the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Broken(pub(super) String);
+pub(super) struct ProtocolError(pub(super) String);
 
 /// An incremental parser that extracts commands from the bytes received on a connection.
 #[derive(Debug, Default)]
-pub(super) struct Reader {
+pub(super) struct RespParser {
     pub(super) buffer: BytesMut,
     /// The command that is being parsed.
-    begun: Command,
-    bytes: usize,
+    partial: Command,
+    stored_bytes: usize,
     /// The number of arguments of `partial` that have not been parsed yet.
-    missing: usize,
+    args_left: usize,
     /// For the argument that is being parsed: the number of bytes still to consume, including the
     /// CRLF, and whether the argument is stored or skipped.
     argument: Option<(usize, bool)>,
 }
 
-impl Reader {
+impl RespParser {
     /// Returns the next command, or `None` if it has not been received completely.
-    pub(super) fn next(&mut self, bounds: &Bounds) -> Result<Option<Command>, Broken> {
+    pub(super) fn next_command(
+        &mut self,
+        limits: &ParseLimits,
+    ) -> Result<Option<Command>, ProtocolError> {
         loop {
-            if self.missing == 0 {
+            if self.args_left == 0 {
                 match self.buffer.first() {
                     None => return Ok(None),
-                    Some(b'*') => match self.length(b'*')? {
+                    Some(b'*') => match self.parse_length(b'*')? {
                         None => return Ok(None),
-                        Some(count) => self.begin(count, bounds)?,
+                        Some(count) => self.start_array(count, limits)?,
                     },
-                    Some(_) => match self.inline()? {
+                    Some(_) => match self.parse_inline()? {
                         None => return Ok(None),
-                        Some(command) if command.words.is_empty() => {}
+                        Some(command) if command.args.is_empty() => {}
                         Some(command) => return Ok(Some(command)),
                     },
                 }
             }
-            while self.missing > 0 {
-                if !self.argument(bounds)? {
+            while self.args_left > 0 {
+                if !self.parse_argument(limits)? {
                     return Ok(None);
                 }
             }
-            if !self.begun.words.is_empty() {
-                self.bytes = 0;
-                return Ok(Some(std::mem::take(&mut self.begun)));
+            if !self.partial.args.is_empty() {
+                self.stored_bytes = 0;
+                return Ok(Some(std::mem::take(&mut self.partial)));
             }
         }
     }
 
-    fn begin(&mut self, count: i64, bounds: &Bounds) -> Result<(), Broken> {
+    fn start_array(&mut self, count: i64, limits: &ParseLimits) -> Result<(), ProtocolError> {
         // An empty array is ignored, as in Redis.
         let count = usize::try_from(count).unwrap_or(0);
-        if count > bounds.arguments {
-            return Err(Broken("invalid multibulk length".to_owned()));
+        if count > limits.arguments {
+            return Err(ProtocolError("invalid multibulk length".to_owned()));
         }
-        self.missing = count;
+        self.args_left = count;
         Ok(())
     }
 
     /// Continues parsing the current argument, and returns whether it is complete.
-    fn argument(&mut self, bounds: &Bounds) -> Result<bool, Broken> {
-        let (left, is_kept) = match self.argument {
-            Some(begun) => begun,
-            None => match self.length(b'$')? {
+    fn parse_argument(&mut self, limits: &ParseLimits) -> Result<bool, ProtocolError> {
+        let (remaining, is_kept) = match self.argument {
+            Some(state) => state,
+            None => match self.parse_length(b'$')? {
                 None => return Ok(false),
-                Some(length) => self.judge(length, bounds)?,
+                Some(length) => self.check_length(length, limits)?,
             },
         };
         if is_kept {
-            if self.buffer.len() < left {
-                self.argument = Some((left, true));
-                self.buffer.reserve(left - self.buffer.len());
+            if self.buffer.len() < remaining {
+                self.argument = Some((remaining, true));
+                self.buffer.reserve(remaining - self.buffer.len());
                 return Ok(false);
             }
-            let mut argument = self.buffer.split_to(left);
-            argument.truncate(left - 2);
-            self.begun.words.push(argument.freeze());
+            let mut argument = self.buffer.split_to(remaining);
+            argument.truncate(remaining - 2);
+            self.partial.args.push(argument.freeze());
         } else {
-            let passed = left.min(self.buffer.len());
-            self.buffer.advance(passed);
-            if passed < left {
-                self.argument = Some((left - passed, false));
+            let skipped = remaining.min(self.buffer.len());
+            self.buffer.advance(skipped);
+            if skipped < remaining {
+                self.argument = Some((remaining - skipped, false));
                 return Ok(false);
             }
-            self.begun.words.push(Bytes::new());
+            self.partial.args.push(Bytes::new());
         }
         self.argument = None;
-        self.missing -= 1;
+        self.args_left -= 1;
         Ok(true)
     }
 
     /// Checks the declared length of an argument against the limits. Returns the number of bytes to
     /// consume, and whether the argument is stored or skipped.
-    fn judge(&mut self, length: i64, bounds: &Bounds) -> Result<(usize, bool), Broken> {
+    fn check_length(
+        &mut self,
+        length: i64,
+        limits: &ParseLimits,
+    ) -> Result<(usize, bool), ProtocolError> {
         let length = usize::try_from(length).ok();
-        let length = length.filter(|length| *length <= bounds.announced_bytes);
-        let length = length.ok_or_else(|| Broken("invalid bulk length".to_owned()))?;
-        let bytes = self.bytes.saturating_add(length);
-        let is_kept = length <= bounds.argument_bytes && bytes <= bounds.command_bytes;
+        let length = length.filter(|length| *length <= limits.declared_bytes);
+        let length = length.ok_or_else(|| ProtocolError("invalid bulk length".to_owned()))?;
+        let bytes = self.stored_bytes.saturating_add(length);
+        let is_kept = length <= limits.argument_bytes && bytes <= limits.command_bytes;
         if is_kept {
-            self.bytes = bytes;
+            self.stored_bytes = bytes;
         } else {
-            self.begun.passed_over = self.begun.passed_over.max(length);
+            self.partial.skipped_bytes = self.partial.skipped_bytes.max(length);
         }
         Ok((length + 2, is_kept))
     }
 
     /// Parses a line that consists of `prefix` and a number. Returns `None` if the line is
     /// incomplete.
-    fn length(&mut self, mark: u8) -> Result<Option<i64>, Broken> {
+    fn parse_length(&mut self, prefix: u8) -> Result<Option<i64>, ProtocolError> {
         let Some(first) = self.buffer.first() else {
             return Ok(None);
         };
-        if *first != mark {
-            let (mark, found) = (char::from(mark), first.escape_ascii());
-            return Err(Broken(format!("expected '{mark}', got '{found}'")));
+        if *first != prefix {
+            let (prefix, found) = (char::from(prefix), first.escape_ascii());
+            return Err(ProtocolError(format!("expected '{prefix}', got '{found}'")));
         }
-        let Some(line) = self.line(LENGTH_LINE_BYTES_MAX, "too big count string")? else {
+        let Some(line) = self.take_line(LENGTH_LINE_BYTES_MAX, "too big count string")? else {
             return Ok(None);
         };
         let number = std::str::from_utf8(line.get(1..).unwrap_or_default()).ok();
-        let what = if mark == b'*' { "multibulk" } else { "bulk" };
+        let kind = if prefix == b'*' { "multibulk" } else { "bulk" };
         let number = number.and_then(|text| text.parse().ok());
-        let number = number.ok_or_else(|| Broken(format!("invalid {what} length")))?;
+        let number = number.ok_or_else(|| ProtocolError(format!("invalid {kind} length")))?;
         Ok(Some(number))
     }
 
-    fn line(&mut self, limit: usize, too_long: &str) -> Result<Option<Bytes>, Broken> {
+    fn take_line(&mut self, limit: usize, too_long: &str) -> Result<Option<Bytes>, ProtocolError> {
         let within = self.buffer.get(..limit).unwrap_or(&self.buffer);
         let Some(end) = within.iter().position(|byte| *byte == b'\n') else {
             if self.buffer.len() < limit {
                 return Ok(None);
             }
-            return Err(Broken(too_long.to_owned()));
+            return Err(ProtocolError(too_long.to_owned()));
         };
         let mut line = self.buffer.split_to(end + 1);
         line.truncate(end);
@@ -196,15 +203,15 @@ impl Reader {
         Ok(Some(line.freeze()))
     }
 
-    fn inline(&mut self) -> Result<Option<Command>, Broken> {
-        let Some(line) = self.line(INLINE_BYTES_MAX, "too big inline request")? else {
+    fn parse_inline(&mut self) -> Result<Option<Command>, ProtocolError> {
+        let Some(line) = self.take_line(INLINE_BYTES_MAX, "too big inline request")? else {
             return Ok(None);
         };
-        let words = inline::words(&line);
-        let words = words.ok_or_else(|| Broken("unbalanced quotes in request".to_owned()))?;
+        let args = inline::split_args(&line);
+        let args = args.ok_or_else(|| ProtocolError("unbalanced quotes in request".to_owned()))?;
         Ok(Some(Command {
-            words,
-            passed_over: 0,
+            args,
+            skipped_bytes: 0,
         }))
     }
 }
@@ -213,24 +220,24 @@ impl Reader {
 mod tests {
     use super::*;
 
-    const BOUNDS: Bounds = Bounds {
+    const LIMITS: ParseLimits = ParseLimits {
         arguments: 4,
-        announced_bytes: 100,
+        declared_bytes: 100,
         argument_bytes: 8,
         command_bytes: 12,
     };
 
-    fn words(command: &Command) -> Vec<&[u8]> {
-        command.words.iter().map(|word| &word[..]).collect()
+    fn args_of(command: &Command) -> Vec<&[u8]> {
+        command.args.iter().map(|arg| &arg[..]).collect()
     }
 
     /// Parses all commands in `text`, which is fed to the parser in pieces of `piece` bytes.
-    fn read(text: &[u8], piece: usize) -> Result<Vec<Command>, Broken> {
-        let mut reader = Reader::default();
+    fn parse_all(text: &[u8], piece: usize) -> Result<Vec<Command>, ProtocolError> {
+        let mut parser = RespParser::default();
         let mut commands = Vec::new();
         for piece in text.chunks(piece) {
-            reader.buffer.extend_from_slice(piece);
-            while let Some(command) = reader.next(&BOUNDS)? {
+            parser.buffer.extend_from_slice(piece);
+            while let Some(command) = parser.next_command(&LIMITS)? {
                 commands.push(command);
             }
         }
@@ -238,42 +245,42 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_read_however_they_are_cut() {
+    fn commands_are_parsed_wherever_the_input_is_split() {
         let text = b"*2\r\n$3\r\nGET\r\n$2\r\n\r\n\r\n*0\r\n\r\nping\r\n*1\r\n$4\r\nPING\r\n";
         for piece in 1..text.len() {
-            let commands = read(text, piece).unwrap();
-            let commands: Vec<_> = commands.iter().map(words).collect();
+            let commands = parse_all(text, piece).unwrap();
+            let commands: Vec<_> = commands.iter().map(args_of).collect();
             let expected: [&[&[u8]]; 3] = [&[b"GET", b"\r\n"], &[b"ping"], &[b"PING"]];
             assert_eq!(commands, expected, "pieces of {piece}");
         }
     }
 
     #[test]
-    fn http_is_told_before_what_a_page_has_written() {
+    fn http_is_detected_before_the_request_body() {
         let text = b"GET /a HTTP/1.1\r\nhost: localhost\r\n\r\nFLUSHALL\r\n";
-        let commands = read(text, 1000).unwrap();
+        let commands = parse_all(text, 1000).unwrap();
         let http: Vec<bool> = commands.iter().map(Command::is_http).collect();
         assert_eq!(http, [false, true, false]);
-        assert!(read(b"POST / HTTP/1.1\r\n", 9).unwrap()[0].is_http());
-        assert!(!read(b"GET post\r\n", 9).unwrap()[0].is_http());
+        assert!(parse_all(b"POST / HTTP/1.1\r\n", 9).unwrap()[0].is_http());
+        assert!(!parse_all(b"GET post\r\n", 9).unwrap()[0].is_http());
     }
 
     #[test]
-    fn an_argument_past_its_limit_is_passed_over_and_the_next_command_is_whole() {
+    fn oversized_argument_is_skipped_and_the_next_command_is_intact() {
         let long = [b"*2\r\n$3\r\nSET\r\n$20\r\n", &[b'x'; 20][..], b"\r\n"].concat();
         let all = "*3\r\n$7\r\n1234567\r\n$5\r\n12345\r\n$1\r\n1\r\n";
         let text = [&long, all.as_bytes(), b"PING\r\n"].concat();
         for piece in [1, 7, 1000] {
-            let commands = read(&text, piece).unwrap();
-            assert_eq!(commands[0].passed_over, 20);
-            assert_eq!(words(&commands[0]), [&b"SET"[..], b""]);
-            assert_eq!(commands[1].passed_over, 1);
-            assert_eq!(words(&commands[2]), [b"PING"]);
+            let commands = parse_all(&text, piece).unwrap();
+            assert_eq!(commands[0].skipped_bytes, 20);
+            assert_eq!(args_of(&commands[0]), [&b"SET"[..], b""]);
+            assert_eq!(commands[1].skipped_bytes, 1);
+            assert_eq!(args_of(&commands[2]), [b"PING"]);
         }
     }
 
     #[test]
-    fn what_is_no_command_ends_the_connection_before_memory_is_taken() {
+    fn malformed_input_is_rejected_before_memory_is_allocated() {
         let cases: [(&[u8], &str); 8] = [
             (b"*5\r\n", "invalid multibulk length"),
             (b"*x\r\n", "invalid multibulk length"),
@@ -284,8 +291,11 @@ mod tests {
             (b"get 'a\r\n", "unbalanced quotes in request"),
             (&[b'*'; 64], "too big count string"),
         ];
-        for (text, why) in cases {
-            assert_eq!(read(text, 1000), Err(Broken(why.to_owned())));
+        for (text, message) in cases {
+            assert_eq!(
+                parse_all(text, 1000),
+                Err(ProtocolError(message.to_owned()))
+            );
         }
     }
 }

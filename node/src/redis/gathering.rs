@@ -3,58 +3,62 @@
 
 use bytes::Bytes;
 
-use super::commands::Gathers;
-use super::read_set::{ReadSet, Watched};
+use super::commands::MultiCommand;
+use super::read_set::{ReadSet, WatchedKeys};
 use super::reply::Reply;
 use super::session::Session;
-use super::steps::{Gathered, Step};
-use super::waiting::Written;
+use super::steps::{QueuedTransaction, Step};
+use super::waiting::LastWrite;
 
 impl Session {
-    pub(super) async fn gather(
+    pub(super) async fn run_multi_command(
         &mut self,
-        gathers: Gathers,
-        words: &[Bytes],
+        command: MultiCommand,
+        args: &[Bytes],
     ) -> Result<Reply, Reply> {
-        let Some(gathered) = &mut self.gathered else {
-            return self.begin(gathers, words).await;
+        let Some(queued) = &mut self.queued else {
+            return self.run_outside_multi(command, args).await;
         };
-        match gathers {
-            Gathers::Exec => {
-                let gathered = self.gathered.take().unwrap_or_default();
+        match command {
+            MultiCommand::Exec => {
+                let queued = self.queued.take().unwrap_or_default();
                 let watched = std::mem::take(&mut self.watched);
-                if gathered.is_broken {
+                if queued.is_aborted {
                     let message = "EXECABORT Transaction discarded because of previous errors.";
                     return Err(Reply::error(message));
                 }
-                let done = self.transact(gathered.steps, &watched).await?;
-                Ok(done.map_or(Reply::NotDone, Reply::List))
+                let replies = self.transact(queued.steps, &watched).await?;
+                Ok(replies.map_or(Reply::NullArray, Reply::List))
             }
-            Gathers::Discard => {
-                self.gathered = None;
+            MultiCommand::Discard => {
+                self.queued = None;
                 self.watched.clear();
                 Ok(Reply::OK)
             }
             // Inside `MULTI`, `UNWATCH` has no effect: `EXEC` releases the watched keys.
-            Gathers::Unwatch => gathered.take(Step::Said(Reply::OK)),
+            MultiCommand::Unwatch => queued.enqueue(Step::Precomputed(Reply::OK)),
             // As in Redis, these errors do not abort the transaction, so they are returned as `Ok`.
-            Gathers::Multi => Ok(Reply::error("ERR MULTI calls can not be nested")),
-            Gathers::Watch => Ok(Reply::error("ERR WATCH inside MULTI is not allowed")),
+            MultiCommand::Multi => Ok(Reply::error("ERR MULTI calls can not be nested")),
+            MultiCommand::Watch => Ok(Reply::error("ERR WATCH inside MULTI is not allowed")),
         }
     }
 
-    async fn begin(&mut self, gathers: Gathers, words: &[Bytes]) -> Result<Reply, Reply> {
-        match gathers {
-            Gathers::Multi => self.gathered = Some(Gathered::default()),
-            Gathers::Exec => return Err(Reply::error("ERR EXEC without MULTI")),
-            Gathers::Discard => return Err(Reply::error("ERR DISCARD without MULTI")),
-            Gathers::Unwatch => self.watched.clear(),
-            Gathers::Watch => {
-                let (keys, mut read) = (words.get(1..).unwrap_or_default(), ReadSet::default());
-                read.read_metadata(&self.asker(), keys.iter()).await?;
+    async fn run_outside_multi(
+        &mut self,
+        command: MultiCommand,
+        args: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        match command {
+            MultiCommand::Multi => self.queued = Some(QueuedTransaction::default()),
+            MultiCommand::Exec => return Err(Reply::error("ERR EXEC without MULTI")),
+            MultiCommand::Discard => return Err(Reply::error("ERR DISCARD without MULTI")),
+            MultiCommand::Unwatch => self.watched.clear(),
+            MultiCommand::Watch => {
+                let (keys, mut read_set) = (args.get(1..).unwrap_or_default(), ReadSet::default());
+                read_set.read_metadata(&self.backend(), keys.iter()).await?;
                 for (key, version) in keys
                     .iter()
-                    .filter_map(|key| Some((key, read.version(key)?)))
+                    .filter_map(|key| Some((key, read_set.version(key)?)))
                 {
                     self.watched.entry(key.clone()).or_insert(version);
                 }
@@ -66,17 +70,17 @@ impl Session {
     pub(super) async fn transact(
         &mut self,
         steps: Vec<Step>,
-        watched: &Watched,
+        watched: &WatchedKeys,
     ) -> Result<Option<Vec<Reply>>, Reply> {
-        let asker = self.asker();
-        let (done, has_written) = if watched.is_empty() && steps.iter().any(Step::is_script) {
-            asker.in_company(steps, &self.door).await?
+        let backend = self.backend();
+        let (replies, has_written) = if watched.is_empty() && steps.iter().any(Step::is_script) {
+            backend.transact_batched(steps, &self.frontend).await?
         } else {
-            asker.transact(steps, watched, &self.door).await?
+            backend.transact(steps, watched, &self.frontend).await?
         };
         if has_written {
-            self.written = Some(Written::Several);
+            self.last_write = Some(LastWrite::Untracked);
         }
-        Ok(done)
+        Ok(replies)
     }
 }

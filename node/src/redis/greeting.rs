@@ -3,45 +3,45 @@
 
 use bytes::Bytes;
 
-use super::arguments::{is, number};
+use super::arguments::{is_keyword, parse_integer};
 use super::reply::{Protocol, Reply};
 use super::session::Session;
 use super::{about, refusals};
-use crate::access::by_password;
+use crate::access::log_in_with_password;
 
 /// The user that `AUTH` logs in as if the client sends only a password.
 const DEFAULT_USER: &str = "default";
 
 impl Session {
     /// Handles `AUTH [user] password`.
-    pub(super) async fn log_in(&mut self, words: &[Bytes]) -> Result<(), Reply> {
-        let text = |word: &Bytes| String::from_utf8(word.to_vec());
-        let said = match words {
+    pub(super) async fn log_in(&mut self, args: &[Bytes]) -> Result<(), Reply> {
+        let text = |arg: &Bytes| String::from_utf8(arg.to_vec());
+        let credentials = match args {
             [_, password] => (Ok(DEFAULT_USER.to_owned()), text(password)),
             [_, name, password] => (text(name), text(password)),
             _ => return Err(refusals::syntax()),
         };
-        let (Ok(name), Ok(password)) = said else {
+        let (Ok(name), Ok(password)) = credentials else {
             return Err(Reply::error(
                 "WRONGPASS the user name or password is not valid UTF-8",
             ));
         };
-        let (people, passwords) = (&self.door.people, &self.door.passwords);
-        let bearer = by_password(&self.remote, name, password, people, passwords).await;
-        let bearer = bearer.map_err(|failure| {
-            people.denials.count(failure.reason());
-            refusals::of(&failure.into_wire())
+        let (users, passwords) = (&self.frontend.users, &self.frontend.passwords);
+        let principal = log_in_with_password(&self.remote, name, password, users, passwords).await;
+        let principal = principal.map_err(|failure| {
+            users.denials.count(failure.reason());
+            refusals::from_service(&failure.into_wire())
         })?;
-        self.bearer = bearer;
+        self.principal = principal;
         Ok(())
     }
 
     /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`.
-    pub(super) async fn hello(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
-        let mut rest = words.get(1..).unwrap_or_default();
+    pub(super) async fn hello(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
+        let mut rest = args.get(1..).unwrap_or_default();
         let mut protocol = self.protocol;
         if let [version, options @ ..] = rest {
-            protocol = match number(version) {
+            protocol = match parse_integer(version) {
                 Ok(2) => Protocol::Resp2,
                 Ok(3) => Protocol::Resp3,
                 Ok(_) => return Err(Reply::error("NOPROTO unsupported protocol version")),
@@ -55,13 +55,13 @@ impl Session {
         let mut name = None;
         while let [option, options @ ..] = rest {
             rest = match options {
-                [user, password, options @ ..] if is(option, "AUTH") => {
-                    let words = [option.clone(), user.clone(), password.clone()];
-                    self.log_in(&words).await?;
+                [user, password, options @ ..] if is_keyword(option, "AUTH") => {
+                    let args = [option.clone(), user.clone(), password.clone()];
+                    self.log_in(&args).await?;
                     options
                 }
-                [given, options @ ..] if is(option, "SETNAME") => {
-                    name = Some(given);
+                [new_name, options @ ..] if is_keyword(option, "SETNAME") => {
+                    name = Some(new_name);
                     options
                 }
                 _ => {
@@ -71,16 +71,16 @@ impl Session {
                 }
             };
         }
-        if !self.is_known() {
+        if !self.is_authenticated() {
             let message = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time";
             return Err(Reply::error(message));
         }
-        name.map_or(Ok(()), |name| self.rename(name))?;
+        name.map_or(Ok(()), |name| self.set_name(name))?;
         self.protocol = protocol;
-        Ok(about::hello(self.version(), self.id))
+        Ok(about::hello(self.protocol_version(), self.id))
     }
 
-    const fn version(&self) -> i64 {
+    const fn protocol_version(&self) -> i64 {
         match self.protocol {
             Protocol::Resp2 => 2,
             Protocol::Resp3 => 3,
@@ -88,38 +88,44 @@ impl Session {
     }
 
     /// Handles `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO`.
-    pub(super) fn client(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
-        match words {
-            [_, part] if is(part, "ID") => {
+    pub(super) fn client(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
+        match args {
+            [_, subcommand] if is_keyword(subcommand, "ID") => {
                 Ok(Reply::Number(i64::try_from(self.id).unwrap_or(i64::MAX)))
             }
-            [_, part] if is(part, "GETNAME") && self.name.is_empty() => Ok(Reply::Nothing),
-            [_, part] if is(part, "GETNAME") => Ok(Reply::Bulk(self.name.clone())),
-            [_, part, name] if is(part, "SETNAME") => {
-                let renamed = self.rename(name).map(|()| Reply::OK);
-                Ok(renamed.unwrap_or_else(|refused| refused))
+            [_, subcommand] if is_keyword(subcommand, "GETNAME") && self.name.is_empty() => {
+                Ok(Reply::Null)
+            }
+            [_, subcommand] if is_keyword(subcommand, "GETNAME") => {
+                Ok(Reply::Bulk(self.name.clone()))
+            }
+            [_, subcommand, name] if is_keyword(subcommand, "SETNAME") => {
+                let renamed = self.set_name(name).map(|()| Reply::OK);
+                Ok(renamed.unwrap_or_else(|error| error))
             }
             // The value is discarded. It is only useful in a list of the server's clients, which
             // Meridian does not provide.
-            [_, part, what, _] if is(part, "SETINFO") => {
-                if is(what, "LIB-NAME") || is(what, "LIB-VER") {
+            [_, subcommand, attribute, _] if is_keyword(subcommand, "SETINFO") => {
+                if is_keyword(attribute, "LIB-NAME") || is_keyword(attribute, "LIB-VER") {
                     return Ok(Reply::OK);
                 }
-                let what = what.escape_ascii();
-                Ok(Reply::error(format!("ERR Unrecognized option '{what}'")))
+                let attribute = attribute.escape_ascii();
+                Ok(Reply::error(format!(
+                    "ERR Unrecognized option '{attribute}'"
+                )))
             }
-            [_, part] if is(part, "INFO") => Ok(Reply::Text(format!(
+            [_, subcommand] if is_keyword(subcommand, "INFO") => Ok(Reply::Text(format!(
                 "id={} addr={} name={} db={} user={} resp={}\n",
                 self.id,
                 self.remote.address,
                 self.name.escape_ascii(),
                 self.database,
-                self.bearer.caller().name().unwrap_or(DEFAULT_USER),
-                self.version(),
+                self.principal.caller().name().unwrap_or(DEFAULT_USER),
+                self.protocol_version(),
             ))),
-            [_, part, ..] => {
+            [_, subcommand, ..] => {
                 let known = ["getname", "id", "info", "setinfo", "setname"];
-                Err(about::no_such_part("client", part, &known))
+                Err(about::subcommand_error("client", subcommand, &known))
             }
             _ => Err(refusals::arity("client")),
         }

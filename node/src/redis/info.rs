@@ -6,21 +6,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 
-use super::Redis;
+use super::RedisFrontend;
 use super::about::REDIS_VERSION;
-use super::arguments::is;
-use super::asking::Asker;
-use super::census::Figures;
+use super::arguments::is_keyword;
+use super::asking::Backend;
+use super::census::KeyCounts;
 use super::reply::Reply;
 use super::session::Session;
-use crate::access::{Rights, What};
+use crate::access::{Permissions, Resource};
 use crate::memory::resident_bytes;
 
-type Lines = fn(&Redis) -> Vec<String>;
+type SectionFn = fn(&RedisFrontend) -> Vec<String>;
 
-const SECTIONS: [(&str, Lines); 7] = [
+const SECTIONS: [(&str, SectionFn); 7] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -34,23 +34,28 @@ const SECTIONS: [(&str, Lines); 7] = [
 
 impl Session {
     /// Handles `INFO [section …]`.
-    pub(super) async fn info(&self, words: &[Bytes]) -> Reply {
-        let wanted = words.get(1..).unwrap_or_default();
-        let is_wanted = |name: &str| {
-            let asks = |word| {
+    pub(super) async fn info(&self, args: &[Bytes]) -> Reply {
+        let requested = args.get(1..).unwrap_or_default();
+        let is_requested = |name: &str| {
+            let selects = |arg| {
                 [name, "default", "all", "everything"]
                     .iter()
-                    .any(|name| is(word, name))
+                    .any(|name| is_keyword(arg, name))
             };
-            wanted.is_empty() || wanted.iter().any(asks)
+            requested.is_empty() || requested.iter().any(selects)
         };
-        let sections = SECTIONS.iter().filter(|(name, _)| is_wanted(name));
+        let sections = SECTIONS.iter().filter(|(name, _)| is_requested(name));
         let mut sections: Vec<String> = sections
-            .map(|(name, lines)| section(name, lines(&self.door)))
+            .map(|(name, lines)| format_section(name, lines(&self.frontend)))
             .collect();
-        if is_wanted("Keyspace") {
-            let lines = join_all((0..self.door.databases.len()).map(|number| self.keys_of(number)));
-            sections.push(section("Keyspace", lines.await.into_iter().flatten()));
+        if is_requested("Keyspace") {
+            let lines = join_all(
+                (0..self.frontend.databases.len()).map(|number| self.keyspace_line(number)),
+            );
+            sections.push(format_section(
+                "Keyspace",
+                lines.await.into_iter().flatten(),
+            ));
         }
         Reply::Text(sections.join("\r\n"))
     }
@@ -58,45 +63,55 @@ impl Session {
     /// Returns a database's line in the `Keyspace` section. Returns `None` if the database is
     /// empty, if it has not been counted, or if the client may read neither its keys nor its
     /// metrics.
-    async fn keys_of(&self, database: usize) -> Option<String> {
-        let (catalog, rights) = (
-            self.door.service.calls.shared.catalog(),
-            self.bearer.rights(),
+    async fn keyspace_line(&self, database: usize) -> Option<String> {
+        let (catalog, permissions) = (
+            self.frontend.service.calls.shared.catalog(),
+            self.principal.permissions(),
         );
-        let whole = What::Keyspace(catalog.keyspace_named(self.door.keyspace(database)?)?);
-        rights
-            .by(Right::Read, whole)
-            .or_else(|| rights.by(Right::Metrics, whole))?;
-        let count = Box::pin(count(Arc::clone(&self.door), database));
-        let Figures { keys, ending } = self.door.censuses.get(database)?.figures(count).await?;
+        let resource =
+            Resource::Keyspace(catalog.keyspace_named(self.frontend.keyspace(database)?)?);
+        permissions
+            .find_grant(Permission::Read, resource)
+            .or_else(|| permissions.find_grant(Permission::Metrics, resource))?;
+        let count = Box::pin(count(Arc::clone(&self.frontend), database));
+        let KeyCounts { keys, expiring } = self
+            .frontend
+            .key_counts
+            .get(database)?
+            .get_or_refresh(count)
+            .await?;
         // Redis also reports `avg_ttl=0` when it has not measured the average.
-        let ending = ending.map(|ending| format!(",expires={},avg_ttl=0", ending.min(keys)));
-        (keys > 0).then(|| format!("db{database}:keys={keys}{}", ending.unwrap_or_default()))
+        let expiring =
+            expiring.map(|expiring| format!(",expires={},avg_ttl=0", expiring.min(keys)));
+        (keys > 0).then(|| format!("db{database}:keys={keys}{}", expiring.unwrap_or_default()))
     }
 }
 
-async fn count(door: Arc<Redis>, database: usize) -> Option<Figures> {
-    let asker = Asker::new(
-        &door.service,
-        door.keyspace(database)?,
-        Arc::new(Rights::all().clone()),
-        door.patience,
+async fn count(frontend: Arc<RedisFrontend>, database: usize) -> Option<KeyCounts> {
+    let backend = Backend::new(
+        &frontend.service,
+        frontend.keyspace(database)?,
+        Arc::new(Permissions::all().clone()),
+        frontend.command_timeout,
     );
-    let keys = asker.count_keys().await.ok()?;
-    Some(Figures {
+    let keys = backend.count_keys().await.ok()?;
+    Some(KeyCounts {
         keys,
-        ending: asker.count_ends().await,
+        expiring: backend.count_expiring_keys().await,
     })
 }
 
-fn section(name: &str, lines: impl IntoIterator<Item = String>) -> String {
+fn format_section(name: &str, lines: impl IntoIterator<Item = String>) -> String {
     lines
         .into_iter()
         .fold(format!("# {name}\r\n"), |text, line| text + &line + "\r\n")
 }
 
-fn server(door: &Redis) -> Vec<String> {
-    let (shared, seconds) = (&door.service.calls.shared, door.started.elapsed().as_secs());
+fn server(frontend: &RedisFrontend) -> Vec<String> {
+    let (shared, seconds) = (
+        &frontend.service.calls.shared,
+        frontend.started.elapsed().as_secs(),
+    );
     vec![
         format!("redis_version:{REDIS_VERSION}"),
         "redis_mode:standalone".into(),
@@ -110,14 +125,17 @@ fn server(door: &Redis) -> Vec<String> {
     ]
 }
 
-fn clients(door: &Redis) -> Vec<String> {
+fn clients(frontend: &RedisFrontend) -> Vec<String> {
     vec![
-        format!("connected_clients:{}", door.open.load(Relaxed)),
-        format!("blocked_clients:{}", door.blocked.load(Relaxed)),
+        format!(
+            "connected_clients:{}",
+            frontend.open_connections.load(Relaxed)
+        ),
+        format!("blocked_clients:{}", frontend.blocked_clients.load(Relaxed)),
     ]
 }
 
-fn memory(door: &Redis) -> Vec<String> {
+fn memory(frontend: &RedisFrontend) -> Vec<String> {
     let used = resident_bytes().into_iter().flat_map(|bytes| {
         [
             format!("used_memory:{bytes}"),
@@ -128,30 +146,42 @@ fn memory(door: &Redis) -> Vec<String> {
             format!("used_memory_rss:{bytes}"),
         ]
     });
-    let unread = format!("mem_clients_normal:{}", door.unread.load(Relaxed));
+    let queued = format!("mem_clients_normal:{}", frontend.unsent_bytes.load(Relaxed));
     used.chain([
-        unread,
+        queued,
         "maxmemory:0".into(),
         "maxmemory_policy:noeviction".into(),
     ])
     .collect()
 }
 
-fn persistence(door: &Redis) -> Vec<String> {
-    let is_refusing = door.service.admit().is_err();
+fn persistence(frontend: &RedisFrontend) -> Vec<String> {
+    let is_unavailable = frontend.service.admit().is_err();
     vec![
-        format!("loading:{}", u8::from(is_refusing)),
+        format!("loading:{}", u8::from(is_unavailable)),
         "rdb_bgsave_in_progress:0".into(),
         "aof_enabled:1".into(),
         "aof_rewrite_in_progress:0".into(),
     ]
 }
 
-fn stats(door: &Redis) -> Vec<String> {
-    let (channels, patterns) = door.service.calls.shared.channels.subscriptions().names();
+fn stats(frontend: &RedisFrontend) -> Vec<String> {
+    let (channels, patterns) = frontend
+        .service
+        .calls
+        .shared
+        .pubsub
+        .subscriptions()
+        .topic_counts();
     vec![
-        format!("total_connections_received:{}", door.ids.load(Relaxed) - 1),
-        format!("total_commands_processed:{}", door.commands.load(Relaxed)),
+        format!(
+            "total_connections_received:{}",
+            frontend.next_client_id.load(Relaxed) - 1
+        ),
+        format!(
+            "total_commands_processed:{}",
+            frontend.commands_processed.load(Relaxed)
+        ),
         "evicted_keys:0".into(),
         format!("pubsub_channels:{channels}"),
         format!("pubsub_patterns:{patterns}"),

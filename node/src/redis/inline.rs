@@ -5,52 +5,55 @@ use bytes::Bytes;
 
 /// Splits a line into arguments. Returns `None` if a quote is not closed, or if a closing quote is
 /// followed by anything other than whitespace.
-pub(super) fn words(line: &[u8]) -> Option<Vec<Bytes>> {
-    let mut words = Vec::new();
+pub(super) fn split_args(line: &[u8]) -> Option<Vec<Bytes>> {
+    let mut args = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some((first, after)) = rest.split_first() {
-        let (word, left) = match first {
-            b'"' => quoted(after, b'"')?,
-            b'\'' => quoted(after, b'\'')?,
-            _ => plain(rest)?,
+        let (arg, remaining) = match first {
+            b'"' => parse_quoted(after, b'"')?,
+            b'\'' => parse_quoted(after, b'\'')?,
+            _ => parse_unquoted(rest)?,
         };
-        if left.first().is_some_and(|next| !next.is_ascii_whitespace()) {
+        if remaining
+            .first()
+            .is_some_and(|next| !next.is_ascii_whitespace())
+        {
             return None;
         }
-        words.push(word.into());
-        rest = left.trim_ascii_start();
+        args.push(arg.into());
+        rest = remaining.trim_ascii_start();
     }
-    Some(words)
+    Some(args)
 }
 
-fn plain(rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+fn parse_unquoted(rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let end = rest.iter().position(u8::is_ascii_whitespace);
-    let (word, left) = rest.split_at(end.unwrap_or(rest.len()));
-    let has_quotes = word.iter().any(|byte| matches!(byte, b'"' | b'\''));
-    (!has_quotes).then(|| (word.to_vec(), left))
+    let (arg, remaining) = rest.split_at(end.unwrap_or(rest.len()));
+    let has_quotes = arg.iter().any(|byte| matches!(byte, b'"' | b'\''));
+    (!has_quotes).then(|| (arg.to_vec(), remaining))
 }
 
-fn quoted(mut rest: &[u8], quote: u8) -> Option<(Vec<u8>, &[u8])> {
-    let mut word = Vec::new();
+fn parse_quoted(mut rest: &[u8], quote: u8) -> Option<(Vec<u8>, &[u8])> {
+    let mut arg = Vec::new();
     loop {
         let (byte, after) = rest.split_first()?;
         rest = after;
         if *byte == quote {
-            return Some((word, rest));
+            return Some((arg, rest));
         }
         if *byte != b'\\' {
-            word.push(*byte);
+            arg.push(*byte);
             continue;
         }
-        let (escaped, after) = escape(rest, quote)?;
-        word.push(escaped);
+        let (escaped, after) = parse_escape(rest, quote)?;
+        arg.push(escaped);
         rest = after;
     }
 }
 
 /// Decodes the escape sequence after a backslash, and returns its byte and the remaining input. In
 /// single quotes, a backslash escapes only the quote.
-fn escape(rest: &[u8], quote: u8) -> Option<(u8, &[u8])> {
+fn parse_escape(rest: &[u8], quote: u8) -> Option<(u8, &[u8])> {
     let (byte, after) = rest.split_first()?;
     if quote == b'\'' {
         return Some(match byte {
@@ -60,7 +63,7 @@ fn escape(rest: &[u8], quote: u8) -> Option<(u8, &[u8])> {
     }
     if *byte == b'x'
         && let Some((digits, after)) = after.split_first_chunk::<2>()
-        && let Some(byte) = hexadecimal(*digits)
+        && let Some(byte) = parse_hex_byte(*digits)
     {
         return Some((byte, after));
     }
@@ -75,7 +78,7 @@ fn escape(rest: &[u8], quote: u8) -> Option<(u8, &[u8])> {
     Some((byte, after))
 }
 
-fn hexadecimal(digits: [u8; 2]) -> Option<u8> {
+fn parse_hex_byte(digits: [u8; 2]) -> Option<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     u8::try_from(digit(digits[0])? * 16 + digit(digits[1])?).ok()
 }
@@ -85,17 +88,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_read_as_people_quote_them() {
+    fn quotes_and_escapes_are_parsed() {
         let line = br#" set  "a b\x41\n\"" 'it\'s \n' x\y "#;
         let expected: [&[u8]; 4] = [b"set", b"a bA\n\"", b"it's \\n", b"x\\y"];
-        assert_eq!(words(line).unwrap(), expected);
-        assert_eq!(words(b" \r").unwrap(), Vec::<Bytes>::new());
+        assert_eq!(split_args(line).unwrap(), expected);
+        assert_eq!(split_args(b" \r").unwrap(), Vec::<Bytes>::new());
     }
 
     #[test]
-    fn open_quotes_are_no_words() {
+    fn unbalanced_quotes_are_rejected() {
         for line in ["\"a", "'a", "\"a\"b", "a\"b\"", "\"a\\", "\"\\x4"] {
-            assert_eq!(words(line.as_bytes()), None, "{line}");
+            assert_eq!(split_args(line.as_bytes()), None, "{line}");
         }
     }
 }

@@ -64,100 +64,105 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::access::{Passwords, People};
-use crate::connections::{Port, told};
-use crate::links::log_limit::LogLimit;
+use crate::access::{Passwords, UserDirectory};
+use crate::connections::{LimitedListener, wait_for_shutdown};
+use crate::links::log_limit::LogLimiter;
 use crate::service::KvService;
 use crate::task::AbortOnDrop;
-use census::Census;
-use crowds::Crowds;
+use census::KeyCountCache;
+use crowds::ScriptBatcher;
 use cursors::Cursors;
-use scripts::Scripts;
+use scripts::ScriptEngine;
 use time::UniqueTimes;
-use turns::Turns;
+use turns::KeyLatches;
 
 /// The state that all Redis connections of this node share.
-pub(crate) struct Redis {
+pub(crate) struct RedisFrontend {
     service: KvService,
-    people: People,
+    users: UserDirectory,
     passwords: Arc<Passwords>,
     /// The keyspace names, indexed by the database number that `SELECT` takes.
     databases: Vec<String>,
     cursors: Cursors,
-    scripts: Scripts,
+    scripts: ScriptEngine,
     times: UniqueTimes,
-    turns: Turns,
-    crowds: Arc<Crowds>,
-    ids: AtomicU64,
-    open: AtomicUsize,
-    commands: AtomicUsize,
+    latches: KeyLatches,
+    script_batcher: Arc<ScriptBatcher>,
+    next_client_id: AtomicU64,
+    open_connections: AtomicUsize,
+    commands_processed: AtomicUsize,
     /// The number of connections that are blocked in `WAIT`.
-    blocked: AtomicUsize,
+    blocked_clients: AtomicUsize,
     /// The total size of the reply queues of all clients.
-    unread: Arc<AtomicUsize>,
+    unsent_bytes: Arc<AtomicUsize>,
     /// The cached key counts, indexed by database number.
-    censuses: Vec<Arc<Census>>,
+    key_counts: Vec<Arc<KeyCountCache>>,
     started: Instant,
     /// The maximum time that a command may take, including retries.
-    patience: Duration,
-    browsers: LogLimit,
+    command_timeout: Duration,
+    http_log_limit: LogLimiter,
 }
 
-impl Redis {
+impl RedisFrontend {
     pub(crate) fn new(
         service: KvService,
-        people: People,
+        users: UserDirectory,
         passwords: Arc<Passwords>,
         databases: Vec<String>,
-        patience: Duration,
+        command_timeout: Duration,
         entropy: u64,
     ) -> Arc<Self> {
         Arc::new(Self {
             service,
-            people,
+            users,
             passwords,
-            censuses: databases.iter().map(|_| Arc::default()).collect(),
+            key_counts: databases.iter().map(|_| Arc::default()).collect(),
             databases,
-            commands: AtomicUsize::new(0),
-            blocked: AtomicUsize::new(0),
-            unread: Arc::default(),
+            commands_processed: AtomicUsize::new(0),
+            blocked_clients: AtomicUsize::new(0),
+            unsent_bytes: Arc::default(),
             started: Instant::now(),
             cursors: Cursors::new(entropy),
-            scripts: Scripts::default(),
+            scripts: ScriptEngine::default(),
             times: UniqueTimes::default(),
-            turns: Turns::new(),
-            crowds: Arc::default(),
-            ids: AtomicU64::new(1),
-            open: AtomicUsize::new(0),
-            patience,
-            browsers: LogLimit::default(),
+            latches: KeyLatches::new(),
+            script_batcher: Arc::default(),
+            next_client_id: AtomicU64::new(1),
+            open_connections: AtomicUsize::new(0),
+            command_timeout,
+            http_log_limit: LogLimiter::default(),
         })
     }
 
     /// Accepts connections until `shutdown` is signalled, then waits for the open connections to
     /// close.
-    pub(crate) async fn serve(self: Arc<Self>, mut port: Port, end: watch::Receiver<bool>) {
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        mut listener: LimitedListener,
+        shutdown: watch::Receiver<bool>,
+    ) {
         let _migration = AbortOnDrop(tokio::spawn(Arc::clone(&self).migrate_script_keys()));
-        let mut open = JoinSet::new();
-        let mut told_to_end = std::pin::pin!(told(end.clone()));
+        let mut connections = JoinSet::new();
+        let mut shutdown_signal = std::pin::pin!(wait_for_shutdown(shutdown.clone()));
         loop {
             tokio::select! {
-                () = &mut told_to_end => break,
-                connection = port.next() => {
-                    open.spawn(talk::talk(connection, Arc::clone(&self), end.clone()));
+                () = &mut shutdown_signal => break,
+                connection = listener.next_connection() => {
+                    connections.spawn(talk::serve_connection(connection, Arc::clone(&self), shutdown.clone()));
                 }
-                Some(_) = open.join_next() => {}
+                Some(_) = connections.join_next() => {}
             }
-            self.open.store(open.len(), Ordering::Relaxed);
+            self.open_connections
+                .store(connections.len(), Ordering::Relaxed);
         }
-        drop(port);
-        while open.join_next().await.is_some() {}
+        drop(listener);
+        while connections.join_next().await.is_some() {}
     }
 
     /// Logs a rate-limited warning that a client sent HTTP. The operator should know, because the
     /// web page that caused the request may also try other ports.
-    fn met_a_browser(&self, address: SocketAddr) {
-        if let Some(suppressed) = self.browsers.allow() {
+    fn warn_about_http(&self, address: SocketAddr) {
+        if let Some(suppressed) = self.http_log_limit.allow() {
             tracing::warn!(%address, suppressed, "closed a connection that sent HTTP to the Redis port");
         }
     }
@@ -166,8 +171,8 @@ impl Redis {
         self.databases.get(database).map(String::as_str)
     }
 
-    fn next_id(&self) -> u64 {
-        self.ids.fetch_add(1, Ordering::Relaxed)
+    fn allocate_client_id(&self) -> u64 {
+        self.next_client_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Reserves a distinct microsecond timestamp for each of `count` steps, and returns the first.

@@ -17,7 +17,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::chunks::Chunks;
+use super::chunks::OutputBuffer;
 use super::reply::{Protocol, Reply};
 use crate::limits::{REDIS_UNREAD_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
 
@@ -26,17 +26,17 @@ const STALLED_SECONDS_MAX: u32 = 60;
 
 /// The output queue of one connection. A single task drains it and waits for free capacity in it.
 #[derive(Debug, Default)]
-pub(super) struct Outlet {
-    waiting: Mutex<Waiting>,
-    some: Notify,
-    less: Notify,
+pub(super) struct ReplyQueue {
+    inner: Mutex<Inner>,
+    pushed: Notify,
+    drained: Notify,
     /// The total size of all reply queues on this node.
-    unread: Arc<AtomicUsize>,
+    unsent_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    chunks: Chunks,
+struct Inner {
+    buffer: OutputBuffer,
     state: State,
 }
 
@@ -46,68 +46,68 @@ enum State {
     Open,
     /// No more replies are accepted, but the queued ones are still sent.
     Closed,
-    GivenUp,
+    Aborted,
 }
 
-impl Outlet {
-    pub(super) fn new(unread: &Arc<AtomicUsize>) -> Self {
+impl ReplyQueue {
+    pub(super) fn new(unsent_bytes: &Arc<AtomicUsize>) -> Self {
         Self {
-            unread: Arc::clone(unread),
+            unsent_bytes: Arc::clone(unsent_bytes),
             ..Self::default()
         }
     }
 
     pub(super) fn push(&self, reply: &Reply, protocol: Protocol) {
-        let mut waiting = self.waiting();
-        if waiting.state == State::Open {
-            let before = waiting.chunks.len();
-            reply.write(protocol, &mut waiting.chunks);
-            self.unread
-                .fetch_add(waiting.chunks.len() - before, Ordering::Relaxed);
-            self.some.notify_one();
+        let mut inner = self.lock();
+        if inner.state == State::Open {
+            let before = inner.buffer.len();
+            reply.encode(protocol, &mut inner.buffer);
+            self.unsent_bytes
+                .fetch_add(inner.buffer.len() - before, Ordering::Relaxed);
+            self.pushed.notify_one();
         }
     }
 
     /// Queues a pub/sub message. A publisher cannot wait for free capacity, so the connection is
     /// aborted if the queue is already too large.
-    pub(super) fn push_unasked(&self, reply: &Reply, protocol: Protocol) {
-        if self.bytes() > SUBSCRIBER_BYTES_MAX {
-            self.give_up();
+    pub(super) fn push_message(&self, reply: &Reply, protocol: Protocol) {
+        if self.size_bytes() > SUBSCRIBER_BYTES_MAX {
+            self.abort();
         }
         self.push(reply, protocol);
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.waiting().chunks.len()
+    pub(super) fn size_bytes(&self) -> usize {
+        self.lock().buffer.len()
     }
 
     /// Waits until the queue holds at most `bytes` bytes.
-    pub(super) async fn down_to(&self, bytes: usize) {
-        while self.bytes() > bytes {
-            self.less.notified().await;
+    pub(super) async fn wait_until_at_most(&self, bytes: usize) {
+        while self.size_bytes() > bytes {
+            self.drained.notified().await;
         }
     }
 
     /// Marks the end of the output. The queued replies are still sent, and later ones are
     /// discarded.
     pub(super) fn close(&self) {
-        let mut waiting = self.waiting();
-        if waiting.state == State::Open {
-            waiting.state = State::Closed;
+        let mut inner = self.lock();
+        if inner.state == State::Open {
+            inner.state = State::Closed;
         }
-        self.some.notify_one();
+        self.pushed.notify_one();
     }
 
-    pub(super) fn is_given_up(&self) -> bool {
-        self.waiting().state == State::GivenUp
+    pub(super) fn is_aborted(&self) -> bool {
+        self.lock().state == State::Aborted
     }
 
     /// Writes the queue to `client` until the queue is closed and empty, or the connection is
     /// aborted.
     pub(super) async fn send_to(&self, client: &mut (impl AsyncWrite + Unpin)) {
-        while let Some(bytes) = self.next().await {
+        while let Some(bytes) = self.next_chunks().await {
             if !self.write(client, bytes).await {
-                self.give_up();
+                self.abort();
             }
         }
     }
@@ -121,48 +121,50 @@ impl Outlet {
             if let Ok(written) = timeout(Duration::from_secs(1), &mut written).await {
                 return written.is_ok();
             }
-            if self.is_given_up() || self.unread.load(Ordering::Relaxed) > REDIS_UNREAD_BYTES_MAX {
+            if self.is_aborted()
+                || self.unsent_bytes.load(Ordering::Relaxed) > REDIS_UNREAD_BYTES_MAX
+            {
                 break;
             }
         }
         false
     }
 
-    async fn next(&self) -> Option<impl Buf + use<>> {
+    async fn next_chunks(&self) -> Option<impl Buf + use<>> {
         loop {
             {
-                let mut waiting = self.waiting();
+                let mut inner = self.lock();
                 // Take three chunks, so that a large value is sent in one write with the framing
                 // before and after it.
                 let [head, body, tail]: [Bytes; 3] =
-                    std::array::from_fn(|_| waiting.chunks.take().unwrap_or_default());
+                    std::array::from_fn(|_| inner.buffer.pop_chunk().unwrap_or_default());
                 let bytes = head.chain(body).chain(tail);
                 if bytes.has_remaining() {
-                    self.freed(bytes.remaining());
+                    self.release_bytes(bytes.remaining());
                     return Some(bytes);
                 }
-                if waiting.state != State::Open {
+                if inner.state != State::Open {
                     return None;
                 }
             }
-            self.some.notified().await;
+            self.pushed.notified().await;
         }
     }
 
-    fn give_up(&self) {
-        let mut waiting = self.waiting();
-        waiting.state = State::GivenUp;
-        self.freed(std::mem::take(&mut waiting.chunks).len());
-        self.some.notify_one();
+    fn abort(&self) {
+        let mut inner = self.lock();
+        inner.state = State::Aborted;
+        self.release_bytes(std::mem::take(&mut inner.buffer).len());
+        self.pushed.notify_one();
     }
 
-    fn freed(&self, bytes: usize) {
-        self.unread.fetch_sub(bytes, Ordering::Relaxed);
-        self.less.notify_one();
+    fn release_bytes(&self, bytes: usize) {
+        self.unsent_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.drained.notify_one();
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -178,27 +180,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_leaves_before_the_next_is_there_and_nothing_follows_the_last() {
-        let (outlet, mut sent) = (Outlet::default(), Vec::new());
-        outlet.push(&Reply::OK, Protocol::Resp2);
-        assert_eq!(outlet.next().await.unwrap().chunk(), b"+OK\r\n");
-        outlet.push(&Reply::Number(1), Protocol::Resp2);
-        outlet.close();
-        outlet.push(&Reply::Number(2), Protocol::Resp2);
-        outlet.send_to(&mut sent).await;
+    async fn reply_is_sent_immediately_and_nothing_is_queued_after_close() {
+        let (queue, mut sent) = (ReplyQueue::default(), Vec::new());
+        queue.push(&Reply::OK, Protocol::Resp2);
+        assert_eq!(queue.next_chunks().await.unwrap().chunk(), b"+OK\r\n");
+        queue.push(&Reply::Number(1), Protocol::Resp2);
+        queue.close();
+        queue.push(&Reply::Number(2), Protocol::Resp2);
+        queue.send_to(&mut sent).await;
         assert_eq!(sent, b":1\r\n");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_reads_nothing_is_given_up_and_sooner_when_memory_is_short() {
+    async fn stalled_client_is_disconnected_and_sooner_under_memory_pressure() {
         for (size, seconds) in [(1, 60), ((REDIS_UNREAD_BYTES_MAX >> 20) + 1, 1)] {
-            let (outlet, (mut client, _deaf)) = (Outlet::default(), duplex(8));
-            outlet.push(&mebibytes(size), Protocol::Resp2);
-            let begun = Instant::now();
-            outlet.send_to(&mut client).await;
-            assert_eq!(begun.elapsed().as_secs(), seconds);
-            assert!(outlet.is_given_up());
-            assert_eq!(outlet.unread.load(Ordering::Relaxed), 0);
+            let (queue, (mut client, _idle_peer)) = (ReplyQueue::default(), duplex(8));
+            queue.push(&mebibytes(size), Protocol::Resp2);
+            let started = Instant::now();
+            queue.send_to(&mut client).await;
+            assert_eq!(started.elapsed().as_secs(), seconds);
+            assert!(queue.is_aborted());
+            assert_eq!(queue.unsent_bytes.load(Ordering::Relaxed), 0);
         }
     }
 }

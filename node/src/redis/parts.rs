@@ -10,10 +10,10 @@ use super::reply::Reply;
 
 /// The maximum number of keys in a chunk. One transaction can hold this many keys together with
 /// their comparisons.
-const KEYS_MAX: usize = 1_000;
+const CHUNK_KEYS_MAX: usize = 1_000;
 
 /// The commands that may be split, each with a flag that is true if the command writes.
-const IN_PARTS: [(&str, bool); 5] = [
+const SPLITTABLE: [(&str, bool); 5] = [
     ("del", true),
     ("exists", false),
     ("mget", false),
@@ -22,15 +22,16 @@ const IN_PARTS: [(&str, bool); 5] = [
 ];
 
 /// Returns the arguments of each chunk, or `None` if the command cannot or need not be split.
-pub(super) fn of(name: &str, words: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
-    let (command, keys) = words.split_first()?;
-    let is_parted = IN_PARTS.iter().any(|(parted, _)| *parted == name);
-    let part = |keys: &[Bytes]| std::iter::once(command).chain(keys).cloned().collect();
-    (is_parted && keys.len() > KEYS_MAX).then(|| keys.chunks(KEYS_MAX).map(part).collect())
+pub(super) fn split_into_chunks(name: &str, args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
+    let (command, keys) = args.split_first()?;
+    let is_splittable = SPLITTABLE.iter().any(|(splittable, _)| *splittable == name);
+    let chunk = |keys: &[Bytes]| std::iter::once(command).chain(keys).cloned().collect();
+    (is_splittable && keys.len() > CHUNK_KEYS_MAX)
+        .then(|| keys.chunks(CHUNK_KEYS_MAX).map(chunk).collect())
 }
 
 /// Combines the replies of all chunks into one reply, by summing integers and concatenating arrays.
-pub(super) fn joined(replies: Vec<Reply>) -> Reply {
+pub(super) fn merge_replies(replies: Vec<Reply>) -> Reply {
     let mut sum = 0_i64;
     let mut list = Vec::new();
     for reply in replies {
@@ -51,19 +52,19 @@ pub(super) fn joined(replies: Vec<Reply>) -> Reply {
 
 /// Returns the reply for a command of which one chunk failed with `error`. If earlier chunks have
 /// already deleted keys, the reply reports that.
-pub(super) fn refused(name: &str, parts_done: usize, refusal: Reply) -> Reply {
-    let changes = IN_PARTS
+pub(super) fn chunk_error(name: &str, chunks_done: usize, error: Reply) -> Reply {
+    let writes = SPLITTABLE
         .iter()
-        .any(|(parted, changes)| *parted == name && *changes);
-    let Reply::Error(why) = &refusal else {
-        return refusal;
+        .any(|(splittable, writes)| *splittable == name && *writes);
+    let Reply::Error(cause) = &error else {
+        return error;
     };
-    if !changes || parts_done == 0 {
-        return refusal;
+    if !writes || chunks_done == 0 {
+        return error;
     }
-    let keys = parts_done * KEYS_MAX;
+    let keys = chunks_done * CHUNK_KEYS_MAX;
     Reply::error(format!(
-        "UNKNOWN the first {keys} keys were deleted, but the outcome for the remaining keys is unknown: {why}"
+        "UNKNOWN the first {keys} keys were deleted, but the outcome for the remaining keys is unknown: {cause}"
     ))
 }
 
@@ -71,7 +72,7 @@ pub(super) fn refused(name: &str, parts_done: usize, refusal: Reply) -> Reply {
 mod tests {
     use super::*;
 
-    fn words(name: &'static str, keys: usize) -> Vec<Bytes> {
+    fn command_args(name: &'static str, keys: usize) -> Vec<Bytes> {
         let keys = (0..keys).map(|key| Bytes::from(format!("k{key}")));
         std::iter::once(Bytes::from_static(name.as_bytes()))
             .chain(keys)
@@ -79,36 +80,43 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_go_in_parts_and_few_as_one() {
-        assert_eq!(of("del", &words("del", KEYS_MAX)), None);
-        let parts = of("del", &words("del", 2 * KEYS_MAX + 1)).unwrap();
-        let lengths: Vec<usize> = parts.iter().map(Vec::len).collect();
-        assert_eq!(lengths, [KEYS_MAX + 1, KEYS_MAX + 1, 2]);
-        assert_eq!(of("mset", &words("mset", 2 * KEYS_MAX)), None);
+    fn only_commands_with_many_keys_are_split() {
+        assert_eq!(
+            split_into_chunks("del", &command_args("del", CHUNK_KEYS_MAX)),
+            None
+        );
+        let chunks =
+            split_into_chunks("del", &command_args("del", 2 * CHUNK_KEYS_MAX + 1)).unwrap();
+        let lengths: Vec<usize> = chunks.iter().map(Vec::len).collect();
+        assert_eq!(lengths, [CHUNK_KEYS_MAX + 1, CHUNK_KEYS_MAX + 1, 2]);
+        assert_eq!(
+            split_into_chunks("mset", &command_args("mset", 2 * CHUNK_KEYS_MAX)),
+            None
+        );
     }
 
     #[test]
-    fn parts_are_answered_as_one() {
+    fn chunk_replies_are_merged() {
         let numbers = vec![Reply::Number(1_000), Reply::Number(7)];
-        assert_eq!(joined(numbers), Reply::Number(1_007));
-        let lists = vec![
-            Reply::List(vec![Reply::Nothing]),
-            Reply::List(vec![Reply::OK]),
-        ];
-        assert_eq!(joined(lists), Reply::List(vec![Reply::Nothing, Reply::OK]));
+        assert_eq!(merge_replies(numbers), Reply::Number(1_007));
+        let lists = vec![Reply::List(vec![Reply::Null]), Reply::List(vec![Reply::OK])];
+        assert_eq!(
+            merge_replies(lists),
+            Reply::List(vec![Reply::Null, Reply::OK])
+        );
     }
 
     #[test]
-    fn whoever_deleted_some_keys_is_told_so() {
-        let why = || Reply::error("UNAVAILABLE no majority");
-        assert_eq!(refused("del", 0, why()), why());
-        assert_eq!(refused("mget", 3, why()), why());
-        let Reply::Error(told) = refused("del", 2, why()) else {
+    fn error_reports_keys_that_were_already_deleted() {
+        let error = || Reply::error("UNAVAILABLE no majority");
+        assert_eq!(chunk_error("del", 0, error()), error());
+        assert_eq!(chunk_error("mget", 3, error()), error());
+        let Reply::Error(message) = chunk_error("del", 2, error()) else {
             panic!("no error")
         };
         assert!(
-            told.starts_with("UNKNOWN the first 2000 keys were deleted"),
-            "{told}"
+            message.starts_with("UNKNOWN the first 2000 keys were deleted"),
+            "{message}"
         );
     }
 }

@@ -7,18 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use meridian_core::reads::metadata::omitted_length;
 use meridian_proto::kv::v1 as kv;
 
-use super::asking::Asker;
+use super::asking::Backend;
 use super::refusals;
 use super::reply::Reply;
-use super::view::Held;
-use crate::convert::Failure;
+use super::view::StoredValue;
+use crate::convert::ApiError;
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_MEMORY_MAX};
-use crate::service::{Single, Worded};
+use crate::service::{ShardOp, WireResponse};
 
 /// The version of a key that a client watches, or that a transaction has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +31,11 @@ pub(super) struct KeyVersion {
 }
 
 /// The keys that a client watches, each with its version at the time of `WATCH`.
-pub(super) type Watched = BTreeMap<Bytes, KeyVersion>;
+pub(super) type WatchedKeys = BTreeMap<Bytes, KeyVersion>;
 
 /// The keys that an attempt has read, each with its stored value and its version stamp.
 #[derive(Debug, Default)]
-pub(super) struct ReadSet(BTreeMap<Bytes, (Held, Bytes)>);
+pub(super) struct ReadSet(BTreeMap<Bytes, (StoredValue, Bytes)>);
 
 impl ReadSet {
     pub(super) fn is_empty(&self) -> bool {
@@ -47,34 +47,36 @@ impl ReadSet {
     }
 
     pub(super) fn version(&self, key: &Bytes) -> Option<KeyVersion> {
-        let (held, stamp) = self.0.get(key)?;
+        let (stored, stamp) = self.0.get(key)?;
         Some(KeyVersion {
             stamp: stamp.clone(),
-            exists: *held != Held::Nothing,
+            exists: *stored != StoredValue::Absent,
         })
     }
 
     /// Returns an upper bound on the bytes needed to read the key's value, or `None` if the value
     /// has already been read.
     pub(super) fn unread_bytes(&self, key: &Bytes) -> Option<usize> {
-        let read = self.0.get(key);
-        read.map_or(Some(VALUE_SIZE_BYTES_MAX), |(held, _)| held.omitted_bytes())
+        let entry = self.0.get(key);
+        entry.map_or(Some(VALUE_SIZE_BYTES_MAX), |(stored, _)| {
+            stored.omitted_bytes()
+        })
     }
 
-    pub(super) fn contents(&self) -> BTreeMap<Bytes, Held> {
+    pub(super) fn contents(&self) -> BTreeMap<Bytes, StoredValue> {
         let contents = self.0.iter();
         contents
-            .map(|(key, (held, _))| (key.clone(), held.clone()))
+            .map(|(key, (stored, _))| (key.clone(), stored.clone()))
             .collect()
     }
 
     /// Reads `keys` concurrently, including their values.
     pub(super) async fn read_values(
         &mut self,
-        asker: &Asker<'_>,
+        backend: &Backend<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
-        self.0.extend(read(asker, keys, Single::Get).await?);
+        self.0.extend(read_keys(backend, keys, ShardOp::Get).await?);
         Ok(())
     }
 
@@ -82,23 +84,23 @@ impl ReadSet {
     /// script's memory limit.
     pub(super) async fn read_script_values(
         &mut self,
-        asker: &Asker<'_>,
+        backend: &Backend<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
         if self.first_batch(keys).len() < keys.len() {
             // Read the lengths first. Most values are small, so all of them usually fit into one
             // batch.
-            self.read_metadata(asker, keys.iter()).await?;
+            self.read_metadata(backend, keys.iter()).await?;
         }
         let unread = keys.iter().filter(|key| self.unread_bytes(key).is_some());
         let mut unread: Vec<Bytes> = unread.cloned().collect();
         while !unread.is_empty() {
             let batch: Vec<Bytes> = unread.drain(..self.first_batch(&unread).len()).collect();
-            self.read_values(asker, &batch).await?;
-            let bytes: usize = self.0.values().map(|(held, _)| held.size_bytes()).sum();
+            self.read_values(backend, &batch).await?;
+            let bytes: usize = self.0.values().map(|(stored, _)| stored.size_bytes()).sum();
             if bytes > REDIS_SCRIPT_MEMORY_MAX {
-                let why = refusals::script_memory();
-                return Err(Reply::error(format!("ERR {why}; nothing was done")));
+                let message = refusals::script_memory();
+                return Err(Reply::error(format!("ERR {message}; nothing was done")));
             }
         }
         Ok(())
@@ -118,19 +120,24 @@ impl ReadSet {
     /// Reads the keys that are not in the set yet, omitting long values.
     pub(super) async fn read_metadata(
         &mut self,
-        asker: &Asker<'_>,
+        backend: &Backend<'_>,
         keys: impl Iterator<Item = &Bytes>,
     ) -> Result<(), Reply> {
         let keys: BTreeSet<&Bytes> = keys.filter(|key| !self.contains(key)).collect();
         let keys: Vec<Bytes> = keys.into_iter().cloned().collect();
-        if asker.level_at_mirror().is_none() && asker.has_level(Level::METADATA_READS) {
-            self.insert_omitting(read(asker, &keys, Single::Metadata).await?, omitted_length);
+        if backend.mirror_read_level().is_none()
+            && backend.has_feature_level(FeatureLevel::METADATA_READS)
+        {
+            self.insert_omitting(
+                read_keys(backend, &keys, ShardOp::Metadata).await?,
+                omitted_length,
+            );
             return Ok(());
         }
         // Mirrors and nodes of earlier releases return complete values, so read only a few keys at
         // a time to bound memory use.
         for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
-            let found = read(asker, batch, Single::Get).await?;
+            let found = read_keys(backend, batch, ShardOp::Get).await?;
             self.insert_omitting(found, |value| Some(value.len()));
         }
         Ok(())
@@ -138,25 +145,26 @@ impl ReadSet {
 
     fn insert_omitting(
         &mut self,
-        found: Vec<(Bytes, (Held, Bytes))>,
+        found: Vec<(Bytes, (StoredValue, Bytes))>,
         omitted_length: fn(&[u8]) -> Option<usize>,
     ) {
-        for (key, (held, stamp)) in found {
-            self.0.insert(key, (held.omit(omitted_length), stamp));
+        for (key, (stored, stamp)) in found {
+            self.0
+                .insert(key, (stored.omit_content(omitted_length), stamp));
         }
     }
 }
 
 /// Reads `keys` concurrently, and returns the stored value and the version stamp of each.
-async fn read(
-    asker: &Asker<'_>,
+async fn read_keys(
+    backend: &Backend<'_>,
     keys: &[Bytes],
-    operation: fn(kv::Get) -> Single,
-) -> Result<Vec<(Bytes, (Held, Bytes))>, Reply> {
+    operation: fn(kv::Get) -> ShardOp,
+) -> Result<Vec<(Bytes, (StoredValue, Bytes))>, Reply> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let level = asker.level_at_mirror();
+    let level = backend.mirror_read_level();
     let get = |key: &Bytes| {
         operation(kv::Get {
             key: key.clone(),
@@ -165,14 +173,17 @@ async fn read(
             ..kv::Get::default()
         })
     };
-    let gets: Vec<Single> = keys.iter().map(get).collect();
-    let answers = asker.ask(&gets).await;
-    let found = keys.iter().zip(answers).map(|(key, answer)| {
-        let Worded::Get(mut get) = answer.map_err(|error| refusals::of(&error))? else {
-            return Err(refusals::of(&Failure::unexpected_answer().into_wire()));
+    let gets: Vec<ShardOp> = keys.iter().map(get).collect();
+    let results = backend.execute_all(&gets).await;
+    let found = keys.iter().zip(results).map(|(key, result)| {
+        let WireResponse::Get(mut get) = result.map_err(|error| refusals::from_service(&error))?
+        else {
+            return Err(refusals::from_service(
+                &ApiError::unexpected_response().into_wire(),
+            ));
         };
         let stamp = std::mem::take(&mut get.stamp);
-        Ok((key.clone(), (Held::read(get), stamp)))
+        Ok((key.clone(), (StoredValue::from_response(get), stamp)))
     });
     found.collect()
 }

@@ -30,7 +30,7 @@ pub(super) fn not_a_number() -> Reply {
     Reply::error("ERR value is not an integer or out of range")
 }
 
-pub(super) fn field_is_no_number() -> Reply {
+pub(super) fn field_not_a_number() -> Reply {
     Reply::error("ERR hash value is not an integer")
 }
 
@@ -46,7 +46,7 @@ pub(super) fn syntax() -> Reply {
     Reply::error("ERR syntax error")
 }
 
-pub(super) fn expire_time(command: &str) -> Reply {
+pub(super) fn invalid_expire_time(command: &str) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
@@ -67,15 +67,15 @@ pub(super) fn script_memory() -> String {
 }
 
 /// Returns the reply to a command that deleted some keys before it failed with `error`.
-pub(super) fn partly_deleted(refusal: Reply) -> Reply {
-    if let Reply::Error(why) = &refusal
-        && !why.starts_with("UNKNOWN ")
+pub(super) fn partly_deleted(error: Reply) -> Reply {
+    if let Reply::Error(cause) = &error
+        && !cause.starts_with("UNKNOWN ")
     {
         return Reply::error(format!(
-            "UNKNOWN some keys were deleted, and others remain: {why}"
+            "UNKNOWN some keys were deleted, and others remain: {cause}"
         ));
     }
-    refusal
+    error
 }
 
 pub(super) fn not_logged_in() -> Reply {
@@ -83,20 +83,20 @@ pub(super) fn not_logged_in() -> Reply {
 }
 
 /// Returns the error for an unknown command, in the same format as Redis.
-pub(super) fn unknown(words: &[Bytes]) -> Reply {
+pub(super) fn unknown_command(args: &[Bytes]) -> Reply {
     const BYTES_MAX: usize = 128;
-    let cut = |word: &Bytes| {
-        let word = word.get(..BYTES_MAX).unwrap_or(word);
-        word.escape_ascii().to_string()
+    let truncate = |arg: &Bytes| {
+        let arg = arg.get(..BYTES_MAX).unwrap_or(arg);
+        arg.escape_ascii().to_string()
     };
-    let name = words.first().map(cut).unwrap_or_default();
+    let name = args.first().map(truncate).unwrap_or_default();
     let mut arguments = String::new();
-    for word in words.iter().skip(1) {
+    for arg in args.iter().skip(1) {
         if arguments.len() >= BYTES_MAX {
             break;
         }
         // Writing to a `String` cannot fail.
-        let _written = write!(arguments, "'{}' ", cut(word));
+        let _written = write!(arguments, "'{}' ", truncate(arg));
     }
     Reply::error(format!(
         "ERR unknown command '{name}', with args beginning with: {arguments}"
@@ -105,7 +105,7 @@ pub(super) fn unknown(words: &[Bytes]) -> Reply {
 
 /// Converts an error from the service, either a rejection or an unknown outcome, into an error
 /// reply.
-pub(super) fn of(error: &kv::Error) -> Reply {
+pub(super) fn from_service(error: &kv::Error) -> Reply {
     let message = &error.message;
     let reason = &error.reason;
     if error.effect() != kv::Effect::None {
@@ -117,7 +117,7 @@ pub(super) fn of(error: &kv::Error) -> Reply {
         "WRONG_TYPE" => return wrong_type(),
         _ => {}
     }
-    let word = match error.reason.as_str() {
+    let code = match error.reason.as_str() {
         "PERMISSION_DENIED" => "NOPERM",
         "CERTIFICATE_REQUIRED" | "TLS_REQUIRED" => "NOAUTH",
         "LOGIN_FAILED" => "WRONGPASS",
@@ -127,7 +127,7 @@ pub(super) fn of(error: &kv::Error) -> Reply {
         _ if error.retryable => "UNAVAILABLE",
         _ => "ERR",
     };
-    Reply::error(format!("{word} {message} ({reason})"))
+    Reply::error(format!("{code} {message} ({reason})"))
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_client_is_told_to_try_again_by_itself() {
+    fn error_codes_do_not_trigger_client_retries() {
         let error = |effect: kv::Effect| kv::Error {
             reason: "NO_QUORUM".to_owned(),
             message: "most are away".to_owned(),
@@ -143,13 +143,13 @@ mod tests {
             retryable: true,
             ..kv::Error::default()
         };
-        for (effect, word) in [
+        for (effect, code) in [
             (kv::Effect::None, "UNAVAILABLE"),
             (kv::Effect::Unknown, "UNKNOWN"),
             (kv::Effect::Applied, "UNKNOWN"),
         ] {
-            let said = Reply::error(format!("{word} most are away (NO_QUORUM)"));
-            assert_eq!(of(&error(effect)), said);
+            let expected = Reply::error(format!("{code} most are away (NO_QUORUM)"));
+            assert_eq!(from_service(&error(effect)), expected);
         }
     }
 }

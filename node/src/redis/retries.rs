@@ -7,7 +7,7 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::retry::Attempts;
 
 /// The minimum delay between two attempts.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 
 /// The error reason of a node that is shutting down. A retry at this node cannot succeed.
 const DRAINING: &str = "DRAINING";
@@ -45,11 +45,11 @@ impl Retries {
 }
 
 /// Returns the delay before the operation is retried, or `None` if `error` is final.
-pub(super) fn pause_after(error: &kv::Error) -> Option<Duration> {
+pub(super) fn retry_delay(error: &kv::Error) -> Option<Duration> {
     let is_safe = error.effect() == kv::Effect::None || error.op_id.is_some();
     let may_resend = error.retryable && error.reason != DRAINING && is_safe;
     let requested = Duration::from_millis(u64::from(error.retry_after_ms));
-    may_resend.then_some(requested.max(PAUSE))
+    may_resend.then_some(requested.max(RETRY_DELAY_MIN))
 }
 
 #[cfg(test)]
@@ -76,18 +76,18 @@ mod tests {
 
     /// Returns the error code of the reply after these failed attempts, and whether the operation
     /// is retried.
-    fn after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
+    fn outcome_after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
         let mut retries = Retries::default();
         let mut last = kv::Error::default();
         for error in errors {
             last = error;
             retries.record(&mut last, is_write);
         }
-        let Reply::Error(message) = refusals::of(&last) else {
+        let Reply::Error(message) = refusals::from_service(&last) else {
             panic!("not an error")
         };
-        let word = message.split(' ').next().unwrap().to_owned();
-        (word, pause_after(&last).is_some())
+        let code = message.split(' ').next().unwrap().to_owned();
+        (code, retry_delay(&last).is_some())
     }
 
     #[test]
@@ -102,12 +102,12 @@ mod tests {
         ] {
             let errors = vec![timeout(), error(reason, kv::Effect::None, is_retryable)];
             let expected = ("UNKNOWN".to_owned(), is_resent);
-            assert_eq!(after(errors, true), expected, "{reason}");
+            assert_eq!(outcome_after(errors, true), expected, "{reason}");
         }
     }
 
     #[test]
-    fn the_op_id_survives_an_attempt_that_was_rejected_before_it_got_one() {
+    fn op_id_is_kept_when_a_later_attempt_is_rejected_without_one() {
         let mut retries = Retries::default();
         retries.record(&mut timeout(), true);
         let mut rejection = error("NOT_ADMITTED", kv::Effect::None, true);
@@ -118,9 +118,12 @@ mod tests {
     #[test]
     fn rejections_and_failed_reads_have_no_effect() {
         let conflict = error("CONFLICT", kv::Effect::None, false);
-        assert_eq!(after(vec![conflict], true), ("CONTENDED".to_owned(), false));
         assert_eq!(
-            after(vec![timeout()], false),
+            outcome_after(vec![conflict], true),
+            ("CONTENDED".to_owned(), false)
+        );
+        assert_eq!(
+            outcome_after(vec![timeout()], false),
             ("UNAVAILABLE".to_owned(), true)
         );
     }

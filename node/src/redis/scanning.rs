@@ -7,70 +7,72 @@ use bytes::Bytes;
 use meridian_core::api::script_keys::{self, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
-use super::arguments::{self, is};
-use super::asking::{Answer, Asker};
-use super::cursors::{Cursors, Place};
+use super::arguments::{self, is_keyword};
+use super::asking::{Backend, OpResult};
+use super::cursors::{Cursors, ScanPosition};
 use super::refusals;
 use super::reply::Reply;
-use crate::convert::Failure;
+use crate::convert::ApiError;
 use crate::pattern;
 use crate::service::CallContext;
-use crate::service::Single;
+use crate::service::ShardOp;
 
 /// The number of keys per page for commands in which the client does not choose it. Also the
 /// maximum `COUNT` of a `SCAN`.
 const PAGE_KEYS: u32 = 1000;
 
 /// The default `COUNT` of a `SCAN`, as in Redis.
-const SCAN_KEYS: u32 = 10;
+const SCAN_COUNT_DEFAULT: u32 = 10;
 
 /// The parsed arguments of a `SCAN` command.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct ScanArgs {
     pub(super) cursor: u64,
     pattern: Option<Bytes>,
     limit: u32,
     /// The type of the keys to return, named as in the reply to `TYPE`.
-    kind: Option<Bytes>,
+    key_type: Option<Bytes>,
 }
 
-impl Wanted {
-    pub(super) fn read(words: &[Bytes]) -> Result<Self, Reply> {
+impl ScanArgs {
+    pub(super) fn parse(args: &[Bytes]) -> Result<Self, Reply> {
         let invalid = || Reply::error("ERR invalid cursor");
-        let cursor = words
+        let cursor = args
             .get(1)
             .and_then(|cursor| std::str::from_utf8(cursor).ok());
         let cursor = cursor.and_then(|cursor| cursor.parse().ok());
-        let mut wanted = Self {
+        let mut parsed = Self {
             cursor: cursor.ok_or_else(invalid)?,
             pattern: None,
-            limit: SCAN_KEYS,
-            kind: None,
+            limit: SCAN_COUNT_DEFAULT,
+            key_type: None,
         };
-        for option in words.get(2..).unwrap_or_default().chunks(2) {
-            let [option, given] = option else {
+        for option in args.get(2..).unwrap_or_default().chunks(2) {
+            let [option, value] = option else {
                 return Err(refusals::syntax());
             };
-            if is(option, "MATCH") {
-                wanted.pattern = Some(arguments::pattern(given)?.clone());
-            } else if is(option, "COUNT") {
-                let count = arguments::number(given)?;
+            if is_keyword(option, "MATCH") {
+                parsed.pattern = Some(arguments::check_pattern(value)?.clone());
+            } else if is_keyword(option, "COUNT") {
+                let count = arguments::parse_integer(value)?;
                 let count = u32::try_from(count).ok().filter(|count| *count > 0);
-                wanted.limit = count.ok_or_else(refusals::syntax)?.min(PAGE_KEYS);
-            } else if is(option, "TYPE") {
-                wanted.kind = Some(given.clone());
+                parsed.limit = count.ok_or_else(refusals::syntax)?.min(PAGE_KEYS);
+            } else if is_keyword(option, "TYPE") {
+                parsed.key_type = Some(value.clone());
             } else {
                 return Err(refusals::syntax());
             }
         }
-        Ok(wanted)
+        Ok(parsed)
     }
 
     /// Returns whether a key matches the `MATCH` pattern and the `TYPE` filter.
-    pub(super) fn has(&self, key: &[u8], is_hash: bool) -> bool {
+    pub(super) fn matches_key(&self, key: &[u8], is_hash: bool) -> bool {
         let kind = if is_hash { "hash" } else { "string" };
         let matches = |pattern: &Bytes| pattern::matches(pattern, key);
-        self.kind.as_ref().is_none_or(|wanted| is(wanted, kind))
+        self.key_type
+            .as_ref()
+            .is_none_or(|requested| is_keyword(requested, kind))
             && self.pattern.as_ref().is_none_or(matches)
     }
 }
@@ -104,37 +106,39 @@ impl Listing {
 }
 
 /// Returns a scan request that covers every key that `pattern` can match.
-fn scan_of(pattern: Option<&Bytes>) -> kv::Scan {
+fn scan_request(pattern: Option<&Bytes>) -> kv::Scan {
     kv::Scan {
-        prefix: pattern.map_or_else(Bytes::new, |pattern| pattern::prefix(pattern).into()),
+        prefix: pattern.map_or_else(Bytes::new, |pattern| {
+            pattern::literal_prefix(pattern).into()
+        }),
         keys_only: true,
         limit: PAGE_KEYS,
         ..kv::Scan::default()
     }
 }
 
-impl Asker<'_> {
+impl Backend<'_> {
     /// Reads one page of keys, without the reserved keys that store scripts.
-    async fn page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
-        let mut page = self.whole_page(scan).await?;
+    async fn client_keys_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
+        let mut page = self.scan_page(scan).await?;
         page.entries.retain(|entry| !is_script_key(&entry.key));
         Ok(page)
     }
 
     /// Reads one page of keys, including reserved keys. Each page has its own timeout.
-    pub(super) async fn whole_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
+    pub(super) async fn scan_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let scan = kv::Scan {
-            level: self.level_at_mirror(),
+            level: self.mirror_read_level(),
             ..scan.clone()
         };
-        self.retried(|left| {
-            self.service.keys_page(
+        self.read_with_retries(|timeout| {
+            self.service.scan_keys(
                 self.keyspace,
                 scan.clone(),
                 None,
                 CallContext {
-                    rights: &self.rights,
-                    timeout: left,
+                    rights: &self.permissions,
+                    timeout,
                 },
             )
         })
@@ -143,20 +147,20 @@ impl Asker<'_> {
 
     /// Calls `read` until it succeeds, fails permanently or times out. The timeout starts with this
     /// call.
-    async fn retried<T, F: Future<Output = Result<T, Failure>>>(
+    async fn read_with_retries<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         read: impl Fn(Duration) -> F,
     ) -> Result<T, Reply> {
-        let asker = self.anew();
+        let backend = self.with_new_deadline();
         loop {
-            let error = match read(asker.left()).await {
+            let error = match read(backend.time_left()).await {
                 Ok(found) => return Ok(found),
                 Err(failure) => failure.into_wire(),
             };
-            let pause = super::retries::pause_after(&error);
-            match pause.filter(|pause| *pause < asker.left()) {
+            let pause = super::retries::retry_delay(&error);
+            match pause.filter(|pause| *pause < backend.time_left()) {
                 Some(pause) => tokio::time::sleep(pause).await,
-                None => return Err(refusals::of(&error)),
+                None => return Err(refusals::from_service(&error)),
             }
         }
     }
@@ -164,24 +168,28 @@ impl Asker<'_> {
     /// Returns one page of a `SCAN`. Examines at least `keys_min` keys, even if `COUNT` is lower.
     pub(super) async fn scan(
         &self,
-        words: &[Bytes],
+        args: &[Bytes],
         cursors: &Cursors,
         keys_min: u32,
     ) -> Result<Listing, Reply> {
-        let wanted = Wanted::read(words)?;
-        let begun = match wanted.cursor {
+        let request = ScanArgs::parse(args)?;
+        let resumed = match request.cursor {
             0 => None,
             number => {
-                let place = cursors
+                let position = cursors
                     .find(number)
-                    .filter(|place| place.keyspace == self.keyspace);
+                    .filter(|position| position.keyspace == self.keyspace);
                 let unknown = "ERR invalid cursor: it has expired or belongs to another node or database; restart the scan with cursor 0";
-                Some(place.ok_or_else(|| Reply::error(unknown))?)
+                Some(position.ok_or_else(|| Reply::error(unknown))?)
             }
         };
-        let scan = begun.map_or_else(|| scan_of(wanted.pattern.as_ref()), |place| place.scan);
-        let is_wider = |pattern: &Bytes| !pattern::prefix(pattern).starts_with(&scan.prefix);
-        if wanted
+        let scan = resumed.map_or_else(
+            || scan_request(request.pattern.as_ref()),
+            |position| position.scan,
+        );
+        let is_wider =
+            |pattern: &Bytes| !pattern::literal_prefix(pattern).starts_with(&scan.prefix);
+        if request
             .pattern
             .as_ref()
             .map_or(!scan.prefix.is_empty(), is_wider)
@@ -190,27 +198,27 @@ impl Asker<'_> {
             return Err(Reply::error(message));
         }
         let scan = kv::Scan {
-            limit: wanted.limit.max(keys_min),
+            limit: request.limit.max(keys_min),
             ..scan
         };
-        let page = self.page(&scan).await?;
+        let page = self.client_keys_page(&scan).await?;
         let is_hash =
             |entry: &kv::Entry| matches!(entry.siblings.as_slice(), [only] if only.map.is_some());
         let found = page
             .entries
             .into_iter()
-            .filter(|entry| wanted.has(&entry.key, is_hash(entry)));
+            .filter(|entry| request.matches_key(&entry.key, is_hash(entry)));
         let keys = found.map(|entry| entry.key).collect();
         let cursor = if page.next_page_token.is_empty() {
             0
         } else {
-            cursors.keep(Place {
+            cursors.register(ScanPosition {
                 keyspace: self.keyspace.to_owned(),
                 scan: kv::Scan {
                     page_token: page.next_page_token,
                     ..scan
                 },
-                before: Some(wanted.cursor).filter(|number| *number > 0),
+                previous: Some(request.cursor).filter(|number| *number > 0),
             })
         };
         Ok(Listing { keys, cursor })
@@ -218,11 +226,11 @@ impl Asker<'_> {
 
     /// Returns all keys that match `pattern`, or an error if their total size exceeds `bytes_max`.
     pub(super) async fn keys(&self, pattern: &Bytes, bytes_max: usize) -> Result<Listing, Reply> {
-        let pattern = arguments::pattern(pattern)?;
+        let pattern = arguments::check_pattern(pattern)?;
         let (mut keys, mut bytes) = (Vec::new(), 0);
-        let mut scan = scan_of(Some(pattern));
+        let mut scan = scan_request(Some(pattern));
         loop {
-            let page = self.page(&scan).await?;
+            let page = self.client_keys_page(&scan).await?;
             let found = page.entries.into_iter().map(|entry| entry.key);
             for key in found.filter(|key| pattern::matches(pattern, key)) {
                 bytes += key.len();
@@ -242,44 +250,45 @@ impl Asker<'_> {
     /// Returns the number of keys, without the reserved keys that store scripts. Uses the shards'
     /// own counts if they are available, and scans the keyspace otherwise.
     pub(super) async fn count_keys(&self) -> Result<u64, Reply> {
-        let counted = self.retried(|left| {
+        let counted = self.read_with_retries(|timeout| {
             self.service.count_keys(
                 self.keyspace,
                 CallContext {
-                    rights: &self.rights,
-                    timeout: left,
+                    rights: &self.permissions,
+                    timeout,
                 },
             )
         });
-        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(script_keys::PREFIX))?;
+        let (counted, reserved) =
+            tokio::try_join!(counted, self.count_by_scan(script_keys::PREFIX))?;
         match counted {
             Some(all) => Ok(all.saturating_sub(reserved)),
-            None => self.count_pages(&[]).await,
+            None => self.count_by_scan(&[]).await,
         }
     }
 
     /// Returns the number of keys with a TTL, without reserved keys, or `None` if the shards cannot
     /// count them.
-    pub(super) async fn count_ends(&self) -> Option<u64> {
-        let counted = self.retried(|left| {
-            self.service.count_ends(
+    pub(super) async fn count_expiring_keys(&self) -> Option<u64> {
+        let counted = self.read_with_retries(|timeout| {
+            self.service.count_ttls(
                 self.keyspace,
                 CallContext {
-                    rights: &self.rights,
-                    timeout: left,
+                    rights: &self.permissions,
+                    timeout,
                 },
             )
         });
         let (counted, reserved) =
-            tokio::try_join!(counted, self.count_pages(script_keys::PREFIX)).ok()?;
+            tokio::try_join!(counted, self.count_by_scan(script_keys::PREFIX)).ok()?;
         Some(counted?.saturating_sub(reserved))
     }
 
-    async fn count_pages(&self, prefix: &'static [u8]) -> Result<u64, Reply> {
-        let (mut count, mut scan) = (0, scan_of(None));
+    async fn count_by_scan(&self, prefix: &'static [u8]) -> Result<u64, Reply> {
+        let (mut count, mut scan) = (0, scan_request(None));
         scan.prefix = Bytes::from_static(prefix);
         loop {
-            let mut page = self.whole_page(&scan).await?;
+            let mut page = self.scan_page(&scan).await?;
             page.entries
                 .retain(|entry| !prefix.is_empty() || !is_script_key(&entry.key));
             count += u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
@@ -292,43 +301,45 @@ impl Asker<'_> {
 
     /// Deletes this zone's keys of the keyspace, page by page. Reserved keys are kept.
     pub(super) async fn flush(&self) -> Result<Reply, Reply> {
-        let is_theirs = |key: &[u8]| !is_script_key(key);
-        self.delete_all(&[], is_theirs).await.map(|()| Reply::OK)
+        let is_client_key = |key: &[u8]| !is_script_key(key);
+        self.delete_matching(&[], is_client_key)
+            .await
+            .map(|()| Reply::OK)
     }
 
     /// Deletes the keys that start with `prefix` and for which `should_delete` returns true.
-    pub(super) async fn delete_all(
+    pub(super) async fn delete_matching(
         &self,
         prefix: &'static [u8],
-        is_meant: impl Fn(&[u8]) -> bool,
+        should_delete: impl Fn(&[u8]) -> bool,
     ) -> Result<(), Reply> {
-        let mut scan = scan_of(None);
+        let mut scan = scan_request(None);
         scan.prefix = Bytes::from_static(prefix);
         let mut has_deleted = false;
-        let failed = |refusal, has_deleted| {
+        let to_reply = |reply, has_deleted| {
             if has_deleted {
-                refusals::partly_deleted(refusal)
+                refusals::partly_deleted(reply)
             } else {
-                refusal
+                reply
             }
         };
         loop {
-            let page = self.whole_page(&scan).await;
-            let mut page = page.map_err(|refusal| failed(refusal, has_deleted))?;
-            page.entries.retain(|entry| is_meant(&entry.key));
+            let page = self.scan_page(&scan).await;
+            let mut page = page.map_err(|reply| to_reply(reply, has_deleted))?;
+            page.entries.retain(|entry| should_delete(&entry.key));
             let delete = |entry: kv::Entry| {
-                Single::Delete(kv::Delete {
+                ShardOp::Delete(kv::Delete {
                     key: entry.key,
                     intent: kv::Intent::Overwrite.into(),
                     ..kv::Delete::default()
                 })
             };
-            let deletes: Vec<Single> = page.entries.into_iter().map(delete).collect();
-            let answers = self.anew().ask(&deletes).await;
-            let had_no_effect = |answer: &Answer| matches!(answer, Err(error) if error.effect() == kv::Effect::None);
-            has_deleted |= !answers.iter().all(had_no_effect);
-            if let Some(error) = answers.into_iter().find_map(Result::err) {
-                return Err(failed(refusals::of(&error), has_deleted));
+            let deletes: Vec<ShardOp> = page.entries.into_iter().map(delete).collect();
+            let results = self.with_new_deadline().execute_all(&deletes).await;
+            let had_no_effect = |result: &OpResult| matches!(result, Err(error) if error.effect() == kv::Effect::None);
+            has_deleted |= !results.iter().all(had_no_effect);
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                return Err(to_reply(refusals::from_service(&error), has_deleted));
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {

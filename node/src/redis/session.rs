@@ -8,19 +8,21 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
-use super::asking::{Answer, Asker};
+use super::asking::{Backend, OpResult};
 use super::batch::Batch;
-use super::commands::{self, Alone, Does, Keys, Run, Spec, Tells};
+use super::commands::{
+    self, CommandFn, CommandSpec, Handler, KeySpec, LocalCommand, StandaloneCommand,
+};
 use super::framing::Command;
-use super::messages::Subscribed;
-use super::outlet::Outlet;
-use super::read_set::Watched;
+use super::messages::SessionSubscriptions;
+use super::outlet::ReplyQueue;
+use super::read_set::WatchedKeys;
 use super::reply::{Protocol, Reply};
-use super::steps::{Gathered, Step};
-use super::waiting::Written;
-use super::{Redis, about, parts, refusals, simple};
-use crate::access::Bearer;
-use crate::connections::Remote;
+use super::steps::{QueuedTransaction, Step};
+use super::waiting::LastWrite;
+use super::{RedisFrontend, about, parts, refusals, simple};
+use crate::access::Principal;
+use crate::connections::RemoteInfo;
 use crate::limits::REDIS_REPLIES_BYTES_MAX;
 
 /// The maximum length of the name that a client sets with `SETNAME`.
@@ -29,253 +31,276 @@ const NAME_BYTES_MAX: usize = 256;
 /// The state of one connection: its user, selected database, protocol version, subscriptions and
 /// queued transaction.
 pub(super) struct Session {
-    pub(super) door: Arc<Redis>,
-    pub(super) remote: Remote,
+    pub(super) frontend: Arc<RedisFrontend>,
+    pub(super) remote: RemoteInfo,
     pub(super) id: u64,
     /// The user that has logged in, or else the identity that the connection itself provides.
-    pub(super) bearer: Bearer,
+    pub(super) principal: Principal,
     pub(super) protocol: Protocol,
     pub(super) name: Bytes,
     pub(super) database: usize,
-    pub(super) gathered: Option<Gathered>,
-    pub(super) watched: Watched,
-    pub(super) written: Option<Written>,
-    pub(super) out: Arc<Outlet>,
+    pub(super) queued: Option<QueuedTransaction>,
+    pub(super) watched: WatchedKeys,
+    pub(super) last_write: Option<LastWrite>,
+    pub(super) replies: Arc<ReplyQueue>,
     /// The connection's subscriptions, or `None` if it has none.
-    pub(super) subscribed: Option<Subscribed>,
+    pub(super) subscriptions: Option<SessionSubscriptions>,
     /// The average size of the values that the last batch read. The larger it is, the fewer reads
     /// the next batch contains. The initial estimate assumes large values.
-    reply_bytes: usize,
+    average_value_bytes: usize,
     /// Whether the client has sent `QUIT`.
-    pub(super) ends: bool,
+    pub(super) has_quit: bool,
 }
 
 impl Session {
-    pub(super) fn new(door: &Arc<Redis>, remote: Remote) -> Self {
+    pub(super) fn new(frontend: &Arc<RedisFrontend>, remote: RemoteInfo) -> Self {
         Self {
-            bearer: remote.bearers.own(&remote.caller, &door.people),
-            door: Arc::clone(door),
-            id: door.next_id(),
+            principal: remote
+                .principals
+                .connection_principal(&remote.caller, &frontend.users),
+            frontend: Arc::clone(frontend),
+            id: frontend.allocate_client_id(),
             remote,
             protocol: Protocol::default(),
             name: Bytes::new(),
             database: 0,
-            gathered: None,
-            watched: Watched::new(),
-            written: None,
-            out: Arc::new(Outlet::new(&door.unread)),
-            subscribed: None,
-            reply_bytes: REDIS_REPLIES_BYTES_MAX / 2,
-            ends: false,
+            queued: None,
+            watched: WatchedKeys::new(),
+            last_write: None,
+            replies: Arc::new(ReplyQueue::new(&frontend.unsent_bytes)),
+            subscriptions: None,
+            average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
+            has_quit: false,
         }
     }
 
     /// Returns whether the client may run commands, because it has logged in or does not need to.
-    pub(super) fn is_known(&self) -> bool {
-        !self.bearer.rights().is_refused()
+    pub(super) fn is_authenticated(&self) -> bool {
+        !self.principal.permissions().is_denied()
     }
 
-    pub(super) fn asker(&self) -> Asker<'_> {
-        let keyspace = self.door.keyspace(self.database).unwrap_or_default();
-        Asker::new(
-            &self.door.service,
+    pub(super) fn backend(&self) -> Backend<'_> {
+        let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
+        Backend::new(
+            &self.frontend.service,
             keyspace,
-            self.bearer.rights(),
-            self.door.patience,
+            self.principal.permissions(),
+            self.frontend.command_timeout,
         )
     }
 
-    pub(super) fn say(&self, reply: &Reply) {
-        self.out.push(reply, self.protocol);
+    pub(super) fn send_reply(&self, reply: &Reply) {
+        self.replies.push(reply, self.protocol);
     }
 
     /// Executes the first of `commands`, together with any following commands that can share its
     /// batch, and queues their replies. Returns `Break` if the client has sent `QUIT`.
-    pub(super) async fn answer(&mut self, commands: &mut VecDeque<Command>) -> ControlFlow<()> {
-        let batch = self.batch_of(commands);
-        self.door
-            .commands
-            .fetch_add(batch.singles.len().max(1), Ordering::Relaxed);
-        if !batch.singles.is_empty() {
-            self.ask(batch).await;
+    pub(super) async fn execute_next(
+        &mut self,
+        commands: &mut VecDeque<Command>,
+    ) -> ControlFlow<()> {
+        let batch = self.take_batch(commands);
+        self.frontend
+            .commands_processed
+            .fetch_add(batch.ops.len().max(1), Ordering::Relaxed);
+        if !batch.ops.is_empty() {
+            self.execute_batch(batch).await;
         } else if let Some(command) = commands.pop_front() {
-            self.one(command).await;
+            self.execute_command(command).await;
         }
-        if self.ends {
+        if self.has_quit {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     }
 
-    fn batch_of(&self, commands: &mut VecDeque<Command>) -> Batch {
+    fn take_batch(&self, commands: &mut VecDeque<Command>) -> Batch {
         let mut batch = Batch::default();
-        if !self.is_known() || self.gathered.is_some() || self.only_listens() {
+        if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
             return batch;
         }
-        let (now_ms, level) = (self.door.now_ms(), self.asker().level_at_mirror());
-        let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.reply_bytes.max(1)).max(1);
+        let (now_ms, level) = (self.frontend.now_ms(), self.backend().mirror_read_level());
+        let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.average_value_bytes.max(1)).max(1);
         while reads_left > 0
-            && let Some(command) = commands.front().filter(|command| command.passed_over == 0)
-            && let Some(simple) = simple::of(&command.words, now_ms, level)
-            && !batch.precedes(&simple.single)
+            && let Some(command) = commands
+                .front()
+                .filter(|command| command.skipped_bytes == 0)
+            && let Some(fast) = simple::translate(&command.args, now_ms, level)
+            && !batch.conflicts_with(&fast.op)
         {
-            reads_left -= usize::from(!simple.single.writes());
-            batch.singles.push(simple.single);
-            batch.says.push(simple.says);
+            reads_left -= usize::from(!fast.op.is_write());
+            batch.ops.push(fast.op);
+            batch.formats.push(fast.format);
             commands.pop_front();
         }
         batch
     }
 
-    async fn ask(&mut self, batch: Batch) {
-        let (mut written, mut bytes) = (None, 0);
-        let mut asked = batch.singles.iter().zip(&batch.says);
-        let tell = |answer: Answer| {
-            let Some((single, says)) = asked.next() else {
+    async fn execute_batch(&mut self, batch: Batch) {
+        let (mut last_write, mut bytes) = (None, 0);
+        let mut pending = batch.ops.iter().zip(&batch.formats);
+        let on_result = |result: OpResult| {
+            let Some((op, format)) = pending.next() else {
                 return;
             };
-            written = Written::by(single, &answer).or(written.take());
-            let reply = says.reply(answer);
+            last_write = LastWrite::from_result(op, &result).or(last_write.take());
+            let reply = format.to_reply(result);
             if let Reply::Bulk(value) = &reply {
                 bytes += value.len();
             }
-            self.say(&reply);
+            self.send_reply(&reply);
         };
-        self.asker().ask_each(&batch.singles, tell).await;
-        let reads = batch
-            .singles
-            .iter()
-            .filter(|single| !single.writes())
-            .count();
-        self.reply_bytes = bytes.checked_div(reads).unwrap_or(self.reply_bytes);
-        self.written = written.or(self.written.take());
+        self.backend().execute_each(&batch.ops, on_result).await;
+        let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
+        self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
+        self.last_write = last_write.or(self.last_write.take());
     }
 
-    async fn one(&mut self, command: Command) {
-        let done = match self.judge(&command) {
-            Ok(spec) => self.carry_out(spec, command.words).await,
-            Err(refused) => Err(refused),
+    async fn execute_command(&mut self, command: Command) {
+        let result = match self.validate_command(&command) {
+            Ok(spec) => self.dispatch(spec, command.args).await,
+            Err(error) => Err(error),
         };
-        if let Some(gathered) = &mut self.gathered {
-            gathered.is_broken |= done.is_err();
+        if let Some(queued) = &mut self.queued {
+            queued.is_aborted |= result.is_err();
         }
-        if let Ok(Some(reply)) | Err(reply) = done {
-            self.say(&reply);
+        if let Ok(Some(reply)) | Err(reply) = result {
+            self.send_reply(&reply);
         }
     }
 
     /// Looks up a command, and checks that it is well-formed and allowed in the session's current
     /// state.
-    fn judge(&self, command: &Command) -> Result<&'static Spec, Reply> {
-        let words = &command.words;
-        let name = words.first().cloned().unwrap_or_default();
-        let open = [Alone::Auth, Alone::Hello, Alone::Quit, Alone::Reset];
-        let spec = commands::named(&name);
-        let is_open = spec
-            .is_some_and(|spec| matches!(spec.does, Does::Alone(alone) if open.contains(&alone)));
-        if !is_open && !self.is_known() {
+    fn validate_command(&self, command: &Command) -> Result<&'static CommandSpec, Reply> {
+        let args = &command.args;
+        let name = args.first().cloned().unwrap_or_default();
+        let pre_auth = [
+            StandaloneCommand::Auth,
+            StandaloneCommand::Hello,
+            StandaloneCommand::Quit,
+            StandaloneCommand::Reset,
+        ];
+        let spec = commands::lookup(&name);
+        let is_pre_auth = spec
+            .is_some_and(|spec| matches!(spec.handler, Handler::Standalone(standalone) if pre_auth.contains(&standalone)));
+        if !is_pre_auth && !self.is_authenticated() {
             return Err(refusals::not_logged_in());
         }
-        let spec = spec.ok_or_else(|| refusals::unknown(words))?;
-        if !spec.takes(words.len()) {
+        let spec = spec.ok_or_else(|| refusals::unknown_command(args))?;
+        if !spec.accepts_arg_count(args.len()) {
             return Err(refusals::arity(spec.name));
         }
-        if command.passed_over > 0 {
+        if command.skipped_bytes > 0 {
             return Err(refusals::too_long(
-                command.passed_over,
+                command.skipped_bytes,
                 VALUE_SIZE_BYTES_MAX,
             ));
         }
-        self.check_mode(spec).map(|()| spec)
+        self.check_subscriber_mode(spec).map(|()| spec)
     }
 
     /// Executes or queues a command. Returns its reply, or `None` if the command has already sent
     /// its own replies.
-    async fn carry_out(&mut self, spec: &Spec, words: Vec<Bytes>) -> Result<Option<Reply>, Reply> {
-        let outside = || Reply::error("ERR Command not allowed inside a transaction");
-        let step = match spec.does {
-            Does::Data(keys, run) => {
-                if self.gathered.is_none()
-                    && let Some(parts) = parts::of(spec.name, &words)
+    async fn dispatch(
+        &mut self,
+        spec: &CommandSpec,
+        args: Vec<Bytes>,
+    ) -> Result<Option<Reply>, Reply> {
+        let not_in_multi = || Reply::error("ERR Command not allowed inside a transaction");
+        let step = match spec.handler {
+            Handler::Data(keys, run) => {
+                if self.queued.is_none()
+                    && let Some(chunks) = parts::split_into_chunks(spec.name, &args)
                 {
-                    return self.in_parts(spec.name, parts, keys, run).await.map(Some);
+                    return self
+                        .run_in_chunks(spec.name, chunks, keys, run)
+                        .await
+                        .map(Some);
                 }
-                Step::Data { words, keys, run }
+                Step::Data { args, keys, run }
             }
-            Does::Tells(tells) => Step::Said(self.tell(tells, &words).await?),
-            Does::Scripts(scripts) => self.script(scripts, &words).await?,
-            Does::Gathers(gathers) => return self.gather(gathers, &words).await.map(Some),
-            Does::Listens(..) if self.gathered.is_some() => return Err(outside()),
-            Does::Listens(listens, topic) => {
-                return self.listen(listens, topic, &words).map(|()| None);
+            Handler::Local(command) => Step::Precomputed(self.run_local(command, &args).await?),
+            Handler::Script(scripts) => self.script_step(scripts, &args).await?,
+            Handler::Multi(gathers) => {
+                return self.run_multi_command(gathers, &args).await.map(Some);
             }
-            Does::Alone(alone) if self.gathered.is_some() && !alone.ends_all() => {
-                return Err(outside());
+            Handler::Subscribe(..) if self.queued.is_some() => return Err(not_in_multi()),
+            Handler::Subscribe(listens, topic) => {
+                return self
+                    .change_subscriptions(listens, topic, &args)
+                    .map(|()| None);
             }
-            Does::Alone(alone) => {
-                let reply = self.alone(alone, &words).await;
-                self.follow_login();
+            Handler::Standalone(standalone)
+                if self.queued.is_some() && !standalone.resets_session() =>
+            {
+                return Err(not_in_multi());
+            }
+            Handler::Standalone(standalone) => {
+                let reply = self.run_standalone(standalone, &args).await;
+                self.update_listener_login();
                 return reply.map(Some);
             }
         };
-        self.take_step(step).await.map(Some)
+        self.queue_or_run(step).await.map(Some)
     }
 
-    async fn take_step(&mut self, step: Step) -> Result<Reply, Reply> {
-        if let Some(gathered) = &mut self.gathered {
-            return gathered.take(step);
+    async fn queue_or_run(&mut self, step: Step) -> Result<Reply, Reply> {
+        if let Some(queued) = &mut self.queued {
+            return queued.enqueue(step);
         }
-        if let Step::Said(said) = step {
-            return Ok(said);
+        if let Step::Precomputed(precomputed) = step {
+            return Ok(precomputed);
         }
-        let done = self.transact(vec![step], &Watched::new()).await?;
-        let reply = done.and_then(|mut replies| replies.pop());
-        Ok(reply.unwrap_or(Reply::NotDone))
+        let result = self.transact(vec![step], &WatchedKeys::new()).await?;
+        let reply = result.and_then(|mut replies| replies.pop());
+        Ok(reply.unwrap_or(Reply::NullArray))
     }
 
-    async fn in_parts(
+    async fn run_in_chunks(
         &mut self,
         name: &str,
-        parts: Vec<Vec<Bytes>>,
-        keys: Keys,
-        run: Run,
+        chunks: Vec<Vec<Bytes>>,
+        keys: KeySpec,
+        run: CommandFn,
     ) -> Result<Reply, Reply> {
-        let mut replies = Vec::with_capacity(parts.len());
-        for words in parts {
-            let step = Step::Data { words, keys, run };
-            let done = self.transact(vec![step], &Watched::new()).await;
-            let done = done.map_err(|refusal| parts::refused(name, replies.len(), refusal))?;
-            replies.extend(done.into_iter().flatten());
+        let mut replies = Vec::with_capacity(chunks.len());
+        for args in chunks {
+            let step = Step::Data { args, keys, run };
+            let result = self.transact(vec![step], &WatchedKeys::new()).await;
+            let result = result.map_err(|error| parts::chunk_error(name, replies.len(), error))?;
+            replies.extend(result.into_iter().flatten());
         }
-        Ok(parts::joined(replies))
+        Ok(parts::merge_replies(replies))
     }
 
     /// Executes a command that does not access keys. Returns `Err` if the arguments are invalid for
     /// the command, which also aborts an open `MULTI`.
-    async fn tell(&mut self, tells: Tells, words: &[Bytes]) -> Result<Reply, Reply> {
-        Ok(match (tells, words) {
-            (Tells::Ping, [_] | [_, _]) if self.only_listens() => Reply::List(vec![
-                Reply::text("pong"),
-                Reply::Bulk(words.get(1).cloned().unwrap_or_default()),
-            ]),
-            (Tells::Ping, [_]) => Reply::Status("PONG"),
-            (Tells::Ping | Tells::Echo, [_, text]) => Reply::Bulk(text.clone()),
-            (Tells::Ping | Tells::Echo, _) => refusals::arity("ping"),
-            (Tells::Time, _) => about::time(self.door.reserve_times(1)),
-            (Tells::Command, _) => about::command(words)?,
-            (Tells::Config, _) => about::config(words, self.door.databases.len())?,
-            (Tells::Info, _) => self.info(words).await,
-            (Tells::Pubsub, _) => self.pubsub(words).await?,
-            (Tells::Client, _) => self.client(words)?,
+    async fn run_local(&mut self, command: LocalCommand, args: &[Bytes]) -> Result<Reply, Reply> {
+        Ok(match (command, args) {
+            (LocalCommand::Ping, [_] | [_, _]) if self.is_in_subscriber_mode() => {
+                Reply::List(vec![
+                    Reply::text("pong"),
+                    Reply::Bulk(args.get(1).cloned().unwrap_or_default()),
+                ])
+            }
+            (LocalCommand::Ping, [_]) => Reply::Status("PONG"),
+            (LocalCommand::Ping | LocalCommand::Echo, [_, text]) => Reply::Bulk(text.clone()),
+            (LocalCommand::Ping | LocalCommand::Echo, _) => refusals::arity("ping"),
+            (LocalCommand::Time, _) => about::time(self.frontend.reserve_times(1)),
+            (LocalCommand::Command, _) => about::command(args)?,
+            (LocalCommand::Config, _) => about::config(args, self.frontend.databases.len())?,
+            (LocalCommand::Info, _) => self.info(args).await,
+            (LocalCommand::Pubsub, _) => self.pubsub(args).await?,
+            (LocalCommand::Client, _) => self.client(args)?,
         })
     }
 
     /// Sets the client's name. The name must not contain whitespace, because `CLIENT INFO` returns
     /// it in a space-separated list.
-    pub(super) fn rename(&mut self, name: &Bytes) -> Result<(), Reply> {
-        let is_plain = name.iter().all(u8::is_ascii_graphic) && name.len() <= NAME_BYTES_MAX;
-        if !is_plain {
+    pub(super) fn set_name(&mut self, name: &Bytes) -> Result<(), Reply> {
+        let is_valid = name.iter().all(u8::is_ascii_graphic) && name.len() <= NAME_BYTES_MAX;
+        if !is_valid {
             let message = "ERR Client names cannot contain spaces, newlines or special characters.";
             return Err(Reply::error(message));
         }

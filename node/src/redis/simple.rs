@@ -9,114 +9,122 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
-use super::arguments::{Unit, is, number};
-use super::asking::Answer;
-use super::commands::{Condition, Setting, Words, pairs};
+use super::arguments::{ExpiryUnit, is_keyword, parse_integer};
+use super::asking::OpResult;
+use super::commands::{CommandArgs, Condition, SetOptions, field_pairs};
 use super::refusals;
 use super::reply::Reply;
-use super::view::{FieldChange, Held, change_of_fields};
-use crate::service::{Single, Worded};
+use super::view::{FieldChange, StoredValue, change_fields_op};
+use crate::service::{ShardOp, WireResponse};
 
 /// Specifies how the result of an operation is converted into a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Says {
+pub(super) enum ReplyFormat {
     Value,
-    Done,
+    StatusOk,
     /// `OK` if the write's condition held, and null otherwise.
-    DoneOrNothing,
+    OkOrNull,
     /// 1 if the write's condition held, and 0 otherwise.
     Flag,
     Sum,
     /// The new value of an incremented hash field.
     FieldSum,
     /// The number of hash fields that were added or removed.
-    Changed,
+    ChangedFields,
     /// 1 if the comparison of a transaction succeeded, and 0 otherwise.
-    Held,
+    Compared,
 }
 
 /// A command that has been translated into a single operation, with the format of its reply.
 #[derive(Debug)]
-pub(super) struct Simple {
-    pub(super) single: Single,
-    pub(super) says: Says,
+pub(super) struct FastCommand {
+    pub(super) op: ShardOp,
+    pub(super) format: ReplyFormat,
 }
 
 /// Translates a command into a single operation, or returns `None` if the command cannot use the
 /// fast path.
-pub(super) fn of(words: &[Bytes], now_ms: u64, level: Option<kv::ReadLevel>) -> Option<Simple> {
-    let (name, words) = (words.first()?, Words(words));
-    let key = words.key().clone();
-    let simple = |single, says| Some(Simple { single, says });
-    let add = |by| simple(Single::Add(added(key.clone(), by)), Says::Sum);
-    match words.0.len() {
-        2 if is(name, "get") => {
+pub(super) fn translate(
+    args: &[Bytes],
+    now_ms: u64,
+    level: Option<kv::ReadLevel>,
+) -> Option<FastCommand> {
+    let (name, args) = (args.first()?, CommandArgs(args));
+    let key = args.key().clone();
+    let fast = |op, format| Some(FastCommand { op, format });
+    let add = |by| fast(ShardOp::Add(add_op(key.clone(), by)), ReplyFormat::Sum);
+    match args.0.len() {
+        2 if is_keyword(name, "get") => {
             let get = kv::Get {
                 key,
                 level,
                 ..kv::Get::default()
             };
-            simple(Single::Get(get), Says::Value)
+            fast(ShardOp::Get(get), ReplyFormat::Value)
         }
-        2 if is(name, "incr") => add(1),
-        2 if is(name, "decr") => add(-1),
-        3 if is(name, "incrby") => add(number(words.at(2)).ok()?),
-        3 if is(name, "decrby") => add(number(words.at(2)).ok()?.checked_neg()?),
-        2 if is(name, "del") || is(name, "unlink") => simple(deleted(key), Says::Held),
-        3 if is(name, "expire") => expired(key, words, Unit::SECONDS, now_ms),
-        3 if is(name, "pexpire") => expired(key, words, Unit::MILLISECONDS, now_ms),
+        2 if is_keyword(name, "incr") => add(1),
+        2 if is_keyword(name, "decr") => add(-1),
+        3 if is_keyword(name, "incrby") => add(parse_integer(args.at(2)).ok()?),
+        3 if is_keyword(name, "decrby") => add(parse_integer(args.at(2)).ok()?.checked_neg()?),
+        2 if is_keyword(name, "del") || is_keyword(name, "unlink") => {
+            fast(delete_op(key), ReplyFormat::Compared)
+        }
+        3 if is_keyword(name, "expire") => translate_expire(key, args, ExpiryUnit::SECONDS, now_ms),
+        3 if is_keyword(name, "pexpire") => {
+            translate_expire(key, args, ExpiryUnit::MILLISECONDS, now_ms)
+        }
         3.. if ["set", "setex", "psetex", "setnx"]
             .iter()
-            .any(|set| is(name, set)) =>
+            .any(|set| is_keyword(name, set)) =>
         {
-            set(key, words, now_ms)
+            translate_set(key, args, now_ms)
         }
-        3.. => of_fields(key, words),
+        3.. => translate_hash_write(key, args),
         _ => None,
     }
 }
 
 /// Translates a command that writes hash fields. These writes read nothing first, so they cost the
 /// same in a large hash as in a small one.
-fn of_fields(key: Bytes, words: Words<'_>) -> Option<Simple> {
-    let (name, field) = (words.at(0), words.at(2).clone());
-    let (changes, says): (BTreeMap<Bytes, FieldChange>, _) = match words.0.len() {
-        4.. if is(name, "hset") || is(name, "hmset") => {
-            let puts = pairs(words)?.into_iter();
+fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastCommand> {
+    let (name, field) = (args.at(0), args.at(2).clone());
+    let (changes, format): (BTreeMap<Bytes, FieldChange>, _) = match args.0.len() {
+        4.. if is_keyword(name, "hset") || is_keyword(name, "hmset") => {
+            let puts = field_pairs(args)?.into_iter();
             let puts = puts.map(|(name, value)| (name.clone(), FieldChange::Put(value.clone())));
             (
                 puts.collect(),
-                if is(name, "hset") {
-                    Says::Changed
+                if is_keyword(name, "hset") {
+                    ReplyFormat::ChangedFields
                 } else {
-                    Says::Done
+                    ReplyFormat::StatusOk
                 },
             )
         }
-        4 if is(name, "hsetnx") => (
-            [(field, FieldChange::PutIfAbsent(words.at(3).clone()))].into(),
-            Says::Flag,
+        4 if is_keyword(name, "hsetnx") => (
+            [(field, FieldChange::PutIfAbsent(args.at(3).clone()))].into(),
+            ReplyFormat::Flag,
         ),
-        4 if is(name, "hincrby") => (
-            [(field, FieldChange::Add(number(words.at(3)).ok()?))].into(),
-            Says::FieldSum,
+        4 if is_keyword(name, "hincrby") => (
+            [(field, FieldChange::Add(parse_integer(args.at(3)).ok()?))].into(),
+            ReplyFormat::FieldSum,
         ),
-        _ if is(name, "hdel") => {
-            let names = words.from(2).iter().cloned();
+        _ if is_keyword(name, "hdel") => {
+            let names = args.tail(2).iter().cloned();
             (
                 names
                     .map(|name| (name, FieldChange::Delete(true)))
                     .collect(),
-                Says::Changed,
+                ReplyFormat::ChangedFields,
             )
         }
         _ => return None,
     };
-    let single = Single::ChangeFields(change_of_fields(key, changes));
-    Some(Simple { single, says })
+    let op = ShardOp::ChangeFields(change_fields_op(key, changes));
+    Some(FastCommand { op, format })
 }
 
-fn added(key: Bytes, by: i64) -> kv::Add {
+fn add_op(key: Bytes, by: i64) -> kv::Add {
     kv::Add {
         key,
         by,
@@ -124,7 +132,7 @@ fn added(key: Bytes, by: i64) -> kv::Add {
     }
 }
 
-fn deleted(key: Bytes) -> Single {
+fn delete_op(key: Bytes) -> ShardOp {
     let compare = kv::compare::Compare::Exists(key.clone());
     let delete = kv::action::Action::Delete(kv::Delete {
         key: key.clone(),
@@ -138,7 +146,7 @@ fn deleted(key: Bytes) -> Single {
     let action = |action| kv::Action {
         action: Some(action),
     };
-    Single::Transact(kv::Transact {
+    ShardOp::Transact(kv::Transact {
         compare: vec![kv::Compare {
             compare: Some(compare),
         }],
@@ -150,93 +158,100 @@ fn deleted(key: Bytes) -> Single {
 
 /// Translates `EXPIRE` or `PEXPIRE`. Returns `None` if the expiry time has passed, because the
 /// command is then a delete and runs as a transaction.
-fn expired(key: Bytes, words: Words<'_>, unit: Unit, now_ms: u64) -> Option<Simple> {
-    let expires_at_ms = u64::try_from(unit.at_ms(words.at(2), now_ms).ok()??).ok()?;
-    (expires_at_ms > now_ms).then(|| Simple {
-        single: Single::Expire(kv::Expire {
+fn translate_expire(
+    key: Bytes,
+    args: CommandArgs<'_>,
+    unit: ExpiryUnit,
+    now_ms: u64,
+) -> Option<FastCommand> {
+    let expires_at_ms = u64::try_from(unit.to_unix_ms(args.at(2), now_ms).ok()??).ok()?;
+    (expires_at_ms > now_ms).then(|| FastCommand {
+        op: ShardOp::Expire(kv::Expire {
             key,
             expires_at_ms,
             ..kv::Expire::default()
         }),
-        says: Says::Flag,
+        format: ReplyFormat::Flag,
     })
 }
 
-fn set(key: Bytes, words: Words<'_>, now_ms: u64) -> Option<Simple> {
-    let (setting, value) = Setting::read(words, now_ms).ok()?;
-    let intent = match setting.condition {
+fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastCommand> {
+    let (options, value) = SetOptions::parse(args, now_ms).ok()?;
+    let intent = match options.condition {
         Condition::Always => kv::Intent::Overwrite,
         Condition::IfAbsent => kv::Intent::IfAbsent,
         Condition::IfPresent | Condition::IfEqual(_) | Condition::IfNotEqual(_) => return None,
     };
-    if setting.tells || setting.keeps_time {
+    if options.returns_old || options.keeps_ttl {
         return None;
     }
-    if setting.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+    if options.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
         return None;
     }
-    let says = if intent == kv::Intent::Overwrite {
-        Says::Done
-    } else if is(words.at(0), "setnx") {
-        Says::Flag
+    let format = if intent == kv::Intent::Overwrite {
+        ReplyFormat::StatusOk
+    } else if is_keyword(args.at(0), "setnx") {
+        ReplyFormat::Flag
     } else {
-        Says::DoneOrNothing
+        ReplyFormat::OkOrNull
     };
     let put = kv::Put {
         key,
         value: value.clone(),
         intent: intent.into(),
-        expires_at_ms: setting.expires_at_ms.unwrap_or(0),
+        expires_at_ms: options.expires_at_ms.unwrap_or(0),
         ..kv::Put::default()
     };
-    Some(Simple {
-        single: Single::Put(put),
-        says,
+    Some(FastCommand {
+        op: ShardOp::Put(put),
+        format,
     })
 }
 
-impl Says {
+impl ReplyFormat {
     /// Converts the result of an operation into the reply to its command.
-    pub(super) fn reply(self, answer: Answer) -> Reply {
-        let worded = match answer {
-            Ok(worded) => worded,
-            Err(error) => return self.refusal(&error),
+    pub(super) fn to_reply(self, result: OpResult) -> Reply {
+        let response = match result {
+            Ok(response) => response,
+            Err(error) => return self.error_to_reply(&error),
         };
-        match (self, worded) {
-            (Self::Value, Worded::Get(get)) => match Held::read(get) {
-                Held::Nothing => Reply::Nothing,
-                Held::One(value) if value.fields.is_some() => refusals::wrong_type(),
-                Held::One(value) => Reply::Bulk(value.bytes),
-                Held::Several(versions) => refusals::conflict(versions),
+        match (self, response) {
+            (Self::Value, WireResponse::Get(get)) => match StoredValue::from_response(get) {
+                StoredValue::Absent => Reply::Null,
+                StoredValue::Present(value) if value.fields.is_some() => refusals::wrong_type(),
+                StoredValue::Present(value) => Reply::Bulk(value.bytes),
+                StoredValue::Conflict(versions) => refusals::conflict(versions),
             },
-            (Self::Done | Self::DoneOrNothing, Worded::Write(_)) => Reply::OK,
-            (Self::Flag, Worded::Write(_)) => Reply::flag(true),
-            (Self::Sum | Self::FieldSum | Self::Changed, Worded::Write(write)) => {
+            (Self::StatusOk | Self::OkOrNull, WireResponse::Write(_)) => Reply::OK,
+            (Self::Flag, WireResponse::Write(_)) => Reply::flag(true),
+            (Self::Sum | Self::FieldSum | Self::ChangedFields, WireResponse::Write(write)) => {
                 match write.number {
                     Some(sum) => Reply::Number(sum),
-                    None => unknown_answer(),
+                    None => unexpected_response(),
                 }
             }
-            (Self::Held, Worded::Transact(done)) if !done.repeated => Reply::flag(done.succeeded),
+            (Self::Compared, WireResponse::Transact(txn)) if !txn.repeated => {
+                Reply::flag(txn.succeeded)
+            }
             // A retry found that the transaction had already taken effect. The result of its
             // comparison is no longer known.
-            (Self::Held, Worded::Transact(_)) => Reply::flag(true),
-            _ => unknown_answer(),
+            (Self::Compared, WireResponse::Transact(_)) => Reply::flag(true),
+            _ => unexpected_response(),
         }
     }
 
     /// Converts an error into a reply. In Redis, a failed condition is a normal reply instead of an
     /// error.
-    fn refusal(self, error: &kv::Error) -> Reply {
+    fn error_to_reply(self, error: &kv::Error) -> Reply {
         match (self, error.reason.as_str()) {
-            (Self::DoneOrNothing, "VERSION_MISMATCH") => Reply::Nothing,
+            (Self::OkOrNull, "VERSION_MISMATCH") => Reply::Null,
             (Self::Flag, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
-            (Self::FieldSum, "NOT_A_NUMBER") => refusals::field_is_no_number(),
-            _ => refusals::of(error),
+            (Self::FieldSum, "NOT_A_NUMBER") => refusals::field_not_a_number(),
+            _ => refusals::from_service(error),
         }
     }
 }
 
-fn unknown_answer() -> Reply {
-    refusals::of(&crate::convert::Failure::unexpected_answer().into_wire())
+fn unexpected_response() -> Reply {
+    refusals::from_service(&crate::convert::ApiError::unexpected_response().into_wire())
 }

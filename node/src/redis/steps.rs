@@ -8,77 +8,77 @@ use std::time::Instant;
 use bytes::Bytes;
 use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
 
-use super::commands::{self, Keys, Run, Words};
+use super::commands::{self, CommandArgs, CommandFn, KeySpec};
 use super::reply::Reply;
-use super::scripts::{Call, machine};
-use super::view::View;
+use super::scripts::{ScriptCall, machine};
+use super::view::TxnOverlay;
 
 /// One command of a transaction.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Data {
-        words: Vec<Bytes>,
-        keys: Keys,
-        run: Run,
+        args: Vec<Bytes>,
+        keys: KeySpec,
+        run: CommandFn,
     },
-    Script(Arc<Call>),
+    Script(Arc<ScriptCall>),
     /// A command whose reply was already computed when it was queued.
-    Said(Reply),
+    Precomputed(Reply),
 }
 
 impl Step {
-    fn run(&self, view: &mut View, until: Instant) -> Reply {
+    fn run(&self, overlay: &mut TxnOverlay, deadline: Instant) -> Reply {
         match self {
-            Self::Data { words, run, .. } => {
-                run(view, Words(words)).unwrap_or_else(|refused| refused)
+            Self::Data { args, run, .. } => {
+                run(overlay, CommandArgs(args)).unwrap_or_else(|error| error)
             }
             Self::Script(call) => {
-                let (after, reply) = machine::run(call, std::mem::take(view), until);
-                *view = after;
-                view.time_us += 1;
+                let (updated, reply) = machine::run(call, std::mem::take(overlay), deadline);
+                *overlay = updated;
+                overlay.time_us += 1;
                 reply
             }
-            Self::Said(reply) => reply.clone(),
+            Self::Precomputed(reply) => reply.clone(),
         }
     }
 
     /// Returns the keys that the step names in its arguments.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        let (of_data, of_script) = match self {
-            Self::Data { words, keys, .. } => (Some(keys.of(words)), &[][..]),
+        let (data_keys, script_keys) = match self {
+            Self::Data { args, keys, .. } => (Some(keys.extract(args)), &[][..]),
             Self::Script(call) => (None, &call.keys[..]),
-            Self::Said(_) => (None, &[][..]),
+            Self::Precomputed(_) => (None, &[][..]),
         };
-        of_data.into_iter().flatten().chain(of_script)
+        data_keys.into_iter().flatten().chain(script_keys)
     }
 
     pub(super) const fn is_script(&self) -> bool {
         matches!(self, Self::Script(_))
     }
 
-    pub(super) fn reads_only(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         match self {
-            Self::Data { words, .. } => {
-                let name = words.first().map_or(&[][..], |name| &name[..]);
-                commands::reads_only(name)
+            Self::Data { args, .. } => {
+                let name = args.first().map_or(&[][..], |name| &name[..]);
+                commands::is_read_only(name)
             }
-            Self::Script(call) => call.reads_only(),
-            Self::Said(_) => true,
+            Self::Script(call) => call.is_read_only(),
+            Self::Precomputed(_) => true,
         }
     }
 }
 
 /// The commands that a client has queued between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
+pub(super) struct QueuedTransaction {
     pub(super) steps: Vec<Step>,
     /// Whether a command was rejected while being queued, so that `EXEC` must reject the entire
     /// transaction.
-    pub(super) is_broken: bool,
+    pub(super) is_aborted: bool,
 }
 
-impl Gathered {
-    pub(super) fn take(&mut self, step: Step) -> Result<Reply, Reply> {
+impl QueuedTransaction {
+    pub(super) fn enqueue(&mut self, step: Step) -> Result<Reply, Reply> {
         if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
             let message = format!("ERR a transaction can contain at most {limit} commands");
@@ -91,41 +91,45 @@ impl Gathered {
 
 /// The result of running the steps of a transaction, before the commit.
 #[derive(Debug)]
-pub(super) struct CarriedOut {
-    pub(super) view: View,
+pub(super) struct Execution {
+    pub(super) overlay: TxnOverlay,
     pub(super) replies: Vec<Reply>,
     /// The replies to blind increments, as pairs of reply index and key. Each of these replies does
     /// not yet include the key's previous value.
-    pub(super) sums: Vec<(usize, Bytes)>,
+    pub(super) blind_sums: Vec<(usize, Bytes)>,
 }
 
 /// Runs the steps in order. Stops early if a step aborts the entire transaction.
-pub(super) fn carry_out(steps: &[Step], mut view: View, until: Instant) -> CarriedOut {
+pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Instant) -> Execution {
     let mut replies = Vec::with_capacity(steps.len());
-    let mut sums = Vec::new();
+    let mut blind_sums = Vec::new();
     for step in steps {
-        let reply = step.run(&mut view, until);
-        sums.extend(view.take_unseen_sum().map(|key| (replies.len(), key)));
+        let reply = step.run(&mut overlay, deadline);
+        blind_sums.extend(
+            overlay
+                .take_last_blind_key()
+                .map(|key| (replies.len(), key)),
+        );
         replies.push(reply);
-        if view.refusal.is_some() {
+        if overlay.abort_error.is_some() {
             break;
         }
     }
-    CarriedOut {
-        view,
+    Execution {
+        overlay,
         replies,
-        sums,
+        blind_sums,
     }
 }
 
-impl CarriedOut {
+impl Execution {
     /// Returns the final replies, after adding each key's previous value from `previous` to the
     /// replies to blind increments.
-    pub(super) fn told(mut self, before: &BTreeMap<Bytes, i64>) -> Vec<Reply> {
-        for (place, key) in self.sums {
-            let held = before.get(&key).copied().unwrap_or_default();
-            if let Some(Reply::Number(sum)) = self.replies.get_mut(place) {
-                *sum = sum.saturating_add(held);
+    pub(super) fn into_replies(mut self, previous: &BTreeMap<Bytes, i64>) -> Vec<Reply> {
+        for (index, key) in self.blind_sums {
+            let base = previous.get(&key).copied().unwrap_or_default();
+            if let Some(Reply::Number(sum)) = self.replies.get_mut(index) {
+                *sum = sum.saturating_add(base);
             }
         }
         self.replies

@@ -23,25 +23,25 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::OptionFuture;
-use meridian_core::api::clearance::Clearance;
+use meridian_core::api::clearance::StoreValidity;
 use meridian_core::catalog::users::Users;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, split};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::Redis;
-use super::framing::{Bounds, Broken, Command, Reader};
+use super::RedisFrontend;
+use super::framing::{Command, ParseLimits, ProtocolError, RespParser};
 use super::reply::Reply;
 use super::session::Session;
-use crate::connections::{Connection, told};
+use crate::connections::{Connection, wait_for_shutdown};
 use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
 };
 
 /// How long input is still drained after the last reply, so that a client that is still sending can
 /// read its replies. Closing a socket with unread input resets the connection, which loses replies.
-const PARTING: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The minimum and maximum buffer space that is reserved for one read.
 const READ_BYTES_MIN: usize = 4 << 10;
@@ -49,82 +49,86 @@ const READ_BYTES_MAX: usize = 64 << 10;
 
 /// The limits for an authenticated client. Declared lengths are accepted up to the limits of Redis,
 /// although the limits for stored arguments are lower.
-const KNOWN: Bounds = Bounds {
+const AUTHENTICATED_LIMITS: ParseLimits = ParseLimits {
     arguments: 1 << 20,
-    announced_bytes: 512 << 20,
+    declared_bytes: 512 << 20,
     argument_bytes: VALUE_SIZE_BYTES_MAX,
     command_bytes: REQUEST_BYTES_MAX,
 };
 
 /// The limits for a client that must log in and has not done so yet.
-const UNKNOWN: Bounds = Bounds {
+const UNAUTHENTICATED_LIMITS: ParseLimits = ParseLimits {
     arguments: 10,
-    announced_bytes: 16 << 10,
+    declared_bytes: 16 << 10,
     argument_bytes: 16 << 10,
     command_bytes: 32 << 10,
 };
 
 /// Serves a connection until the client disconnects or the node shuts down.
-pub(super) async fn talk(connection: Connection, door: Arc<Redis>, end: watch::Receiver<bool>) {
-    let session = Session::new(&door, connection.remote().clone());
-    let (out, may_be_silent) = (Arc::clone(&session.out), connection.may_be_silent());
-    let (mut from, mut to) = split(connection);
-    let has_left = Notify::new();
-    let hearing = Hearing {
-        users: session.bearer.watch(),
-        clearance: door.service.calls.shared.watch_clearance(),
+pub(super) async fn serve_connection(
+    connection: Connection,
+    frontend: Arc<RedisFrontend>,
+    shutdown: watch::Receiver<bool>,
+) {
+    let session = Session::new(&frontend, connection.remote().clone());
+    let (replies, may_be_idle) = (Arc::clone(&session.replies), connection.idle_allowed_flag());
+    let (mut input, mut output) = split(connection);
+    let writer_done = Notify::new();
+    let command_loop = CommandLoop {
+        users: session.principal.watch_users(),
+        store_validity: frontend.service.calls.shared.watch_store_validity(),
         session,
-        from: Some(&mut from),
-        reader: Reader::default(),
-        room: READ_BYTES_MIN,
-        may_be_silent,
-        end,
-        has_left: &has_left,
+        input: Some(&mut input),
+        parser: RespParser::default(),
+        read_size: READ_BYTES_MIN,
+        may_be_idle,
+        shutdown,
+        writer_done: &writer_done,
     };
-    let sending = async {
-        out.send_to(&mut to).await;
-        has_left.notify_one();
+    let writer = async {
+        replies.send_to(&mut output).await;
+        writer_done.notify_one();
     };
-    tokio::join!(biased; Box::pin(hearing.answer_all()), sending);
-    if !out.is_given_up() {
-        part(from.unsplit(to)).await;
+    tokio::join!(biased; Box::pin(command_loop.run()), writer);
+    if !replies.is_aborted() {
+        close_gracefully(input.unsplit(output)).await;
     }
 }
 
 /// The half of a connection that reads and executes commands.
-struct Hearing<'a> {
+struct CommandLoop<'a> {
     session: Session,
     /// The read half of the socket, or `None` after the client has sent its last byte.
-    from: Option<&'a mut ReadHalf<Connection>>,
-    reader: Reader,
+    input: Option<&'a mut ReadHalf<Connection>>,
+    parser: RespParser,
     /// The buffer space to reserve for the next read.
-    room: usize,
-    may_be_silent: Arc<AtomicBool>,
+    read_size: usize,
+    may_be_idle: Arc<AtomicBool>,
     users: watch::Receiver<Arc<Users>>,
     /// Reports whether this node is still a member of its cluster.
-    clearance: watch::Receiver<Clearance>,
-    end: watch::Receiver<bool>,
+    store_validity: watch::Receiver<StoreValidity>,
+    shutdown: watch::Receiver<bool>,
     /// Notified when the half that writes replies has finished.
-    has_left: &'a Notify,
+    writer_done: &'a Notify,
 }
 
-impl Hearing<'_> {
-    async fn answer_all(mut self) {
+impl CommandLoop<'_> {
+    async fn run(mut self) {
         if self.session.remote.within_limit {
-            while !self.session.out.is_given_up() && self.answer_some().await.is_continue() {}
+            while !self.session.replies.is_aborted() && self.process_input().await.is_continue() {}
         } else {
             self.session
-                .say(&Reply::error("ERR max number of clients reached"));
+                .send_reply(&Reply::error("ERR max number of clients reached"));
         }
-        self.session.out.close();
+        self.session.replies.close();
     }
 
     /// Executes the commands that have been received, or waits for more input if there are none.
-    async fn answer_some(&mut self) -> ControlFlow<()> {
-        let (mut commands, broken) = self.take();
-        if commands.is_empty() && broken.is_none() {
-            return if self.from.is_some() {
-                self.wait(None).await
+    async fn process_input(&mut self) -> ControlFlow<()> {
+        let (mut commands, error) = self.parse_commands();
+        if commands.is_empty() && error.is_none() {
+            return if self.input.is_some() {
+                self.wait_for_io(None).await
             } else {
                 Break(())
             };
@@ -132,16 +136,18 @@ impl Hearing<'_> {
         let http = commands.iter().position(Command::is_http);
         commands.truncate(http.unwrap_or(commands.len()));
         while !commands.is_empty() {
-            self.wait_for_room().await?;
-            self.session.answer(&mut commands).await?;
+            self.wait_for_capacity().await?;
+            self.session.execute_next(&mut commands).await?;
         }
         if http.is_some() {
-            self.session.door.met_a_browser(self.session.remote.address);
+            self.session
+                .frontend
+                .warn_about_http(self.session.remote.address);
             return Break(());
         }
-        if let Some(Broken(why)) = broken {
+        if let Some(ProtocolError(message)) = error {
             self.session
-                .say(&Reply::error(format!("ERR Protocol error: {why}")));
+                .send_reply(&Reply::error(format!("ERR Protocol error: {message}")));
             return Break(());
         }
         Continue(())
@@ -149,21 +155,21 @@ impl Hearing<'_> {
 
     /// Parses the received commands, up to the limit for one batch. After a protocol error, the
     /// commands before the error are still returned for execution.
-    fn take(&mut self) -> (VecDeque<Command>, Option<Broken>) {
+    fn parse_commands(&mut self) -> (VecDeque<Command>, Option<ProtocolError>) {
         // An unauthenticated client's commands are parsed one at a time, because each may log in
         // and so change the limits.
-        let (bounds, most) = if self.session.is_known() {
-            self.may_be_silent.store(true, Ordering::Relaxed);
-            (KNOWN, REDIS_COMMANDS_MAX)
+        let (limits, commands_max) = if self.session.is_authenticated() {
+            self.may_be_idle.store(true, Ordering::Relaxed);
+            (AUTHENTICATED_LIMITS, REDIS_COMMANDS_MAX)
         } else {
-            (UNKNOWN, 1)
+            (UNAUTHENTICATED_LIMITS, 1)
         };
         let mut commands = VecDeque::new();
-        while commands.len() < most {
-            match self.reader.next(&bounds) {
+        while commands.len() < commands_max {
+            match self.parser.next_command(&limits) {
                 Ok(Some(command)) => commands.push_back(command),
                 Ok(None) => break,
-                Err(broken) => return (commands, Some(broken)),
+                Err(error) => return (commands, Some(error)),
             }
         }
         (commands, None)
@@ -171,38 +177,38 @@ impl Hearing<'_> {
 
     /// Waits until the reply queue has free capacity. For an unauthenticated client, the queue must
     /// be empty, and no input is read ahead in the meantime.
-    async fn wait_for_room(&mut self) -> ControlFlow<()> {
-        if !self.session.is_known() {
-            self.session.out.down_to(0).await;
+    async fn wait_for_capacity(&mut self) -> ControlFlow<()> {
+        if !self.session.is_authenticated() {
+            self.session.replies.wait_until_at_most(0).await;
         }
-        while self.session.out.bytes() > REDIS_REPLIES_BYTES_MAX {
-            self.wait(Some(REDIS_REPLIES_BYTES_MAX)).await?;
+        while self.session.replies.size_bytes() > REDIS_REPLIES_BYTES_MAX {
+            self.wait_for_io(Some(REDIS_REPLIES_BYTES_MAX)).await?;
         }
         Continue(())
     }
 
     /// Waits until input arrives, or until the reply queue holds at most `drain_to` bytes.
-    async fn wait(&mut self, down_to: Option<usize>) -> ControlFlow<()> {
-        let buffer = &mut self.reader.buffer;
+    async fn wait_for_io(&mut self, drain_to: Option<usize>) -> ControlFlow<()> {
+        let buffer = &mut self.parser.buffer;
         if buffer.is_empty() && buffer.try_reclaim(2 * READ_BYTES_MAX + 1) {
             // Release the memory that a long pipeline has allocated.
             *buffer = BytesMut::new();
         }
-        let may_read = down_to.is_none() || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX;
-        let read = self.from.as_mut().filter(|_| may_read).map(|from| {
-            buffer.reserve(self.room);
-            from.read_buf(buffer)
+        let may_read = drain_to.is_none() || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX;
+        let read = self.input.as_mut().filter(|_| may_read).map(|input| {
+            buffer.reserve(self.read_size);
+            input.read_buf(buffer)
         });
         tokio::select! {
             biased;
-            () = self.has_left.notified() => return Break(()),
-            () = told(self.end.clone()) => return Break(()),
-            () = self.session.out.down_to(down_to.unwrap_or(0)), if down_to.is_some() => {}
-            Ok(()) = self.users.changed(), if self.session.subscribed.is_some() => return self.session.judge_subscriptions(),
-            Ok(()) = self.clearance.changed(), if self.session.subscribed.is_some() => return self.session.judge_subscriptions(),
+            () = self.writer_done.notified() => return Break(()),
+            () = wait_for_shutdown(self.shutdown.clone()) => return Break(()),
+            () = self.session.replies.wait_until_at_most(drain_to.unwrap_or(0)), if drain_to.is_some() => {}
+            Ok(()) = self.users.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
+            Ok(()) = self.store_validity.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
             Some(read) = OptionFuture::from(read) => match read {
-                Ok(0) | Err(_) => self.from = None,
-                Ok(bytes) => self.room = (bytes * 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX),
+                Ok(0) | Err(_) => self.input = None,
+                Ok(bytes) => self.read_size = (bytes * 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX),
             },
         }
         Continue(())
@@ -211,12 +217,12 @@ impl Hearing<'_> {
 
 /// Closes the connection gracefully: shuts down the write half, then discards input for at most
 /// `LINGER`.
-async fn part(mut connection: Connection) {
-    let mut rest = [0; 1024];
-    let heard = async {
+async fn close_gracefully(mut connection: Connection) {
+    let mut discarded = [0; 1024];
+    let drain = async {
         let is_shut = connection.shutdown().await.is_ok();
-        while is_shut && matches!(connection.read(&mut rest).await, Ok(1..)) {}
+        while is_shut && matches!(connection.read(&mut discarded).await, Ok(1..)) {}
     };
     // A client that is still sending after the timeout is disconnected.
-    let _elapsed = timeout(PARTING, heard).await;
+    let _elapsed = timeout(LINGER, drain).await;
 }

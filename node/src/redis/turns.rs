@@ -11,44 +11,44 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use crate::limits::REDIS_TURNS;
+use crate::limits::REDIS_KEY_LATCHES;
 
 /// A table of latches. Keys are mapped to latches by hash, which bounds the size of the table.
 #[derive(Debug)]
-pub(super) struct Turns(Vec<Mutex<()>>);
+pub(super) struct KeyLatches(Vec<Mutex<()>>);
 
 /// The acquired latches of a set of keys. A transaction holds them until its commit has finished.
-pub(super) type Turn<'a> = Vec<MutexGuard<'a, ()>>;
+pub(super) type LatchGuard<'a> = Vec<MutexGuard<'a, ()>>;
 
-impl Turns {
+impl KeyLatches {
     pub(super) fn new() -> Self {
-        Self((0..REDIS_TURNS).map(|_| Mutex::new(())).collect())
+        Self((0..REDIS_KEY_LATCHES).map(|_| Mutex::new(())).collect())
     }
 
     /// Acquires the latches of all `keys`, or returns `None` if that takes longer than `time_left`.
     /// All callers acquire latches in the same order, which prevents deadlocks.
-    pub(super) async fn take(
+    pub(super) async fn acquire(
         &self,
         keyspace: &str,
         keys: impl Iterator<Item = &Bytes>,
-        left: Duration,
-    ) -> Option<Turn<'_>> {
-        let places: BTreeSet<usize> = keys.map(|key| self.place(keyspace, key)).collect();
-        let taking = async {
-            let mut turn = Turn::with_capacity(places.len());
-            for one in places.into_iter().filter_map(|place| self.0.get(place)) {
-                turn.push(one.lock().await);
+        time_left: Duration,
+    ) -> Option<LatchGuard<'_>> {
+        let indexes: BTreeSet<usize> = keys.map(|key| self.latch_index(keyspace, key)).collect();
+        let acquire_all = async {
+            let mut guard = LatchGuard::with_capacity(indexes.len());
+            for latch in indexes.into_iter().filter_map(|index| self.0.get(index)) {
+                guard.push(latch.lock().await);
             }
-            turn
+            guard
         };
-        timeout(left, taking).await.ok()
+        timeout(time_left, acquire_all).await.ok()
     }
 
-    fn place(&self, keyspace: &str, key: &Bytes) -> usize {
+    fn latch_index(&self, keyspace: &str, key: &Bytes) -> usize {
         let mut hasher = DefaultHasher::new();
         (keyspace, key).hash(&mut hasher);
-        let places = u64::try_from(self.0.len()).unwrap_or(u64::MAX).max(1);
-        usize::try_from(hasher.finish() % places).unwrap_or(0)
+        let count = u64::try_from(self.0.len()).unwrap_or(u64::MAX).max(1);
+        usize::try_from(hasher.finish() % count).unwrap_or(0)
     }
 }
 
@@ -59,22 +59,32 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     #[tokio::test]
-    async fn one_key_has_one_turn_at_a_time_and_others_do_not_wait() {
-        let (turns, a, b) = (Turns::new(), Bytes::from("a"), Bytes::from("b"));
-        let first = turns.take("ks", [&a].into_iter(), SHORT).await;
+    async fn latch_is_exclusive_and_does_not_block_other_keys() {
+        let (latches, a, b) = (KeyLatches::new(), Bytes::from("a"), Bytes::from("b"));
+        let first = latches.acquire("ks", [&a].into_iter(), SHORT).await;
         assert!(first.is_some());
         assert!(
-            turns
-                .take("ks", [&a, &b].into_iter(), SHORT)
+            latches
+                .acquire("ks", [&a, &b].into_iter(), SHORT)
                 .await
                 .is_none()
         );
-        assert!(turns.take("ks", [&b].into_iter(), SHORT).await.is_some());
-        assert!(turns.take("other", [&a].into_iter(), SHORT).await.is_some());
+        assert!(
+            latches
+                .acquire("ks", [&b].into_iter(), SHORT)
+                .await
+                .is_some()
+        );
+        assert!(
+            latches
+                .acquire("other", [&a].into_iter(), SHORT)
+                .await
+                .is_some()
+        );
         drop(first);
         assert!(
-            turns
-                .take("ks", [&b, &a].into_iter(), SHORT)
+            latches
+                .acquire("ks", [&b, &a].into_iter(), SHORT)
                 .await
                 .is_some()
         );

@@ -9,41 +9,44 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::kv::v1 as kv;
 
-use super::asking::{Answer, Asker};
+use super::asking::{Backend, OpResult};
 use super::refusals;
 use super::reply::Reply;
 use crate::limits::DEADLINE_MAX;
 use crate::service::CallContext;
-use crate::service::{Single, Worded};
+use crate::service::{ShardOp, WireResponse};
 
 /// The interval between two checks of the replication lag.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The last write of a connection, which `WAIT` refers to.
 #[derive(Clone, Debug)]
-pub(super) enum Written {
+pub(super) enum LastWrite {
     /// A single operation that can be resent. It is stored with its op id and without its value.
-    One(Box<Single>),
-    Several,
+    Operation(Box<ShardOp>),
+    Untracked,
 }
 
-impl Written {
+impl LastWrite {
     /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
-    pub(super) fn by(single: &Single, answer: &Answer) -> Option<Self> {
-        match answer {
-            Ok(Worded::Write(write)) => {
+    pub(super) fn from_result(op: &ShardOp, result: &OpResult) -> Option<Self> {
+        match result {
+            Ok(WireResponse::Write(write)) => {
                 let op_id = write.receipt.as_ref()?.op_id.clone();
-                Some(Self::One(Box::new(single.named(op_id).without_value())))
+                Some(Self::Operation(Box::new(
+                    op.with_op_id(op_id).without_value(),
+                )))
             }
-            Ok(Worded::Transact(done)) if done.succeeded => Some(Self::Several),
-            Ok(Worded::Get(_) | Worded::Transact(_) | Worded::Validate(_)) | Err(_) => None,
+            Ok(WireResponse::Transact(done)) if done.succeeded => Some(Self::Untracked),
+            Ok(WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_))
+            | Err(_) => None,
         }
     }
 }
 
 /// Converts the timeout argument of `WAIT`. In Redis, 0 means no timeout; here it means the maximum
 /// deadline of a request.
-pub(super) fn timeout(ms: i64) -> Result<Duration, Reply> {
+pub(super) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
     let ms = u64::try_from(ms).map_err(|_negative| Reply::error("ERR timeout is negative"))?;
     Ok(match ms {
         0 => DEADLINE_MAX,
@@ -51,54 +54,54 @@ pub(super) fn timeout(ms: i64) -> Result<Duration, Reply> {
     })
 }
 
-impl Asker<'_> {
+impl Backend<'_> {
     /// Waits until `min_zones` other zones have the last write or until the timeout, and returns
     /// the number of other zones that have it.
     pub(super) async fn wait(
         &self,
-        written: Option<&Written>,
-        wanted: usize,
+        last_write: Option<&LastWrite>,
+        min_zones: usize,
         timeout: Duration,
     ) -> Result<Reply, Reply> {
-        let others = self.service.zones_of(self.keyspace).saturating_sub(1);
+        let other_zones = self.service.zone_count(self.keyspace).saturating_sub(1);
         // Do not wait for more zones than exist.
-        let wanted = wanted.min(others);
-        let held = match written {
-            None => others,
-            Some(Written::One(single)) => self.holders(single, wanted, timeout).await?,
-            Some(Written::Several) => self.without_lag(wanted, timeout).await,
+        let min_zones = min_zones.min(other_zones);
+        let reached = match last_write {
+            None => other_zones,
+            Some(LastWrite::Operation(op)) => self.wait_for_write(op, min_zones, timeout).await?,
+            Some(LastWrite::Untracked) => self.wait_for_zero_lag(min_zones, timeout).await,
         };
-        Ok(Reply::Number(i64::try_from(held).unwrap_or(i64::MAX)))
+        Ok(Reply::Number(i64::try_from(reached).unwrap_or(i64::MAX)))
     }
 
-    async fn holders(
+    async fn wait_for_write(
         &self,
-        single: &Single,
-        wanted: usize,
+        op: &ShardOp,
+        min_zones: usize,
         timeout: Duration,
     ) -> Result<usize, Reply> {
-        let zones = u32::try_from(wanted + 1).unwrap_or(u32::MAX);
-        let single = single.at_level(kv::WriteLevel {
+        let zones = u32::try_from(min_zones + 1).unwrap_or(u32::MAX);
+        let op = op.with_level(kv::WriteLevel {
             kind: kv::write_level::Kind::Zones.into(),
             zones,
         });
-        let answers = self
+        let results = self
             .service
-            .singles(
+            .execute_batch(
                 self.keyspace,
-                vec![single],
+                vec![op],
                 CallContext {
-                    rights: &self.rights,
+                    rights: &self.permissions,
                     timeout,
                 },
             )
             .await;
-        let answer = answers.and_then(|mut answers| match answers.pop() {
-            Some(answer) => answer,
-            None => Err(crate::convert::Failure::unanswered(None)),
+        let result = results.and_then(|mut results| match results.pop() {
+            Some(result) => result,
+            None => Err(crate::convert::ApiError::no_response(None)),
         });
-        let error = match answer.map_err(crate::convert::Failure::into_wire) {
-            Ok(Worded::Write(write)) => {
+        let error = match result.map_err(crate::convert::ApiError::into_wire) {
+            Ok(WireResponse::Write(write)) => {
                 let zones = write.receipt.map_or(1, |receipt| receipt.zones.len());
                 return Ok(zones.saturating_sub(1));
             }
@@ -107,32 +110,32 @@ impl Asker<'_> {
         };
         match error.reason.as_str() {
             "LEVEL_NOT_REACHED" => {
-                let held = error
+                let reached = error
                     .metadata
                     .get("held")
-                    .and_then(|held| held.parse().ok());
-                Ok(held.unwrap_or(1_usize).saturating_sub(1))
+                    .and_then(|reached| reached.parse().ok());
+                Ok(reached.unwrap_or(1_usize).saturating_sub(1))
             }
             // Report no zones. Mirrors receive the write only with their next cut, and nothing is
             // known about a write that this zone no longer remembers, for example after a
             // promotion.
             "LEVEL_UNSUPPORTED" | "VERSION_MISMATCH" => Ok(0),
-            _ => Err(refusals::of(&error)),
+            _ => Err(refusals::from_service(&error)),
         }
     }
 
-    async fn without_lag(&self, wanted: usize, timeout: Duration) -> usize {
-        let until = Instant::now() + timeout;
+    async fn wait_for_zero_lag(&self, min_zones: usize, timeout: Duration) -> usize {
+        let deadline = Instant::now() + timeout;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
+            let time_left = deadline.saturating_duration_since(Instant::now());
             let zones = self
                 .service
-                .zones_without_lag(self.keyspace, left.max(LOOK_PAUSE));
+                .caught_up_zones(self.keyspace, time_left.max(LAG_POLL_INTERVAL));
             let zones = zones.await;
-            if zones >= wanted || left <= LOOK_PAUSE {
+            if zones >= min_zones || time_left <= LAG_POLL_INTERVAL {
                 return zones;
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(LAG_POLL_INTERVAL).await;
         }
     }
 }
@@ -149,23 +152,23 @@ mod tests {
     }
 
     #[test]
-    fn the_last_write_is_kept_without_its_value_and_can_write_nothing_else() {
-        let put = Single::Put(kv::Put {
+    fn last_write_is_stored_without_its_value_and_cannot_apply_again() {
+        let put = ShardOp::Put(kv::Put {
             key: "k".into(),
             value: vec![1; 1 << 20].into(),
             ..kv::Put::default()
         });
-        let answer = Ok(Worded::Write(kv::WriteResponse {
+        let result = Ok(WireResponse::Write(kv::WriteResponse {
             receipt: Some(kv::Receipt {
                 op_id: Some(op_id()),
                 ..kv::Receipt::default()
             }),
             ..kv::WriteResponse::default()
         }));
-        let Some(Written::One(kept)) = Written::by(&put, &answer) else {
+        let Some(LastWrite::Operation(kept)) = LastWrite::from_result(&put, &result) else {
             unreachable!("one write")
         };
-        let Single::Put(kept) = *kept else {
+        let ShardOp::Put(kept) = *kept else {
             unreachable!("of the same kind")
         };
         assert_eq!((kept.key, kept.op_id), ("k".into(), Some(op_id())));

@@ -8,46 +8,46 @@ use std::time::Duration;
 use meridian_core::ids::NodeId;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::shared::Shared;
+use crate::shared::NodeState;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. It is short so that a step of the system clock is detected quickly.
-const EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the polling task, which runs until the returned handle is dropped.
-pub(super) fn watch(shared: &Arc<Shared>) -> AbortOnDrop {
-    AbortOnDrop(tokio::spawn(look(Arc::clone(shared))))
+pub(super) fn spawn(shared: &Arc<NodeState>) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(Arc::clone(shared))))
 }
 
-async fn look(shared: Arc<Shared>) {
-    let mut ticks = interval(EVERY);
+async fn poll(shared: Arc<NodeState>) {
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     loop {
         ticks.tick().await;
-        shared.clock.look();
-        told = tell(&shared, &told);
+        shared.clock.recompute();
+        reported = log_skew_changes(&shared, &reported);
     }
 }
 
 /// Logs the nodes whose clocks became skewed or recovered since `reported`, and returns the nodes
 /// that are skewed now.
-fn tell(shared: &Shared, told: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let apart = shared.clock.apart();
-    let name = |node| shared.served_by_node(node).map(|known| known.node);
-    for (node, ahead_ms) in apart.iter().filter(|(node, _)| !told.contains(node)) {
+fn log_skew_changes(shared: &NodeState, reported: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let skewed = shared.clock.skewed_nodes();
+    let name = |node| shared.served_by_node(node).map(|served_by| served_by.node);
+    for (node, ahead_ms) in skewed.iter().filter(|(node, _)| !reported.contains(node)) {
         tracing::warn!(
             node = name(*node),
             ahead_ms,
             "a node's clock differs from the clocks of the other nodes; check its time synchronization"
         );
     }
-    let apart: BTreeSet<NodeId> = apart.into_iter().map(|(node, _)| node).collect();
-    for node in told.difference(&apart) {
+    let skewed: BTreeSet<NodeId> = skewed.into_iter().map(|(node, _)| node).collect();
+    for node in reported.difference(&skewed) {
         tracing::info!(
             node = name(*node),
             "a node's clock agrees with the other nodes again"
         );
     }
-    apart
+    skewed
 }

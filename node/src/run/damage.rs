@@ -6,26 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_causal::key_of;
+use meridian_causal::parent_key;
 use meridian_core::catalog::Catalog;
-use meridian_core::store::keys::{Kind, MirrorVersionKey, VersionKey};
+use meridian_core::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
 use meridian_storage::{DamagedRecord, Engine};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. The list is in memory, so a poll is cheap.
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts the polling task, which runs until the returned handle is dropped.
-pub(super) fn watch(calls: &Arc<Calls>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
+pub(super) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
 }
 
-async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
+async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
     let shared = &calls.shared;
-    let mut ticks = interval(INTERVAL);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut logged: BTreeSet<Bytes> = BTreeSet::new();
     loop {
@@ -39,11 +39,11 @@ async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
             .iter()
             .filter(|record| !logged.contains(&record.key))
         {
-            log(&shared.catalog(), record);
+            log_damage(&shared.catalog(), record);
         }
-        shared.learn_damaged_records(records.len());
+        shared.set_damaged_records(records.len());
         if records.is_empty() != logged.is_empty() {
-            calls.tell_fitness();
+            calls.publish_condition();
             if records.is_empty() {
                 tracing::info!("all damaged values have been repaired, overwritten or deleted");
             }
@@ -52,14 +52,18 @@ async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
     }
 }
 
-fn log(catalog: &Catalog, record: &DamagedRecord) {
-    let place = VersionKey::place(&record.key).ok();
-    let keyspace = place.and_then(|place| catalog.keyspaces.get(&place.keyspace));
-    let kind = record.key.first().copied().and_then(Kind::from_number);
+fn log_damage(catalog: &Catalog, record: &DamagedRecord) {
+    let prefix = VersionKey::shard_prefix(&record.key).ok();
+    let keyspace = prefix.and_then(|prefix| catalog.keyspaces.get(&prefix.keyspace));
+    let kind = record
+        .key
+        .first()
+        .copied()
+        .and_then(RecordKind::from_number);
     tracing::error!(
         file = format!("{:06}.values", record.file),
         keyspace = keyspace.map(|keyspace| keyspace.name.as_str()),
-        shard = place.map(|place| place.shard.0),
+        shard = prefix.map(|prefix| prefix.shard.0),
         record = kind.map(tracing::field::debug),
         key = client_key(&record.key),
         error = %record.error,
@@ -71,10 +75,10 @@ fn log(catalog: &Catalog, record: &DamagedRecord) {
 /// Returns the client's key if `stored` is the storage key of a version. Log entries and outbox
 /// records are not stored under a client's key.
 fn client_key(stored: &[u8]) -> Option<String> {
-    let name = match stored.first().copied().and_then(Kind::from_number) {
-        Some(Kind::Version) => VersionKey::user_key(stored).ok()?.to_vec(),
-        Some(Kind::MirrorVersion) => MirrorVersionKey::decode(stored).ok()?.0,
+    let name = match stored.first().copied().and_then(RecordKind::from_number) {
+        Some(RecordKind::Version) => VersionKey::user_key(stored).ok()?.to_vec(),
+        Some(RecordKind::MirrorVersion) => MirrorVersionKey::decode(stored).ok()?.0,
         Some(_) | None => return None,
     };
-    Some(key_of(&name).escape_ascii().to_string())
+    Some(parent_key(&name).escape_ascii().to_string())
 }

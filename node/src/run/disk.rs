@@ -14,49 +14,49 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_storage::RocksOptions;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::Calls;
-use crate::links::log_limit::LogLimit;
+use crate::calls::CoreClient;
+use crate::links::log_limit::LogLimiter;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. At 100 MB/s, 50 MB are written between two polls.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// On a small file system, the engine's reserve is limited to the total size divided by this
 /// number.
-const RESERVE_PART: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 /// The space that turns may still need if they began before the full disk was detected. The engine
 /// requires eight times the size of a batch, and a batch can hold the bytes of up to four turns.
-const UNDER_WAY: u64 = 32 << 20;
+const IN_FLIGHT_BYTES: u64 = 32 << 20;
 
 /// The free and the total space of a file system, in bytes.
 #[derive(Clone, Copy, Debug)]
-struct Room {
+struct DiskSpace {
     free: u64,
     total: u64,
 }
 
 /// Starts the polling task, which runs until the returned handle is dropped.
-pub(super) fn watch(store: &Path, options: &RocksOptions, calls: &Arc<Calls>) -> AbortOnDrop {
+pub(super) fn spawn(store: &Path, options: &RocksOptions, calls: &Arc<CoreClient>) -> AbortOnDrop {
     let (path, reserve, calls) = (store.to_owned(), options.reserve_bytes, Arc::clone(calls));
-    AbortOnDrop(tokio::spawn(look(path, reserve, calls)))
+    AbortOnDrop(tokio::spawn(poll(path, reserve, calls)))
 }
 
-async fn look(path: PathBuf, reserve: u64, calls: Arc<Calls>) {
-    let mut ticks = interval(EVERY);
+async fn poll(path: PathBuf, reserve: u64, calls: Arc<CoreClient>) {
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut before = Fitness::Fit;
-    let failures = LogLimit::default();
+    let mut previous = NodeCondition::Healthy;
+    let failures = LogLimiter::default();
     loop {
         ticks.tick().await;
         // If the measurement fails, the condition stays unchanged. The engine still enforces its
         // own reserve.
-        let room = match room(&path) {
-            Ok(room) => room,
+        let space = match measure_space(&path) {
+            Ok(space) => space,
             Err(error) => {
                 if failures.allow().is_some() {
                     tracing::warn!(%error, "cannot measure the free disk space");
@@ -64,37 +64,37 @@ async fn look(path: PathBuf, reserve: u64, calls: Arc<Calls>) {
                 continue;
             }
         };
-        calls.shared.metrics.has_room(room.free, room.total);
-        let now = fitness(room, reserve, before);
-        if now != before {
-            before = now;
-            tell(now, room);
-            calls.shared.learn_disk(now);
-            calls.tell_fitness();
+        calls.shared.metrics.set_disk_space(space.free, space.total);
+        let current = classify_space(space, reserve, previous);
+        if current != previous {
+            previous = current;
+            log_condition(current, space);
+            calls.shared.set_disk_condition(current);
+            calls.publish_condition();
         }
     }
 }
 
-fn tell(fitness: Fitness, room: Room) {
-    let free_bytes = room.free;
-    match fitness {
-        Fitness::Low => tracing::error!(
+fn log_condition(condition: NodeCondition, space: DiskSpace) {
+    let free_bytes = space.free;
+    match condition {
+        NodeCondition::DiskLow => tracing::error!(
             free_bytes,
             "the disk is nearly full; transferring Raft leadership to other nodes. Shards that this node still leads will reject puts"
         ),
-        Fitness::Full => tracing::error!(
+        NodeCondition::DiskFull => tracing::error!(
             free_bytes,
             "the disk is full; this node accepts no writes or replicated data until space is freed"
         ),
-        Fitness::Fit | Fitness::Stopping | Fitness::Damaged => {
+        NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged => {
             tracing::info!(free_bytes, "enough disk space is free again");
         }
     }
 }
 
-fn room(path: &Path) -> Result<Room, rustix::io::Errno> {
+fn measure_space(path: &Path) -> Result<DiskSpace, rustix::io::Errno> {
     let stat = rustix::fs::statvfs(path)?;
-    Ok(Room {
+    Ok(DiskSpace {
         free: stat.f_bavail.saturating_mul(stat.f_frsize),
         total: stat.f_blocks.saturating_mul(stat.f_frsize),
     })
@@ -102,16 +102,23 @@ fn room(path: &Path) -> Result<Room, rustix::io::Errno> {
 
 /// Returns the condition of a disk with the given space. The previous condition provides
 /// hysteresis.
-fn fitness(room: Room, reserve: u64, before: Fitness) -> Fitness {
-    let reserve = reserve.min(room.total / RESERVE_PART);
-    let least = reserve + UNDER_WAY.min(room.total / 4);
-    let is_below = |mark: u64, was: bool| room.free < if was { mark + mark / 4 } else { mark };
-    if is_below(least, before == Fitness::Full) {
-        Fitness::Full
-    } else if is_below(least + reserve, before != Fitness::Fit) {
-        Fitness::Low
+fn classify_space(space: DiskSpace, reserve: u64, previous: NodeCondition) -> NodeCondition {
+    let reserve = reserve.min(space.total / RESERVE_DIVISOR);
+    let full_threshold = reserve + IN_FLIGHT_BYTES.min(space.total / 4);
+    let is_below = |threshold: u64, was_below: bool| {
+        space.free
+            < if was_below {
+                threshold + threshold / 4
+            } else {
+                threshold
+            }
+    };
+    if is_below(full_threshold, previous == NodeCondition::DiskFull) {
+        NodeCondition::DiskFull
+    } else if is_below(full_threshold + reserve, previous != NodeCondition::Healthy) {
+        NodeCondition::DiskLow
     } else {
-        Fitness::Fit
+        NodeCondition::Healthy
     }
 }
 
@@ -119,35 +126,70 @@ fn fitness(room: Room, reserve: u64, before: Fitness) -> Fitness {
 mod tests {
     use super::*;
 
-    fn of(free: u64, before: Fitness) -> Fitness {
+    fn condition(free: u64, previous: NodeCondition) -> NodeCondition {
         let total = 1 << 40;
-        fitness(Room { free, total }, 1 << 30, before)
+        classify_space(DiskSpace { free, total }, 1 << 30, previous)
     }
 
     #[test]
-    fn puts_are_refused_first_and_taken_again_with_some_room() {
-        let mark = (2 << 30) + UNDER_WAY;
-        assert_eq!(of(mark, Fitness::Fit), Fitness::Fit);
-        assert_eq!(of(mark - 1, Fitness::Fit), Fitness::Low);
-        assert_eq!(of(mark + mark / 4 - 1, Fitness::Low), Fitness::Low);
-        assert_eq!(of(mark + mark / 4, Fitness::Low), Fitness::Fit);
-    }
-
-    #[test]
-    fn deletes_are_taken_until_what_is_under_way_might_meet_the_reserve() {
-        let mark = (1 << 30) + UNDER_WAY;
-        assert_eq!(of(mark, Fitness::Low), Fitness::Low);
-        assert_eq!(of(mark - 1, Fitness::Low), Fitness::Full);
-        assert_eq!(of(mark + mark / 4 - 1, Fitness::Full), Fitness::Full);
-        assert_eq!(of(mark + mark / 4, Fitness::Full), Fitness::Low);
-    }
-
-    #[test]
-    fn on_a_small_file_system_the_marks_are_parts_of_it() {
-        let of = |free| fitness(Room { free, total: 800 }, u64::MAX, Fitness::Fit);
+    fn puts_are_rejected_first_and_resume_with_hysteresis() {
+        let threshold = (2 << 30) + IN_FLIGHT_BYTES;
         assert_eq!(
-            [of(400), of(399), of(300), of(299)],
-            [Fitness::Fit, Fitness::Low, Fitness::Low, Fitness::Full]
+            condition(threshold, NodeCondition::Healthy),
+            NodeCondition::Healthy
+        );
+        assert_eq!(
+            condition(threshold - 1, NodeCondition::Healthy),
+            NodeCondition::DiskLow
+        );
+        assert_eq!(
+            condition(threshold + threshold / 4 - 1, NodeCondition::DiskLow),
+            NodeCondition::DiskLow
+        );
+        assert_eq!(
+            condition(threshold + threshold / 4, NodeCondition::DiskLow),
+            NodeCondition::Healthy
+        );
+    }
+
+    #[test]
+    fn deletes_are_accepted_until_in_flight_writes_could_reach_the_reserve() {
+        let threshold = (1 << 30) + IN_FLIGHT_BYTES;
+        assert_eq!(
+            condition(threshold, NodeCondition::DiskLow),
+            NodeCondition::DiskLow
+        );
+        assert_eq!(
+            condition(threshold - 1, NodeCondition::DiskLow),
+            NodeCondition::DiskFull
+        );
+        assert_eq!(
+            condition(threshold + threshold / 4 - 1, NodeCondition::DiskFull),
+            NodeCondition::DiskFull
+        );
+        assert_eq!(
+            condition(threshold + threshold / 4, NodeCondition::DiskFull),
+            NodeCondition::DiskLow
+        );
+    }
+
+    #[test]
+    fn thresholds_scale_down_on_a_small_file_system() {
+        let at = |free| {
+            classify_space(
+                DiskSpace { free, total: 800 },
+                u64::MAX,
+                NodeCondition::Healthy,
+            )
+        };
+        assert_eq!(
+            [at(400), at(399), at(300), at(299)],
+            [
+                NodeCondition::Healthy,
+                NodeCondition::DiskLow,
+                NodeCondition::DiskLow,
+                NodeCondition::DiskFull
+            ]
         );
     }
 }

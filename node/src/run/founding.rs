@@ -7,72 +7,77 @@
 
 use std::time::Duration;
 
-use meridian_core::catalog::level::{Announcement, Level};
+use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
 use tokio::time::{Instant, sleep};
 
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 
 /// How long to wait for the feature level to be raised. A node that fails during the bootstrap
 /// blocks the raise, and the other nodes then serve at the first level.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between checks of the bootstrap's progress.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Admits clients once the feature level has been raised or no raise is imminent, and the voters of
 /// the control group are in place. The node must already have a catalog.
-pub(super) async fn finish(calls: &Calls) {
-    let (shared, began) = (&calls.shared, Instant::now());
-    let rises = || {
-        let others = calls.links.announced.all();
-        is_about_to_rise(shared.catalog().level, shared.announcement, &others)
+pub(super) async fn finish(calls: &CoreClient) {
+    let (shared, started) = (&calls.shared, Instant::now());
+    let is_raising = || {
+        let others = calls.links.peer_versions.all();
+        is_raise_imminent(shared.catalog().level, shared.announcement, &others)
     };
     // A cluster that reports itself ready must survive the loss of a zone.
-    let is_unfinished = || rises() || shared.catalog().is_moving_control_voters();
-    while shared.is_founding() && began.elapsed() < TIMEOUT && is_unfinished() {
-        sleep(POLL).await;
+    let is_unfinished = || is_raising() || shared.catalog().is_moving_control_voters();
+    while shared.is_bootstrapping() && started.elapsed() < TIMEOUT && is_unfinished() {
+        sleep(POLL_INTERVAL).await;
     }
-    shared.end_founding();
+    shared.end_bootstrap();
 }
 
 /// Returns whether the feature level is about to be raised, for a node that started with an empty
 /// store or during an unfinished bootstrap.
-fn is_about_to_rise(level: Level, own: Announcement, others: &[Announcement]) -> bool {
-    let agrees = |said: &Announcement| said.level >= own.level && !said.by_hand;
-    level == Level::FIRST && agrees(&own) && others.iter().all(agrees)
+fn is_raise_imminent(
+    level: FeatureLevel,
+    own: VersionAnnouncement,
+    others: &[VersionAnnouncement],
+) -> bool {
+    let allows_raise =
+        |announced: &VersionAnnouncement| announced.level >= own.level && !announced.manual_upgrade;
+    level == FeatureLevel::FIRST && allows_raise(&own) && others.iter().all(allows_raise)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NEW: Announcement = Announcement {
-        level: Level::NEWEST,
-        by_hand: false,
+    const NEW: VersionAnnouncement = VersionAnnouncement {
+        level: FeatureLevel::NEWEST,
+        manual_upgrade: false,
     };
 
     #[test]
-    fn founders_that_are_all_new_wait_until_they_have_risen() {
-        assert!(is_about_to_rise(Level::FIRST, NEW, &[]));
-        assert!(is_about_to_rise(Level::FIRST, NEW, &[NEW, NEW]));
-        assert!(!is_about_to_rise(Level::NEWEST, NEW, &[NEW, NEW]));
+    fn initial_members_on_the_newest_release_wait_for_the_raise() {
+        assert!(is_raise_imminent(FeatureLevel::FIRST, NEW, &[]));
+        assert!(is_raise_imminent(FeatureLevel::FIRST, NEW, &[NEW, NEW]));
+        assert!(!is_raise_imminent(FeatureLevel::NEWEST, NEW, &[NEW, NEW]));
     }
 
     #[test]
-    fn nobody_waits_for_an_older_node_or_for_an_operator() {
-        let level = Level::COUNTS;
-        let old = Announcement { level, ..NEW };
-        let by_hand = Announcement {
-            by_hand: true,
+    fn no_wait_if_a_node_is_older_or_the_raise_is_manual() {
+        let level = FeatureLevel::COUNTERS;
+        let old = VersionAnnouncement { level, ..NEW };
+        let manual = VersionAnnouncement {
+            manual_upgrade: true,
             ..NEW
         };
-        assert!(!is_about_to_rise(Level::FIRST, NEW, &[NEW, old]));
-        assert!(!is_about_to_rise(Level::FIRST, NEW, &[by_hand, NEW]));
-        assert!(!is_about_to_rise(Level::FIRST, by_hand, &[NEW]));
+        assert!(!is_raise_imminent(FeatureLevel::FIRST, NEW, &[NEW, old]));
+        assert!(!is_raise_imminent(FeatureLevel::FIRST, NEW, &[manual, NEW]));
+        assert!(!is_raise_imminent(FeatureLevel::FIRST, manual, &[NEW]));
     }
 
     #[test]
-    fn a_new_disk_in_a_cluster_that_is_being_upgraded_does_not_wait() {
-        assert!(!is_about_to_rise(Level::COUNTS, NEW, &[NEW, NEW]));
+    fn node_with_a_new_disk_does_not_wait_during_an_upgrade() {
+        assert!(!is_raise_imminent(FeatureLevel::COUNTERS, NEW, &[NEW, NEW]));
     }
 }

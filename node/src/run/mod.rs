@@ -30,25 +30,25 @@ use std::time::Duration;
 
 use meridian_core::CoreConfig;
 use meridian_core::catalog::Policy;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 use meridian_core::log::values;
 use meridian_storage::{DiskEngine, Engine, StorageError};
-use meridian_tls::{Application, TlsError};
+use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 use tokio::net::TcpListener;
 
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
-use crate::connections::files::{self, Shares};
-use crate::connections::{Door, Port};
+use crate::connections::files::{self, ConnectionLimits};
+use crate::connections::{Acceptor, LimitedListener};
 use crate::cores::{self, StartError};
 use crate::datadir::{DataDir, DataDirError};
-use crate::limits::{CONNECTIONS_BEYOND_MAX, SCRAPERS_MAX, VISITORS_MAX};
+use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use crate::links::Links;
-use crate::shared::Shared;
+use crate::shared::NodeState;
 use crate::tls::Tls;
-use stop::Ending;
+use stop::ShutdownSignals;
 
 /// How long to wait for an exiting process to release the data directory. A killed process first
 /// has to close its large files.
@@ -57,11 +57,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a starting node waits for clock reports from a majority of the nodes, so that it does
 /// not lead or write with a wrong clock. This covers a few round trips across a continent. If most
 /// nodes are down or also starting, no reports arrive.
-const CLOCKS_TIMEOUT: Duration = Duration::from_millis(400);
+const CLOCK_AGREEMENT_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The lower bound on the limit of connections from peers, because a cluster can grow while this
 /// node runs.
-const LINKS_MIN: usize = 128;
+const PEER_CONNECTIONS_MIN: usize = 128;
 
 /// An error that prevented a node from starting, or that stopped it.
 #[derive(Debug, Error)]
@@ -79,20 +79,20 @@ pub enum RunError {
     #[error(transparent)]
     Core(#[from] StartError),
     /// A listen address could not be bound.
-    #[error("cannot listen on {address} ({what}): {source}")]
+    #[error("cannot listen on {address} ({service}): {source}")]
     Listen {
         /// The service that the address is for.
-        what: &'static str,
+        service: &'static str,
         /// The listen address.
         address: SocketAddr,
         /// The underlying error.
         source: std::io::Error,
     },
     /// An operating system call that the node depends on failed.
-    #[error("cannot {what}: {detail}")]
+    #[error("cannot {action}: {detail}")]
     System {
         /// The operation that failed.
-        what: &'static str,
+        action: &'static str,
         /// The message of the underlying error.
         detail: String,
     },
@@ -129,17 +129,17 @@ const fn advice(error: &StorageError) -> &'static str {
 }
 
 /// The listeners that are bound but not yet serving.
-struct Ports {
-    clients: Port,
-    peers: Port,
-    metrics: Option<Port>,
-    redis: Option<Port>,
-    console: Option<Port>,
+struct Listeners {
+    clients: LimitedListener,
+    peers: LimitedListener,
+    metrics: Option<LimitedListener>,
+    redis: Option<LimitedListener>,
+    console: Option<LimitedListener>,
 }
 
 /// The running parts of a node: the core client, the storage engine and the core threads.
 struct Node {
-    calls: Arc<Calls>,
+    calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -150,13 +150,13 @@ struct Node {
 /// Fails if the node cannot start, or if a write to its store fails.
 pub fn run(config: NodeConfig) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(shell_threads())
+        .worker_threads(io_thread_count())
         .enable_all()
         .max_blocking_threads(16)
         .thread_name("shell")
         .build()
         .map_err(|error| RunError::System {
-            what: "start the runtime",
+            action: "start the runtime",
             detail: error.to_string(),
         })?;
     let outcome = runtime.block_on(serve(config));
@@ -167,8 +167,8 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 /// Returns the number of threads that handle connections, which is half the number of CPUs. They do
 /// between a third and a half as much work as the cores, and each additional thread causes more
 /// wakeups.
-fn shell_threads() -> usize {
-    std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2))
+fn io_thread_count() -> usize {
+    std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2))
 }
 
 async fn serve(config: NodeConfig) -> Result<(), RunError> {
@@ -191,56 +191,60 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
         &config.node.name,
         LOCK_TIMEOUT,
     )?;
-    let shares = files::share(config.cluster.nodes.len());
-    let engine = DiskEngine::open(dir.store(), &config.store, values::locate)?;
+    let max_connections = files::allocate(config.cluster.nodes.len());
+    let engine = DiskEngine::open(dir.store_dir(), &config.store, values::locate)?;
     let engine: Arc<dyn Engine> = Arc::new(engine);
-    let config = record::followed(config, &*engine);
-    let ports = Ports::bind(&config, shares, &tls).await?;
+    let config = record::apply_stored_zone(config, &*engine);
+    let listeners = Listeners::bind(&config, max_connections, &tls).await?;
     let node = Node::start(&config, engine, &tls).await?;
-    let _certificates = tls.watch();
-    let ending = Ending::watch(&node.calls.shared)?;
-    let servers = servers::start(&config, &node, ports).await?;
-    let _clocks = clocks::watch(&node.calls.shared);
-    let _disk = disk::watch(&dir.store(), &config.store, &node.calls);
-    let _damage = damage::watch(&node.calls, &node.engine);
-    let _removed = removed::watch(&node.calls);
-    let history = history::watch(&node.calls, &node.engine);
-    let watch = ready::announce(&config, &node.calls, &servers);
-    let ended = ending.wait().await;
+    let _certificates = tls.spawn_reloader();
+    let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
+    let servers = servers::start(&config, &node, listeners).await?;
+    let _clocks = clocks::spawn(&node.calls.shared);
+    let _disk = disk::spawn(&dir.store_dir(), &config.store, &node.calls);
+    let _damage = damage::spawn(&node.calls, &node.engine);
+    let _removed = removed::spawn(&node.calls);
+    let history = history::spawn(&node.calls, &node.engine);
+    let health_task = ready::announce(&config, &node.calls, &servers);
+    let reason = shutdown_signals.wait().await;
     // From here on, only the shutdown sequence may update the health status.
     drop(history);
-    watch.abort();
-    drop(watch.await);
-    stop::stop(&config, node, servers, ended).await
+    health_task.abort();
+    drop(health_task.await);
+    stop::shut_down(&config, node, servers, reason).await
 }
 
-impl Ports {
-    async fn bind(config: &NodeConfig, shares: Shares, tls: &Arc<Tls>) -> Result<Self, RunError> {
-        let grpc = || Door::new(tls, Application::Http2);
+impl Listeners {
+    async fn bind(
+        config: &NodeConfig,
+        max_connections: ConnectionLimits,
+        tls: &Arc<Tls>,
+    ) -> Result<Self, RunError> {
+        let grpc = || Acceptor::new(tls, AppProtocol::Http2);
         let metrics = if config.listen_metrics.is_empty() {
             None
         } else {
-            let door = Door::new(tls, Application::Http1);
+            let acceptor = Acceptor::new(tls, AppProtocol::Http1);
             let addresses = &config.listen_metrics;
-            Some(bind("metrics", addresses, (SCRAPERS_MAX, 0), door).await?)
+            Some(bind("metrics", addresses, (SCRAPERS_MAX, 0), acceptor).await?)
         };
-        let limits = (shares.clients, CONNECTIONS_BEYOND_MAX);
+        let limits = (max_connections.clients, EXCESS_CONNECTIONS_MAX);
         let clients = bind("kv.v1", &config.listen, limits, grpc()).await?;
         let redis = if config.listen_redis.is_empty() {
             None
         } else {
-            let door = Door::new(tls, Application::Unnamed);
-            let port = bind("redis", &config.listen_redis, limits, door).await?;
-            Some(port.beside(&clients))
+            let acceptor = Acceptor::new(tls, AppProtocol::NoAlpn);
+            let listener = bind("redis", &config.listen_redis, limits, acceptor).await?;
+            Some(listener.share_limits_with(&clients))
         };
         Ok(Self {
             clients,
             redis,
-            console: console(config, tls).await?,
+            console: bind_console(config, tls).await?,
             peers: bind(
                 "peer.v1",
                 &config.listen_peer,
-                (shares.links.max(LINKS_MIN), 0),
+                (max_connections.links.max(PEER_CONNECTIONS_MIN), 0),
                 grpc(),
             )
             .await?,
@@ -251,15 +255,18 @@ impl Ports {
 
 /// Binds the console's listener. If the address is the default and cannot be bound, the node starts
 /// without a console instead of failing.
-async fn console(config: &NodeConfig, tls: &Arc<Tls>) -> Result<Option<Port>, RunError> {
-    let (addresses, is_wanted) = &config.listen_console;
+async fn bind_console(
+    config: &NodeConfig,
+    tls: &Arc<Tls>,
+) -> Result<Option<LimitedListener>, RunError> {
+    let (addresses, is_explicit) = &config.listen_console;
     if addresses.is_empty() {
         return Ok(None);
     }
-    let door = Door::new(tls, Application::Http1);
-    match bind("console", addresses, (VISITORS_MAX, 0), door).await {
-        Ok(port) => Ok(Some(port)),
-        Err(error) if *is_wanted => Err(error),
+    let acceptor = Acceptor::new(tls, AppProtocol::Http1);
+    match bind("console", addresses, (CONSOLE_CONNECTIONS_MAX, 0), acceptor).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if *is_explicit => Err(error),
         Err(error) => {
             tracing::warn!(
                 "the web console is disabled: {error}; set console_addr to another address or to \"off\""
@@ -273,39 +280,39 @@ async fn console(config: &NodeConfig, tls: &Arc<Tls>) -> Result<Option<Port>, Ru
 /// because a host name may also resolve to other machines, or to an address family that is disabled
 /// here.
 async fn bind(
-    what: &'static str,
+    service: &'static str,
     addresses: &[SocketAddr],
     limits: (usize, usize),
-    door: Door,
-) -> Result<Port, RunError> {
-    let (mut listeners, mut left_out) = (Vec::new(), Vec::new());
+    acceptor: Acceptor,
+) -> Result<LimitedListener, RunError> {
+    let (mut listeners, mut skipped) = (Vec::new(), Vec::new());
     for address in addresses.iter().copied() {
         match TcpListener::bind(address).await {
             Ok(listener) => listeners.push(listener),
             Err(source) => {
-                let taken = [ErrorKind::AddrInUse, ErrorKind::PermissionDenied];
-                let is_taken = taken.contains(&source.kind());
+                let fatal = [ErrorKind::AddrInUse, ErrorKind::PermissionDenied];
+                let is_fatal = fatal.contains(&source.kind());
                 let error = RunError::Listen {
-                    what,
+                    service,
                     address,
                     source,
                 };
-                if is_taken {
+                if is_fatal {
                     return Err(error);
                 }
-                left_out.push(error);
+                skipped.push(error);
             }
         }
     }
     if listeners.is_empty()
-        && let Some(error) = left_out.pop()
+        && let Some(error) = skipped.pop()
     {
         return Err(error);
     }
-    for error in left_out {
+    for error in skipped {
         tracing::warn!("{error}");
     }
-    Ok(Port::new(what, listeners, limits, door))
+    Ok(LimitedListener::new(service, listeners, limits, acceptor))
 }
 
 impl Node {
@@ -315,22 +322,25 @@ impl Node {
         tls: &Arc<Tls>,
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
-        let shared = Shared::new(config, clock, tls);
+        let shared = NodeState::new(config, clock, tls);
         if record::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
-            shared.begin_founding();
+            shared.begin_bootstrap();
         }
         let links = Links::start(&config.cluster, &shared);
-        shared.clock.wait_until_certain(CLOCKS_TIMEOUT).await;
+        shared
+            .clock
+            .wait_until_certain(CLOCK_AGREEMENT_TIMEOUT)
+            .await;
         let configs = (0..config.core_threads)
             .map(|index| core_config(config, index))
             .collect::<Result<_, _>>()?;
         let (cores, threads) = cores::start(configs, &engine, &shared, &links)?;
         Ok(Self {
-            calls: Arc::new(Calls {
+            calls: Arc::new(CoreClient {
                 shared,
                 cores,
                 links,
-                turn: AtomicUsize::new(0),
+                round_robin: AtomicUsize::new(0),
             }),
             engine,
             threads,
@@ -343,13 +353,13 @@ impl Node {
 fn core_config(config: &NodeConfig, index: u32) -> Result<CoreConfig, RunError> {
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {
-        what: "get random bytes",
+        action: "get random bytes",
         detail: error.to_string(),
     })?;
     Ok(CoreConfig {
         node: config.node.id,
         seed: config.cluster.clone(),
-        joins: config.joins,
+        is_joining: config.joins,
         core_index: index,
         core_count: config.core_threads,
         entropy,
@@ -359,6 +369,6 @@ fn core_config(config: &NodeConfig, index: u32) -> Result<CoreConfig, RunError> 
         bounds: config.bounds,
         announcement: config.announcement(),
         observe: false,
-        planted: PlantedBugs::default(),
+        injected_bugs: InjectedBugs::default(),
     })
 }

@@ -9,7 +9,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::clearance::Clearance;
+use meridian_core::api::clearance::StoreValidity;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
 use tokio::task::JoinHandle;
@@ -18,18 +18,18 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::founding;
-use super::servers::{CLIENTS, READS, READY, Servers, set_health};
+use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, Servers, set_health};
 use crate::availability::Liveness;
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::config::NodeConfig;
-use crate::health::{self, Looks};
+use crate::health::{self, HealthHistory};
 
 /// How long to wait for all groups to have leaders. Without leaders, the node can still serve
 /// eventual reads.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between checks for leaders.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The timeout of one check for leaders.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// in the log, and with one line on standard output.
 pub(super) fn announce(
     config: &NodeConfig,
-    calls: &Arc<Calls>,
+    calls: &Arc<CoreClient>,
     servers: &Servers,
 ) -> JoinHandle<()> {
     let (calls, health) = (Arc::clone(calls), servers.health.clone());
@@ -56,25 +56,25 @@ pub(super) fn announce(
             return;
         }
         founding::finish(&calls).await;
-        let mut clearance = calls.shared.watch_clearance();
-        let cleared = clearance.wait_for(|clearance| *clearance == Clearance::Given);
-        if cleared.await.is_err() {
+        let mut validity = calls.shared.watch_store_validity();
+        let validated = validity.wait_for(|validity| *validity == StoreValidity::Valid);
+        if validated.await.is_err() {
             return;
         }
-        let began = Instant::now();
-        while began.elapsed() < LEADERS_TIMEOUT && !all_led(&calls).await {
-            sleep(POLL).await;
+        let started = Instant::now();
+        while started.elapsed() < LEADERS_TIMEOUT && !all_groups_have_leaders(&calls).await {
+            sleep(POLL_INTERVAL).await;
         }
         if calls.shared.is_draining() {
             return;
         }
-        set_health(&health, &READY, ServingStatus::Serving).await;
-        say(&line);
-        watch(&calls, &health).await;
+        set_health(&health, &READY_SERVICES, ServingStatus::Serving).await;
+        print_ready_line(&line);
+        monitor_health(&calls, &health).await;
     })
 }
 
-fn say(line: &str) {
+fn print_ready_line(line: &str) {
     let mut out = std::io::stdout().lock();
     if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
         tracing::warn!(%error, "cannot write the READY line to standard output");
@@ -83,37 +83,38 @@ fn say(line: &str) {
 }
 
 /// Checks the node's health periodically and publishes the result. Never returns.
-async fn watch(calls: &Calls, health: &HealthReporter) {
-    let mut looks = Looks::default();
-    let mut ticks = interval(health::EVERY);
+async fn monitor_health(calls: &CoreClient, health: &HealthReporter) {
+    let mut history = HealthHistory::default();
+    let mut ticks = interval(health::CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let groups = calls.groups(health::TIMEOUT).await;
+        let groups = calls.groups(health::CHECK_TIMEOUT).await;
         let catalog = calls.shared.catalog();
-        let liveness = liveness(calls, &catalog).await;
-        let found = looks.look(&catalog, groups, &liveness, calls.shared.disk());
-        let is_withheld = calls.shared.withheld().is_some();
-        let status = |refuses: bool| {
-            if refuses || is_withheld {
+        let liveness = peer_liveness(calls, &catalog).await;
+        let result = history.check(&catalog, groups, &liveness, calls.shared.disk_condition());
+        let is_store_invalid = calls.shared.invalid_store_reason().is_some();
+        let status = |is_rejecting: bool| {
+            if is_rejecting || is_store_invalid {
                 ServingStatus::NotServing
             } else {
                 ServingStatus::Serving
             }
         };
-        set_health(health, &CLIENTS, status(found.refuses_here())).await;
-        set_health(health, &[READS], status(found.refuses_reads())).await;
-        calls.shared.learn_health(found);
+        set_health(health, &CLIENT_SERVICES, status(result.is_out_of_service())).await;
+        set_health(health, &[READS], status(result.is_rejecting_reads())).await;
+        calls.shared.set_health(result);
     }
 }
 
 /// Determines which peers are down. A peer counts as down from its first missed heartbeat, because
 /// the health check adds its own grace period.
-async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
-    let (shared, levels) = (&calls.shared, calls.links.announced.levels());
+async fn peer_liveness(calls: &CoreClient, catalog: &Catalog) -> Liveness {
+    let (shared, levels) = (&calls.shared, calls.links.peer_versions.levels());
     let is_unresponsive = |node: &NodeId| {
         let level = levels.get(node).copied();
-        shared.hearing.is_overdue(*node) || shared.hearing.silence(*node, level).is_some()
+        shared.reachability.is_overdue(*node)
+            || shared.reachability.unreachable_for(*node, level).is_some()
     };
     let others = catalog
         .nodes
@@ -124,9 +125,9 @@ async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
     // If a peer still reaches a node, only a link is down. An unresponsive core is reported by the
     // health check itself.
     if !down.is_empty()
-        && let Some(copies) = calls.copies(health::TIMEOUT).await
+        && let Some(replicas) = calls.replica_health(health::CHECK_TIMEOUT).await
     {
-        down.retain(|node| !copies.reached_by_peers.contains(node));
+        down.retain(|node| !replicas.reached_by_peers.contains(node));
     }
     Liveness {
         zone: shared.zone,
@@ -134,7 +135,7 @@ async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
     }
 }
 
-async fn all_led(calls: &Calls) -> bool {
+async fn all_groups_have_leaders(calls: &CoreClient) -> bool {
     let groups = calls.groups(TIMEOUT).await;
     groups.is_some_and(|groups| {
         !groups.is_empty() && groups.iter().all(|group| group.leader.is_some())

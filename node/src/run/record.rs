@@ -2,7 +2,7 @@
 //! cluster file, because a node can never change its zone.
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_core::store::keys::CatalogKey;
 use meridian_storage::Engine;
 
@@ -10,8 +10,8 @@ use crate::config::NodeConfig;
 
 /// Returns `config` with the node's zone replaced by the zone in the stored catalog, if there is a
 /// catalog.
-pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfig {
-    let Some((zone, name)) = recorded(&config, engine) else {
+pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfig {
+    let Some((zone, name)) = stored_zone(&config, engine) else {
         return config;
     };
     if name != config.zone_name {
@@ -22,12 +22,12 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
             "the stored cluster metadata and the cluster file place this node in different zones; using the zone from the metadata"
         );
     }
-    let own = config.node.id;
+    let own_id = config.node.id;
     for node in config
         .cluster
         .nodes
         .iter_mut()
-        .filter(|node| node.id == own)
+        .filter(|node| node.id == own_id)
     {
         node.zone = zone;
     }
@@ -40,7 +40,7 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
 /// was interrupted before the feature level was raised.
 ///
 /// An unreadable catalog is reported later, when the cores open the store.
-pub(super) fn is_bootstrapping(engine: &dyn Engine, level: Level) -> bool {
+pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool {
     let key = CatalogKey::encode();
     engine.get(&key).is_ok_and(|stored| {
         stored.is_none_or(|stored| {
@@ -52,7 +52,7 @@ pub(super) fn is_bootstrapping(engine: &dyn Engine, level: Level) -> bool {
 
 /// Returns the id and name of this node's zone according to the stored catalog. An unreadable
 /// catalog is reported later, when the cores open the store.
-fn recorded(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
+fn stored_zone(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
     let key = CatalogKey::encode();
     let stored = engine.get(&key).ok()??;
     let (_, catalog) = CatalogKey::decode_record(&key, &stored).ok()?;

@@ -16,7 +16,7 @@ use crate::service::{AdminService, KvService, ReadersService};
 
 /// The services that reflection lists. The descriptors also contain peer.v1, which is omitted
 /// because it is served only to nodes, on another address.
-const LISTED: [&str; 9] = [
+const LISTED_SERVICES: [&str; 9] = [
     <KvServer<KvService>>::NAME,
     <ReadersServer<ReadersService>>::NAME,
     <AdminServer<AdminService>>::NAME,
@@ -31,15 +31,15 @@ const LISTED: [&str; 9] = [
 /// Adds both versions of the reflection service to `router`.
 pub(super) fn add<L>(router: Router<L>) -> Result<Router<L>, Error> {
     Ok(router
-        .add_service(described().build_v1()?)
-        .add_service(described().build_v1alpha()?))
+        .add_service(reflection_builder().build_v1()?)
+        .add_service(reflection_builder().build_v1alpha()?))
 }
 
-fn described() -> Builder<'static> {
-    let described = Builder::configure()
+fn reflection_builder() -> Builder<'static> {
+    let builder = Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    LISTED
+    LISTED_SERVICES
         .into_iter()
-        .fold(described, Builder::with_service_name)
+        .fold(builder, Builder::with_service_name)
 }

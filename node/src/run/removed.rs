@@ -7,26 +7,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::clearance::Denial;
+use meridian_core::api::clearance::StoreRejection;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::Calls;
+use crate::calls::CoreClient;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. It is shorter than the time after which a starting node serves without
 /// having reached a peer.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts the polling task, which runs until the returned handle is dropped.
-pub(super) fn watch(calls: &Arc<Calls>) -> AbortOnDrop {
-    AbortOnDrop(tokio::spawn(look(Arc::clone(calls))))
+pub(super) fn spawn(calls: &Arc<CoreClient>) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(Arc::clone(calls))))
 }
 
-async fn look(calls: Arc<Calls>) {
-    let mut ticks = interval(EVERY);
+async fn poll(calls: Arc<CoreClient>) {
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !calls.links.say_removed() {
+    while !calls.links.is_reported_removed() {
         ticks.tick().await;
     }
-    calls.cores.deny(Denial::Removed);
+    calls.cores.stop_serving(StoreRejection::Removed);
 }

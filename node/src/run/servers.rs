@@ -21,15 +21,15 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
-use super::{Node, Ports, RunError, reflection};
-use crate::access::{Access, Denials, People};
-use crate::config::{Grants, NodeConfig};
-use crate::connections::{Port, serve, told, within_limit};
+use super::{Listeners, Node, RunError, reflection};
+use crate::access::{Access, Denials, UserDirectory};
+use crate::config::{GrantPolicy, NodeConfig};
+use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
 use crate::console::{self, Console, Sessions};
-use crate::limits::{ANSWER_BYTES_MAX, LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, WINDOW_BYTES};
-use crate::links::{Incoming, Telling};
+use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
+use crate::links::{PeerService, StatusProvider};
 use crate::metrics::{self, Scraper};
-use crate::redis::Redis;
+use crate::redis::RedisFrontend;
 use crate::service::{AdminService, Engine, KvService, ReadersService};
 
 /// The service name that grpc.health.v1 uses for the entire node.
@@ -44,10 +44,10 @@ pub(super) const READS: &str = "reads";
 pub(super) const LIVE: &str = "live";
 
 /// The health service names that report `SERVING` only while no client requests are rejected.
-pub(super) const CLIENTS: [&str; 2] = [NODE, <KvServer<KvService>>::NAME];
+pub(super) const CLIENT_SERVICES: [&str; 2] = [NODE, <KvServer<KvService>>::NAME];
 
 /// The health service names that switch to `SERVING` when the node becomes ready.
-pub(super) const READY: [&str; 4] = [
+pub(super) const READY_SERVICES: [&str; 4] = [
     NODE,
     <KvServer<KvService>>::NAME,
     <AdminServer<AdminService>>::NAME,
@@ -60,9 +60,9 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 pub(super) struct Servers {
     pub(super) health: HealthReporter,
     pub(super) clients: JoinHandle<()>,
-    rest: Vec<JoinHandle<()>>,
+    others: Vec<JoinHandle<()>>,
     stop_clients: watch::Sender<bool>,
-    stop_rest: watch::Sender<bool>,
+    stop_others: watch::Sender<bool>,
 }
 
 impl Servers {
@@ -73,9 +73,9 @@ impl Servers {
     }
 
     /// Stops all other servers, including those for peers and metrics.
-    pub(super) fn stop_rest(&self) {
-        self.stop_rest.send_replace(true);
-        for server in &self.rest {
+    pub(super) fn stop_others(&self) {
+        self.stop_others.send_replace(true);
+        for server in &self.others {
             server.abort();
         }
     }
@@ -91,67 +91,74 @@ pub(super) async fn set_health(health: &HealthReporter, services: &[&str], statu
 pub(super) async fn start(
     config: &NodeConfig,
     node: &Node,
-    ports: Ports,
+    listeners: Listeners,
 ) -> Result<Servers, RunError> {
-    let (stop_clients, clients_end) = watch::channel(false);
-    let (stop_rest, rest_end) = watch::channel(false);
-    let access = access(config, node);
-    let sessions = ports.console.as_ref().map(|_| Sessions::of(config));
-    let admin = admin(config, node, &access, sessions.clone());
-    let redis = redis_server(config, node, &access, ports.redis, clients_end.clone())?;
-    let (health, services) = services(config, node, &admin);
-    let clients = client_server(&access, ports.clients, services.clone(), clients_end)?;
+    let (stop_clients, clients_stop) = watch::channel(false);
+    let (stop_others, others_stop) = watch::channel(false);
+    let access = access_layer(config, node);
+    let sessions = listeners
+        .console
+        .as_ref()
+        .map(|_| Sessions::from_config(config));
+    let admin = admin_service(config, node, &access, sessions.clone());
+    let redis = redis_server(config, node, &access, listeners.redis, clients_stop.clone())?;
+    let (health, services) = client_services(config, node, &admin);
+    let clients = client_server(&access, listeners.clients, services.clone(), clients_stop)?;
     let clients = tokio::spawn(async move {
         tokio::join!(clients, redis);
     });
-    set_health(&health, &READY, ServingStatus::NotServing).await;
+    set_health(&health, &READY_SERVICES, ServingStatus::NotServing).await;
     set_health(&health, &[LIVE], ServingStatus::Serving).await;
-    let telling = admin.telling();
+    let status = admin.status_provider();
     let peers = peer_server(
         node,
         &access,
-        ports.peers,
-        telling.clone(),
-        rest_end.clone(),
+        listeners.peers,
+        status.clone(),
+        others_stop.clone(),
     );
     let shared = Arc::clone(&node.calls.shared);
-    let published = tokio::spawn(async move { shared.channels.deliver_inbox().await });
-    let mut rest = vec![peers, published];
-    if let Some((port, sessions)) = ports.console.zip(sessions) {
+    let pubsub_task = tokio::spawn(async move { shared.pubsub.deliver_inbox().await });
+    let mut others = vec![peers, pubsub_task];
+    if let Some((listener, sessions)) = listeners.console.zip(sessions) {
         let console = Console::new(
             config,
             kv_service(node),
             &access,
             services,
-            telling,
+            status,
             sessions,
         );
-        let end = told(rest_end.clone());
-        rest.push(tokio::spawn(async move {
-            report("console", console::serve(port, console, end).await.err());
+        let shutdown = wait_for_shutdown(others_stop.clone());
+        others.push(tokio::spawn(async move {
+            log_server_error(
+                "console",
+                console::serve(listener, console, shutdown).await.err(),
+            );
         }));
     }
-    if let Some(port) = ports.metrics {
+    if let Some(listener) = listeners.metrics {
         let scraper = Scraper {
             calls: Arc::clone(&node.calls),
             engine: Arc::clone(&node.engine),
             access,
         };
-        rest.push(tokio::spawn(async move {
-            let served = metrics::serve(port, Arc::new(scraper), told(rest_end)).await;
-            report("metrics", served.err());
+        others.push(tokio::spawn(async move {
+            let served =
+                metrics::serve(listener, Arc::new(scraper), wait_for_shutdown(others_stop)).await;
+            log_server_error("metrics", served.err());
         }));
     }
     Ok(Servers {
         health,
         clients,
-        rest,
+        others,
         stop_clients,
-        stop_rest,
+        stop_others,
     })
 }
 
-fn admin(
+fn admin_service(
     config: &NodeConfig,
     node: &Node,
     access: &Access,
@@ -159,12 +166,12 @@ fn admin(
 ) -> AdminService {
     AdminService {
         calls: Arc::clone(&node.calls),
-        faults: config.fault_injection,
-        people: access.people.clone(),
+        faults_enabled: config.fault_injection,
+        user_directory: access.directory.clone(),
         passwords: Arc::clone(&access.passwords),
         seed_zones: config.cluster.zones.clone().into(),
         engine: Engine(Arc::clone(&node.engine)),
-        console,
+        console_sessions: console,
     }
 }
 
@@ -176,18 +183,22 @@ fn kv_service(node: &Node) -> KvService {
 }
 
 /// Builds the gRPC services for clients and operators.
-fn services(config: &NodeConfig, node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
+fn client_services(
+    config: &NodeConfig,
+    node: &Node,
+    admin: &AdminService,
+) -> (HealthReporter, Routes) {
     let kv = KvServer::new(kv_service(node))
         .max_decoding_message_size(REQUEST_BYTES_MAX)
-        .max_encoding_message_size(ANSWER_BYTES_MAX);
+        .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let readers = ReadersService::new(kv_service(node), config.parts_bytes_per_s);
-    let readers = ReadersServer::new(readers).max_encoding_message_size(ANSWER_BYTES_MAX);
+    let readers = ReadersServer::new(readers).max_encoding_message_size(RESPONSE_BYTES_MAX);
     let (health, health_service) = tonic_health::server::health_reporter();
     let backups = BackupsServer::new(admin.clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
-        .max_encoding_message_size(ANSWER_BYTES_MAX);
-    let services = Routes::new(InterceptedService::new(kv, within_limit))
-        .add_service(InterceptedService::new(readers, within_limit))
+        .max_encoding_message_size(RESPONSE_BYTES_MAX);
+    let services = Routes::new(InterceptedService::new(kv, reject_if_over_limit))
+        .add_service(InterceptedService::new(readers, reject_if_over_limit))
         .add_service(AdminServer::new(admin.clone()))
         .add_service(NodesServer::new(admin.clone()))
         .add_service(backups)
@@ -198,16 +209,16 @@ fn services(config: &NodeConfig, node: &Node, admin: &AdminService) -> (HealthRe
 
 fn client_server(
     access: &Access,
-    port: Port,
+    listener: LimitedListener,
     services: Routes,
-    end: watch::Receiver<bool>,
+    shutdown: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
-    let services = server(access).add_routes(services);
+    let services = server_builder(access).add_routes(services);
     let services = reflection::add(services).map_err(|error| RunError::System {
-        what: "set up gRPC reflection",
+        action: "set up gRPC reflection",
         detail: error.to_string(),
     })?;
-    Ok(serve(port, services, end))
+    Ok(serve(listener, services, shutdown))
 }
 
 /// Returns a future that serves the Redis protocol, or that completes immediately if no Redis
@@ -216,26 +227,26 @@ fn redis_server(
     config: &NodeConfig,
     node: &Node,
     access: &Access,
-    port: Option<Port>,
-    end: watch::Receiver<bool>,
+    listener: Option<LimitedListener>,
+    shutdown: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
     let mut entropy = [0; 8];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {
-        what: "get random bytes",
+        action: "get random bytes",
         detail: error.to_string(),
     })?;
     let service = kv_service(node);
-    let redis = Redis::new(
+    let redis = RedisFrontend::new(
         service,
-        access.people.clone(),
+        access.directory.clone(),
         Arc::clone(&access.passwords),
         config.redis_databases.clone(),
-        config.redis_patience,
+        config.redis_retry_timeout,
         u64::from_be_bytes(entropy),
     );
     Ok(async move {
-        if let Some(port) = port {
-            redis.serve(port, end).await;
+        if let Some(listener) = listener {
+            redis.serve(listener, shutdown).await;
         }
     })
 }
@@ -243,33 +254,37 @@ fn redis_server(
 fn peer_server(
     node: &Node,
     access: &Access,
-    port: Port,
-    telling: Telling,
-    end: watch::Receiver<bool>,
+    listener: LimitedListener,
+    status: StatusProvider,
+    shutdown: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let calls = &node.calls;
     let (shared, cores) = (Arc::clone(&calls.shared), Arc::clone(&calls.cores));
-    let links = Incoming::new(shared, cores, Arc::clone(&calls.links), telling);
+    let links = PeerService::new(shared, cores, Arc::clone(&calls.links), status);
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
-    tokio::spawn(serve(port, server(access).add_service(peer), end))
+    tokio::spawn(serve(
+        listener,
+        server_builder(access).add_service(peer),
+        shutdown,
+    ))
 }
 
 /// Builds the authentication and authorization layer that all listeners share.
-fn access(config: &NodeConfig, node: &Node) -> Access {
+fn access_layer(config: &NodeConfig, node: &Node) -> Access {
     let shared = &node.calls.shared;
     Access {
         cluster: shared.cluster.as_str().into(),
-        people: People {
+        directory: UserDirectory {
             users: shared.watch_users(),
-            grants_required: config.grants == Grants::Required,
-            denials: Arc::new(Denials::new(shared.tls.refused.clone())),
+            grants_required: config.grants == GrantPolicy::Required,
+            denials: Arc::new(Denials::new(shared.tls.rejections.clone())),
         },
         passwords: Arc::default(),
     }
 }
 
 /// Returns a gRPC server builder that identifies the caller of each request.
-fn server(access: &Access) -> Server<Stack<Access, Identity>> {
+fn server_builder(access: &Access) -> Server<Stack<Access, Identity>> {
     Server::builder()
         .layer(access.clone())
         .http2_keepalive_interval(Some(KEEPALIVE))
@@ -278,7 +293,7 @@ fn server(access: &Access) -> Server<Stack<Access, Identity>> {
         .initial_connection_window_size(WINDOW_BYTES)
 }
 
-fn report(what: &'static str, error: Option<impl std::error::Error>) {
+fn log_server_error(what: &'static str, error: Option<impl std::error::Error>) {
     if let Some(error) = error {
         tracing::error!(what, %error, "one of the node's network servers stopped with an error");
     }

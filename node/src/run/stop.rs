@@ -7,39 +7,39 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
-use super::servers::{LIVE, READY, Servers, set_health};
+use super::servers::{LIVE, READY_SERVICES, Servers, set_health};
 use super::{Node, RunError};
 use crate::config::NodeConfig;
-use crate::shared::Shared;
+use crate::shared::NodeState;
 
 /// The interval between checks for requests that are still in flight.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time that clients get to read a `DRAINING` response before their streams are closed.
-const PARTING: Duration = Duration::from_millis(100);
+const LINGER: Duration = Duration::from_millis(100);
 
 /// How long to wait for the core threads to exit.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a node shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum ShutdownReason {
     Signal,
     Poisoned(String),
 }
 
 /// The events that trigger a shutdown: `SIGTERM`, `SIGINT` and a failure of the store.
-pub(super) struct Ending {
+pub(super) struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
     poison: watch::Receiver<Option<String>>,
 }
 
-impl Ending {
-    pub(super) fn watch(shared: &Shared) -> Result<Self, RunError> {
+impl ShutdownSignals {
+    pub(super) fn register(shared: &NodeState) -> Result<Self, RunError> {
         let listen = |kind| {
             signal(kind).map_err(|error| RunError::System {
-                what: "listen for signals",
+                action: "listen for signals",
                 detail: error.to_string(),
             })
         };
@@ -50,13 +50,13 @@ impl Ending {
         })
     }
 
-    pub(super) async fn wait(mut self) -> Ended {
+    pub(super) async fn wait(mut self) -> ShutdownReason {
         tokio::select! {
-            _ = self.terminate.recv() => Ended::Signal,
-            _ = self.interrupt.recv() => Ended::Signal,
+            _ = self.terminate.recv() => ShutdownReason::Signal,
+            _ = self.interrupt.recv() => ShutdownReason::Signal,
             reason = self.poison.wait_for(Option::is_some) => {
                 let reason = reason.ok().and_then(|reason| reason.clone());
-                Ended::Poisoned(reason.unwrap_or_default())
+                ShutdownReason::Poisoned(reason.unwrap_or_default())
             }
         }
     }
@@ -64,50 +64,50 @@ impl Ending {
 
 /// Shuts the node down in order: rejects new requests, finishes pending ones, closes the sockets,
 /// stops the cores, and closes the store.
-pub(super) async fn stop(
+pub(super) async fn shut_down(
     config: &NodeConfig,
     node: Node,
     servers: Servers,
-    ended: Ended,
+    ended: ShutdownReason,
 ) -> Result<(), RunError> {
     let shared = &node.calls.shared;
     tracing::info!(?ended, open = shared.in_flight(), "shutting down");
-    set_health(&servers.health, &READY, ServingStatus::NotServing).await;
-    if let Ended::Poisoned(_) = ended {
+    set_health(&servers.health, &READY_SERVICES, ServingStatus::NotServing).await;
+    if let ShutdownReason::Poisoned(_) = ended {
         set_health(&servers.health, &[LIVE], ServingStatus::NotServing).await;
     }
-    shared.drain();
-    node.calls.tell_fitness();
-    let began = Instant::now();
-    let bound = match &ended {
-        Ended::Signal => config.drain,
-        Ended::Poisoned(_) => PARTING,
+    shared.start_draining();
+    node.calls.publish_condition();
+    let started = Instant::now();
+    let drain_timeout = match &ended {
+        ShutdownReason::Signal => config.drain_timeout,
+        ShutdownReason::Poisoned(_) => LINGER,
     };
-    while shared.in_flight() > 0 && began.elapsed() < bound {
-        sleep(POLL).await;
+    while shared.in_flight() > 0 && started.elapsed() < drain_timeout {
+        sleep(POLL_INTERVAL).await;
     }
-    sleep(PARTING).await;
-    shared.close();
+    sleep(LINGER).await;
+    shared.close_streams();
     servers.stop_clients();
     let mut servers = servers;
-    let left = bound.saturating_sub(began.elapsed()).max(PARTING);
-    if timeout(left, &mut servers.clients).await.is_err() {
+    let remaining = drain_timeout.saturating_sub(started.elapsed()).max(LINGER);
+    if timeout(remaining, &mut servers.clients).await.is_err() {
         tracing::warn!(
             open = shared.in_flight(),
             "some client requests did not finish before the shutdown timeout"
         );
         servers.clients.abort();
     }
-    servers.stop_rest();
-    end_threads(node).await;
+    servers.stop_others();
+    join_core_threads(node).await;
     tracing::info!("stopped");
     match ended {
-        Ended::Signal => Ok(()),
-        Ended::Poisoned(reason) => Err(RunError::Poisoned(reason)),
+        ShutdownReason::Signal => Ok(()),
+        ShutdownReason::Poisoned(reason) => Err(RunError::Poisoned(reason)),
     }
 }
 
-async fn end_threads(node: Node) {
+async fn join_core_threads(node: Node) {
     node.calls.cores.stop();
     let joined = tokio::task::spawn_blocking(move || {
         for thread in node.threads {

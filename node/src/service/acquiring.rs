@@ -11,86 +11,86 @@ use meridian_causal::OpId;
 use meridian_core::Error;
 use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::request::{Request, Response};
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use crate::access::Verdict;
-use crate::calls::{Ask, Calls};
-use crate::cores::Kind;
+use crate::access::Authorized;
+use crate::calls::{CoreCall, CoreClient};
+use crate::cores::RequestKind;
 
-type Answer = Result<Response, Error>;
+type AcquireResult = Result<Response, Error>;
 
 /// Timeout of one cancellation request.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of requests to release the lease of one attempt. Retries cover leader changes. If
 /// all of them fail, the lease expires at the end of its TTL.
-const TRIES: u32 = 4;
+const RELEASE_ATTEMPTS: u32 = 4;
 
 /// Delay between two requests to release the lease.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// An attempt to acquire a lease that is in flight. Dropping it before its result is received
 /// cancels the attempt.
-pub(super) struct Attempt {
-    asked: Asked,
+pub(super) struct AcquireAttempt {
+    call: AcquireCall,
     /// The op id with the client's original stamp. The request to the core carries the attempt
     /// number in place of the stamp, but errors must identify the operation as the client did.
     op_id: OpId,
     /// The task that waits for the core's response. `None` once the result has been received.
-    answer: Option<JoinHandle<Answer>>,
+    task: Option<JoinHandle<AcquireResult>>,
 }
 
 #[derive(Clone)]
-struct Asked {
-    calls: Arc<Calls>,
+struct AcquireCall {
+    calls: Arc<CoreClient>,
     shard: ShardId,
     acquire: LeaseAcquire,
-    verdict: Verdict,
+    authorized: Authorized,
 }
 
-impl Attempt {
-    pub(super) fn begin(
-        calls: &Arc<Calls>,
+impl AcquireAttempt {
+    pub(super) fn start(
+        calls: &Arc<CoreClient>,
         shard: ShardId,
         mut acquire: LeaseAcquire,
-        verdict: Verdict,
+        authorized: Authorized,
         timeout: Duration,
     ) -> Self {
         let op_id = acquire.op_id;
         acquire.op_id.stamp_ms = attempt_number(calls);
-        let asked = Asked {
+        let call = AcquireCall {
             calls: Arc::clone(calls),
             shard,
             acquire,
-            verdict,
+            authorized,
         };
-        let asking = asked.clone();
-        let answer = tokio::spawn(async move {
-            let request = asking.acquire.clone();
-            asking.ask(request, timeout).await
+        let task_call = call.clone();
+        let task = tokio::spawn(async move {
+            let request = task_call.acquire.clone();
+            task_call.send(request, timeout).await
         });
         Self {
-            asked,
+            call,
             op_id,
-            answer: Some(answer),
+            task: Some(task),
         }
     }
 
     /// Waits for the result of the attempt. If the attempt failed but may have been granted,
     /// releases the lease in the background.
-    pub(super) async fn answer(mut self) -> Answer {
-        let answer = match &mut self.answer {
-            Some(answer) => answer.await.unwrap_or(Err(UNKNOWN)),
-            None => Err(UNKNOWN),
+    pub(super) async fn result(mut self) -> AcquireResult {
+        let outcome = match &mut self.task {
+            Some(outcome) => outcome.await.unwrap_or(Err(OUTCOME_UNKNOWN)),
+            None => Err(OUTCOME_UNKNOWN),
         };
-        self.answer = None;
-        if may_stand(&answer) && answer.is_err() {
-            tokio::spawn(self.asked.clone().take_back());
+        self.task = None;
+        if may_hold_lease(&outcome) && outcome.is_err() {
+            tokio::spawn(self.call.clone().release());
         }
-        answer.map_err(|error| {
+        outcome.map_err(|error| {
             if matches!(error, Error::OutcomeUnknown { .. }) {
                 Error::OutcomeUnknown { op_id: self.op_id }
             } else {
@@ -100,61 +100,66 @@ impl Attempt {
     }
 }
 
-impl Drop for Attempt {
+impl Drop for AcquireAttempt {
     fn drop(&mut self) {
         // If there is no runtime, the node has shut down.
-        if let (Some(answer), Ok(runtime)) = (self.answer.take(), Handle::try_current()) {
-            runtime.spawn(self.asked.clone().withdraw(answer));
+        if let (Some(task), Ok(runtime)) = (self.task.take(), Handle::try_current()) {
+            runtime.spawn(self.call.clone().cancel(task));
         }
     }
 }
 
-impl Asked {
-    async fn ask(&self, acquire: LeaseAcquire, timeout: Duration) -> Answer {
-        let ask = Ask {
-            kind: Kind::Lease,
+impl AcquireCall {
+    async fn send(&self, acquire: LeaseAcquire, timeout: Duration) -> AcquireResult {
+        let call = CoreCall {
+            kind: RequestKind::Lease,
             keyspace: acquire.keyspace,
             shard: self.shard,
             request: Request::LeaseAcquire(acquire),
-            verdict: self.verdict,
+            authorized: self.authorized,
         };
-        self.calls.ask_one(ask, timeout).await
+        self.calls.call(call, timeout).await
     }
 
     /// Cancels the attempt after the client has gone away. The attempt stops waiting for the lease,
     /// and the lease is released if it was granted anyway.
-    async fn withdraw(self, answer: JoinHandle<Answer>) {
-        drop(self.ask(self.acquire.clone().withdrawn(), TIMEOUT).await);
-        if may_stand(&answer.await.unwrap_or(Err(UNKNOWN))) {
-            self.take_back().await;
+    async fn cancel(self, task: JoinHandle<AcquireResult>) {
+        drop(
+            self.send(self.acquire.clone().into_cancellation(), CANCEL_TIMEOUT)
+                .await,
+        );
+        if may_hold_lease(&task.await.unwrap_or(Err(OUTCOME_UNKNOWN))) {
+            self.release().await;
         }
     }
 
     /// Releases a lease that may have been granted without the client knowing about it.
-    async fn take_back(self) {
-        for _ in 0..TRIES {
-            let ended = self.ask(self.acquire.clone().withdrawn(), TIMEOUT).await;
-            if ended.is_ok_and(|ended| matches!(ended, Response::LeaseEnded)) {
+    async fn release(self) {
+        for _ in 0..RELEASE_ATTEMPTS {
+            let response = self
+                .send(self.acquire.clone().into_cancellation(), CANCEL_TIMEOUT)
+                .await;
+            if response.is_ok_and(|response| matches!(response, Response::LeaseEnded)) {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Returns whether an attempt with this result may hold the lease.
-fn may_stand(answer: &Answer) -> bool {
-    answer
+fn may_hold_lease(result: &AcquireResult) -> bool {
+    result
         .as_ref()
-        .map_or_else(|error| error.effect() != EffectOf::None, |_| true)
+        .map_or_else(|error| error.effect() != EffectStatus::None, |_| true)
 }
 
 /// Returns a random number that distinguishes the attempts of one acquisition, even if different
 /// nodes handle them.
-fn attempt_number(calls: &Calls) -> u64 {
+fn attempt_number(calls: &CoreClient) -> u64 {
     getrandom::u64().unwrap_or_else(|_| calls.shared.clock.mono_ns())
 }
 
-const UNKNOWN: Error = Error::DeadlineExceeded {
-    effect: EffectOf::Unknown,
+const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
 };

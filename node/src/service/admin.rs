@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{
-    AlterAsk, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate,
+    AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
     Request as CoreRequest, Response as CoreResponse,
 };
-use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, PolicyChange};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use meridian_proto::admin::v1 as pb;
@@ -24,57 +24,61 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::attempts::Attempts;
-use super::size::Page;
-use super::{AdminService, deadline, rights};
-use crate::access::{Bearer, Verdict, What};
-use crate::calls::Ask;
-use crate::connections::Remote;
-use crate::convert::Failure;
+use super::size::PageBudget;
+use super::{AdminService, deadline, permissions_of};
+use crate::access::{Authorized, Principal, Resource};
+use crate::calls::CoreCall;
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
 use crate::convert::policy::{self, keyspace_to_wire, keyspaces_to_wire};
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 
 /// Timeout of a call that does not specify one. It is long because a digest reads all data.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout of one attempt to alter a keyspace, after which the request is sent again.
-const ALTER_TRY: Duration = Duration::from_secs(2);
+const ALTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay between two attempts to alter a keyspace.
-const ALTER_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) fn timeout_of(metadata: &MetadataMap) -> Duration {
-    deadline::of_call(metadata, TIMEOUT)
+pub(super) fn call_timeout(metadata: &MetadataMap) -> Duration {
+    deadline::from_header(metadata, DEFAULT_TIMEOUT)
 }
 
 /// Returns the requested duration of an injected fault in milliseconds. 0 means that the fault does
 /// not expire.
-fn fault_for_ms(metadata: &MetadataMap) -> u64 {
-    let told = metadata.get(meridian_proto::FAULT_FOR_MS_KEY);
-    let told = told.and_then(|value| value.to_str().ok()?.parse().ok());
-    told.unwrap_or(0)
+fn fault_duration_ms(metadata: &MetadataMap) -> u64 {
+    let header = metadata.get(meridian_proto::FAULT_FOR_MS_KEY);
+    let header = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    header.unwrap_or(0)
 }
 
-fn status(failure: Failure) -> Status {
-    failure.to_status()
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
 }
 
 /// The context of an admin call: the proof that it is authorized, and its timeout.
-pub(super) type By = (Verdict, Duration);
+pub(super) type AdminCtx = (Authorized, Duration);
 
 /// Checks that the caller has admin permission on the whole cluster.
-pub(super) fn by_operator<T>(request: &Request<T>) -> Result<By, Status> {
-    let verdict = rights(request).judge(Right::Admin, What::Everything);
-    Ok((verdict.map_err(status)?, timeout_of(request.metadata())))
+pub(super) fn authorize_operator<T>(request: &Request<T>) -> Result<AdminCtx, Status> {
+    let authorized = permissions_of(request).authorize(Permission::Admin, Resource::Cluster);
+    Ok((
+        authorized.map_err(to_status)?,
+        call_timeout(request.metadata()),
+    ))
 }
 
 impl AdminService {
-    async fn create(
+    async fn create_keyspace(
         &self,
         request: pb::KeyspaceCreateRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::Keyspace, Failure> {
-        let conflicts = policy::conflicts_from_wire(Conflicts::default(), request.policy.as_ref())?;
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::Keyspace, ApiError> {
+        let conflicts =
+            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
         let policy =
             policy::from_wire(&self.calls.shared.catalog(), &request.mode, request.policy)?;
         let shards = match request.shards {
@@ -86,25 +90,25 @@ impl AdminService {
             name: request.name,
             shards,
             policy,
-            near: self.calls.shared.zone,
+            local_zone: self.calls.shared.zone,
         };
         // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
         // `Conflicts` requests.
-        let create = match conflicts.filter(|conflicts| *conflicts != Conflicts::default()) {
-            Some(conflicts) => CoreRequest::Conflicts(Box::new(KeyspaceConflicts {
+        let create = match conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default()) {
+            Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
                 name,
                 conflicts,
-                with: Some(KeyspaceAsk::Create(create)),
+                combined_with: Some(KeyspaceRequest::Create(create)),
             })),
             None => CoreRequest::KeyspaceCreate(Box::new(create)),
         };
         match self
             .calls
-            .ask_one(control(create, verdict), timeout)
+            .call(control_call(create, authorized), timeout)
             .await
-            .map_err(Failure::from_core)?
+            .map_err(ApiError::from_core)?
         {
-            CoreResponse::KeyspaceCreated(id) => self.known(id, timeout).await,
+            CoreResponse::KeyspaceCreated(id) => self.await_keyspace(id, timeout).await,
             CoreResponse::KeyspaceDeleted(_)
             | CoreResponse::KeyspaceAltered { .. }
             | CoreResponse::Written(_)
@@ -112,12 +116,12 @@ impl AdminService {
             | CoreResponse::Lag(_)
             | CoreResponse::Groups(_)
             | CoreResponse::Backup(_)
-            | CoreResponse::Copies(_)
+            | CoreResponse::ReplicaHealth(_)
             | CoreResponse::Transacted(_)
             | CoreResponse::ViewOpened(_)
             | CoreResponse::ViewClosed
-            | CoreResponse::Inner(_)
-            | CoreResponse::Counted(..)
+            | CoreResponse::Internal(_)
+            | CoreResponse::CounterWritten(..)
             | CoreResponse::LeasesFreed(_)
             | CoreResponse::LeaseHeld(_)
             | CoreResponse::LeaseEnded
@@ -125,42 +129,43 @@ impl AdminService {
             | CoreResponse::NodeChanged(_)
             | CoreResponse::ZoneAdded(_)
             | CoreResponse::UsersChanged(_)
-            | CoreResponse::MirrorShown(_) => Err(Failure::unexpected_answer()),
+            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
         }
     }
 
-    async fn alter(
+    async fn alter_keyspace(
         &self,
         request: pb::KeyspaceAlterRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::Keyspace, Failure> {
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::Keyspace, ApiError> {
         let catalog = self.calls.shared.catalog();
         let policy = request.policy.clone();
         let alter = KeyspaceAlter {
-            ask: policy::ask_from_wire(&catalog, &request)?,
+            request: policy::alter_from_wire(&catalog, &request)?,
             name: request.name,
-            near: self.calls.shared.zone,
+            local_zone: self.calls.shared.zone,
         };
         let keyspace = catalog.keyspace_named(&alter.name);
-        let now = keyspace.map(|keyspace| catalog.conflicts_of(keyspace));
-        let now = now.unwrap_or_default();
-        let conflicts = policy::conflicts_from_wire(now, policy.as_ref())?;
-        let answer = self.ask_alter(&alter, conflicts, (verdict, timeout));
-        match answer.await? {
+        let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
+        let current = current.unwrap_or_default();
+        let conflicts = policy::conflicts_from_wire(current, policy.as_ref())?;
+        let result = self.send_alter(&alter, conflicts, (authorized, timeout));
+        match result.await? {
             CoreResponse::KeyspaceAltered {
                 keyspace,
                 successor,
             } => {
-                let known = successor.unwrap_or(keyspace);
-                let seen = self.known(known, timeout).await?;
-                let shown = |catalog: &Catalog| {
+                let current_id = successor.unwrap_or(keyspace);
+                let altered = self.await_keyspace(current_id, timeout).await?;
+                let is_applied = |catalog: &Catalog| {
                     let named = catalog.keyspace_named(&alter.name);
-                    let shows = named.map(|named| catalog.conflicts_of(named));
-                    conflicts.is_none_or(|wanted| shows.is_none_or(|shows| shows == wanted))
+                    let actual = named.map(|named| catalog.conflict_policy(named));
+                    conflicts
+                        .is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
                 };
-                let catalog = self.await_catalog(timeout, shown).await?;
+                let catalog = self.await_catalog(timeout, is_applied).await?;
                 let named = catalog.keyspace_named(&alter.name);
-                Ok(named.map_or(seen, |named| keyspace_to_wire(&catalog, named)))
+                Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
             }
             CoreResponse::KeyspaceCreated(_)
             | CoreResponse::KeyspaceDeleted(_)
@@ -169,12 +174,12 @@ impl AdminService {
             | CoreResponse::Lag(_)
             | CoreResponse::Groups(_)
             | CoreResponse::Backup(_)
-            | CoreResponse::Copies(_)
+            | CoreResponse::ReplicaHealth(_)
             | CoreResponse::Transacted(_)
             | CoreResponse::ViewOpened(_)
             | CoreResponse::ViewClosed
-            | CoreResponse::Inner(_)
-            | CoreResponse::Counted(..)
+            | CoreResponse::Internal(_)
+            | CoreResponse::CounterWritten(..)
             | CoreResponse::LeasesFreed(_)
             | CoreResponse::LeaseHeld(_)
             | CoreResponse::LeaseEnded
@@ -182,7 +187,7 @@ impl AdminService {
             | CoreResponse::NodeChanged(_)
             | CoreResponse::ZoneAdded(_)
             | CoreResponse::UsersChanged(_)
-            | CoreResponse::MirrorShown(_) => Err(Failure::unexpected_answer()),
+            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
         }
     }
 
@@ -191,46 +196,50 @@ impl AdminService {
     ///
     /// The control group's leader may have been lost in the very failure that the alter responds
     /// to. Retrying is safe because the request is idempotent.
-    async fn ask_alter(
+    async fn send_alter(
         &self,
         alter: &KeyspaceAlter,
-        conflicts: Option<Conflicts>,
-        (verdict, timeout): By,
-    ) -> Result<CoreResponse, Failure> {
-        let until = Instant::now() + timeout;
+        conflicts: Option<ConflictPolicy>,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<CoreResponse, ApiError> {
+        let deadline = Instant::now() + timeout;
         let mut attempts = Attempts::default();
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let changes = alter.ask != AlterAsk::Change(PolicyChange::default());
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let has_changes = alter.request != AlterRequest::Change(PolicyChange::default());
             let request = match conflicts {
-                Some(conflicts) => CoreRequest::Conflicts(Box::new(KeyspaceConflicts {
+                Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
                     name: alter.name.clone(),
                     conflicts,
-                    with: changes.then(|| KeyspaceAsk::Alter(alter.clone())),
+                    combined_with: has_changes.then(|| KeyspaceRequest::Alter(alter.clone())),
                 })),
                 None => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
             };
-            let ask = control(request, verdict);
-            let answer = self.calls.ask_one(ask, left.min(ALTER_TRY)).await;
-            match answer.map_err(|error| attempts.record(error)) {
+            let call = control_call(request, authorized);
+            let result = self.calls.call(call, remaining.min(ALTER_TIMEOUT)).await;
+            match result.map_err(|error| attempts.record(error)) {
                 Err(Error::DeadlineExceeded { .. } | Error::NotLeader { .. } | Error::NoQuorum)
-                    if left > ALTER_TRY =>
+                    if remaining > ALTER_TIMEOUT =>
                 {
-                    tokio::time::sleep(ALTER_PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
-                answer => return answer.map_err(Failure::from_core),
+                result => return result.map_err(ApiError::from_core),
             }
         }
     }
 
     /// Waits until this node's catalog contains the keyspace, and returns it. The next request to
     /// this node is then certain to find the keyspace.
-    async fn known(&self, id: KeyspaceId, timeout: Duration) -> Result<pb::Keyspace, Failure> {
-        let has = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
-        let catalog = self.await_catalog(timeout, has).await?;
+    async fn await_keyspace(
+        &self,
+        id: KeyspaceId,
+        timeout: Duration,
+    ) -> Result<pb::Keyspace, ApiError> {
+        let is_applied = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
+        let catalog = self.await_catalog(timeout, is_applied).await?;
         let keyspace = catalog.keyspaces.get(&id);
         let keyspace = keyspace.map(|keyspace| keyspace_to_wire(&catalog, keyspace));
-        keyspace.ok_or_else(Failure::unexpected_answer)
+        keyspace.ok_or_else(ApiError::unexpected_response)
     }
 
     /// Waits until a committed change has reached this node's catalog, as determined by
@@ -238,45 +247,48 @@ impl AdminService {
     pub(super) async fn await_catalog(
         &self,
         timeout: Duration,
-        has: impl Fn(&Catalog) -> bool,
-    ) -> Result<Arc<Catalog>, Failure> {
+        is_applied: impl Fn(&Catalog) -> bool,
+    ) -> Result<Arc<Catalog>, ApiError> {
         let mut catalogs = self.calls.shared.watch_catalog();
-        let here = catalogs.wait_for(|catalog| has(catalog));
-        match tokio::time::timeout(timeout, here).await {
+        let applied = catalogs.wait_for(|catalog| is_applied(catalog));
+        match tokio::time::timeout(timeout, applied).await {
             Ok(Ok(catalog)) => Ok(Arc::clone(&catalog)),
-            Ok(Err(_)) | Err(_) => Err(Failure::from_core(Error::DeadlineExceeded {
-                effect: meridian_core::error::EffectOf::Applied,
+            Ok(Err(_)) | Err(_) => Err(ApiError::from_core(Error::DeadlineExceeded {
+                effect: meridian_core::error::EffectStatus::Applied,
             })),
         }
     }
 
     /// Raises the cluster's feature level, and returns the new level once this node's catalog has
     /// it.
-    async fn finish_upgrade(&self, (verdict, timeout): By) -> Result<u32, Failure> {
-        let ask = control(CoreRequest::UpgradeFinish, verdict);
-        let answer = self.calls.ask_one(ask, timeout).await;
-        answer.map_err(Failure::from_core)?;
-        let known = self.calls.shared.announcement.level;
-        let risen = self
-            .await_catalog(timeout, |catalog| catalog.level >= known)
+    async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
+        let call = control_call(CoreRequest::UpgradeFinish, authorized);
+        let result = self.calls.call(call, timeout).await;
+        result.map_err(ApiError::from_core)?;
+        let supported = self.calls.shared.announcement.level;
+        let upgraded = self
+            .await_catalog(timeout, |catalog| catalog.level >= supported)
             .await?;
-        Ok(risen.level.0)
+        Ok(upgraded.level.0)
     }
 
     /// Checks that the caller has `permission` on the named keyspace, or on all keyspaces if the
     /// name is empty.
-    pub(super) fn by_right<T>(
+    pub(super) fn authorize_keyspace<T>(
         &self,
         request: &Request<T>,
-        right: Right,
+        permission: Permission,
         keyspace: &str,
-    ) -> Result<By, Status> {
+    ) -> Result<AdminCtx, Status> {
         let catalog = self.calls.shared.catalog();
-        let verdict = rights(request).judge_named(&catalog, right, keyspace);
-        Ok((verdict.map_err(status)?, timeout_of(request.metadata())))
+        let authorized = permissions_of(request).authorize_keyspace(&catalog, permission, keyspace);
+        Ok((
+            authorized.map_err(to_status)?,
+            call_timeout(request.metadata()),
+        ))
     }
 
-    fn topology_now(&self) -> pb::TopologyResponse {
+    fn current_topology(&self) -> pb::TopologyResponse {
         let shared = &self.calls.shared;
         let catalog = shared.catalog();
         let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
@@ -307,21 +319,21 @@ impl AdminService {
                     addr: node.addr.clone(),
                     peer_addr: node.peer_addr.clone(),
                     metrics_addr: shared.metrics_addrs.get(&id.0).cloned().unwrap_or_default(),
-                    replicas: replicas(&catalog, *id),
+                    replicas: replica_count(&catalog, *id),
                     draining: catalog.members.draining.contains(id),
-                    awaited: node.is_awaited(),
+                    awaited: node.is_pending_join(),
                 })
                 .collect(),
             keyspaces: keyspaces_to_wire(&catalog),
             leaders: Vec::new(),
             zone: shared.zone_name.clone(),
             node: shared.node_name.clone(),
-            moving: count(catalog.on_the_move()),
+            moving: saturating_u32(catalog.pending_moves()),
         };
         // Leaders are only hints, so those that do not fit are omitted. A client without a hint
         // sends its request to any node of the zone.
-        let mut page = Page::new(PAGE_BYTES_MAX, topology.encoded_len());
-        let fitting = leaders.take_while(|hint| page.takes(hint.encoded_len()));
+        let mut page = PageBudget::new(PAGE_BYTES_MAX, topology.encoded_len());
+        let fitting = leaders.take_while(|hint| page.try_add(hint.encoded_len()));
         topology.leaders = fitting.collect();
         topology
     }
@@ -330,9 +342,9 @@ impl AdminService {
 fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
     let states = &catalog.zone_states;
     let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
-    let retiring = |lost: &ZoneId| {
-        let retiring = states.retiring.get(lost)?;
-        let survivors = catalog.survivors(*lost);
+    let retiring = |retired: &ZoneId| {
+        let retiring = states.retiring.get(retired)?;
+        let survivors = catalog.surviving_zones(*retired);
         Some(pb::ZoneRetiring {
             stage: retiring.stage.name().to_owned(),
             waits_for: survivors.difference(&retiring.ready).map(name).collect(),
@@ -346,27 +358,27 @@ fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
     zones.collect()
 }
 
-fn count(number: usize) -> u32 {
+fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
 /// Returns the number of shard replicas, including mirrors, that `node` has or is assigned to
 /// receive.
-fn replicas(catalog: &Catalog, node: NodeId) -> u32 {
+fn replica_count(catalog: &Catalog, node: NodeId) -> u32 {
     let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
-    let held = groups.filter(|group| catalog.member_on(group, node, 0).is_some());
+    let assigned = groups.filter(|group| catalog.member_on(group, node, 0).is_some());
     let mirrors = catalog.members.mirrors.values();
     let mirrored = mirrors.map(|mirror| mirror.shards_on(node));
-    count(held.count().saturating_add(mirrored.sum()))
+    saturating_u32(assigned.count().saturating_add(mirrored.sum()))
 }
 
-pub(super) fn control(request: CoreRequest, verdict: Verdict) -> Ask {
-    Ask {
-        kind: Kind::Admin,
+pub(super) fn control_call(request: CoreRequest, authorized: Authorized) -> CoreCall {
+    CoreCall {
+        kind: RequestKind::Admin,
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),
         request,
-        verdict,
+        authorized,
     }
 }
 
@@ -378,9 +390,11 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::TopologyResponse>, Status> {
         if !self.calls.shared.is_member() {
             // Fail the call, so that the client tries another endpoint, which may know the cluster.
-            return Err(status(Failure::withheld(self.calls.links.awaited())));
+            return Err(to_status(ApiError::not_admitted(
+                self.calls.links.join_wait_reason(),
+            )));
         }
-        Ok(Response::new(self.topology_now()))
+        Ok(Response::new(self.current_topology()))
     }
 
     async fn status(
@@ -388,7 +402,7 @@ impl Admin for AdminService {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         Ok(Response::new(
-            self.status_now(timeout_of(request.metadata())).await,
+            self.current_status(call_timeout(request.metadata())).await,
         ))
     }
 
@@ -396,11 +410,12 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ConsoleOpenRequest>,
     ) -> Result<Response<pb::ConsoleOpenResponse>, Status> {
-        let bearer = request.extensions().get::<Bearer>();
-        let link = bearer.zip(self.console.as_ref());
-        let remote = request.extensions().get::<Remote>();
-        let until = remote.and_then(|remote| remote.certified_until);
-        let link = link.map(|(bearer, console)| console.invite(bearer.clone(), until));
+        let principal = request.extensions().get::<Principal>();
+        let link = principal.zip(self.console_sessions.as_ref());
+        let remote = request.extensions().get::<RemoteInfo>();
+        let deadline = remote.and_then(|remote| remote.cert_expiry);
+        let link =
+            link.map(|(principal, console)| console.create_login_link(principal.clone(), deadline));
         Ok(Response::new(pb::ConsoleOpenResponse {
             link: link.unwrap_or_default(),
         }))
@@ -410,11 +425,11 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceCreateRequest>,
     ) -> Result<Response<pb::KeyspaceCreateResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let keyspace = self
-            .create(request.into_inner(), by)
+            .create_keyspace(request.into_inner(), ctx)
             .await
-            .map_err(status)?;
+            .map_err(to_status)?;
         Ok(Response::new(pb::KeyspaceCreateResponse {
             keyspace: Some(keyspace),
         }))
@@ -428,7 +443,7 @@ impl Admin for AdminService {
         let catalog = self.calls.shared.catalog();
         let keyspace = catalog
             .keyspace_named(&name)
-            .ok_or_else(|| status(Failure::keyspace_not_found(&name)))?;
+            .ok_or_else(|| to_status(ApiError::keyspace_not_found(&name)))?;
         Ok(Response::new(pb::KeyspaceShowResponse {
             keyspace: Some(keyspace_to_wire(&catalog, keyspace)),
         }))
@@ -447,10 +462,10 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceAlterRequest>,
     ) -> Result<Response<pb::KeyspaceAlterResponse>, Status> {
-        let by = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
-        let keyspace = self.alter(request.into_inner(), by).await;
+        let ctx = self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        let keyspace = self.alter_keyspace(request.into_inner(), ctx).await;
         Ok(Response::new(pb::KeyspaceAlterResponse {
-            keyspace: Some(keyspace.map_err(status)?),
+            keyspace: Some(keyspace.map_err(to_status)?),
         }))
     }
 
@@ -458,21 +473,26 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ReturnedRequest>,
     ) -> Result<Response<pb::ReturnedResponse>, Status> {
-        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
-        let told = self.returned_page(request.into_inner(), by).await;
-        told.map(Response::new).map_err(status)
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let result = self.recovered_writes_page(request.into_inner(), ctx).await;
+        result.map(Response::new).map_err(to_status)
     }
 
     async fn keyspace_delete(
         &self,
         request: Request<pb::KeyspaceDeleteRequest>,
     ) -> Result<Response<pb::KeyspaceDeleteResponse>, Status> {
-        let (verdict, timeout) = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
         let delete = CoreRequest::KeyspaceDelete {
             name: request.into_inner().name,
         };
-        let answer = self.calls.ask_one(control(delete, verdict), timeout).await;
-        answer.map_err(|error| status(Failure::from_core(error)))?;
+        let result = self
+            .calls
+            .call(control_call(delete, authorized), timeout)
+            .await;
+        result.map_err(|error| to_status(ApiError::from_core(error)))?;
         Ok(Response::new(pb::KeyspaceDeleteResponse {}))
     }
 
@@ -480,10 +500,10 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceUnlockRequest>,
     ) -> Result<Response<pb::KeyspaceUnlockResponse>, Status> {
-        let by = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
-        let zones = self.unlock(request.into_inner(), by).await;
+        let ctx = self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        let zones = self.unlock_keyspace(request.into_inner(), ctx).await;
         Ok(Response::new(pb::KeyspaceUnlockResponse {
-            zones: zones.map_err(status)?,
+            zones: zones.map_err(to_status)?,
         }))
     }
 
@@ -491,8 +511,8 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::UpgradeFinishRequest>,
     ) -> Result<Response<pb::UpgradeFinishResponse>, Status> {
-        let by = by_operator(&request)?;
-        let level = self.finish_upgrade(by).await.map_err(status)?;
+        let ctx = authorize_operator(&request)?;
+        let level = self.finish_upgrade(ctx).await.map_err(to_status)?;
         Ok(Response::new(pb::UpgradeFinishResponse { level }))
     }
 
@@ -500,22 +520,27 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::MirrorRequest>,
     ) -> Result<Response<pb::MirrorResponse>, Status> {
-        let asked = request.get_ref();
-        let right = if asked.now { Right::Admin } else { Right::Read };
-        let by = self.by_right(&request, right, &asked.keyspace)?;
-        let told = self.mirrors(&request.into_inner(), by).await;
-        told.map(Response::new).map_err(status)
+        let message = request.get_ref();
+        let permission = if message.now {
+            Permission::Admin
+        } else {
+            Permission::Read
+        };
+        let ctx = self.authorize_keyspace(&request, permission, &message.keyspace)?;
+        let result = self.mirror_status(&request.into_inner(), ctx).await;
+        result.map(Response::new).map_err(to_status)
     }
 
     async fn lag(
         &self,
         request: Request<pb::LagRequest>,
     ) -> Result<Response<pb::LagResponse>, Status> {
-        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
         let rows = self
-            .lag_rows(&request.into_inner().keyspace, by)
+            .lag_rows(&request.into_inner().keyspace, ctx)
             .await
-            .map_err(status)?;
+            .map_err(to_status)?;
         Ok(Response::new(pb::LagResponse { rows }))
     }
 
@@ -523,11 +548,12 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::DigestRequest>,
     ) -> Result<Response<pb::DigestResponse>, Status> {
-        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
         let rows = self
-            .digest_rows(&request.into_inner().keyspace, by)
+            .digest_rows(&request.into_inner().keyspace, ctx)
             .await
-            .map_err(status)?;
+            .map_err(to_status)?;
         Ok(Response::new(pb::DigestResponse { rows }))
     }
 
@@ -535,8 +561,9 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::FaultBlockRequest>,
     ) -> Result<Response<pb::FaultBlockResponse>, Status> {
-        let for_ms = fault_for_ms(request.metadata());
-        self.block(&request.into_inner(), for_ms).map_err(status)?;
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_block(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
         Ok(Response::new(pb::FaultBlockResponse {}))
     }
 
@@ -544,7 +571,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::FaultHealRequest>,
     ) -> Result<Response<pb::FaultHealResponse>, Status> {
-        self.heal(&request.into_inner()).map_err(status)?;
+        self.heal_faults(&request.into_inner()).map_err(to_status)?;
         Ok(Response::new(pb::FaultHealResponse {}))
     }
 
@@ -552,8 +579,9 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::FaultDelayRequest>,
     ) -> Result<Response<pb::FaultDelayResponse>, Status> {
-        let for_ms = fault_for_ms(request.metadata());
-        self.delay(&request.into_inner(), for_ms).map_err(status)?;
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_delay(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
         Ok(Response::new(pb::FaultDelayResponse {}))
     }
 
@@ -561,8 +589,9 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::FaultLossRequest>,
     ) -> Result<Response<pb::FaultLossResponse>, Status> {
-        let for_ms = fault_for_ms(request.metadata());
-        self.lose(&request.into_inner(), for_ms).map_err(status)?;
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_loss(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
         Ok(Response::new(pb::FaultLossResponse {}))
     }
 
@@ -571,7 +600,7 @@ impl Admin for AdminService {
         _request: Request<pb::FaultListRequest>,
     ) -> Result<Response<pb::FaultListResponse>, Status> {
         Ok(Response::new(pb::FaultListResponse {
-            faults: self.faults().map_err(status)?,
+            faults: self.list_faults().map_err(to_status)?,
         }))
     }
 }

@@ -1,7 +1,7 @@
 //! The outcome of a catalog change that a node sends to the control group more than once.
 
 use meridian_core::Error;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 
 /// The failed attempts of one catalog change so far.
 #[derive(Default)]
@@ -15,7 +15,7 @@ impl Attempts {
     /// If an earlier attempt had an unknown outcome, a later attempt that finds no leader does not
     /// prove that the change had no effect. Only a rejection by the leader does.
     pub(super) fn record(&mut self, error: Error) -> Error {
-        self.may_have_effect |= error.effect() == EffectOf::Unknown;
+        self.may_have_effect |= error.effect() == EffectStatus::Unknown;
         let is_undecided = matches!(
             error,
             Error::DeadlineExceeded { .. }
@@ -25,7 +25,7 @@ impl Attempts {
                 | Error::Overloaded { .. }
         );
         if self.may_have_effect && is_undecided {
-            let effect = EffectOf::Unknown;
+            let effect = EffectStatus::Unknown;
             return Error::DeadlineExceeded { effect };
         }
         error
@@ -37,8 +37,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_outcome_stays_unknown_until_the_leader_decides() {
-        let effect = EffectOf::Unknown;
+    fn unknown_outcome_stays_unknown_until_the_leader_decides() {
+        let effect = EffectStatus::Unknown;
         let mut attempts = Attempts::default();
         assert_eq!(attempts.record(Error::NoQuorum), Error::NoQuorum);
         attempts.record(Error::DeadlineExceeded { effect });

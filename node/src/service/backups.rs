@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use meridian_core::api::backup::{BackupAsk, Received};
+use meridian_core::api::backup::{BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
-    Answer, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate, Query, Read, Request as CoreRequest,
-    Response as CoreResponse,
+    KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
+    Request as CoreRequest, Response as CoreResponse,
 };
-use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::catalog::level::Level;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::error::Error;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -18,35 +18,36 @@ use meridian_proto::admin::v1::backups_server::Backups;
 use tonic::{Request, Response, Status};
 
 use super::AdminService;
-use super::admin::{By, by_operator, control};
-use crate::access::Verdict;
-use crate::calls::Ask;
-use crate::convert::Failure;
+use super::admin::{AdminCtx, authorize_operator, control_call};
+use crate::access::Authorized;
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
 use crate::convert::backups as convert;
 use crate::convert::policy::{self, keyspace_to_wire};
 use crate::convert::scope::Scope;
 use crate::convert::views;
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 /// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
 /// are skipped.
-fn of_shards(
+fn shard_requests(
     keyspace: KeyspaceId,
     shards: u16,
-    verdict: Verdict,
-    ask: impl Fn(ShardId) -> Option<BackupAsk>,
-) -> Vec<Ask> {
-    let asks = (0..shards)
+    authorized: Authorized,
+    build: impl Fn(ShardId) -> Option<BackupRequest>,
+) -> Vec<CoreCall> {
+    let requests = (0..shards)
         .map(ShardId)
-        .filter_map(|shard| Some((shard, ask(shard)?)));
-    asks.map(|(shard, ask)| Ask {
-        kind: Kind::Admin,
-        keyspace,
-        shard,
-        request: CoreRequest::Backup(ask),
-        verdict,
-    })
-    .collect()
+        .filter_map(|shard| Some((shard, build(shard)?)));
+    requests
+        .map(|(shard, build)| CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard,
+            request: CoreRequest::Backup(build),
+            authorized,
+        })
+        .collect()
 }
 
 /// Builds the request that starts a restore.
@@ -55,23 +56,27 @@ fn of_shards(
 /// level allows such nodes, the keyspace is created with the default conflict policy, and the
 /// response reports that policy. The restoring client then sets the requested policy once the
 /// keyspace has its final name.
-fn begin_ask(level: Level, create: KeyspaceCreate, conflicts: Conflicts) -> CoreRequest {
-    if conflicts == Conflicts::default() || level < Level::AGREED_TIME {
-        return CoreRequest::Backup(BackupAsk::RestoreBegin(Box::new(create)));
+fn restore_begin_request(
+    level: FeatureLevel,
+    create: KeyspaceCreate,
+    conflicts: ConflictPolicy,
+) -> CoreRequest {
+    if conflicts == ConflictPolicy::default() || level < FeatureLevel::AGREED_TIME {
+        return CoreRequest::Backup(BackupRequest::RestoreBegin(Box::new(create)));
     }
-    CoreRequest::Conflicts(Box::new(KeyspaceConflicts {
+    CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
         name: create.name.clone(),
         conflicts,
-        with: Some(KeyspaceAsk::Restore(create)),
+        combined_with: Some(KeyspaceRequest::Restore(create)),
     }))
 }
 
 impl AdminService {
-    async fn changed_page(
+    async fn read_changed_page(
         &self,
         request: pb::ChangedRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::ChangedResponse, Failure> {
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::ChangedResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
             &catalog,
@@ -79,39 +84,43 @@ impl AdminService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let view = scope.view(&request.view)?;
+        let view = scope.open_view_token(&request.view)?;
         let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
-        let level = views::level_of(&view, shard)?;
+        let level = views::read_level_for(&view, shard)?;
         let read = Read {
             keyspace: scope.keyspace.id,
             level,
-            query: Query::Changed(convert::changed_from_wire(shard, request)?),
+            query: Query::BackupDelta(convert::changed_from_wire(shard, request)?),
             session: None,
         };
-        let ask = Ask {
-            kind: Kind::View,
+        let call = CoreCall {
+            kind: RequestKind::View,
             keyspace: scope.keyspace.id,
             shard,
             request: CoreRequest::Read(read),
-            verdict,
+            authorized,
         };
-        let answer = self.calls.ask_one(ask, timeout).await;
-        let answer = answer.map_err(Failure::from_core)?;
-        let CoreResponse::Read(Answer::Changed(page)) = answer else {
-            return Err(Failure::unexpected_answer());
+        let result = self.calls.call(call, timeout).await;
+        let result = result.map_err(ApiError::from_core)?;
+        let CoreResponse::Read(ReadResult::BackupDelta(page)) = result else {
+            return Err(ApiError::unexpected_response());
         };
         Ok(convert::page_to_wire(&catalog, *page))
     }
 
     /// Sends the requests to their shards, and returns the first error if any of them fails.
-    async fn tell_shards(&self, asks: Vec<Ask>, timeout: Duration) -> Result<(), Failure> {
-        for answer in self.calls.ask(asks, timeout).await {
-            answer.map_err(Failure::from_core)?;
+    async fn send_to_shards(
+        &self,
+        requests: Vec<CoreCall>,
+        timeout: Duration,
+    ) -> Result<(), ApiError> {
+        for result in self.calls.call_all(requests, timeout).await {
+            result.map_err(ApiError::from_core)?;
         }
         Ok(())
     }
 
-    fn shards_of(&self, name: &str) -> Result<(KeyspaceId, u16), Failure> {
+    fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
             &catalog,
@@ -125,53 +134,54 @@ impl AdminService {
     async fn begin_restore(
         &self,
         request: pb::RestoreBeginRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::RestoreBeginResponse, Failure> {
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let conflicts = policy::conflicts_from_wire(Conflicts::default(), request.policy.as_ref())?;
+        let conflicts =
+            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
             shards: shards.map(|shards| u16::try_from(shards).unwrap_or(u16::MAX)),
             policy: policy::from_wire(&catalog, "", request.policy)?,
-            near: self.calls.shared.zone,
+            local_zone: self.calls.shared.zone,
         };
-        let ask = begin_ask(catalog.level, create, conflicts.unwrap_or_default());
-        let answer = self.calls.ask_one(control(ask, verdict), timeout);
-        let CoreResponse::KeyspaceCreated(id) = answer.await.map_err(Failure::from_core)? else {
-            return Err(Failure::unexpected_answer());
+        let begin = restore_begin_request(catalog.level, create, conflicts.unwrap_or_default());
+        let result = self.calls.call(control_call(begin, authorized), timeout);
+        let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
         };
-        let has = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
-        let catalog = self.await_catalog(timeout, has).await?;
-        let made = catalog
+        let is_applied = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        let created = catalog
             .keyspaces
             .get(&id)
-            .ok_or_else(Failure::unexpected_answer)?;
-        let told = keyspace_to_wire(&catalog, made);
+            .ok_or_else(ApiError::unexpected_response)?;
+        let encoded = keyspace_to_wire(&catalog, created);
         Ok(pb::RestoreBeginResponse {
             keyspace: u64::from(id.0),
-            shards: told.shards,
-            policy: told.policy,
+            shards: encoded.shards,
+            policy: encoded.policy,
         })
     }
 
     async fn write_restored(
         &self,
         request: pb::RestoreWriteRequest,
-        (verdict, timeout): By,
-    ) -> Result<Received, Failure> {
+        (authorized, timeout): AdminCtx,
+    ) -> Result<RestoreProgress, ApiError> {
         let restored = convert::restored_from_wire(&self.calls.shared.catalog(), request)?;
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace: restored.keyspace,
             shard: restored.shard,
-            request: CoreRequest::Backup(BackupAsk::RestoreWrite(Box::new(restored))),
-            verdict,
+            request: CoreRequest::Backup(BackupRequest::RestoreWrite(Box::new(restored))),
+            authorized,
         };
-        match self.calls.ask_one(ask, timeout).await {
+        match self.calls.call(call, timeout).await {
             Ok(CoreResponse::Backup(received)) => Ok(received),
-            Ok(_) => Err(Failure::unexpected_answer()),
-            Err(error) => Err(Failure::from_core(error)),
+            Ok(_) => Err(ApiError::unexpected_response()),
+            Err(error) => Err(ApiError::from_core(error)),
         }
     }
 
@@ -180,29 +190,32 @@ impl AdminService {
     async fn end_restore(
         &self,
         request: pb::RestoreEndRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::RestoreEndResponse, Failure> {
-        let (id, give_up) = (convert::keyspace_of(request.keyspace)?, request.give_up);
-        let ask = BackupAsk::RestoreEnd {
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::RestoreEndResponse, ApiError> {
+        let (id, give_up) = (
+            convert::keyspace_id_from_wire(request.keyspace)?,
+            request.give_up,
+        );
+        let end = BackupRequest::RestoreEnd {
             keyspace: id,
-            give_up,
+            abort: give_up,
         };
-        let answer = self
+        let result = self
             .calls
-            .ask_one(control(CoreRequest::Backup(ask), verdict), timeout)
+            .call(control_call(CoreRequest::Backup(end), authorized), timeout)
             .await;
-        match answer {
+        match result {
             // This is a retry: an earlier attempt removed the keyspace, but its response was lost.
             Err(Error::KeyspaceNotFound) if give_up => {}
-            answer => {
-                answer.map_err(Failure::from_core)?;
+            result => {
+                result.map_err(ApiError::from_core)?;
             }
         }
-        let done = |catalog: &Catalog| {
+        let is_applied = |catalog: &Catalog| {
             let found = catalog.keyspaces.get(&id);
             found.map_or(give_up, Keyspace::is_open)
         };
-        let catalog = self.await_catalog(timeout, done).await?;
+        let catalog = self.await_catalog(timeout, is_applied).await?;
         let open = catalog.keyspaces.get(&id);
         Ok(pb::RestoreEndResponse {
             keyspace: open.map(|open| keyspace_to_wire(&catalog, open)),
@@ -210,12 +223,12 @@ impl AdminService {
     }
 }
 
-fn status(failure: Failure) -> Status {
-    failure.to_status()
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
 }
 
-fn told<T>(answer: Result<T, Failure>) -> Result<Response<T>, Status> {
-    answer.map(Response::new).map_err(status)
+fn to_response<T>(result: Result<T, ApiError>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(to_status)
 }
 
 #[tonic::async_trait]
@@ -224,62 +237,63 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::ChangedRequest>,
     ) -> Result<Response<pb::ChangedResponse>, Status> {
-        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
-        told(self.changed_page(request.into_inner(), by).await)
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        to_response(self.read_changed_page(request.into_inner(), ctx).await)
     }
 
     async fn backup_begin(
         &self,
         request: Request<pb::BackupBeginRequest>,
     ) -> Result<Response<pb::BackupBeginResponse>, Status> {
-        let (verdict, timeout) =
-            self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
-        let of = self.shards_of(&request.into_inner().keyspace);
-        let (keyspace, shards) = of.map_err(status)?;
-        let asks = of_shards(keyspace, shards, verdict, |shard| {
-            Some(BackupAsk::Begins { keyspace, shard })
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let target = self.keyspace_shards(&request.into_inner().keyspace);
+        let (keyspace, shards) = target.map_err(to_status)?;
+        let requests = shard_requests(keyspace, shards, authorized, |shard| {
+            Some(BackupRequest::Started { keyspace, shard })
         });
-        let done = self.tell_shards(asks, timeout).await;
-        told(done.map(|()| pb::BackupBeginResponse {}))
+        let result = self.send_to_shards(requests, timeout).await;
+        to_response(result.map(|()| pb::BackupBeginResponse {}))
     }
 
     async fn backup_done(
         &self,
         request: Request<pb::BackupDoneRequest>,
     ) -> Result<Response<pb::BackupDoneResponse>, Status> {
-        let (verdict, timeout) =
-            self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
         let request = request.into_inner();
-        let of = self.shards_of(&request.keyspace);
-        let (keyspace, shards) = of.map_err(status)?;
-        let asks = of_shards(keyspace, shards, verdict, |shard| {
-            let place = request.places.get(usize::from(shard.0))?;
-            Some(BackupAsk::Whole {
+        let target = self.keyspace_shards(&request.keyspace);
+        let (keyspace, shards) = target.map_err(to_status)?;
+        let requests = shard_requests(keyspace, shards, authorized, |shard| {
+            let position = request.places.get(usize::from(shard.0))?;
+            Some(BackupRequest::Completed {
                 keyspace,
                 shard,
-                place: convert::place_from_wire(*place),
+                position: convert::log_position_from_wire(*position),
                 cut_ms: request.cut_time_ms,
             })
         });
-        let done = self.tell_shards(asks, timeout).await;
-        told(done.map(|()| pb::BackupDoneResponse {}))
+        let result = self.send_to_shards(requests, timeout).await;
+        to_response(result.map(|()| pb::BackupDoneResponse {}))
     }
 
     async fn restore_begin(
         &self,
         request: Request<pb::RestoreBeginRequest>,
     ) -> Result<Response<pb::RestoreBeginResponse>, Status> {
-        let by = by_operator(&request)?;
-        told(self.begin_restore(request.into_inner(), by).await)
+        let ctx = authorize_operator(&request)?;
+        to_response(self.begin_restore(request.into_inner(), ctx).await)
     }
 
     async fn restore_write(
         &self,
         request: Request<pb::RestoreWriteRequest>,
     ) -> Result<Response<pb::RestoreWriteResponse>, Status> {
-        let by = by_operator(&request)?;
-        let received = self.write_restored(request.into_inner(), by).await;
-        told(received.map(|received| pb::RestoreWriteResponse {
+        let ctx = authorize_operator(&request)?;
+        let received = self.write_restored(request.into_inner(), ctx).await;
+        to_response(received.map(|received| pb::RestoreWriteResponse {
             received: received.through,
             op_floor_ms: received.op_floor_ms,
         }))
@@ -289,7 +303,7 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::RestoreEndRequest>,
     ) -> Result<Response<pb::RestoreEndResponse>, Status> {
-        let by = by_operator(&request)?;
-        told(self.end_restore(request.into_inner(), by).await)
+        let ctx = authorize_operator(&request)?;
+        to_response(self.end_restore(request.into_inner(), ctx).await)
     }
 }

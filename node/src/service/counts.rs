@@ -1,20 +1,20 @@
 //! Counts the keys of a keyspace in this zone by summing the counts of its shards, without a scan.
 
 use bytes::Bytes;
-use meridian_core::api::count::{Count, Counted};
-use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response};
-use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::catalog::level::Level;
-use meridian_core::catalog::users::Right;
+use meridian_core::api::count::{CountKind, KeyCount};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 
 use super::CallContext;
 use super::KvService;
-use crate::access::What;
-use crate::calls::Ask;
-use crate::convert::Failure;
+use crate::access::Resource;
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 impl KvService {
     /// Returns the number of keys that are visible to reads, or `None` if only a scan can determine
@@ -22,70 +22,83 @@ impl KvService {
     pub(crate) async fn count_keys(
         &self,
         keyspace: &str,
-        by: CallContext<'_>,
-    ) -> Result<Option<u64>, Failure> {
-        self.count(keyspace, Counted::Keys, ReadLevel::Linearizable, by)
+        ctx: CallContext<'_>,
+    ) -> Result<Option<u64>, ApiError> {
+        self.sum_shard_counts(keyspace, CountKind::Keys, ReadLevel::Linearizable, ctx)
             .await
     }
 
     /// Returns the number of key expiry times (TTLs), or `None` if only a scan can determine it.
     /// Counting them takes many pages, so this reads from the nearest replica.
-    pub(crate) async fn count_ends(
+    pub(crate) async fn count_ttls(
         &self,
         keyspace: &str,
-        by: CallContext<'_>,
-    ) -> Result<Option<u64>, Failure> {
-        let ends = |_| Counted::Ends { from: Bytes::new() };
-        self.count(keyspace, ends, ReadLevel::Eventual, by).await
+        ctx: CallContext<'_>,
+    ) -> Result<Option<u64>, ApiError> {
+        let expiries = |_| CountKind::Expiries { from: Bytes::new() };
+        self.sum_shard_counts(keyspace, expiries, ReadLevel::Eventual, ctx)
+            .await
     }
 
-    async fn count(
+    async fn sum_shard_counts(
         &self,
         name: &str,
-        first: fn(Conflicts) -> Counted,
+        first_page: fn(ConflictPolicy) -> CountKind,
         level: ReadLevel,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<Option<u64>, Failure> {
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<Option<u64>, ApiError> {
         self.admit()?;
         let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
         let scope = Scope::find(&catalog, name, shared.zone, shared.clock.times())?;
-        let verdict = rights.judge(Right::Read, What::Keyspace(scope.keyspace))?;
-        if catalog.level < Level::SURVEYS || self.mirrors(name) {
+        let authorized =
+            permissions.authorize(Permission::Read, Resource::Keyspace(scope.keyspace))?;
+        if catalog.level < FeatureLevel::KEY_COUNTS || self.is_mirrored(name) {
             return Ok(None);
         }
         let keyspace = scope.keyspace.id;
-        let ask = |shard, of| {
-            let query = Query::Count { shard, of };
+        let call = |shard, counted| {
+            let query = Query::Count {
+                shard,
+                kind: counted,
+            };
             let request = Request::Read(Read {
                 keyspace,
                 level,
                 query,
                 session: None,
             });
-            Ask {
-                kind: Kind::Admin,
+            CoreCall {
+                kind: RequestKind::Admin,
                 keyspace,
                 shard,
                 request,
-                verdict,
+                authorized,
             }
         };
         let shards = (0..scope.keyspace.shards).map(ShardId);
-        let mut asks: Vec<Ask> = shards
-            .map(|shard| ask(shard, first(scope.shows())))
+        let mut requests: Vec<CoreCall> = shards
+            .map(|shard| call(shard, first_page(scope.conflict_policy())))
             .collect();
         let mut sum = 0;
-        while !asks.is_empty() {
-            let shards: Vec<ShardId> = asks.iter().map(|ask| ask.shard).collect();
-            let answers = self.calls.ask(std::mem::take(&mut asks), timeout).await;
-            for (shard, answer) in shards.into_iter().zip(answers) {
-                sum += match count_of(answer.map_err(|error| Failure::named(error, &catalog))?)? {
-                    Count::All(count) => count,
-                    Count::Page(count, from) => {
-                        asks.push(ask(shard, Counted::Ends { from }));
+        while !requests.is_empty() {
+            let shards: Vec<ShardId> = requests.iter().map(|call| call.shard).collect();
+            let results = self
+                .calls
+                .call_all(std::mem::take(&mut requests), timeout)
+                .await;
+            for (shard, result) in shards.into_iter().zip(results) {
+                sum += match into_count(
+                    result.map_err(|error| ApiError::from_core_with_names(error, &catalog))?,
+                )? {
+                    KeyCount::Complete(count) => count,
+                    KeyCount::Page(count, from) => {
+                        requests.push(call(shard, CountKind::Expiries { from }));
                         count
                     }
-                    Count::Doubtful => return Ok(None),
+                    KeyCount::NeedsScan => return Ok(None),
                 };
             }
         }
@@ -93,9 +106,9 @@ impl KvService {
     }
 }
 
-fn count_of(response: Response) -> Result<Count, Failure> {
-    let Response::Read(Answer::Count(count)) = response else {
-        return Err(Failure::unexpected_answer());
+fn into_count(response: Response) -> Result<KeyCount, ApiError> {
+    let Response::Read(ReadResult::Count(count)) = response else {
+        return Err(ApiError::unexpected_response());
     };
     Ok(count)
 }

@@ -18,30 +18,30 @@ pub(super) fn from_ms(deadline_ms: u32) -> Duration {
 /// Time reserved from a call's deadline, so that the response arrives while the client is still
 /// waiting. If the transport ends the call instead, the client does not learn whether it took
 /// effect.
-const ANSWER_MARGIN: Duration = Duration::from_millis(100);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 
 /// Returns the timeout of a unary call from its `grpc-timeout` header, or `default` if the header
 /// is missing or invalid.
-pub(super) fn of_call(metadata: &MetadataMap, default: Duration) -> Duration {
-    let asked = metadata
+pub(super) fn from_header(metadata: &MetadataMap, default: Duration) -> Duration {
+    let requested = metadata
         .get("grpc-timeout")
         .and_then(|value| value.to_str().ok())
-        .and_then(parse);
-    asked
-        .map_or(default, |asked| {
-            asked.saturating_sub(ANSWER_MARGIN.min(asked / 5))
+        .and_then(parse_grpc_timeout);
+    requested
+        .map_or(default, |requested| {
+            requested.saturating_sub(RESPONSE_MARGIN.min(requested / 5))
         })
         .min(DEADLINE_MAX)
 }
 
 /// Returns the timeout of a unary call that can also have a deadline in its message. The shorter of
 /// the two applies.
-pub(super) fn of_either(metadata: &MetadataMap, deadline_ms: u32) -> Duration {
-    of_call(metadata, DEADLINE_MAX).min(from_ms(deadline_ms))
+pub(super) fn from_header_and_ms(metadata: &MetadataMap, deadline_ms: u32) -> Duration {
+    from_header(metadata, DEADLINE_MAX).min(from_ms(deadline_ms))
 }
 
 /// Parses a `grpc-timeout` value, which gRPC defines as at most eight digits followed by a unit.
-fn parse(text: &str) -> Option<Duration> {
+fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     let unit = text.chars().last()?;
     let amount: u64 = text.strip_suffix(unit)?.parse().ok()?;
     match unit {
@@ -59,19 +59,19 @@ fn parse(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn call(timeout: &'static str) -> Duration {
+    fn timeout_for(timeout: &'static str) -> Duration {
         let mut metadata = MetadataMap::new();
         metadata.insert("grpc-timeout", timeout.parse().unwrap());
-        of_call(&metadata, DEADLINE_DEFAULT)
+        from_header(&metadata, DEADLINE_DEFAULT)
     }
 
     #[test]
-    fn a_call_may_take_what_its_header_says_within_bounds() {
-        assert_eq!(call("250m"), Duration::from_millis(200));
-        assert_eq!(call("3S"), Duration::from_millis(2_900));
-        assert_eq!(call("9H"), DEADLINE_MAX);
+    fn call_timeout_follows_the_header_within_limits() {
+        assert_eq!(timeout_for("250m"), Duration::from_millis(200));
+        assert_eq!(timeout_for("3S"), Duration::from_millis(2_900));
+        assert_eq!(timeout_for("9H"), DEADLINE_MAX);
         assert_eq!(
-            of_call(&MetadataMap::new(), DEADLINE_DEFAULT),
+            from_header(&MetadataMap::new(), DEADLINE_DEFAULT),
             DEADLINE_DEFAULT
         );
         for bad in ["", "m", "12", "x9m", "-1S", "1µ"] {
@@ -79,7 +79,7 @@ mod tests {
                 let mut metadata = MetadataMap::new();
                 metadata.insert("grpc-timeout", value);
                 assert_eq!(
-                    of_call(&metadata, DEADLINE_DEFAULT),
+                    from_header(&metadata, DEADLINE_DEFAULT),
                     DEADLINE_DEFAULT,
                     "{bad}"
                 );
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_may_take_what_it_says_within_bounds() {
+    fn operation_timeout_follows_its_deadline_within_limits() {
         assert_eq!(from_ms(0), DEADLINE_DEFAULT);
         assert_eq!(from_ms(20), Duration::from_millis(20));
         assert_eq!(from_ms(u32::MAX), DEADLINE_MAX);

@@ -10,15 +10,15 @@ use meridian_core::ids::ShardId;
 use meridian_proto::kv::v1 as kv;
 
 use super::CallContext;
-use super::scan::Caller;
-use super::serving::Form;
-use super::transact::validation;
-use super::{KvService, Single};
-use crate::convert::Failure;
+use super::scan::PageOptions;
+use super::serving::ResponseMode;
+use super::transact::validation_call;
+use super::{KvService, ShardOp};
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
-use crate::limits::ANSWER_BYTES_UNSAID;
+use crate::limits::RESPONSE_BYTES_DEFAULT;
 
-impl Single {
+impl ShardOp {
     /// Returns the operation's key, or `None` if it does not operate on a single key.
     pub(crate) const fn key(&self) -> Option<&Bytes> {
         match self {
@@ -33,15 +33,15 @@ impl Single {
         }
     }
 
-    pub(crate) const fn writes(&self) -> bool {
+    pub(crate) const fn is_write(&self) -> bool {
         !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
     }
 
     /// Returns a copy of the operation with the given op id, so that it takes effect only once if
     /// it is retried. Reads are unchanged.
-    pub(crate) fn named(&self, op_id: Option<kv::OpId>) -> Self {
-        let mut named = self.clone();
-        match &mut named {
+    pub(crate) fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
+        let mut op = self.clone();
+        match &mut op {
             Self::Put(put) => put.op_id = op_id,
             Self::Delete(delete) => delete.op_id = op_id,
             Self::Add(add) => add.op_id = op_id,
@@ -50,7 +50,7 @@ impl Single {
             Self::Transact(transact) => transact.op_id = op_id,
             Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
         }
-        named
+        op
     }
 
     /// Returns the operation without its value, for repeating a write that has already been
@@ -82,9 +82,9 @@ impl Single {
 
     /// Returns a copy of the write that is acknowledged once it is stored in the number of zones
     /// that `level` requires.
-    pub(crate) fn at_level(&self, level: kv::WriteLevel) -> Self {
-        let (mut at_level, level) = (self.clone(), Some(level));
-        match &mut at_level {
+    pub(crate) fn with_level(&self, level: kv::WriteLevel) -> Self {
+        let (mut op, level) = (self.clone(), Some(level));
+        match &mut op {
             Self::Put(put) => put.level = level,
             Self::Delete(delete) => delete.level = level,
             Self::Add(add) => add.level = level,
@@ -96,74 +96,83 @@ impl Single {
             | Self::Validate(_)
             | Self::Unknown => {}
         }
-        at_level
+        op
     }
 }
 
 impl KvService {
     /// Applies `read` to the named keyspace. Returns `None` if the keyspace does not exist.
-    fn of_keyspace<T>(&self, name: &str, find: impl FnOnce(&Keyspace) -> T) -> Option<T> {
-        self.calls.shared.catalog().keyspace_named(name).map(find)
+    fn with_keyspace<T>(&self, name: &str, read: impl FnOnce(&Keyspace) -> T) -> Option<T> {
+        self.calls.shared.catalog().keyspace_named(name).map(read)
     }
 
     /// Returns whether this zone has only a read-only mirror of the keyspace.
-    pub(crate) fn mirrors(&self, keyspace: &str) -> bool {
+    pub(crate) fn is_mirrored(&self, keyspace: &str) -> bool {
         let here = Some(self.calls.shared.zone);
-        let is_away = |keyspace: &Keyspace| {
+        let is_mirror = |keyspace: &Keyspace| {
             keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != here
         };
-        self.of_keyspace(keyspace, is_away).unwrap_or(false)
+        self.with_keyspace(keyspace, is_mirror).unwrap_or(false)
     }
 
     /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
-    pub(crate) fn zones_of(&self, keyspace: &str) -> usize {
-        let zones = self.of_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
+    pub(crate) fn zone_count(&self, keyspace: &str) -> usize {
+        let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
         zones.unwrap_or(0)
     }
 
     /// Returns the number of other zones that have received all of this zone's writes, in every
     /// shard. Returns 0 if any shard does not respond.
-    pub(crate) async fn zones_without_lag(&self, keyspace: &str, timeout: Duration) -> usize {
-        let found = self.of_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
+    pub(crate) async fn caught_up_zones(&self, keyspace: &str, timeout: Duration) -> usize {
+        let found = self.with_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
         let Some((id, shards)) = found else {
             return 0;
         };
-        let asked = (0..shards).map(|shard| (id, ShardId(shard))).collect();
-        let mut held_in = BTreeMap::new();
-        for (_, lag) in self.calls.lag_of(asked, timeout).await {
-            *held_in.entry(lag.to).or_insert(0) += u16::from(lag.entries == 0);
+        let shard_ids = (0..shards).map(|shard| (id, ShardId(shard))).collect();
+        let mut caught_up_shards = BTreeMap::new();
+        for (_, lag) in self.calls.shard_lag(shard_ids, timeout).await {
+            *caught_up_shards.entry(lag.to).or_insert(0) += u16::from(lag.entries == 0);
         }
-        held_in.values().filter(|held| **held == shards).count()
+        caught_up_shards
+            .values()
+            .filter(|count| **count == shards)
+            .count()
     }
 
     /// Returns one page of a scan. If `dir_len` is set, the page lists the entries of a directory
     /// whose name is that many bytes long.
-    pub(crate) async fn keys_page(
+    pub(crate) async fn scan_keys(
         &self,
         keyspace: &str,
         scan: kv::Scan,
-        within: Option<usize>,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<kv::ScanResponse, Failure> {
+        dir_len: Option<usize>,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::ScanResponse, ApiError> {
         self.admit()?;
-        let caller = Caller {
-            within,
-            form: Form::Unary,
+        let options = PageOptions {
+            dir_len,
+            mode: ResponseMode::Unary,
             forward: false,
-            limit: ANSWER_BYTES_UNSAID,
+            size_limit: RESPONSE_BYTES_DEFAULT,
         };
-        let page = self.scan_page(keyspace, rights, scan, timeout, caller);
+        let page = self.scan_page(keyspace, permissions, scan, timeout, options);
         page.await
     }
 
     /// Returns whether all comparisons hold. They may span any number of shards. Each shard
     /// evaluates its comparisons at a single point in time after this call started.
-    pub(crate) async fn holds(
+    pub(crate) async fn comparisons_hold(
         &self,
         keyspace: &str,
         compare: Vec<kv::Compare>,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<bool, Failure> {
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<bool, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
@@ -172,10 +181,12 @@ impl KvService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?
-        .by(rights);
-        let parts = scope.validate(kv::Validate { compare })?.into_iter();
-        let asks = parts.map(|part| validation(&scope, part));
-        let asks = asks.collect::<Result<_, _>>()?;
-        self.all_hold(asks, timeout).await
+        .with_permissions(permissions);
+        let parts = scope
+            .split_validation(kv::Validate { compare })?
+            .into_iter();
+        let requests = parts.map(|part| validation_call(&scope, part));
+        let requests = requests.collect::<Result<_, _>>()?;
+        self.validate_shards(requests, timeout).await
     }
 }

@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::api::lease::LeaseRef;
-use meridian_core::api::request::{Answer, Request, Response};
-use meridian_core::catalog::users::Right;
+use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
 use super::CallContext;
 use super::KvService;
-use super::acquiring::Attempt;
-use super::serving::fresh_id;
-use crate::access::{Bearer, Rights, Verdict};
-use crate::calls::Ask;
-use crate::convert::Failure;
+use super::acquiring::AcquireAttempt;
+use super::serving::fresh_op_id;
+use crate::access::{Authorized, Permissions, Principal};
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
 use crate::convert::leases;
 use crate::convert::scope::Scope;
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 /// The keyspace and shard that store a lease, and the proof that the caller may access it.
-type Place = (KeyspaceId, ShardId, Verdict);
+type LeaseTarget = (KeyspaceId, ShardId, Authorized);
 
 /// Returns the name of the keyspace that a request refers to. An empty name means `default`.
-const fn named(keyspace: &str) -> &str {
+const fn keyspace_or_default(keyspace: &str) -> &str {
     if keyspace.is_empty() {
         "default"
     } else {
@@ -34,114 +34,139 @@ const fn named(keyspace: &str) -> &str {
 }
 
 impl KvService {
-    pub(super) async fn acquire(
+    pub(super) async fn acquire_lease(
         &self,
-        asked: kv::LeaseAcquireRequest,
-        bearer: Option<Bearer>,
+        message: kv::LeaseAcquireRequest,
+        principal: Option<Principal>,
         timeout: Duration,
-    ) -> Result<kv::LeaseResponse, Failure> {
-        let (keyspace, name) = (asked.keyspace.clone(), asked.name.clone());
-        let rights = || bearer.as_ref().map_or_else(Arc::default, Bearer::rights);
-        let acquire = |scope: &Scope<'_>| scope.lease_acquire(asked, fresh_id);
-        let (shard, acquire, verdict) = self.at(&keyspace, &rights(), acquire)?;
+    ) -> Result<kv::LeaseResponse, ApiError> {
+        let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
+        let permissions = || {
+            principal
+                .as_ref()
+                .map_or_else(Arc::default, Principal::permissions)
+        };
+        let acquire = |scope: &Scope<'_>| scope.prepare_lease_acquire(message, fresh_op_id);
+        let (shard, acquire, authorized) = self.with_scope(&keyspace, &permissions(), acquire)?;
         let op_id = acquire.op_id;
-        let attempt = Attempt::begin(&self.calls, shard, acquire, verdict, timeout);
-        let answer = attempt.answer().await;
-        let answer = answer.map_err(|error| Failure::from_core(error).of_operation(Some(op_id)))?;
+        let attempt = AcquireAttempt::start(&self.calls, shard, acquire, authorized, timeout);
+        let result = attempt.result().await;
+        let result = result.map_err(|error| ApiError::from_core(error).with_op_id(Some(op_id)))?;
         // Check the permission again, because it may have been revoked while the call waited for
         // the lease.
-        let still = self.place_of(&keyspace, &rights(), Right::Write, &name);
-        match (still, &answer) {
+        let rechecked = self.lease_target(&keyspace, &permissions(), Permission::Write, &name);
+        match (rechecked, &result) {
             (Err(failure), Response::LeaseHeld(holding)) => {
                 let lease = holding.lease.clone();
-                self.give_back(&keyspace, lease, timeout).await;
+                self.release_lease(&keyspace, lease, timeout).await;
                 Err(failure)
             }
-            _ => self.held(answer),
+            _ => self.lease_response(result),
         }
     }
 
-    async fn give_back(&self, keyspace: &str, lease: LeaseRef, timeout: Duration) {
+    async fn release_lease(&self, keyspace: &str, lease: LeaseRef, timeout: Duration) {
         let catalog = self.calls.shared.catalog();
-        let Some(found) = catalog.keyspace_named(named(keyspace)) else {
+        let Some(found) = catalog.keyspace_named(keyspace_or_default(keyspace)) else {
             return;
         };
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
-        let place = (keyspace, shard, Verdict::of_node());
+        let target = (keyspace, shard, Authorized::internal());
         let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         // Errors are ignored: the lease expires anyway, because no client renews it.
-        drop(self.ask_about_lease(place, request, timeout).await);
+        drop(self.send_lease_request(target, request, timeout).await);
     }
 
-    pub(super) async fn renew(
+    pub(super) async fn renew_lease(
         &self,
-        asked: kv::LeaseRenewRequest,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<kv::LeaseResponse, Failure> {
-        let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
-        let place = self.place_of(&asked.keyspace, rights, Right::Write, &lease.name)?;
-        let keyspace = place.0;
+        message: kv::LeaseRenewRequest,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::LeaseResponse, ApiError> {
+        let lease = leases::lease_from_wire(message.lease.unwrap_or_default())?;
+        let target = self.lease_target(
+            &message.keyspace,
+            permissions,
+            Permission::Write,
+            &lease.name,
+        )?;
+        let keyspace = target.0;
         // A failover can move the home zone away from the holder's zone, so forward the request to
         // the home zone.
         let request = Request::AtHome(Box::new(Request::LeaseRenew { keyspace, lease }));
-        let answer = self.ask_about_lease(place, request, timeout);
-        self.held(answer.await?)
+        let result = self.send_lease_request(target, request, timeout);
+        self.lease_response(result.await?)
     }
 
-    pub(super) async fn end(
+    pub(super) async fn end_lease(
         &self,
-        asked: kv::LeaseEndRequest,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<kv::LeaseEndResponse, Failure> {
-        let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
-        let place = self.place_of(&asked.keyspace, rights, Right::Write, &lease.name)?;
-        let keyspace = place.0;
+        message: kv::LeaseEndRequest,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::LeaseEndResponse, ApiError> {
+        let lease = leases::lease_from_wire(message.lease.unwrap_or_default())?;
+        let target = self.lease_target(
+            &message.keyspace,
+            permissions,
+            Permission::Write,
+            &lease.name,
+        )?;
+        let keyspace = target.0;
         let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
-        let answer = self.ask_about_lease(place, request, timeout);
-        let Response::LeaseEnded = answer.await? else {
-            return Err(Failure::unexpected_answer());
+        let result = self.send_lease_request(target, request, timeout);
+        let Response::LeaseEnded = result.await? else {
+            return Err(ApiError::unexpected_response());
         };
         Ok(kv::LeaseEndResponse {
             served_by: Some(self.calls.shared.served_by()),
         })
     }
 
-    pub(super) async fn show(
+    pub(super) async fn get_lease(
         &self,
-        asked: kv::LeaseGetRequest,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<kv::LeaseGetResponse, Failure> {
-        let (keyspace, name) = (asked.keyspace.clone(), asked.name.clone());
-        let (place, request) = self.at(&keyspace, rights, |scope| {
-            let verdict = scope.lease(Right::Read, &asked.name)?;
-            let (shard, request) = scope.lease_get(asked)?;
-            Ok(((scope.keyspace.id, shard, verdict), request))
+        message: kv::LeaseGetRequest,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::LeaseGetResponse, ApiError> {
+        let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
+        let (target, request) = self.with_scope(&keyspace, permissions, |scope| {
+            let authorized = scope.authorize_lease(Permission::Read, &message.name)?;
+            let (shard, request) = scope.prepare_lease_get(message)?;
+            Ok(((scope.keyspace.id, shard, authorized), request))
         })?;
-        let answer = self.ask_about_lease(place, request, timeout);
-        let Response::Read(Answer::Leases(mut leases)) = answer.await? else {
-            return Err(Failure::unexpected_answer());
+        let result = self.send_lease_request(target, request, timeout);
+        let Response::Read(ReadResult::Leases(mut leases)) = result.await? else {
+            return Err(ApiError::unexpected_response());
         };
         let (lease, served_by) = (leases.pop().flatten(), self.calls.shared.served_by());
-        if lease.is_none() && self.has_forgotten(place) {
-            return Err(Failure::holder_forgotten(named(&keyspace)));
+        if lease.is_none() && self.has_lost_leases(target) {
+            return Err(ApiError::lease_holder_unknown(keyspace_or_default(
+                &keyspace,
+            )));
         }
-        Ok(leases::shown(name, lease, served_by))
+        Ok(leases::lease_get_response(name, lease, served_by))
     }
 
     /// Returns whether the shard's group has lost its records of leases that clients may still
     /// hold.
-    fn has_forgotten(&self, (keyspace, shard, _): Place) -> bool {
+    fn has_lost_leases(&self, (keyspace, shard, _): LeaseTarget) -> bool {
         let catalog = self.calls.shared.catalog();
-        let group = catalog.serving(keyspace, shard, self.calls.shared.zone);
-        group.is_some_and(|group| catalog.forgot_leases(group.id))
+        let group = catalog.serving_group(keyspace, shard, self.calls.shared.zone);
+        group.is_some_and(|group| catalog.is_in_lease_grace(group.id))
     }
 
-    fn held(&self, response: Response) -> Result<kv::LeaseResponse, Failure> {
+    fn lease_response(&self, response: Response) -> Result<kv::LeaseResponse, ApiError> {
         let Response::LeaseHeld(holding) = response else {
-            return Err(Failure::unexpected_answer());
+            return Err(ApiError::unexpected_response());
         };
         let served_by = self.calls.shared.served_by();
-        Ok(leases::held(
+        Ok(leases::lease_response(
             holding,
             served_by,
             self.calls.shared.clock.stamp_ms(),
@@ -150,12 +175,12 @@ impl KvService {
 
     /// Checks that the node is serving, looks up the named keyspace, and calls `act` with its
     /// scope.
-    fn at<T>(
+    fn with_scope<T>(
         &self,
         keyspace: &str,
-        rights: &Rights,
-        act: impl FnOnce(&Scope<'_>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        permissions: &Permissions,
+        act: impl FnOnce(&Scope<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
         act(&Scope::find(
@@ -164,38 +189,38 @@ impl KvService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?
-        .by(rights))
+        .with_permissions(permissions))
     }
 
     /// Checks that the caller has `permission` on the lease called `name`, and returns the lease's
     /// location.
-    fn place_of(
+    fn lease_target(
         &self,
         keyspace: &str,
-        rights: &Rights,
-        right: Right,
+        permissions: &Permissions,
+        permission: Permission,
         name: &[u8],
-    ) -> Result<Place, Failure> {
-        self.at(keyspace, rights, |scope| {
-            let verdict = scope.lease(right, name)?;
-            Ok((scope.keyspace.id, scope.keyspace.shard_of(name), verdict))
+    ) -> Result<LeaseTarget, ApiError> {
+        self.with_scope(keyspace, permissions, |scope| {
+            let authorized = scope.authorize_lease(permission, name)?;
+            Ok((scope.keyspace.id, scope.keyspace.shard_of(name), authorized))
         })
     }
 
-    async fn ask_about_lease(
+    async fn send_lease_request(
         &self,
-        (keyspace, shard, verdict): Place,
+        (keyspace, shard, authorized): LeaseTarget,
         request: Request,
         timeout: Duration,
-    ) -> Result<Response, Failure> {
-        let ask = Ask {
-            kind: Kind::Lease,
+    ) -> Result<Response, ApiError> {
+        let call = CoreCall {
+            kind: RequestKind::Lease,
             keyspace,
             shard,
             request,
-            verdict,
+            authorized,
         };
-        let answer = self.calls.ask_one(ask, timeout).await;
-        answer.map_err(Failure::from_core)
+        let result = self.calls.call(call, timeout).await;
+        result.map_err(ApiError::from_core)
     }
 }

@@ -1,47 +1,47 @@
 //! The `Mirror` RPC, which returns the state of a keyspace's mirrors as the home zone knows it, and
 //! can trigger an immediate cut.
 
-use meridian_core::api::mirror::{MirrorStatus, MirrorWant, ZoneMirror};
+use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirror};
 use meridian_core::api::request::{Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
 use super::AdminService;
-use super::admin::By;
-use crate::calls::Ask;
-use crate::convert::Failure;
-use crate::cores::Kind;
+use super::admin::AdminCtx;
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
+use crate::cores::RequestKind;
 
 impl AdminService {
-    pub(super) async fn mirrors(
+    pub(super) async fn mirror_status(
         &self,
-        asked: &pb::MirrorRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::MirrorResponse, Failure> {
+        request: &pb::MirrorRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::MirrorResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
         let keyspace = catalog
-            .keyspace_named(&asked.keyspace)
-            .ok_or_else(|| Failure::keyspace_not_found(&asked.keyspace))?
+            .keyspace_named(&request.keyspace)
+            .ok_or_else(|| ApiError::keyspace_not_found(&request.keyspace))?
             .id;
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace,
             shard: ShardId(0),
             request: Request::Mirrors {
                 keyspace,
-                want: if asked.now {
-                    MirrorWant::Now
+                request: if request.now {
+                    MirrorRequest::CutNow
                 } else {
-                    MirrorWant::Status
+                    MirrorRequest::Status
                 },
             },
-            verdict,
+            authorized,
         };
-        let answer = self.calls.ask_one(ask, timeout).await;
-        match answer.map_err(Failure::from_core)? {
-            Response::Mirror(status) => Ok(to_wire(&catalog, &status)),
-            Response::MirrorShown(_)
+        let result = self.calls.call(call, timeout).await;
+        match result.map_err(ApiError::from_core)? {
+            Response::Mirror(status) => Ok(status_to_wire(&catalog, &status)),
+            Response::MirrorGeneration(_)
             | Response::Written(_)
             | Response::Read(_)
             | Response::KeyspaceCreated(_)
@@ -53,20 +53,20 @@ impl AdminService {
             | Response::Lag(_)
             | Response::Groups(_)
             | Response::Backup(_)
-            | Response::Copies(_)
+            | Response::ReplicaHealth(_)
             | Response::Transacted(_)
             | Response::ViewOpened(_)
             | Response::ViewClosed
-            | Response::Inner(_)
-            | Response::Counted(..)
+            | Response::Internal(_)
+            | Response::CounterWritten(..)
             | Response::LeasesFreed(_)
             | Response::LeaseHeld(_)
-            | Response::LeaseEnded => Err(Failure::unexpected_answer()),
+            | Response::LeaseEnded => Err(ApiError::unexpected_response()),
         }
     }
 }
 
-fn to_wire(catalog: &Catalog, status: &MirrorStatus) -> pb::MirrorResponse {
+fn status_to_wire(catalog: &Catalog, status: &MirrorStatus) -> pb::MirrorResponse {
     let zones = status.zones.iter();
     pb::MirrorResponse {
         home: catalog.zones.get(&status.home).cloned().unwrap_or_default(),
@@ -86,7 +86,7 @@ fn zone_to_wire(catalog: &Catalog, mirror: &ZoneMirror) -> pb::ZoneMirror {
         keys: report.keys,
         receiving: report.receiving.is_some(),
         received_bytes: report.received_bytes,
-        heard: mirror.heard_ms.is_some(),
-        heard_ms: mirror.heard_ms.unwrap_or_default(),
+        heard: mirror.since_contact_ms.is_some(),
+        heard_ms: mirror.since_contact_ms.unwrap_or_default(),
     }
 }

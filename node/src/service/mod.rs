@@ -44,24 +44,24 @@ use std::time::Duration;
 
 use tonic::Request;
 
-use crate::access::{Bearer, Passwords, People, Rights};
-use crate::calls::Calls;
+use crate::access::{Passwords, Permissions, Principal, UserDirectory};
+use crate::calls::CoreClient;
 use crate::console::Sessions;
 
 pub(crate) use readers::ReadersService;
-pub(crate) use serving::{Single, Worded, fresh_id};
+pub(crate) use serving::{ShardOp, WireResponse, fresh_op_id};
 
 /// Returns the current permissions of the principal that sent `request`.
-fn rights<T>(request: &Request<T>) -> Arc<Rights> {
-    let bearer = request.extensions().get::<Bearer>();
-    bearer.map_or_else(Arc::default, Bearer::rights)
+fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {
+    let principal = request.extensions().get::<Principal>();
+    principal.map_or_else(Arc::default, Principal::permissions)
 }
 
 /// The rights and the time limit with which a call is executed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallContext<'a> {
     /// The rights of the client that made the call.
-    pub(crate) rights: &'a Rights,
+    pub(crate) rights: &'a Permissions,
     /// How long the call may take.
     pub(crate) timeout: Duration,
 }
@@ -69,7 +69,7 @@ pub(crate) struct CallContext<'a> {
 /// Implements the `Kv` service of `kv.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct KvService {
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) calls: Arc<CoreClient>,
     /// The store. Each watcher's task reads its changes directly from the store.
     pub(crate) engine: Engine,
 }
@@ -77,17 +77,17 @@ pub(crate) struct KvService {
 /// Implements the services of `admin.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) calls: Arc<CoreClient>,
     /// Whether fault injection on links is enabled.
-    pub(crate) faults: bool,
+    pub(crate) faults_enabled: bool,
     /// The zones listed in the cluster file. Fault injection uses these, because faults can be set
     /// before a catalog exists.
     pub(crate) seed_zones: Arc<[meridian_core::config::ZoneSeed]>,
     pub(crate) engine: Engine,
-    pub(crate) people: People,
+    pub(crate) user_directory: UserDirectory,
     pub(crate) passwords: Arc<Passwords>,
     /// The sessions of this node's console, or `None` if the node has no console.
-    pub(crate) console: Option<Arc<Sessions>>,
+    pub(crate) console_sessions: Option<Arc<Sessions>>,
 }
 
 /// A handle to the storage engine, used to measure the store's size and to read changes.

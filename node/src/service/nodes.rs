@@ -4,50 +4,50 @@
 use std::time::{Duration, Instant};
 
 use meridian_core::Error;
-use meridian_core::api::clearance::{Clearance, Denial};
-use meridian_core::api::node::{NodeAdd, NodeAsk};
+use meridian_core::api::clearance::{StoreRejection, StoreValidity};
+use meridian_core::api::node::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
 use meridian_core::catalog::Catalog;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Code, Request, Response, Status};
 
 use super::AdminService;
-use super::admin::{By, by_operator, control};
+use super::admin::{AdminCtx, authorize_operator, control_call};
 use super::attempts::Attempts;
 use crate::config::check_address;
-use crate::convert::Failure;
-use crate::convert::policy::zone_named;
+use crate::convert::ApiError;
+use crate::convert::policy::zone_id_by_name;
 
 /// Delay between two attempts of the same request.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Timeout of one attempt. A leader that has not responded by then may have died with the request,
 /// and a retry reaches its successor.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The store validity that peers report to a node that has been removed from the cluster.
-const REMOVED: Clearance = Clearance::Denied(Denial::Removed);
+const REMOVED: StoreValidity = StoreValidity::Rejected(StoreRejection::Removed);
 
-const UNKNOWN: Error = Error::DeadlineExceeded {
-    effect: EffectOf::Unknown,
+const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
 };
 
-fn status(failure: Failure) -> Status {
-    failure.to_status()
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
 }
 
-fn optional(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
 /// Checks that `address` has the form `host:port`, as in a cluster file, and returns it.
-fn checked(field: &'static str, address: String) -> Result<String, Failure> {
+fn checked_address(field: &'static str, address: String) -> Result<String, ApiError> {
     match check_address(field, &address) {
         Ok(()) => Ok(address),
-        Err(error) => Err(Failure::invalid("INVALID_ARGUMENT", error.to_string())),
+        Err(error) => Err(ApiError::invalid("INVALID_ARGUMENT", error.to_string())),
     }
 }
 
@@ -56,27 +56,27 @@ impl AdminService {
     /// change.
     pub(crate) async fn change_nodes(
         &self,
-        ask: NodeAsk,
-        (verdict, timeout): By,
-    ) -> Result<CoreResponse, Failure> {
+        change: NodeRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<CoreResponse, ApiError> {
         let before = self.calls.shared.catalog().revision;
-        let goes = matches!(ask, NodeAsk::ZoneRemove { .. });
-        let answer = self.ask_until_answered(&ask, (verdict, timeout)).await;
-        let answer = answer.map_err(Failure::from_core)?;
+        let is_removal = matches!(change, NodeRequest::ZoneRemove { .. });
+        let result = self.send_node_request(&change, (authorized, timeout)).await;
+        let result = result.map_err(ApiError::from_core)?;
         // A request that changes nothing creates no new catalog revision, so also check for the
         // requested state.
-        let has = |catalog: &Catalog| {
-            let known = if let CoreResponse::ZoneAdded(zone) = &answer {
-                catalog.zones.contains_key(zone) != goes
-            } else if let CoreResponse::NodeChanged(node) = &answer {
+        let is_applied = |catalog: &Catalog| {
+            let is_in_effect = if let CoreResponse::ZoneAdded(zone) = &result {
+                catalog.zones.contains_key(zone) != is_removal
+            } else if let CoreResponse::NodeChanged(node) = &result {
                 catalog.nodes.contains_key(node)
             } else {
                 true
             };
-            known || catalog.revision > before
+            is_in_effect || catalog.revision > before
         };
-        self.await_catalog(timeout, has).await?;
-        Ok(answer)
+        self.await_catalog(timeout, is_applied).await?;
+        Ok(result)
     }
 
     /// Sends a membership change to the control group, and retries after a timeout for as long as
@@ -84,45 +84,50 @@ impl AdminService {
     ///
     /// The control group's leader may be the very node that is being removed, in which case it
     /// never responds. Retrying is safe because the request is idempotent.
-    async fn ask_until_answered(
+    async fn send_node_request(
         &self,
-        ask: &NodeAsk,
-        (verdict, timeout): By,
+        change: &NodeRequest,
+        (authorized, timeout): AdminCtx,
     ) -> Result<CoreResponse, Error> {
-        let until = Instant::now() + timeout;
-        let mut clearance = self.calls.shared.watch_clearance();
+        let deadline = Instant::now() + timeout;
+        let mut validity = self.calls.shared.watch_store_validity();
         let mut attempts = Attempts::default();
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let request = CoreRequest::Nodes(Box::new(ask.clone()));
-            let answer = tokio::select! {
-                answer = self.calls.ask_one(control(request, verdict), left.min(ANSWER_MAX)) => answer,
-                _ = clearance.wait_for(|found| *found == REMOVED) => return Err(UNKNOWN),
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let request = CoreRequest::Nodes(Box::new(change.clone()));
+            let result = tokio::select! {
+                result = self.calls.call(control_call(request, authorized), remaining.min(ATTEMPT_TIMEOUT)) => result,
+                _ = validity.wait_for(|found| *found == REMOVED) => return Err(OUTCOME_UNKNOWN),
             };
-            let is_repeated = matches!(answer, Err(Error::DeadlineExceeded { .. })) && left > PAUSE;
-            let answer = answer.map_err(|error| attempts.record(error));
-            if !is_repeated {
-                return answer;
+            let should_retry =
+                matches!(result, Err(Error::DeadlineExceeded { .. })) && remaining > RETRY_DELAY;
+            let result = result.map_err(|error| attempts.record(error));
+            if !should_retry {
+                return result;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn node(&self, ask: NodeAsk, by: By) -> Result<Response<pb::NodeResponse>, Status> {
-        match self.change_nodes(ask, by).await {
+    async fn change_node(
+        &self,
+        change: NodeRequest,
+        ctx: AdminCtx,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        match self.change_nodes(change, ctx).await {
             Ok(CoreResponse::NodeChanged(NodeId(id))) => Ok(Response::new(pb::NodeResponse { id })),
-            Ok(_) => Err(status(Failure::unexpected_answer())),
-            Err(failure) => Err(status(failure)),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(to_status(error)),
         }
     }
 
-    fn addition(&self, request: pb::NodeAddRequest) -> Result<NodeAsk, Failure> {
-        Ok(NodeAsk::Add(NodeAdd {
+    fn add_request(&self, request: pb::NodeAddRequest) -> Result<NodeRequest, ApiError> {
+        Ok(NodeRequest::Add(NodeAdd {
             id: Some(NodeId(request.id)).filter(|id| id.0 > 0),
             name: request.name,
-            zone: zone_named(&self.calls.shared.catalog(), &request.zone)?,
-            addr: checked("addr", request.addr)?,
-            peer_addr: checked("peer_addr", request.peer_addr)?,
+            zone: zone_id_by_name(&self.calls.shared.catalog(), &request.zone)?,
+            addr: checked_address("addr", request.addr)?,
+            peer_addr: checked_address("peer_addr", request.peer_addr)?,
         }))
     }
 }
@@ -132,30 +137,30 @@ impl AdminService {
 /// response to an earlier attempt.
 ///
 /// This node's own catalog cannot decide this, because it may be stale or not exist yet.
-fn is_gone<T>(answer: &Result<T, Status>) -> bool {
-    let refused = answer.as_ref().err();
-    refused.is_some_and(|refused| {
+fn is_already_removed<T>(result: &Result<T, Status>) -> bool {
+    let error = result.as_ref().err();
+    error.is_some_and(|error| {
         let unknown = ["no node is named", "no zone is named"];
-        let says = |text: &&str| refused.message().starts_with(text);
-        refused.code() == Code::InvalidArgument && unknown.iter().any(says)
+        let starts_with = |text: &&str| error.message().starts_with(text);
+        error.code() == Code::InvalidArgument && unknown.iter().any(starts_with)
     })
 }
 
-fn moved(request: pb::NodeMoveRequest) -> Result<NodeAsk, Failure> {
-    let addr = optional(request.addr).map(|addr| checked("addr", addr));
-    let peer_addr = optional(request.peer_addr).map(|addr| checked("peer_addr", addr));
-    Ok(NodeAsk::Address {
+fn move_request(request: pb::NodeMoveRequest) -> Result<NodeRequest, ApiError> {
+    let addr = non_empty(request.addr).map(|addr| checked_address("addr", addr));
+    let peer_addr = non_empty(request.peer_addr).map(|addr| checked_address("peer_addr", addr));
+    Ok(NodeRequest::Address {
         name: request.name,
         addr: addr.transpose()?,
         peer_addr: peer_addr.transpose()?,
     })
 }
 
-fn zone_added(
-    answer: Result<CoreResponse, Failure>,
+fn zone_add_response(
+    result: Result<CoreResponse, ApiError>,
 ) -> Result<Response<pb::ZoneAddResponse>, Status> {
-    let CoreResponse::ZoneAdded(zone) = answer.map_err(status)? else {
-        return Err(status(Failure::unexpected_answer()));
+    let CoreResponse::ZoneAdded(zone) = result.map_err(to_status)? else {
+        return Err(to_status(ApiError::unexpected_response()));
     };
     let id = u32::from(zone.0);
     Ok(Response::new(pb::ZoneAddResponse { id }))
@@ -167,92 +172,96 @@ impl Nodes for AdminService {
         &self,
         request: Request<pb::NodeAddRequest>,
     ) -> Result<Response<pb::NodeResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let request = request.into_inner();
-        let ask = self.addition(request).map_err(status)?;
-        self.node(ask, by).await
+        let change = self.add_request(request).map_err(to_status)?;
+        self.change_node(change, ctx).await
     }
 
     async fn r#move(
         &self,
         request: Request<pb::NodeMoveRequest>,
     ) -> Result<Response<pb::NodeResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let request = request.into_inner();
-        self.node(moved(request).map_err(status)?, by).await
+        self.change_node(move_request(request).map_err(to_status)?, ctx)
+            .await
     }
 
     async fn drain(
         &self,
         request: Request<pb::NodeDrainRequest>,
     ) -> Result<Response<pb::NodeResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let request = request.into_inner();
         let name = request.name;
-        let ask = if request.undo {
-            NodeAsk::Resume { name }
+        let change = if request.undo {
+            NodeRequest::Resume { name }
         } else {
-            NodeAsk::Drain { name }
+            NodeRequest::Drain { name }
         };
-        self.node(ask, by).await
+        self.change_node(change, ctx).await
     }
 
     async fn remove(
         &self,
         request: Request<pb::NodeRemoveRequest>,
     ) -> Result<Response<pb::NodeResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let request = request.into_inner();
         let name = request.name;
-        let ask = NodeAsk::Remove { name: name.clone() };
-        let answer = self.node(ask, by).await;
+        let change = NodeRequest::Remove { name: name.clone() };
+        let result = self.change_node(change, ctx).await;
         let shared = &self.calls.shared;
-        let is_removed = *shared.watch_clearance().borrow() == REMOVED;
-        if answer.is_err() && is_removed && name == shared.node_name {
+        let is_removed = *shared.watch_store_validity().borrow() == REMOVED;
+        if result.is_err() && is_removed && name == shared.node_name {
             return Ok(Response::new(pb::NodeResponse { id: shared.node.0 }));
         }
-        if is_gone(&answer) {
+        if is_already_removed(&result) {
             return Ok(Response::new(pb::NodeResponse { id: 0 }));
         }
-        answer
+        result
     }
 
     async fn add_zone(
         &self,
         request: Request<pb::ZoneAddRequest>,
     ) -> Result<Response<pb::ZoneAddResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let name = request.into_inner().name;
-        zone_added(self.change_nodes(NodeAsk::ZoneAdd { name }, by).await)
+        zone_add_response(self.change_nodes(NodeRequest::ZoneAdd { name }, ctx).await)
     }
 
     async fn add_witness(
         &self,
         request: Request<pb::ZoneAddRequest>,
     ) -> Result<Response<pb::ZoneAddResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let name = request.into_inner().name;
-        zone_added(self.change_nodes(NodeAsk::WitnessAdd { name }, by).await)
+        zone_add_response(
+            self.change_nodes(NodeRequest::WitnessAdd { name }, ctx)
+                .await,
+        )
     }
 
     async fn remove_zone(
         &self,
         request: Request<pb::ZoneRemoveRequest>,
     ) -> Result<Response<pb::ZoneRemoveResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let request = request.into_inner();
-        let ask = NodeAsk::ZoneRemove { name: request.name };
-        let done = self.change_nodes(ask, by).await;
-        let done = done.map_err(status);
-        if is_gone(&done) {
+        let change = NodeRequest::ZoneRemove { name: request.name };
+        let result = self.change_nodes(change, ctx).await;
+        let result = result.map_err(to_status);
+        if is_already_removed(&result) {
             return Ok(Response::new(pb::ZoneRemoveResponse { id: 0 }));
         }
-        match done {
+        match result {
             Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRemoveResponse {
                 id: u32::from(zone.0),
             })),
-            Ok(_) => Err(status(Failure::unexpected_answer())),
-            Err(refused) => Err(refused),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(error),
         }
     }
 
@@ -260,21 +269,21 @@ impl Nodes for AdminService {
         &self,
         request: Request<pb::ZoneRetireRequest>,
     ) -> Result<Response<pb::ZoneRetireResponse>, Status> {
-        let by = by_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let pb::ZoneRetireRequest { name, force } = request.into_inner();
-        let done = self
-            .change_nodes(NodeAsk::ZoneRetire { name, force }, by)
+        let result = self
+            .change_nodes(NodeRequest::ZoneRetire { name, force }, ctx)
             .await;
-        let done = done.map_err(status);
-        if is_gone(&done) {
+        let result = result.map_err(to_status);
+        if is_already_removed(&result) {
             return Ok(Response::new(pb::ZoneRetireResponse { id: 0 }));
         }
-        match done {
+        match result {
             Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRetireResponse {
                 id: u32::from(zone.0),
             })),
-            Ok(_) => Err(status(Failure::unexpected_answer())),
-            Err(refused) => Err(refused),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(error),
         }
     }
 
@@ -282,13 +291,13 @@ impl Nodes for AdminService {
         &self,
         request: Request<pb::NodeRestRequest>,
     ) -> Result<Response<pb::NodeRestResponse>, Status> {
-        by_operator(&request)?;
+        authorize_operator(&request)?;
         let shared = &self.calls.shared;
-        shared.rest();
-        self.calls.tell_fitness();
+        shared.prepare_restart();
+        self.calls.publish_condition();
         let leaders = shared.leaders();
-        let own = leaders.values().filter(|leader| leader.node == shared.node);
-        let led = u32::try_from(own.count()).unwrap_or(u32::MAX);
+        let led_here = leaders.values().filter(|leader| leader.node == shared.node);
+        let led = u32::try_from(led_here.count()).unwrap_or(u32::MAX);
         Ok(Response::new(pb::NodeRestResponse { led }))
     }
 }
@@ -298,13 +307,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_leader_does_not_know_has_gone() {
-        let refused = |code, message: &str| Err::<(), _>(Status::new(code, message));
+    fn only_unknown_name_error_counts_as_already_removed() {
+        let error = |code, message: &str| Err::<(), _>(Status::new(code, message));
         let unknown = "no node is named \"n9\"";
-        assert!(is_gone(&refused(Code::InvalidArgument, unknown)));
-        assert!(!is_gone(&refused(Code::Unavailable, unknown)));
+        assert!(is_already_removed(&error(Code::InvalidArgument, unknown)));
+        assert!(!is_already_removed(&error(Code::Unavailable, unknown)));
         let busy = "n2 is not drained: kv node drain n2";
-        assert!(!is_gone(&refused(Code::InvalidArgument, busy)));
-        assert!(!is_gone(&Ok(())));
+        assert!(!is_already_removed(&error(Code::InvalidArgument, busy)));
+        assert!(!is_already_removed(&Ok(())));
     }
 }

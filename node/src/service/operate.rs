@@ -17,18 +17,18 @@ use meridian_proto::kv::v1 as kv;
 use tokio::sync::{Notify, watch};
 use tonic::{Request, Status, Streaming};
 
-use super::scan::Caller;
-use super::serving::{Form, Single, Slot, Worded};
-use super::size::Page;
-use super::transact::validation;
+use super::scan::PageOptions;
+use super::serving::{ReplySlot, ResponseMode, ShardOp, WireResponse};
+use super::size::PageBudget;
+use super::transact::validation_call;
 use super::{KvService, deadline, size};
-use crate::access::{Bearer, Rights};
-use crate::calls::Ask;
-use crate::connections::Remote;
-use crate::convert::Failure;
+use crate::access::{Permissions, Principal};
+use crate::calls::CoreCall;
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
 use crate::convert::transactions::ShardCompare;
-use crate::cores::Replies;
+use crate::cores::ResponseQueue;
 use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
 use crate::task::AbortOnDrop;
 
@@ -37,124 +37,129 @@ pub(super) type OperateStream =
 
 /// The state that the reader task and the response side of a stream share.
 #[derive(Debug, Default)]
-struct State {
+struct StreamState {
     /// The size in bytes of the largest response that the client accepts.
-    limit: usize,
+    size_limit: usize,
     /// Becomes `true` when the connection is about to close.
-    parts: Option<watch::Receiver<bool>>,
+    conn_closing: Option<watch::Receiver<bool>>,
     /// The principal that opened the stream.
-    bearer: Option<Bearer>,
-    replies: Arc<Replies>,
+    principal: Option<Principal>,
+    replies: Arc<ResponseQueue>,
     /// Outcomes that are ready to send, because they needed no core or a separate task has encoded
     /// them.
-    worded: Mutex<Vec<kv::Outcome>>,
+    encoded: Mutex<Vec<kv::Outcome>>,
     /// The number of operations whose outcome has not been sent yet.
-    open: AtomicUsize,
-    room: Notify,
+    in_flight: AtomicUsize,
+    capacity_freed: Notify,
     /// Set when the client must be sent a fresh timestamp. A message without operations requests
     /// one.
-    stamp_wanted: AtomicBool,
+    stamp_needed: AtomicBool,
     /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
     /// invalid message.
-    ended: Mutex<Option<Result<(), Status>>>,
+    input_ended: Mutex<Option<Result<(), Status>>>,
 }
 
-impl State {
-    fn is_parting(&self) -> bool {
-        self.parts.as_ref().is_some_and(|parts| *parts.borrow())
+impl StreamState {
+    fn is_conn_closing(&self) -> bool {
+        self.conn_closing
+            .as_ref()
+            .is_some_and(|closing| *closing.borrow())
     }
 
     /// Rejects new operations while the connection is closing. The client can retry them
     /// immediately on another connection.
-    fn admit(&self) -> Result<(), Failure> {
-        if self.is_parting() {
-            return Err(Failure::parting());
+    fn admit(&self) -> Result<(), ApiError> {
+        if self.is_conn_closing() {
+            return Err(ApiError::certificate_expiring());
         }
         Ok(())
     }
 
     /// Returns the principal's current permissions, which may have changed since the stream was
     /// opened.
-    fn rights(&self) -> Arc<Rights> {
-        let bearer = self.bearer.as_ref();
-        bearer.map_or_else(Arc::default, Bearer::rights)
+    fn permissions(&self) -> Arc<Permissions> {
+        let principal = self.principal.as_ref();
+        principal.map_or_else(Arc::default, Principal::permissions)
     }
 
-    fn answer(&self, outcome: kv::Outcome) {
-        self.worded
+    fn push_outcome(&self, outcome: kv::Outcome) {
+        self.encoded
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(outcome);
         self.replies.wake();
     }
 
-    fn end(&self, how: Result<(), Status>) {
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(how);
+    fn end_input(&self, result: Result<(), Status>) {
+        *self
+            .input_ended
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(result);
         self.replies.wake();
     }
 
-    async fn wait_for_room(&self) {
-        while self.open.load(Ordering::Relaxed) >= STREAM_IN_FLIGHT_MAX {
-            self.room.notified().await;
+    async fn wait_for_capacity(&self) {
+        while self.in_flight.load(Ordering::Relaxed) >= STREAM_IN_FLIGHT_MAX {
+            self.capacity_freed.notified().await;
         }
     }
 }
 
 impl KvService {
     /// Spawns the reader task of an `Operate` call, and returns the stream of responses.
-    pub(super) fn operate_on(
+    pub(super) fn serve_operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
     ) -> OperateStream {
-        let limit = size::of_call(request.metadata()).saturating_sub(size::ENVELOPE_BYTES);
-        let remote = request.extensions().get::<Remote>();
-        let parts = remote.map(|remote| remote.parts.clone());
-        let bearer = request.extensions().get::<Bearer>().cloned();
+        let limit = size::from_header(request.metadata()).saturating_sub(size::ENVELOPE_BYTES);
+        let remote = request.extensions().get::<RemoteInfo>();
+        let conn_closing = remote.map(|remote| remote.closing.clone());
+        let principal = request.extensions().get::<Principal>().cloned();
         let mut incoming = request.into_inner();
-        let state = Arc::new(State {
-            limit,
-            parts: parts.clone(),
-            bearer,
-            ..State::default()
+        let state = Arc::new(StreamState {
+            size_limit: limit,
+            conn_closing: conn_closing.clone(),
+            principal,
+            ..StreamState::default()
         });
-        let (service, reading) = (self.clone(), Arc::clone(&state));
+        let (service, reader_state) = (self.clone(), Arc::clone(&state));
         let reader = tokio::spawn(async move {
             loop {
-                reading.wait_for_room().await;
+                reader_state.wait_for_capacity().await;
                 match incoming.message().await {
-                    Ok(Some(message)) => service.accept(message, &reading),
-                    Ok(None) => break reading.end(Ok(())),
-                    Err(status) => break reading.end(Err(status)),
+                    Ok(Some(message)) => service.accept_message(message, &reader_state),
+                    Ok(None) => break reader_state.end_input(Ok(())),
+                    Err(status) => break reader_state.end_input(Err(status)),
                 }
             }
         });
-        let answering = Answering {
+        let responder = Responder {
             service: self.clone(),
             state,
             backlog: VecDeque::new(),
-            closing: self.calls.shared.watch_closing(),
-            parts,
+            node_closing: self.calls.shared.watch_closing(),
+            conn_closing,
             stamp_jumps: self.calls.shared.clock.watch_jumps(),
-            over: false,
+            finished: false,
             _reader: AbortOnDrop(reader),
         };
         Box::pin(futures::stream::unfold(
-            answering,
-            |mut answering| async move { answering.next().await.map(|message| (message, answering)) },
+            responder,
+            |mut responder| async move { responder.next().await.map(|message| (message, responder)) },
         ))
     }
 
     /// Validates the operations of one request message, and submits them to the cores as a batch.
-    fn accept(&self, message: kv::OperateRequest, state: &Arc<State>) {
+    fn accept_message(&self, message: kv::OperateRequest, state: &Arc<StreamState>) {
         let count = message.operations.len();
         if count == 0 {
-            state.stamp_wanted.store(true, Ordering::Release);
+            state.stamp_needed.store(true, Ordering::Release);
             state.replies.wake();
             return;
         }
-        state.open.fetch_add(count, Ordering::Relaxed);
+        state.in_flight.fetch_add(count, Ordering::Relaxed);
         let catalog = self.calls.shared.catalog();
-        let rights = state.rights();
+        let permissions = state.permissions();
         let admitted = self.admit().and_then(|()| state.admit());
         let scope = admitted.and_then(|()| {
             Scope::find(
@@ -164,9 +169,9 @@ impl KvService {
                 self.calls.shared.clock.times(),
             )
         });
-        let scope = scope.map(|scope| scope.by(&rights));
+        let scope = scope.map(|scope| scope.with_permissions(&permissions));
         let scope = if count > BATCH_OPERATIONS_MAX {
-            Err(too_many(count))
+            Err(batch_too_large(count))
         } else {
             scope
         };
@@ -174,12 +179,12 @@ impl KvService {
         for operation in message.operations {
             let id = operation.id;
             let accepted = match &scope {
-                Ok(scope) => self.accept_one(scope, operation, state),
-                Err(failure) => Err(failure.clone()),
+                Ok(scope) => self.accept_operation(scope, operation, state),
+                Err(error) => Err(error.clone()),
             };
             match accepted {
                 Ok(submission) => batch.extend(submission),
-                Err(failure) => state.answer(refused(id, failure)),
+                Err(error) => state.push_outcome(error_outcome(id, error)),
             }
         }
         self.calls.cores.submit(batch);
@@ -187,127 +192,136 @@ impl KvService {
 
     /// Prepares one operation for submission to a core. Returns `None` if the operation runs in a
     /// separate task instead.
-    fn accept_one(
+    fn accept_operation(
         &self,
         scope: &Scope<'_>,
         operation: kv::Operation,
-        state: &Arc<State>,
-    ) -> Result<Option<crate::cores::Submission>, Failure> {
+        state: &Arc<StreamState>,
+    ) -> Result<Option<crate::cores::Submission>, ApiError> {
         use kv::operation::Operation;
         let timeout = deadline::from_ms(operation.deadline_ms);
-        let slot = Slot {
+        let slot = ReplySlot {
             replies: &state.replies,
             id: operation.id,
             timeout,
             forward: operation.forward,
         };
-        let single = match operation.operation {
-            Some(Operation::Get(get)) => Single::Get(get),
-            Some(Operation::Put(put)) => Single::Put(put),
-            Some(Operation::Delete(delete)) => Single::Delete(delete),
-            Some(Operation::Add(add)) => Single::Add(add),
-            Some(Operation::Expire(expire)) => Single::Expire(expire),
-            Some(Operation::ChangeFields(change)) => Single::ChangeFields(change),
+        let op = match operation.operation {
+            Some(Operation::Get(get)) => ShardOp::Get(get),
+            Some(Operation::Put(put)) => ShardOp::Put(put),
+            Some(Operation::Delete(delete)) => ShardOp::Delete(delete),
+            Some(Operation::Add(add)) => ShardOp::Add(add),
+            Some(Operation::Expire(expire)) => ShardOp::Expire(expire),
+            Some(Operation::ChangeFields(change)) => ShardOp::ChangeFields(change),
             Some(Operation::Scan(scan)) => {
-                self.scan_apart(scope, scan, &slot, state);
+                self.spawn_scan(scope, scan, &slot, state);
                 return Ok(None);
             }
-            Some(Operation::Transact(transact)) => Single::Transact(transact),
+            Some(Operation::Transact(transact)) => ShardOp::Transact(transact),
             Some(Operation::Validate(validate)) => {
-                let mut parts = scope.validate(validate)?;
+                let mut parts = scope.split_validation(validate)?;
                 match (parts.pop(), parts.is_empty()) {
-                    (Some(only), true) => Single::Validate(only),
+                    (Some(only), true) => ShardOp::Validate(only),
                     (last, _) => {
                         parts.extend(last);
-                        self.validate_apart(scope, parts, &slot, state)?;
+                        self.spawn_validation(scope, parts, &slot, state)?;
                         return Ok(None);
                     }
                 }
             }
-            None => return Err(Failure::missing("operation")),
+            None => return Err(ApiError::missing("operation")),
         };
-        self.submission(scope, single, &slot).map(Some)
+        self.prepare_submission(scope, op, &slot).map(Some)
     }
 
     /// Runs a scan in a separate task, because it sends requests to many cores and waits for all of
     /// them.
-    fn scan_apart(&self, scope: &Scope<'_>, scan: kv::Scan, slot: &Slot<'_>, state: &Arc<State>) {
+    fn spawn_scan(
+        &self,
+        scope: &Scope<'_>,
+        scan: kv::Scan,
+        slot: &ReplySlot<'_>,
+        state: &Arc<StreamState>,
+    ) {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
-        let caller = Caller {
-            within: None,
-            form: Form::Stream,
+        let options = PageOptions {
+            dir_len: None,
+            mode: ResponseMode::Stream,
             forward: slot.forward,
-            limit: state.limit,
+            size_limit: state.size_limit,
         };
-        let rights = state.rights();
+        let permissions = state.permissions();
         tokio::spawn(async move {
-            let page = service.scan_page(&name, &rights, scan, timeout, caller);
+            let page = service.scan_page(&name, &permissions, scan, timeout, options);
             let outcome = match page.await {
                 Ok(page) => kv::Outcome {
                     id,
                     outcome: Some(kv::outcome::Outcome::Scan(page)),
                 },
-                Err(failure) => refused(id, failure),
+                Err(error) => error_outcome(id, error),
             };
-            state.answer(outcome);
+            state.push_outcome(outcome);
         });
     }
 
     /// Runs a validation that does not involve exactly one shard in a separate task. Like a scan,
     /// it waits for all its shards.
-    fn validate_apart(
+    fn spawn_validation(
         &self,
         scope: &Scope<'_>,
         parts: Vec<ShardCompare>,
-        slot: &Slot<'_>,
-        state: &Arc<State>,
-    ) -> Result<(), Failure> {
+        slot: &ReplySlot<'_>,
+        state: &Arc<StreamState>,
+    ) -> Result<(), ApiError> {
         let forward = slot.forward;
-        let asks = parts.into_iter().map(|part| {
-            let ask = validation(scope, part)?;
-            Ok(ask.forwardable(forward))
+        let requests = parts.into_iter().map(|part| {
+            let call = validation_call(scope, part)?;
+            Ok(call.with_forwarding(forward))
         });
-        let asks: Vec<Ask> = asks.collect::<Result<_, Failure>>()?;
+        let requests: Vec<CoreCall> = requests.collect::<Result<_, ApiError>>()?;
         let (service, state) = (self.clone(), Arc::clone(state));
         let (id, timeout) = (slot.id, slot.timeout);
         tokio::spawn(async move {
-            let outcome = match service.all_hold(asks, timeout).await {
+            let outcome = match service.validate_shards(requests, timeout).await {
                 Ok(holds) => kv::Outcome {
                     id,
                     outcome: Some(kv::outcome::Outcome::Validate(kv::ValidateResponse {
                         holds,
                     })),
                 },
-                Err(failure) => refused(id, failure),
+                Err(error) => error_outcome(id, error),
             };
-            state.answer(outcome);
+            state.push_outcome(outcome);
         });
         Ok(())
     }
 }
 
 /// Completes when the connection is about to close.
-async fn parting(parts: &mut Option<watch::Receiver<bool>>) {
-    let parting = match parts {
-        Some(parts) => parts.wait_for(|parts| *parts).await.is_ok(),
+async fn wait_for_conn_closing(conn_closing: &mut Option<watch::Receiver<bool>>) {
+    let is_closing = match conn_closing {
+        Some(conn_closing) => conn_closing
+            .wait_for(|conn_closing| *conn_closing)
+            .await
+            .is_ok(),
         None => false,
     };
-    if !parting {
+    if !is_closing {
         // The signal can no longer arrive, so never complete.
         std::future::pending::<()>().await;
     }
 }
 
-fn refused(id: u64, failure: Failure) -> kv::Outcome {
+fn error_outcome(id: u64, error: ApiError) -> kv::Outcome {
     kv::Outcome {
         id,
-        outcome: Some(kv::outcome::Outcome::Error(failure.into_wire())),
+        outcome: Some(kv::outcome::Outcome::Error(error.into_wire())),
     }
 }
 
-fn too_many(count: usize) -> Failure {
-    Failure::invalid(
+fn batch_too_large(count: usize) -> ApiError {
+    ApiError::invalid(
         "BATCH_TOO_LARGE",
         format!(
             "the message contains {count} operations, which exceeds the limit of {BATCH_OPERATIONS_MAX}"
@@ -316,88 +330,94 @@ fn too_many(count: usize) -> Failure {
 }
 
 /// The response side of an `Operate` stream.
-struct Answering {
+struct Responder {
     service: KvService,
-    state: Arc<State>,
+    state: Arc<StreamState>,
     /// Outcomes that did not fit in the previous message, with their encoded sizes.
     backlog: VecDeque<(kv::Outcome, usize)>,
-    closing: watch::Receiver<bool>,
-    parts: Option<watch::Receiver<bool>>,
+    node_closing: watch::Receiver<bool>,
+    conn_closing: Option<watch::Receiver<bool>>,
     /// Signals a jump of the clock, after which the client is sent a new timestamp immediately. The
     /// client may stay idle for hours, and would otherwise stamp its next op id from an outdated
     /// time.
     stamp_jumps: watch::Receiver<()>,
-    over: bool,
+    finished: bool,
     _reader: AbortOnDrop,
 }
 
-impl Answering {
+impl Responder {
     async fn next(&mut self) -> Option<Result<kv::OperateResponse, Status>> {
         loop {
-            if self.over {
+            if self.finished {
                 return None;
             }
-            self.take_ready();
-            let stamp_wanted = self.state.stamp_wanted.swap(false, Ordering::AcqRel);
-            if stamp_wanted || !self.backlog.is_empty() {
-                return Some(Ok(self.message()));
+            self.collect_ready();
+            let stamp_needed = self.state.stamp_needed.swap(false, Ordering::AcqRel);
+            if stamp_needed || !self.backlog.is_empty() {
+                return Some(Ok(self.build_message()));
             }
-            if let Some(last) = self.last_word() {
-                self.over = true;
-                return last.err().map(Err);
+            if let Some(status) = self.final_status() {
+                self.finished = true;
+                return status.err().map(Err);
             }
             tokio::select! {
-                () = self.state.replies.changed() => {}
+                () = self.state.replies.notified() => {}
                 Ok(()) = self.stamp_jumps.changed() => {
-                    self.state.stamp_wanted.store(true, Ordering::Release);
+                    self.state.stamp_needed.store(true, Ordering::Release);
                 }
-                _ = self.closing.wait_for(|closing| *closing), if !*self.closing.borrow() => {}
-                () = parting(&mut self.parts), if !self.state.is_parting() => {}
+                _ = self.node_closing.wait_for(|closing| *closing), if !*self.node_closing.borrow() => {}
+                () = wait_for_conn_closing(&mut self.conn_closing), if !self.state.is_conn_closing() => {}
             }
         }
     }
 
     /// Encodes the results that the cores have produced, and moves all ready outcomes to the
     /// backlog.
-    fn take_ready(&mut self) {
-        let mut worded = Vec::new();
+    fn collect_ready(&mut self) {
+        let mut outcomes = Vec::new();
         let ready = self.state.replies.take_ready();
         if !ready.is_empty() {
             let catalog = self.service.calls.shared.catalog();
             for done in ready {
-                self.service.calls.count(&done);
+                self.service.calls.record_response(&done);
                 let id = done.ticket.slot;
-                let outcome = match self.service.word(&catalog, done, Form::Stream) {
-                    Ok(Worded::Get(get)) => kv::outcome::Outcome::Get(get),
-                    Ok(Worded::Write(write)) => kv::outcome::Outcome::Write(write),
-                    Ok(Worded::Transact(done)) => kv::outcome::Outcome::Transact(done),
-                    Ok(Worded::Validate(done)) => kv::outcome::Outcome::Validate(done),
-                    Err(failure) => kv::outcome::Outcome::Error(failure.into_wire()),
+                let outcome = match self
+                    .service
+                    .encode_result(&catalog, done, ResponseMode::Stream)
+                {
+                    Ok(WireResponse::Get(get)) => kv::outcome::Outcome::Get(get),
+                    Ok(WireResponse::Write(write)) => kv::outcome::Outcome::Write(write),
+                    Ok(WireResponse::Transact(done)) => kv::outcome::Outcome::Transact(done),
+                    Ok(WireResponse::Validate(done)) => kv::outcome::Outcome::Validate(done),
+                    Err(error) => kv::outcome::Outcome::Error(error.into_wire()),
                 };
-                worded.push(kv::Outcome {
+                outcomes.push(kv::Outcome {
                     id,
                     outcome: Some(outcome),
                 });
             }
         }
-        let others = &self.state.worded;
-        worded.append(&mut others.lock().unwrap_or_else(PoisonError::into_inner));
-        let limit = self.state.limit;
-        let sized = worded
+        let encoded = &self.state.encoded;
+        outcomes.append(&mut encoded.lock().unwrap_or_else(PoisonError::into_inner));
+        let limit = self.state.size_limit;
+        let sized = outcomes
             .into_iter()
-            .map(|outcome| size::outcome(outcome, limit));
+            .map(|outcome| size::check_outcome(outcome, limit));
         self.backlog.extend(sized);
     }
 
     /// Removes as many outcomes from the backlog as fit in one message, and returns that message.
-    fn message(&mut self) -> kv::OperateResponse {
+    fn build_message(&mut self) -> kv::OperateResponse {
         let mut outcomes = Vec::with_capacity(self.backlog.len());
-        let mut page = Page::new(self.state.limit, 0);
-        while let Some((outcome, _)) = self.backlog.pop_front_if(|(_, bytes)| page.takes(*bytes)) {
+        let mut page = PageBudget::new(self.state.size_limit, 0);
+        while let Some((outcome, _)) = self.backlog.pop_front_if(|(_, bytes)| page.try_add(*bytes))
+        {
             outcomes.push(outcome);
         }
-        self.state.open.fetch_sub(outcomes.len(), Ordering::Relaxed);
-        self.state.room.notify_one();
+        self.state
+            .in_flight
+            .fetch_sub(outcomes.len(), Ordering::Relaxed);
+        self.state.capacity_freed.notify_one();
         kv::OperateResponse {
             outcomes,
             stamp_ms: self.service.calls.shared.clock.stamp_ms(),
@@ -407,18 +427,20 @@ impl Answering {
 
     /// Returns the stream's final status if the stream should end now. It ends cleanly only when
     /// all outcomes have been sent and no more operations will arrive.
-    fn last_word(&self) -> Option<Result<(), Status>> {
+    fn final_status(&self) -> Option<Result<(), Status>> {
         let ended = self
             .state
-            .ended
+            .input_ended
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let idle = self.state.open.load(Ordering::Relaxed) == 0;
+        let idle = self.state.in_flight.load(Ordering::Relaxed) == 0;
         match ended {
             Some(Err(status)) => Some(Err(status)),
             Some(Ok(())) if idle => Some(Ok(())),
-            None if idle && (*self.closing.borrow() || self.state.is_parting()) => Some(Ok(())),
+            None if idle && (*self.node_closing.borrow() || self.state.is_conn_closing()) => {
+                Some(Ok(()))
+            }
             Some(Ok(())) | None => None,
         }
     }

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::Failure;
-use crate::convert::answers::read_level;
+use crate::convert::ApiError;
+use crate::convert::answers::read_level_to_wire;
 use crate::convert::scope::Scope;
 
 const TOKEN_VERSION: u8 = 1;
@@ -17,9 +17,9 @@ const DOMAIN: &[u8] = b"meridian page token";
 /// A keyed hash of all parameters of a scan except its position. It authenticates the scan's page
 /// tokens.
 #[derive(Clone, Debug)]
-pub(super) struct Fingerprint(blake3::Hasher);
+pub(super) struct ScanFingerprint(blake3::Hasher);
 
-impl Fingerprint {
+impl ScanFingerprint {
     pub(super) fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
         hasher.update(DOMAIN);
@@ -36,42 +36,44 @@ impl Fingerprint {
         hasher.update(&scan.view);
         // The read level is included because the tokens of a scan of a mirror also contain a
         // generation.
-        let level = scope.read_level(scan.level, scan.stamped);
-        let kind = level.map_or(-1, |level| read_level(level).kind);
+        let level = scope.resolve_read_level(scan.level, scan.stamped);
+        let kind = level.map_or(-1, |level| read_level_to_wire(level).kind);
         hasher.update(&kind.to_be_bytes());
         Self(hasher)
     }
 
-    fn code(&self, next: &[u8]) -> [u8; MAC_BYTES] {
+    fn mac(&self, position: &[u8]) -> [u8; MAC_BYTES] {
         let mut hasher = self.0.clone();
-        hasher.update(next);
-        let mut code = [0; MAC_BYTES];
-        hasher.finalize_xof().fill(&mut code);
-        code
+        hasher.update(position);
+        let mut mac = [0; MAC_BYTES];
+        hasher.finalize_xof().fill(&mut mac);
+        mac
     }
 
-    pub(super) fn seal(&self, next: &[u8]) -> Bytes {
+    pub(super) fn seal(&self, position: &[u8]) -> Bytes {
         let mut token = vec![TOKEN_VERSION];
-        token.extend_from_slice(&self.code(next));
-        token.extend_from_slice(next);
+        token.extend_from_slice(&self.mac(position));
+        token.extend_from_slice(position);
         token.into()
     }
 
-    pub(super) fn open(&self, token: &Bytes) -> Result<Bytes, Failure> {
-        let bad = || {
-            Failure::invalid(
+    pub(super) fn open(&self, token: &Bytes) -> Result<Bytes, ApiError> {
+        let bad_token = || {
+            ApiError::invalid(
                 "BAD_PAGE_TOKEN",
                 "the page token was not issued for this scan",
             )
         };
-        let (version, rest) = token.split_first().ok_or_else(bad)?;
-        let (code, next) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(bad)?;
+        let (version, rest) = token.split_first().ok_or_else(bad_token)?;
+        let (mac, position) = rest
+            .split_first_chunk::<MAC_BYTES>()
+            .ok_or_else(bad_token)?;
         // Compare the hashes of the two MACs, because `blake3::Hash` compares in constant time.
-        let same = blake3::hash(code) == blake3::hash(&self.code(next));
-        if *version == TOKEN_VERSION && same {
-            Ok(token.slice_ref(next))
+        let is_authentic = blake3::hash(mac) == blake3::hash(&self.mac(position));
+        if *version == TOKEN_VERSION && is_authentic {
+            Ok(token.slice_ref(position))
         } else {
-            Err(bad())
+            Err(bad_token())
         }
     }
 }

@@ -1,84 +1,86 @@
 //! The `Returned` RPC, which lists the writes recovered from a former home zone after a failover.
 //! Each call returns one page of one shard's list.
 
-use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response, ReturnedRow};
-use meridian_core::api::returned::{Became, ReturnedWrite};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, RecoveredRow, Request, Response,
+};
+use meridian_core::api::returned::{RecoveredWrite, RecoveryOutcome};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 use prost::Message as _;
 
 use super::AdminService;
-use super::admin::By;
-use super::size::{ENVELOPE_BYTES, Page};
-use crate::calls::Ask;
-use crate::convert::Failure;
-use crate::cores::Kind;
+use super::admin::AdminCtx;
+use super::size::{ENVELOPE_BYTES, PageBudget};
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
+use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 
 impl AdminService {
-    pub(super) async fn returned_page(
+    pub(super) async fn recovered_writes_page(
         &self,
-        asked: pb::ReturnedRequest,
-        (verdict, timeout): By,
-    ) -> Result<pb::ReturnedResponse, Failure> {
+        request: pb::ReturnedRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::ReturnedResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
         let keyspace = catalog
-            .keyspace_named(&asked.keyspace)
-            .ok_or_else(|| Failure::keyspace_not_found(&asked.keyspace))?;
-        let shard = u16::try_from(asked.shard).map(ShardId);
+            .keyspace_named(&request.keyspace)
+            .ok_or_else(|| ApiError::keyspace_not_found(&request.keyspace))?;
+        let shard = u16::try_from(request.shard).map(ShardId);
         let shard = shard.ok().filter(|shard| shard.0 < keyspace.shards);
         let Some(shard) = shard else {
             let message = format!(
                 "the keyspace has {} shards, so shard {} does not exist",
-                keyspace.shards, asked.shard
+                keyspace.shards, request.shard
             );
-            return Err(Failure::invalid("BAD_SHARD", message));
+            return Err(ApiError::invalid("BAD_SHARD", message));
         };
         let read = Request::Read(Read {
             keyspace: keyspace.id,
             level: ReadLevel::Linearizable,
-            query: Query::Returned {
+            query: Query::RecoveredWrites {
                 shard,
-                from: asked.from,
+                from: request.from,
             },
             session: None,
         });
-        let ask = Ask {
-            kind: Kind::Admin,
+        let call = CoreCall {
+            kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard,
             request: Request::AtHome(Box::new(read)),
-            verdict,
+            authorized,
         };
-        let answer = self.calls.ask_one(ask, timeout).await;
-        let answer = answer.map_err(Failure::from_core)?;
-        let Response::Read(Answer::Returned { counts, rows, next }) = answer else {
-            return Err(Failure::unexpected_answer());
+        let result = self.calls.call(call, timeout).await;
+        let result = result.map_err(ApiError::from_core)?;
+        let Response::Read(ReadResult::RecoveredWrites { counts, rows, next }) = result else {
+            return Err(ApiError::unexpected_response());
         };
         let mut next = next.unwrap_or_default();
-        let mut page = Page::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
-        let mut told = Vec::with_capacity(rows.len());
+        let mut page = PageBudget::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
+        let mut encoded = Vec::with_capacity(rows.len());
         for row in rows {
             let row = row_to_wire(&catalog, row);
-            if !page.takes(row.encoded_len()) {
+            if !page.try_add(row.encoded_len()) {
                 next = row.key;
                 break;
             }
-            told.push(row);
+            encoded.push(row);
         }
         Ok(pb::ReturnedResponse {
             shards: u32::from(keyspace.shards),
             writes: counts.writes,
             versions: counts.versions,
             keys: counts.keys,
-            rows: told,
+            rows: encoded,
             next,
         })
     }
 }
 
-fn row_to_wire(catalog: &Catalog, row: ReturnedRow) -> pb::ReturnedKey {
+fn row_to_wire(catalog: &Catalog, row: RecoveredRow) -> pb::ReturnedKey {
     let writes = row.writes.iter();
     pb::ReturnedKey {
         key: row.key,
@@ -86,16 +88,16 @@ fn row_to_wire(catalog: &Catalog, row: ReturnedRow) -> pb::ReturnedKey {
     }
 }
 
-fn write_to_wire(catalog: &Catalog, write: ReturnedWrite) -> pb::ReturnedWrite {
-    let became = match write.became {
-        Became::Newest => "newest",
-        Became::Sibling => "sibling",
-        Became::Unseen => "unseen",
+fn write_to_wire(catalog: &Catalog, write: RecoveredWrite) -> pb::ReturnedWrite {
+    let outcome = match write.outcome {
+        RecoveryOutcome::Newest => "newest",
+        RecoveryOutcome::Sibling => "sibling",
+        RecoveryOutcome::Unseen => "unseen",
     };
     let zone = catalog.zones.get(&write.dot.incarnation.zone());
     pb::ReturnedWrite {
         zone: zone.cloned().unwrap_or_default(),
         counter: write.dot.counter,
-        became: became.to_owned(),
+        became: outcome.to_owned(),
     }
 }

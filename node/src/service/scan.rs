@@ -9,13 +9,13 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, Sameness, SiblingSet, VersionVector};
+use meridian_causal::{Incarnation, SiblingDedup, SiblingSet, VersionVector};
 use meridian_core::Error;
 use meridian_core::api::mirror::MirrorStamp;
-use meridian_core::api::request::{Answer, Filter, Query, Read, ReadLevel, Request, Response};
+use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::api::transaction::OpenView;
-use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, RANGE_KEYS_MAX, SCAN_KEYS_MAX};
 use meridian_core::reads::merge_pages;
@@ -23,59 +23,59 @@ use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
 use super::KvService;
-use super::page_token::Fingerprint;
-use super::serving::Form;
-use super::size::{ENVELOPE_BYTES, Page};
-use crate::access::{Rights, Verdict, What};
-use crate::calls::Ask;
-use crate::convert::answers::{mirror_to_wire, read_level as level_to_wire};
+use super::page_token::ScanFingerprint;
+use super::serving::ResponseMode;
+use super::size::{ENVELOPE_BYTES, PageBudget};
+use crate::access::{Authorized, Permissions, Resource};
+use crate::calls::CoreCall;
+use crate::convert::answers::{mirror_to_wire, read_level_to_wire as level_to_wire};
 use crate::convert::operations::check_stamped;
 use crate::convert::scope::Scope;
 use crate::convert::transactions::stamps;
-use crate::convert::{Failure, sessions, views};
-use crate::cores::Kind;
+use crate::convert::{ApiError, sessions, views};
+use crate::cores::RequestKind;
 use crate::limits::{SCAN_LIMIT_DEFAULT, SESSION_SIZE_BYTES_MAX};
 
 /// Space that a response needs in addition to its entries: a page token that contains a key, a
 /// session token, and the identity of the serving node.
-const PAGE_BESIDE_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
+const PAGE_OVERHEAD_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
 
 /// Options of a scan that depend on the caller rather than on the scan request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Caller {
-    pub(super) form: Form,
+pub(super) struct PageOptions {
+    pub(super) mode: ResponseMode,
     /// Whether the scan may be forwarded to the home zone if this zone has only a mirror of the
     /// keyspace.
     pub(super) forward: bool,
     /// The size in bytes of the largest response that the caller accepts.
-    pub(super) limit: usize,
+    pub(super) size_limit: usize,
     /// If set, the scan lists the directory whose name is this many bytes long. Subdirectories are
     /// returned as entries without siblings.
-    pub(super) within: Option<usize>,
+    pub(super) dir_len: Option<usize>,
 }
 
 /// A validated and authorized scan.
 #[derive(Debug)]
-struct Plan {
+struct ScanPlan {
     from: Bytes,
     to: Option<Bytes>,
     limit: usize,
-    source: Source,
+    source: ScanSource,
     filter: Filter,
     keys_only: bool,
     session: Bytes,
     /// The read level as the request specified it.
     level: Option<kv::ReadLevel>,
     /// The scan parameters to which page tokens are bound.
-    fingerprint: Fingerprint,
+    fingerprint: ScanFingerprint,
     /// Proof that the caller may read the entire range. The permission is checked again for every
     /// page.
-    verdict: Verdict,
+    authorized: Authorized,
 }
 
 /// The state that a scan reads.
 #[derive(Clone, Debug)]
-enum Source {
+enum ScanSource {
     /// The current state of the shards, at this read level.
     Level(ReadLevel),
     /// The current state of the shards, with the version stamps that a transaction needs.
@@ -84,14 +84,14 @@ enum Source {
     View(OpenView),
 }
 
-impl Source {
-    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, Failure> {
+impl ScanSource {
+    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
         if !scan.view.is_empty() {
-            let view = scope.view(&scan.view)?;
-            check_stamped(scan.stamped, views::level_of(&view, ShardId(0))?)?;
+            let view = scope.open_view_token(&scan.view)?;
+            check_stamped(scan.stamped, views::read_level_for(&view, ShardId(0))?)?;
             return Ok(Self::View(view));
         }
-        let level = scope.read_level(scan.level, scan.stamped)?;
+        let level = scope.resolve_read_level(scan.level, scan.stamped)?;
         check_stamped(scan.stamped, level)?;
         if !scan.stamped {
             return Ok(Self::Level(level));
@@ -99,23 +99,23 @@ impl Source {
         if scan.keys_only || scan.conflicts_only {
             let message = "a scan that requests version stamps for a transaction (`stamped`) cannot also set `keys_only` \
                            or `conflicts_only`";
-            return Err(Failure::invalid("INVALID_ARGUMENT", message));
+            return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
         Ok(Self::Stamped)
     }
 
-    fn level_of(&self, shard: ShardId) -> Result<ReadLevel, Failure> {
+    fn read_level(&self, shard: ShardId) -> Result<ReadLevel, ApiError> {
         match self {
             Self::Level(level) => Ok(*level),
             Self::Stamped => Ok(ReadLevel::Linearizable),
-            Self::View(view) => views::level_of(view, shard),
+            Self::View(view) => views::read_level_for(view, shard),
         }
     }
 }
 
 /// The merged result of reading one page from every shard.
 #[derive(Debug, Default)]
-struct Merged {
+struct MergedPage {
     entries: Vec<kv::Entry>,
     next: Option<Bytes>,
     range_stamps: Vec<kv::RangeStamp>,
@@ -125,19 +125,19 @@ struct Merged {
     age_ms: Option<u64>,
 }
 
-impl Plan {
-    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, Failure> {
-        let fingerprint = Fingerprint::new(scope, scan);
+impl ScanPlan {
+    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
+        let fingerprint = ScanFingerprint::new(scope, scan);
         let start = scan.from.clone().max(scan.prefix.clone());
-        let to = end_of(&scan.prefix, &scan.to);
-        let range = What::Range(scope.keyspace, (&start, to.as_deref()));
-        let verdict = scope.rights.judge(Right::Read, range)?;
+        let to = range_end(&scan.prefix, &scan.to);
+        let range = Resource::Range(scope.keyspace, (&start, to.as_deref()));
+        let authorized = scope.permissions.authorize(Permission::Read, range)?;
         let from = if scan.page_token.is_empty() {
             start
         } else {
             fingerprint.open(&scan.page_token)?
         };
-        let asked = if scan.limit == 0 {
+        let requested = if scan.limit == 0 {
             SCAN_LIMIT_DEFAULT
         } else {
             scan.limit
@@ -145,10 +145,10 @@ impl Plan {
         Ok(Self {
             from,
             to,
-            limit: usize::try_from(asked)
+            limit: usize::try_from(requested)
                 .unwrap_or(SCAN_KEYS_MAX)
                 .min(SCAN_KEYS_MAX),
-            source: Source::new(scope, scan)?,
+            source: ScanSource::new(scope, scan)?,
             session: scan.session.clone(),
             level: scan.level.filter(|_| scan.view.is_empty()),
             filter: if scan.conflicts_only {
@@ -158,7 +158,7 @@ impl Plan {
             },
             keys_only: scan.keys_only,
             fingerprint,
-            verdict,
+            authorized,
         })
     }
 
@@ -166,37 +166,37 @@ impl Plan {
         self.to.as_ref().is_some_and(|to| *to <= self.from)
     }
 
-    fn asks(&self, scope: &Scope<'_>) -> Result<Vec<Ask>, Failure> {
+    fn shard_requests(&self, scope: &Scope<'_>) -> Result<Vec<CoreCall>, ApiError> {
         let keyspace = scope.keyspace.id;
-        let ask = |shard| {
+        let call = |shard| {
             let shard = ShardId(shard);
-            let (named, level) = (self.level.as_ref(), self.source.level_of(shard)?);
-            Ok(Ask {
-                kind: Kind::Page,
+            let (requested, level) = (self.level.as_ref(), self.source.read_level(shard)?);
+            Ok(CoreCall {
+                kind: RequestKind::Scan,
                 keyspace,
                 shard,
                 request: Request::Read(Read {
                     keyspace,
                     level,
                     query: self.query(shard),
-                    session: scope.session_of(&self.session, named, level, shard)?,
+                    session: scope.session_for_read(&self.session, requested, level, shard)?,
                 }),
-                verdict: self.verdict,
+                authorized: self.authorized,
             })
         };
-        (0..scope.keyspace.shards).map(ask).collect()
+        (0..scope.keyspace.shards).map(call).collect()
     }
 
     fn query(&self, shard: ShardId) -> Query {
         let (from, to, limit) = (self.from.clone(), self.to.clone(), self.limit);
         match self.source {
-            Source::Stamped => Query::Range {
+            ScanSource::Stamped => Query::Range {
                 shard,
                 from,
                 to,
                 limit: limit.min(RANGE_KEYS_MAX),
             },
-            Source::Level(_) | Source::View(_) => Query::Scan {
+            ScanSource::Level(_) | ScanSource::View(_) => Query::Scan {
                 shard,
                 from,
                 to,
@@ -225,61 +225,65 @@ impl Plan {
     }
 }
 
-impl Plan {
+impl ScanPlan {
     /// Returns the rule that decides which siblings count as one version. A keys-only scan has no
     /// values, so it can only compare operations.
-    const fn sameness(&self) -> Sameness {
+    const fn sibling_dedup(&self) -> SiblingDedup {
         if self.keys_only {
-            Sameness::Operation
+            SiblingDedup::Operation
         } else {
-            Sameness::Content
+            SiblingDedup::Content
         }
     }
 
     /// Returns the rule that decides which siblings count as one version in a last-writer-wins
     /// keyspace.
-    const fn alike(&self) -> Sameness {
+    const fn lww_dedup(&self) -> SiblingDedup {
         if self.keys_only {
-            Sameness::Operation
+            SiblingDedup::Operation
         } else {
-            Sameness::Value
+            SiblingDedup::Value
         }
     }
 
     /// Returns the position to store in a page token: the next key, preceded by the generation if
     /// the scan reads a mirror.
-    fn position(&self, next: &[u8]) -> Vec<u8> {
+    fn token_position(&self, next: &[u8]) -> Vec<u8> {
         match self.source {
-            Source::Level(ReadLevel::Mirror { generation }) => {
+            ScanSource::Level(ReadLevel::Mirror { generation }) => {
                 [&generation.to_be_bytes(), next].concat()
             }
-            Source::Level(_) | Source::Stamped | Source::View(_) => next.to_vec(),
+            ScanSource::Level(_) | ScanSource::Stamped | ScanSource::View(_) => next.to_vec(),
         }
     }
 
     /// Pins the scan to one generation of a mirror: the current generation on the first page, and
     /// the one in the page token afterwards. Fails if the mirror is too stale for a bounded read.
-    fn pin(&mut self, stamp: MirrorStamp, first: bool) -> Result<MirrorStamp, Failure> {
-        if let Source::Level(ReadLevel::Bounded { max_age_ms }) = self.source
+    fn pin_generation(
+        &mut self,
+        stamp: MirrorStamp,
+        is_first: bool,
+    ) -> Result<MirrorStamp, ApiError> {
+        if let ScanSource::Level(ReadLevel::Bounded { max_age_ms }) = self.source
             && stamp.age_ms > max_age_ms
         {
-            return Err(Failure::from_core(Error::Stale {
+            return Err(ApiError::from_core(Error::Stale {
                 behind_ms: Some(stamp.age_ms - max_age_ms),
                 node: None,
             }));
         }
         let mut pinned = stamp;
-        if !first {
+        if !is_first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
                 let message = "invalid page token: this scan reads from a mirror (a read-only copy), but the token did not come from \
                     a scan of a mirror; restart the \
                     scan without a page token";
-                Failure::invalid("BAD_PAGE_TOKEN", message)
+                ApiError::invalid("BAD_PAGE_TOKEN", message)
             })?;
             pinned.generation = u64::from_be_bytes(*generation);
             self.from = self.from.slice_ref(from);
         }
-        self.source = Source::Level(ReadLevel::Mirror {
+        self.source = ScanSource::Level(ReadLevel::Mirror {
             generation: pinned.generation,
         });
         Ok(pinned)
@@ -289,23 +293,23 @@ impl Plan {
 impl KvService {
     /// Pins the scan to one generation for all its pages, if this zone mirrors the keyspace and the
     /// scan can be served by a mirror. Returns the stamp of that generation.
-    async fn at_mirror(
+    async fn pin_to_mirror(
         &self,
         scope: &Scope<'_>,
-        plan: &mut Plan,
-        first: bool,
+        plan: &mut ScanPlan,
+        is_first: bool,
         timeout: Duration,
-    ) -> Result<Option<MirrorStamp>, Failure> {
+    ) -> Result<Option<MirrorStamp>, ApiError> {
         let mirrored = matches!(
             plan.source,
-            Source::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
+            ScanSource::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
         );
         if !mirrored || plan.filter == Filter::Conflicts {
             return Ok(None);
         }
-        let shown = self.calls.mirror_shown(scope.keyspace, timeout).await;
-        match shown.map_err(Failure::from_core)? {
-            Some(stamp) => plan.pin(stamp, first).map(Some),
+        let current = self.calls.visible_generation(scope.keyspace, timeout).await;
+        match current.map_err(ApiError::from_core)? {
+            Some(stamp) => plan.pin_generation(stamp, is_first).map(Some),
             None => Ok(None),
         }
     }
@@ -314,12 +318,12 @@ impl KvService {
     pub(super) async fn scan_page(
         &self,
         keyspace: &str,
-        rights: &Rights,
+        permissions: &Permissions,
         scan: kv::Scan,
         timeout: Duration,
-        caller: Caller,
-    ) -> Result<kv::ScanResponse, Failure> {
-        let Caller { form, forward, .. } = caller;
+        options: PageOptions,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        let PageOptions { mode, forward, .. } = options;
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
             &catalog,
@@ -327,35 +331,38 @@ impl KvService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?
-        .by(rights);
-        let mut plan = Plan::new(&scope, &scan)?;
-        if let Some(within) = caller.within {
-            plan.filter = Filter::Folders { within };
+        .with_permissions(permissions);
+        let mut plan = ScanPlan::new(&scope, &scan)?;
+        if let Some(dir_len) = options.dir_len {
+            plan.filter = Filter::Directories {
+                prefix_len: dir_len,
+            };
         }
-        let asked = plan.source.level_of(ShardId(0))?;
+        let requested = plan.source.read_level(ShardId(0))?;
         let mirror = if forward {
             None
         } else {
-            self.at_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
+            self.pin_to_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
                 .await?
         };
         let merged = if plan.is_empty() {
-            Merged::default()
+            MergedPage::default()
         } else {
-            self.page(&scope, &plan, caller, timeout).await?
+            self.read_shard_pages(&scope, &plan, options, timeout)
+                .await?
         };
         Ok(kv::ScanResponse {
             entries: merged.entries,
             next_page_token: merged
                 .next
-                .map(|next| plan.fingerprint.seal(&plan.position(&next)))
+                .map(|next| plan.fingerprint.seal(&plan.token_position(&next)))
                 .unwrap_or_default(),
-            level: Some(level_to_wire(asked)),
-            served_by: (form == Form::Unary).then(|| self.calls.shared.served_by()),
+            level: Some(level_to_wire(requested)),
+            served_by: (mode == ResponseMode::Unary).then(|| self.calls.shared.served_by()),
             staleness_ms: mirror.map_or(merged.age_ms.unwrap_or(0), |stamp| stamp.age_ms),
             staleness_unknown: mirror.is_none() && merged.age_ms.is_none(),
             session: scope.session_after_scan(&scan.session, &merged.seen),
-            stamp_ms: if form == Form::Unary {
+            stamp_ms: if mode == ResponseMode::Unary {
                 scope.times.stamp_ms
             } else {
                 0
@@ -365,59 +372,67 @@ impl KvService {
         })
     }
 
-    async fn page(
+    async fn read_shard_pages(
         &self,
         scope: &Scope<'_>,
-        plan: &Plan,
-        caller: Caller,
+        plan: &ScanPlan,
+        options: PageOptions,
         timeout: Duration,
-    ) -> Result<Merged, Failure> {
+    ) -> Result<MergedPage, ApiError> {
         let mut pages = Vec::new();
         let mut range_stamps = Vec::new();
-        let asks = plan.asks(scope)?.into_iter();
-        let asks = asks.map(|ask| ask.forwardable(caller.forward)).collect();
-        let answers = self.calls.ask(asks, timeout).await;
+        let requests = plan.shard_requests(scope)?.into_iter();
+        let requests = requests
+            .map(|call| call.with_forwarding(options.forward))
+            .collect();
+        let results = self.calls.call_all(requests, timeout).await;
         let (mut seen, mut age_ms) = (Vec::new(), Some(0));
-        for (place, answer) in answers.into_iter().enumerate() {
-            let answer = answer.map_err(|error| Failure::named(error, scope.catalog))?;
-            let (answer, shown) = sessions::unwrap(answer);
-            let shard = ShardId(u16::try_from(place).unwrap_or(u16::MAX));
-            if let Some(shown) = shown {
-                age_ms = age_ms.and_then(|oldest| Some(shown.age_ms?.max(oldest)));
-                seen.push((shard, shown.seen));
+        for (position, result) in results.into_iter().enumerate() {
+            let result =
+                result.map_err(|error| ApiError::from_core_with_names(error, scope.catalog))?;
+            let (result, metadata) = sessions::split_metadata(result);
+            let shard = ShardId(u16::try_from(position).unwrap_or(u16::MAX));
+            if let Some(metadata) = metadata {
+                age_ms = age_ms.and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
+                seen.push((shard, metadata.seen));
             }
-            let Response::Read(read) = answer else {
-                return Err(Failure::unexpected_answer());
+            let Response::Read(read) = result else {
+                return Err(ApiError::unexpected_response());
             };
-            match read.unwrapped() {
-                Answer::Page { keys, more } => pages.push((keys, more)),
-                Answer::Range {
+            match read.without_mirror_stamp() {
+                ReadResult::Page { keys, more } => pages.push((keys, more)),
+                ReadResult::Range {
                     keys,
                     end,
                     stamp,
                     more,
                 } => {
-                    range_stamps.push(plan.range_stamp(shard, scope.log_of(shard), end, stamp));
+                    range_stamps.push(plan.range_stamp(
+                        shard,
+                        scope.log_incarnation(shard),
+                        end,
+                        stamp,
+                    ));
                     pages.push((keys, more));
                 }
-                Answer::Key(_)
-                | Answer::Digest(_)
-                | Answer::Count(_)
-                | Answer::Touched(_)
-                | Answer::Examined { .. }
-                | Answer::Holds(_)
-                | Answer::Leases(_)
-                | Answer::Returned { .. }
-                | Answer::Changed(_)
-                | Answer::Shown(_)
-                | Answer::Mirrored(..) => return Err(Failure::unexpected_answer()),
+                ReadResult::Key(_)
+                | ReadResult::Digest(_)
+                | ReadResult::Count(_)
+                | ReadResult::Invalidation(_)
+                | ReadResult::StampedKey { .. }
+                | ReadResult::Validated(_)
+                | ReadResult::Leases(_)
+                | ReadResult::RecoveredWrites { .. }
+                | ReadResult::BackupDelta(_)
+                | ReadResult::Annotated(_)
+                | ReadResult::Mirrored(..) => return Err(ApiError::unexpected_response()),
             }
         }
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
-        let page = Page::new(caller.limit, PAGE_BESIDE_BYTES + stamps);
+        let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
         let (keys, next) = merge_pages(pages, plan.limit);
-        let (entries, next) = entries_of(scope, plan, keys, next, page);
-        Ok(Merged {
+        let (entries, next) = encode_entries(scope, plan, keys, next, budget);
+        Ok(MergedPage {
             entries,
             next,
             range_stamps,
@@ -429,9 +444,9 @@ impl KvService {
 
 /// Returns the exclusive end of a scan: `to` or the end of the `prefix` range, whichever comes
 /// first. `None` means that the scan is unbounded.
-pub(super) fn end_of(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
-    let asked = (!to.is_empty()).then(|| to.clone());
-    match (prefix_end(prefix), asked) {
+pub(super) fn range_end(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
+    let requested = (!to.is_empty()).then(|| to.clone());
+    match (prefix_end(prefix), requested) {
         (Some(end), Some(to)) => Some(end.min(to)),
         (end, to) => end.or(to),
     }
@@ -451,34 +466,36 @@ fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 
 /// Encodes the keys of a merged page until the size budget is used up. Returns the entries and the
 /// key at which to continue.
-fn entries_of(
+fn encode_entries(
     scope: &Scope<'_>,
-    plan: &Plan,
+    plan: &ScanPlan,
     keys: Vec<(Bytes, SiblingSet)>,
     mut next: Option<Bytes>,
-    mut page: Page,
+    mut budget: PageBudget,
 ) -> (Vec<kv::Entry>, Option<Bytes>) {
     let mut entries = Vec::with_capacity(keys.len());
-    let (shows, sameness) = (scope.shows(), plan.sameness());
+    let (policy, dedup) = (scope.conflict_policy(), plan.sibling_dedup());
     for (key, set) in keys {
-        let shown = match (shows, plan.filter) {
-            (Conflicts::Siblings, _) => Cow::Borrowed(&set),
+        let visible = match (policy, plan.filter) {
+            (ConflictPolicy::Siblings, _) => Cow::Borrowed(&set),
             // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
             // scan cannot determine whether the values differ.
-            (Conflicts::Newest { .. }, Filter::Conflicts) if set.lost(plan.alike()).is_empty() => {
+            (ConflictPolicy::Newest { .. }, Filter::Conflicts)
+                if set.lww_losers(plan.lww_dedup()).is_empty() =>
+            {
                 continue;
             }
-            (Conflicts::Newest { .. }, Filter::Conflicts) => Cow::Borrowed(&set),
-            (Conflicts::Newest { .. }, Filter::Live | Filter::Folders { .. }) => {
-                Cow::Owned(shows.read_by(&set, plan.alike()).into_owned())
+            (ConflictPolicy::Newest { .. }, Filter::Conflicts) => Cow::Borrowed(&set),
+            (ConflictPolicy::Newest { .. }, Filter::Live | Filter::Directories { .. }) => {
+                Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned())
             }
         };
-        let is_folder = set.is_empty();
-        if !shown.has_live() && !is_folder {
+        let is_dir = set.is_empty();
+        if !visible.has_live() && !is_dir {
             continue;
         }
-        let entry = scope.entry(key, &shown, sameness);
-        if !page.takes(entry.encoded_len()) {
+        let entry = scope.scan_entry(key, &visible, dedup);
+        if !budget.try_add(entry.encoded_len()) {
             // The page is full, so the next page starts at the first key that did not fit.
             next = Some(entry.key);
             break;
@@ -512,17 +529,17 @@ mod tests {
         }
     }
 
-    fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<Plan, Failure> {
-        Plan::new(
+    fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<ScanPlan, ApiError> {
+        ScanPlan::new(
             &Scope::find(catalog, "", meridian_causal::ZoneId(1), 0)
                 .unwrap()
-                .by(Rights::all()),
+                .with_permissions(Permissions::all()),
             scan,
         )
     }
 
     #[test]
-    fn a_prefix_and_a_range_meet_in_the_narrower_one() {
+    fn scan_covers_the_intersection_of_prefix_and_range() {
         let catalog = catalog();
         let range = |s: kv::Scan| plan(&catalog, &s).map(|plan| (plan.from, plan.to)).unwrap();
         assert_eq!(
@@ -542,10 +559,10 @@ mod tests {
     }
 
     #[test]
-    fn a_page_token_holds_for_its_scan_only() {
+    fn page_token_is_valid_only_for_its_own_scan() {
         let catalog = catalog();
-        let first = plan(&catalog, &scan(b"ab", b"", b"")).unwrap();
-        let token = first.fingerprint.seal(b"abc");
+        let is_first = plan(&catalog, &scan(b"ab", b"", b"")).unwrap();
+        let token = is_first.fingerprint.seal(b"abc");
         let next = kv::Scan {
             page_token: token.clone(),
             ..scan(b"ab", b"", b"")
@@ -571,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamped_scan_is_linearizable_and_whole_or_refused() {
+    fn stamped_scan_must_be_linearizable_and_unfiltered() {
         let catalog = catalog();
         let stamped = |change: fn(&mut kv::Scan)| {
             let mut scan = kv::Scan {
@@ -598,12 +615,12 @@ mod tests {
             level: Some(level),
             ..scan(b"", b"", b"")
         };
-        let refused = plan(&catalog, &scan).unwrap_err();
-        assert_eq!(refused.reason(), "INVALID_ARGUMENT");
+        let error = plan(&catalog, &scan).unwrap_err();
+        assert_eq!(error.reason(), "INVALID_ARGUMENT");
     }
 
     #[test]
-    fn a_scan_of_a_view_asks_each_shard_where_the_view_holds_it() {
+    fn view_scan_reads_each_shard_on_the_node_that_pins_it() {
         let catalog = catalog();
         let nodes = [5, 6, 7, 8].map(meridian_core::ids::NodeId);
         let view = OpenView {
@@ -611,24 +628,27 @@ mod tests {
             keyspace: KeyspaceId(1),
             pins: nodes.into(),
         };
-        let of_view = kv::Scan {
+        let view_scan = kv::Scan {
             view: views::seal(&catalog, &view),
             ..scan(b"", b"", b"")
         };
         let scope = Scope::find(&catalog, "", meridian_causal::ZoneId(1), 0)
             .unwrap()
-            .by(Rights::all());
-        let asks = plan(&catalog, &of_view).unwrap().asks(&scope).unwrap();
-        for (ask, node) in asks.iter().zip(nodes) {
-            let Request::Read(read) = &ask.request else {
-                panic!("{ask:?}")
+            .with_permissions(Permissions::all());
+        let requests = plan(&catalog, &view_scan)
+            .unwrap()
+            .shard_requests(&scope)
+            .unwrap();
+        for (call, node) in requests.iter().zip(nodes) {
+            let Request::Read(read) = &call.request else {
+                panic!("{call:?}")
             };
             assert_eq!(read.level, ReadLevel::View { id: 3, node });
         }
-        assert_eq!(asks.len(), 4);
+        assert_eq!(requests.len(), 4);
         let both = kv::Scan {
             stamped: true,
-            ..of_view
+            ..view_scan
         };
         assert_eq!(
             plan(&catalog, &both).unwrap_err().reason(),

@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::Error;
-use meridian_core::api::levels::Shown;
+use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::mirror::MirrorStamp;
-use meridian_core::api::request::{Answer, Request, Response};
+use meridian_core::api::request::{ReadResult, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
 use meridian_proto::kv::v1 as kv;
 
 use super::KvService;
-use crate::access::Rights;
-use crate::convert::answers::Served;
+use crate::access::Permissions;
+use crate::convert::answers::ResponseMeta;
 use crate::convert::scope::{Prepared, Scope};
 use crate::convert::transactions::ShardCompare;
-use crate::convert::{Failure, sessions};
-use crate::cores::{Done, Kind, Replies, Submission, Ticket};
+use crate::convert::{ApiError, sessions};
+use crate::cores::{Completion, RequestKind, ResponseQueue, Submission, Ticket};
 
 /// The result of an operation as a `kv.v1` response message.
 #[derive(Clone, Debug)]
-pub(crate) enum Worded {
+pub(crate) enum WireResponse {
     Get(kv::GetResponse),
     Write(kv::WriteResponse),
     Transact(kv::TransactResponse),
@@ -34,14 +34,14 @@ pub(crate) enum Worded {
 /// How a response is delivered. On a stream, the enclosing message has the serving node and the
 /// timestamp once for all its responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum ResponseMode {
     Unary,
     Stream,
 }
 
 /// An operation that a single shard serves.
 #[derive(Clone, Debug)]
-pub(crate) enum Single {
+pub(crate) enum ShardOp {
     Get(kv::Get),
     /// A stamped get that omits long values and the fields of maps.
     Metadata(kv::Get),
@@ -57,24 +57,24 @@ pub(crate) enum Single {
     Unknown,
 }
 
-impl Single {
-    const fn kind(&self) -> Kind {
+impl ShardOp {
+    const fn kind(&self) -> RequestKind {
         match self {
-            Self::Get(_) | Self::Metadata(_) => Kind::Get,
-            Self::Put(_) | Self::Unknown => Kind::Put,
-            Self::Delete(_) => Kind::Delete,
-            Self::Add(_) => Kind::Add,
-            Self::Expire(_) => Kind::Expire,
-            Self::ChangeFields(_) => Kind::Fields,
-            Self::Transact(_) => Kind::Transact,
-            Self::Validate(_) => Kind::Validate,
+            Self::Get(_) | Self::Metadata(_) => RequestKind::Get,
+            Self::Put(_) | Self::Unknown => RequestKind::Put,
+            Self::Delete(_) => RequestKind::Delete,
+            Self::Add(_) => RequestKind::Add,
+            Self::Expire(_) => RequestKind::Expire,
+            Self::ChangeFields(_) => RequestKind::Fields,
+            Self::Transact(_) => RequestKind::Transact,
+            Self::Validate(_) => RequestKind::Validate,
         }
     }
 }
 
 /// The destination of an operation's result, and the operation's timeout.
-pub(super) struct Slot<'a> {
-    pub(super) replies: &'a Arc<Replies>,
+pub(super) struct ReplySlot<'a> {
+    pub(super) replies: &'a Arc<ResponseQueue>,
     pub(super) id: u64,
     pub(super) timeout: Duration,
     /// Whether the operation may be forwarded to the home zone if this zone has only a mirror of
@@ -85,39 +85,43 @@ pub(super) struct Slot<'a> {
 impl KvService {
     /// Checks that the node accepts client requests. Fails while the node is shutting down or
     /// bootstrapping, or may not serve from its store.
-    pub(crate) fn admit(&self) -> Result<(), Failure> {
+    pub(crate) fn admit(&self) -> Result<(), ApiError> {
         let shared = &self.calls.shared;
         if shared.is_draining() {
-            return Err(Failure::draining());
+            return Err(ApiError::draining());
         }
-        let awaited = || shared.is_founding().then(|| self.calls.links.awaited());
-        let reason = shared.withheld().or_else(awaited);
-        reason.map_or(Ok(()), |reason| Err(Failure::withheld(reason)))
+        let awaited = || {
+            shared
+                .is_bootstrapping()
+                .then(|| self.calls.links.join_wait_reason())
+        };
+        let reason = shared.invalid_store_reason().or_else(awaited);
+        reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
 
     /// Validates and authorizes an operation, and returns it ready for submission to its core.
-    pub(super) fn submission(
+    pub(super) fn prepare_submission(
         &self,
         scope: &Scope<'_>,
-        single: Single,
-        slot: &Slot<'_>,
-    ) -> Result<Submission, Failure> {
-        let kind = single.kind();
-        let prepared = match single {
-            Single::Get(get) => scope.get(get),
-            Single::Metadata(get) => scope.metadata(get),
-            Single::Put(put) => scope.put(put, fresh_id),
-            Single::Delete(delete) => scope.delete(delete, fresh_id),
-            Single::Add(add) => scope.add(add, fresh_id),
-            Single::Expire(expire) => scope.expire(expire, fresh_id),
-            Single::ChangeFields(change) => scope.change_fields(change, fresh_id),
-            Single::Transact(transact) => scope.transact(transact, fresh_id),
-            Single::Validate(part) => scope.validation(part),
-            Single::Unknown => Err(Failure::missing("write")),
+        op: ShardOp,
+        slot: &ReplySlot<'_>,
+    ) -> Result<Submission, ApiError> {
+        let kind = op.kind();
+        let prepared = match op {
+            ShardOp::Get(get) => scope.prepare_get(get),
+            ShardOp::Metadata(get) => scope.prepare_metadata(get),
+            ShardOp::Put(put) => scope.prepare_put(put, fresh_op_id),
+            ShardOp::Delete(delete) => scope.prepare_delete(delete, fresh_op_id),
+            ShardOp::Add(add) => scope.prepare_add(add, fresh_op_id),
+            ShardOp::Expire(expire) => scope.prepare_expire(expire, fresh_op_id),
+            ShardOp::ChangeFields(change) => scope.prepare_change_fields(change, fresh_op_id),
+            ShardOp::Transact(transact) => scope.prepare_transaction(transact, fresh_op_id),
+            ShardOp::Validate(part) => scope.prepare_validation(part),
+            ShardOp::Unknown => Err(ApiError::missing("write")),
         };
-        let prepared = prepared.inspect_err(|failure| {
+        let prepared = prepared.inspect_err(|error| {
             self.calls
-                .answered(scope.keyspace.id, kind, failure.reason(), Duration::ZERO);
+                .record_outcome(scope.keyspace.id, kind, error.reason(), Duration::ZERO);
         })?;
         let Prepared {
             shard,
@@ -125,13 +129,13 @@ impl KvService {
             key,
             session,
             level,
-            every_version,
+            all_versions: every_version,
             op_id,
             action_keys,
-            verdict,
+            authorized,
         } = prepared;
         let ticket = Ticket {
-            replies: Arc::clone(slot.replies),
+            responses: Arc::clone(slot.replies),
             slot: slot.id,
             kind,
             started: Instant::now(),
@@ -146,10 +150,10 @@ impl KvService {
             key,
             session,
             level,
-            every_version,
+            all_versions: every_version,
             op_id,
             action_keys,
-            verdict,
+            authorized,
         };
         let request = if slot.forward {
             Request::AtHome(Box::new(request))
@@ -160,100 +164,112 @@ impl KvService {
     }
 
     /// Encodes a core's result as a response message.
-    pub(super) fn word(
+    pub(super) fn encode_result(
         &self,
         catalog: &Catalog,
-        done: Done,
-        form: Form,
-    ) -> Result<Worded, Failure> {
-        let Done { ticket, by, result } = done;
+        done: Completion,
+        mode: ResponseMode,
+    ) -> Result<WireResponse, ApiError> {
+        let Completion {
+            ticket,
+            served_by: server,
+            result,
+        } = done;
         let op_id = ticket.op_id;
-        let response =
-            result.map_err(|error| Failure::named(error, catalog).of_operation(op_id))?;
-        let (response, shown) = sessions::unwrap(response);
+        let response = result
+            .map_err(|error| ApiError::from_core_with_names(error, catalog).with_op_id(op_id))?;
+        let (response, metadata) = sessions::split_metadata(response);
         let keyspace = catalog
             .keyspaces
             .get(&ticket.keyspace)
-            .ok_or_else(|| Failure::from_core(Error::KeyspaceNotFound).of_operation(op_id))?;
+            .ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound).with_op_id(op_id))?;
         let scope = Scope {
             catalog,
             keyspace,
             zone: self.calls.shared.zone,
             times: self.calls.shared.clock.times(),
-            rights: Rights::nothing(),
+            permissions: Permissions::none(),
         };
-        let session = session_after(&scope, &ticket, &response, shown.as_deref());
-        let (response, mirror) = from_mirror(response);
-        let served = self.served(by, session, mirror, form);
-        self.word_response(&scope, ticket, response, served, shown)
+        let session = session_after(&scope, &ticket, &response, metadata.as_deref());
+        let (response, mirror) = split_mirror_stamp(response);
+        let served = self.served_metadata(server, session, mirror, mode);
+        self.encode_response(&scope, ticket, response, served, metadata)
     }
 
-    fn word_response(
+    fn encode_response(
         &self,
         scope: &Scope<'_>,
         ticket: Ticket,
         response: Response,
-        served: Served,
-        shown: Option<Box<Shown>>,
-    ) -> Result<Worded, Failure> {
-        let say = |mut get: kv::GetResponse| {
-            if let Some(shown) = &shown {
-                scope.say_shown(&mut get, shown);
+        served: ResponseMeta,
+        metadata: Option<Box<AnnotatedRead>>,
+    ) -> Result<WireResponse, ApiError> {
+        let annotate = |mut get: kv::GetResponse| {
+            if let Some(metadata) = &metadata {
+                scope.add_read_metadata(&mut get, metadata);
             }
-            Worded::Get(get)
+            WireResponse::Get(get)
         };
         match response {
-            Response::Read(Answer::Key(set)) => {
+            Response::Read(ReadResult::Key(set)) => {
                 let metrics = &self.calls.shared.metrics;
-                metrics.found(set.siblings().len(), scope.shows().is_conflict(&set));
+                metrics.record_read(
+                    set.siblings().len(),
+                    scope.conflict_policy().is_conflict(&set),
+                );
                 let (key, level) = (&ticket.key, ticket.level);
-                Ok(say(if ticket.every_version {
-                    scope.get_every(key, &set, level, served)
+                Ok(annotate(if ticket.all_versions {
+                    scope.get_all_response(key, &set, level, served)
                 } else {
                     scope.get_response(key, &set, level, served)
                 }))
             }
-            Response::Read(Answer::Examined {
+            Response::Read(ReadResult::StampedKey {
                 set,
                 stamp,
-                held_through,
+                unchanged_through: held_through,
             }) => {
                 let get = scope.get_response(&ticket.key, &set, ticket.level, served);
-                Ok(say(scope.stamped(get, ticket.shard, stamp, held_through)))
+                Ok(annotate(scope.add_stamp(
+                    get,
+                    ticket.shard,
+                    stamp,
+                    held_through,
+                )))
             }
-            Response::Read(Answer::Holds(holds)) => {
-                Ok(Worded::Validate(kv::ValidateResponse { holds }))
+            Response::Read(ReadResult::Validated(holds)) => {
+                Ok(WireResponse::Validate(kv::ValidateResponse { holds }))
             }
             Response::Transacted(transacted) => {
                 let keys = ticket.action_keys.unwrap_or_default();
                 let response = scope.transact_response(&transacted, &keys, served);
-                response.map(Worded::Transact)
+                response.map(WireResponse::Transact)
             }
             Response::Written(receipt) => {
                 let written = scope.write_response(&ticket.key, &receipt, served);
-                Ok(Worded::Write(written))
+                Ok(WireResponse::Write(written))
             }
             Response::Read(
-                Answer::Page { .. }
-                | Answer::Digest(_)
-                | Answer::Count(_)
-                | Answer::Touched(_)
-                | Answer::Range { .. }
-                | Answer::Leases(_)
-                | Answer::Returned { .. }
-                | Answer::Changed(_)
-                | Answer::Shown(_)
-                | Answer::Mirrored(..),
+                ReadResult::Page { .. }
+                | ReadResult::Digest(_)
+                | ReadResult::Count(_)
+                | ReadResult::Invalidation(_)
+                | ReadResult::Range { .. }
+                | ReadResult::Leases(_)
+                | ReadResult::RecoveredWrites { .. }
+                | ReadResult::BackupDelta(_)
+                | ReadResult::Annotated(_)
+                | ReadResult::Mirrored(..),
             )
             | Response::ViewOpened(_)
             | Response::ViewClosed
-            | Response::Inner(_)
-            | Response::Counted(..)
+            | Response::Internal(_)
+            | Response::CounterWritten(..)
             | Response::LeasesFreed(_)
             | Response::LeaseHeld(_)
             | Response::LeaseEnded
             | Response::Mirror(_)
-            | Response::MirrorShown(_)
+            | Response::MirrorGeneration(_)
             | Response::KeyspaceCreated(_)
             | Response::KeyspaceDeleted(_)
             | Response::NodeChanged(_)
@@ -263,7 +279,7 @@ impl KvService {
             | Response::Lag(_)
             | Response::Groups(_)
             | Response::Backup(_)
-            | Response::Copies(_) => Err(Failure::unexpected_answer()),
+            | Response::ReplicaHealth(_) => Err(ApiError::unexpected_response()),
         }
     }
 }
@@ -271,23 +287,23 @@ impl KvService {
 impl KvService {
     /// Returns the metadata of a response, including which node served it and when. On a stream,
     /// the enclosing message has most of this once for all its responses.
-    fn served(
+    fn served_metadata(
         &self,
-        by: Option<NodeId>,
+        server: Option<NodeId>,
         session: Bytes,
         mirror: Option<MirrorStamp>,
-        form: Form,
-    ) -> Served {
-        let other = by.and_then(|node| self.calls.shared.served_by_node(node));
-        match form {
-            Form::Stream => Served {
-                by: other,
+        mode: ResponseMode,
+    ) -> ResponseMeta {
+        let other = server.and_then(|node| self.calls.shared.served_by_node(node));
+        match mode {
+            ResponseMode::Stream => ResponseMeta {
+                served_by: other,
                 stamp_ms: 0,
                 session,
                 mirror,
             },
-            Form::Unary => Served {
-                by: Some(other.unwrap_or_else(|| self.calls.shared.served_by())),
+            ResponseMode::Unary => ResponseMeta {
+                served_by: Some(other.unwrap_or_else(|| self.calls.shared.served_by())),
                 stamp_ms: self.calls.shared.clock.stamp_ms(),
                 session,
                 mirror,
@@ -302,12 +318,12 @@ fn session_after(
     scope: &Scope<'_>,
     ticket: &Ticket,
     response: &Response,
-    shown: Option<&Shown>,
+    metadata: Option<&AnnotatedRead>,
 ) -> Bytes {
     if let Response::Written(receipt) = response {
         scope.session_after_write(&ticket.session, ticket.shard, receipt)
-    } else if let (Response::Read(answer), Some(shown)) = (response, shown) {
-        scope.session_after_read(&ticket.session, ticket.shard, answer, &shown.seen)
+    } else if let (Response::Read(answer), Some(metadata)) = (response, metadata) {
+        scope.session_after_read(&ticket.session, ticket.shard, answer, &metadata.seen)
     } else {
         Bytes::new()
     }
@@ -315,8 +331,8 @@ fn session_after(
 
 /// Splits a mirror's response into the read result and the mirror's stamp. Other responses are
 /// returned unchanged.
-fn from_mirror(response: Response) -> (Response, Option<MirrorStamp>) {
-    if let Response::Read(Answer::Mirrored(answer, stamp)) = response {
+fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
+    if let Response::Read(ReadResult::Mirrored(answer, stamp)) = response {
         (Response::Read(*answer), Some(stamp))
     } else {
         (response, None)
@@ -325,22 +341,22 @@ fn from_mirror(response: Response) -> (Response, Option<MirrorStamp>) {
 
 /// Number of bits of an op id that hold the per-process sequence number. A process cannot exhaust
 /// them.
-const NUMBER_BITS: u32 = 48;
+const SEQUENCE_BITS: u32 = 48;
 
 /// Generates an op id for a write whose client did not supply one.
 ///
 /// The id has the same layout as those of Meridian's own clients: ten bytes that identify the
 /// process, then a sequence number. Records with such ids compress well when they are sent
 /// together.
-pub(crate) fn fresh_id() -> u128 {
-    static PROCESS: LazyLock<u128> = LazyLock::new(|| process_part() << NUMBER_BITS);
-    static NUMBER: AtomicU64 = AtomicU64::new(0);
-    *PROCESS | u128::from(NUMBER.fetch_add(1, Ordering::Relaxed))
+pub(crate) fn fresh_op_id() -> u128 {
+    static PROCESS_PREFIX: LazyLock<u128> = LazyLock::new(|| random_process_id() << SEQUENCE_BITS);
+    static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+    *PROCESS_PREFIX | u128::from(SEQUENCE.fetch_add(1, Ordering::Relaxed))
 }
 
 /// Returns a random value that is unique to this process. If no entropy is available, the current
 /// time is used instead, so that processes do not all start from the same id.
-fn process_part() -> u128 {
+fn random_process_id() -> u128 {
     let mut bytes = [0; 16];
     match getrandom::fill(&mut bytes) {
         Ok(()) => u128::from_be_bytes(bytes),

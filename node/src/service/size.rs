@@ -7,18 +7,18 @@
 //!   limit in the call's metadata.
 
 use bytes::Bytes;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_proto::MESSAGE_BYTES_MAX_KEY;
 use meridian_proto::kv::v1 as kv;
 use prost::Message;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::convert::Failure;
-use crate::limits::{ANSWER_BYTES_MAX, ANSWER_BYTES_UNSAID, PAGE_BYTES_MAX};
+use crate::convert::ApiError;
+use crate::limits::{PAGE_BYTES_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX};
 
 /// Protobuf overhead of one item: its field number and its length.
-const PART_BYTES: usize = 8;
+const ITEM_OVERHEAD_BYTES: usize = 8;
 
 /// Space that a stream message needs in addition to its outcomes: the serving node and a timestamp.
 pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
@@ -27,40 +27,43 @@ pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
 const ERROR_BYTES: usize = 512;
 
 /// Lower bound for a caller's size limit, so that errors always fit.
-const ANSWER_BYTES_MIN: usize = 64 << 10;
+const RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// Returns the size in bytes of the largest message that the caller accepts.
-pub(super) fn of_call(metadata: &MetadataMap) -> usize {
-    let said = metadata.get(MESSAGE_BYTES_MAX_KEY);
-    let said = said.and_then(|value| value.to_str().ok()?.parse().ok());
-    said.unwrap_or(ANSWER_BYTES_UNSAID)
-        .clamp(ANSWER_BYTES_MIN, ANSWER_BYTES_MAX)
+pub(super) fn from_header(metadata: &MetadataMap) -> usize {
+    let header = metadata.get(MESSAGE_BYTES_MAX_KEY);
+    let header = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    header
+        .unwrap_or(RESPONSE_BYTES_DEFAULT)
+        .clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX)
 }
 
 /// The space that remains in a message while it is filled with items.
 #[derive(Debug)]
-pub(super) struct Page {
-    left: usize,
+pub(super) struct PageBudget {
+    remaining: usize,
     is_empty: bool,
 }
 
-impl Page {
+impl PageBudget {
     /// Creates the budget for a caller that accepts `limit` bytes. `overhead` bytes are reserved
     /// for the message's other fields.
-    pub(super) fn new(limit: usize, beside: usize) -> Self {
+    pub(super) fn new(limit: usize, overhead: usize) -> Self {
         Self {
-            left: limit.min(PAGE_BYTES_MAX).saturating_sub(beside),
+            remaining: limit.min(PAGE_BYTES_MAX).saturating_sub(overhead),
             is_empty: true,
         }
     }
 
     /// Reserves space for an item of size `bytes`, and returns whether it fits. The first item
     /// always fits.
-    pub(super) fn takes(&mut self, bytes: usize) -> bool {
-        let left = self.left.checked_sub(bytes.saturating_add(PART_BYTES));
-        let fits = self.is_empty || left.is_some();
+    pub(super) fn try_add(&mut self, bytes: usize) -> bool {
+        let remaining = self
+            .remaining
+            .checked_sub(bytes.saturating_add(ITEM_OVERHEAD_BYTES));
+        let fits = self.is_empty || remaining.is_some();
         if fits {
-            self.left = left.unwrap_or(0);
+            self.remaining = remaining.unwrap_or(0);
             self.is_empty = false;
         }
         fits
@@ -70,78 +73,86 @@ impl Page {
 /// The space that remains for values in a batch read's response. Every key has enough space
 /// reserved for an error.
 #[derive(Debug)]
-pub(super) struct Room {
-    left: usize,
+pub(super) struct BatchBudget {
+    remaining: usize,
     limit: usize,
 }
 
-impl Room {
+impl BatchBudget {
     /// Creates the budget from the caller's `limit`, minus the space that each key needs even if
     /// its read fails.
     pub(super) fn new(limit: usize, keys: &[Bytes]) -> Self {
-        let told = keys
+        let reserved = keys
             .iter()
             .map(|key| key.len() + ERROR_BYTES)
             .sum::<usize>();
         Self {
-            left: limit.saturating_sub(told + ENVELOPE_BYTES),
+            remaining: limit.saturating_sub(reserved + ENVELOPE_BYTES),
             limit,
         }
     }
 
     /// Reserves space for the result of reading one key. If the result does not fit, returns an
     /// error for that key; the client can request it again in a smaller batch.
-    pub(super) fn take(&mut self, read: kv::GetResponse) -> Result<kv::GetResponse, Failure> {
+    pub(super) fn try_add(&mut self, read: kv::GetResponse) -> Result<kv::GetResponse, ApiError> {
         let bytes = read.encoded_len();
-        match self.left.checked_sub(bytes) {
-            Some(left) => {
-                self.left = left;
+        match self.remaining.checked_sub(bytes) {
+            Some(remaining) => {
+                self.remaining = remaining;
                 Ok(read)
             }
-            None => Err(Failure::answer_too_large(bytes, self.limit, EffectOf::None)),
+            None => Err(ApiError::response_too_large(
+                bytes,
+                self.limit,
+                EffectStatus::None,
+            )),
         }
     }
 }
 
 /// Returns the response of a unary call, or an error if the response is larger than `limit`.
 /// `effect` determines whether that error reports the call as applied.
-pub(super) fn answer<M: Message>(
-    answer: Result<M, Failure>,
+pub(super) fn check_response<M: Message>(
+    response: Result<M, ApiError>,
     limit: usize,
-    effect: impl FnOnce(&M) -> EffectOf,
+    effect: impl FnOnce(&M) -> EffectStatus,
 ) -> Result<Response<M>, Status> {
-    let answer = answer.and_then(|answer| {
-        let bytes = answer.encoded_len();
+    let response = response.and_then(|response| {
+        let bytes = response.encoded_len();
         if bytes <= limit {
-            Ok(answer)
+            Ok(response)
         } else {
-            Err(Failure::answer_too_large(bytes, limit, effect(&answer)))
+            Err(ApiError::response_too_large(
+                bytes,
+                limit,
+                effect(&response),
+            ))
         }
     });
-    answer
+    response
         .map(Response::new)
-        .map_err(|failure| failure.to_status())
+        .map_err(|error| error.to_status())
 }
 
 /// Returns the effect of a read-only call, for use with `check_response`.
-pub(super) const fn none<M>(_: &M) -> EffectOf {
-    EffectOf::None
+pub(super) const fn no_effect<M>(_: &M) -> EffectStatus {
+    EffectStatus::None
 }
 
 /// Returns the effect of a completed transaction, which counts as applied if it wrote anything.
-pub(super) fn of_transaction(done: &kv::TransactResponse) -> EffectOf {
-    use kv::action_result::Result as Done;
-    let mut results = done.results.iter();
-    if results.any(|one| matches!(one.result, Some(Done::Write(_)))) {
-        EffectOf::Applied
+pub(super) fn transaction_effect(response: &kv::TransactResponse) -> EffectStatus {
+    use kv::action_result::Result as ActionOutcome;
+    let mut results = response.results.iter();
+    if results.any(|one| matches!(one.result, Some(ActionOutcome::Write(_)))) {
+        EffectStatus::Applied
     } else {
-        EffectOf::None
+        EffectStatus::None
     }
 }
 
 /// Returns a stream outcome with its encoded size. An outcome that is larger than `limit` is
 /// replaced with an error.
-pub(super) fn outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize) {
+pub(super) fn check_outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize) {
     use kv::outcome::Outcome;
     let bytes = outcome.encoded_len();
     if bytes <= limit {
@@ -151,17 +162,17 @@ pub(super) fn outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize
         Some(Outcome::Write(write)) => {
             let receipt = write.receipt.as_ref();
             (
-                EffectOf::Applied,
+                EffectStatus::Applied,
                 receipt.and_then(|receipt| receipt.op_id.clone()),
             )
         }
-        Some(Outcome::Transact(done)) => (of_transaction(done), done.op_id.clone()),
+        Some(Outcome::Transact(done)) => (transaction_effect(done), done.op_id.clone()),
         Some(Outcome::Get(_) | Outcome::Scan(_) | Outcome::Validate(_) | Outcome::Error(_))
-        | None => (EffectOf::None, None),
+        | None => (EffectStatus::None, None),
     };
     let error = kv::Error {
         op_id,
-        ..Failure::answer_too_large(bytes, limit, effect).into_wire()
+        ..ApiError::response_too_large(bytes, limit, effect).into_wire()
     };
     let outcome = kv::Outcome {
         id: outcome.id,
@@ -175,44 +186,44 @@ pub(super) fn outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize
 mod tests {
     use super::*;
 
-    fn limit(said: &str) -> usize {
+    fn limit_for(header: &str) -> usize {
         let mut metadata = MetadataMap::new();
-        metadata.insert(MESSAGE_BYTES_MAX_KEY, said.parse().unwrap());
-        of_call(&metadata)
+        metadata.insert(MESSAGE_BYTES_MAX_KEY, header.parse().unwrap());
+        from_header(&metadata)
     }
 
     #[test]
-    fn a_caller_takes_what_it_says_within_bounds() {
-        assert_eq!(of_call(&MetadataMap::new()), ANSWER_BYTES_UNSAID);
-        assert_eq!(limit("5000000"), 5_000_000);
-        assert_eq!(limit("1"), ANSWER_BYTES_MIN);
-        assert_eq!(limit("99999999999"), ANSWER_BYTES_MAX);
-        assert_eq!(limit("much"), ANSWER_BYTES_UNSAID);
+    fn size_limit_follows_the_header_within_bounds() {
+        assert_eq!(from_header(&MetadataMap::new()), RESPONSE_BYTES_DEFAULT);
+        assert_eq!(limit_for("5000000"), 5_000_000);
+        assert_eq!(limit_for("1"), RESPONSE_BYTES_MIN);
+        assert_eq!(limit_for("99999999999"), RESPONSE_BYTES_MAX);
+        assert_eq!(limit_for("much"), RESPONSE_BYTES_DEFAULT);
     }
 
     #[test]
-    fn a_page_ends_at_its_limit_and_takes_one_part_of_any_size() {
-        for limit in [PAGE_BYTES_MAX, ANSWER_BYTES_MAX, 100_000] {
+    fn page_stops_at_its_limit_but_accepts_a_first_item_of_any_size() {
+        for limit in [PAGE_BYTES_MAX, RESPONSE_BYTES_MAX, 100_000] {
             let half = limit.min(PAGE_BYTES_MAX) / 2;
-            let mut page = Page::new(limit, 100);
-            assert!(page.takes(half) && !page.takes(half) && page.takes(1));
+            let mut page = PageBudget::new(limit, 100);
+            assert!(page.try_add(half) && !page.try_add(half) && page.try_add(1));
         }
-        let mut page = Page::new(PAGE_BYTES_MAX, 0);
-        assert!(page.takes(2 * PAGE_BYTES_MAX) && !page.takes(0));
+        let mut page = PageBudget::new(PAGE_BYTES_MAX, 0);
+        assert!(page.try_add(2 * PAGE_BYTES_MAX) && !page.try_add(0));
     }
 
-    fn got(bytes: usize) -> kv::GetResponse {
+    fn get_response(bytes: usize) -> kv::GetResponse {
         kv::GetResponse {
             context: vec![0; bytes].into(),
             ..kv::GetResponse::default()
         }
     }
 
-    fn done(writes: bool) -> kv::Outcome {
-        use kv::action_result::Result as Done;
-        let mut results = vec![Done::Get(got(1000))];
+    fn transact_outcome(writes: bool) -> kv::Outcome {
+        use kv::action_result::Result as ActionOutcome;
+        let mut results = vec![ActionOutcome::Get(get_response(1000))];
         if writes {
-            results.push(Done::Write(kv::Receipt::default()));
+            results.push(ActionOutcome::Write(kv::Receipt::default()));
         }
         let results = results.into_iter().map(|result| kv::ActionResult {
             result: Some(result),
@@ -230,22 +241,22 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_room_in_a_batch_fails_alone() {
+    fn only_the_read_that_does_not_fit_in_a_batch_fails() {
         let keys = ["a", "b", "c"].map(Bytes::from);
-        let mut room = Room::new(100_000, &keys);
-        let read = [60_000, 60_000, 1000].map(|bytes| room.take(got(bytes)).is_ok());
+        let mut budget = BatchBudget::new(100_000, &keys);
+        let read = [60_000, 60_000, 1000].map(|bytes| budget.try_add(get_response(bytes)).is_ok());
         assert_eq!(read, [true, false, true]);
     }
 
     #[test]
-    fn an_answer_that_is_too_large_becomes_an_error_that_knows_the_effect() {
-        let fits = outcome(done(true), 10_000).0;
-        assert_eq!(fits, done(true));
+    fn oversized_response_becomes_an_error_with_the_correct_effect() {
+        let fits = check_outcome(transact_outcome(true), 10_000).0;
+        assert_eq!(fits, transact_outcome(true));
         for (writes, effect) in [(true, kv::Effect::Applied), (false, kv::Effect::None)] {
-            let (answer, bytes) = outcome(done(writes), 500);
-            assert_eq!((answer.id, answer.encoded_len()), (7, bytes));
-            let Some(kv::outcome::Outcome::Error(error)) = answer.outcome else {
-                panic!("{answer:?}");
+            let (response, bytes) = check_outcome(transact_outcome(writes), 500);
+            assert_eq!((response.id, response.encoded_len()), (7, bytes));
+            let Some(kv::outcome::Outcome::Error(error)) = response.outcome else {
+                panic!("{response:?}");
             };
             assert_eq!(
                 (error.reason.as_str(), error.effect()),
@@ -253,8 +264,8 @@ mod tests {
             );
             assert!(error.op_id.is_some() && !error.retryable);
         }
-        let refused = super::answer(Ok(got(1000)), 500, none).unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        assert!(super::answer(Ok(got(1000)), 2000, none).is_ok());
+        let status = super::check_response(Ok(get_response(1000)), 500, no_effect).unwrap_err();
+        assert_eq!(status.code(), tonic::Code::ResourceExhausted);
+        assert!(super::check_response(Ok(get_response(1000)), 2000, no_effect).is_ok());
     }
 }

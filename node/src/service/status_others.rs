@@ -10,32 +10,32 @@ use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, NodeId};
 use meridian_proto::admin::v1 as pb;
 
-use crate::calls::{Calls, millis};
+use crate::calls::{CoreClient, millis};
 
 /// Timeout for querying the cores for their backlog, so that a slow core does not hold up the rest
 /// of the status.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the status of every other node as this node observes it.
-pub(crate) fn peers(calls: &Calls, catalog: &Catalog) -> Vec<pb::PeerStatus> {
-    let levels = calls.links.announced.levels();
+pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::PeerStatus> {
+    let levels = calls.links.peer_versions.levels();
     let silent_ms = |node: NodeId| {
         let record = catalog.nodes.get(&node);
-        let is_awaited = record.is_none_or(meridian_core::catalog::NodeRecord::is_awaited);
-        let silence = calls
+        let is_awaited = record.is_none_or(meridian_core::catalog::NodeRecord::is_pending_join);
+        let since_contact = calls
             .shared
-            .hearing
-            .silence(node, levels.get(&node).copied());
-        silence.filter(|_| !is_awaited).map_or(0, millis)
+            .reachability
+            .unreachable_for(node, levels.get(&node).copied());
+        since_contact.filter(|_| !is_awaited).map_or(0, millis)
     };
     let peers = calls.links.peers().into_iter();
     peers
-        .map(|(node, place, connected)| pb::PeerStatus {
-            zone: place.zone_name,
-            node: place.name,
+        .map(|(node, address, connected)| pb::PeerStatus {
+            zone: address.zone_name,
+            node: address.name,
             connected,
             level: levels.get(&node).map(|level| level.0),
-            overdue: calls.shared.hearing.is_overdue(node),
+            overdue: calls.shared.reachability.is_overdue(node),
             silent_ms: silent_ms(node),
         })
         .collect()
@@ -43,17 +43,17 @@ pub(crate) fn peers(calls: &Calls, catalog: &Catalog) -> Vec<pb::PeerStatus> {
 
 /// Returns, for each zone, the writes of the groups led by this node that the zone has not
 /// received. Shards for which the zone has not reported its progress are counted separately.
-pub(super) async fn waiting(
-    calls: &Calls,
+pub(super) async fn zone_backlogs(
+    calls: &CoreClient,
     catalog: &Catalog,
     groups: &[GroupStatus],
 ) -> Vec<pb::ZoneWaiting> {
     let led = groups
         .iter()
-        .filter(|group| group.leads && group.group.keyspace != KeyspaceId::CONTROL);
+        .filter(|group| group.is_leader && group.group.keyspace != KeyspaceId::CONTROL);
     let shards = led.map(|group| (group.group.keyspace, group.group.shard));
     let mut sums: BTreeMap<ZoneId, pb::ZoneWaiting> = BTreeMap::new();
-    for (_, lag) in calls.lag_of(shards.collect(), TIMEOUT).await {
+    for (_, lag) in calls.shard_lag(shards.collect(), BACKLOG_TIMEOUT).await {
         let Some(zone) = catalog.zones.get(&lag.to).filter(|_| lag.entries > 0) else {
             continue;
         };
@@ -61,7 +61,7 @@ pub(super) async fn waiting(
             zone: zone.clone(),
             ..pb::ZoneWaiting::default()
         });
-        if !lag.is_told() {
+        if !lag.is_reported() {
             sum.untold_shards = sum.untold_shards.saturating_add(1);
             continue;
         }

@@ -3,49 +3,51 @@
 
 use std::time::Duration;
 
-use meridian_core::api::request::{Answer, Request, Response};
-use meridian_core::catalog::users::Right;
+use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::VIEW_MS_MAX;
 use meridian_proto::kv::v1 as kv;
 
 use super::CallContext;
 use super::KvService;
-use super::serving::{Single, Worded};
-use crate::access::{Verdict, What};
-use crate::calls::Ask;
-use crate::convert::Failure;
+use super::serving::{ShardOp, WireResponse};
+use crate::access::{Authorized, Resource};
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
 use crate::convert::transactions::ShardCompare;
 use crate::convert::views;
-use crate::cores::Kind;
+use crate::cores::RequestKind;
 
 /// The core that receives all requests to close a view. It notifies the other cores.
 const CLOSING_CORE: usize = 0;
 
 /// Builds the request that checks whether one shard's comparisons hold.
-pub(super) fn validation(scope: &Scope<'_>, part: ShardCompare) -> Result<Ask, Failure> {
-    let prepared = scope.validation(part)?;
-    Ok(Ask {
-        kind: Kind::Validate,
+pub(super) fn validation_call(scope: &Scope<'_>, part: ShardCompare) -> Result<CoreCall, ApiError> {
+    let prepared = scope.prepare_validation(part)?;
+    Ok(CoreCall {
+        kind: RequestKind::Validate,
         keyspace: scope.keyspace.id,
         shard: prepared.shard,
         request: prepared.request,
-        verdict: prepared.verdict,
+        authorized: prepared.authorized,
     })
 }
 
 impl KvService {
     /// Sends validation requests to their shards, and returns whether all comparisons hold.
-    pub(super) async fn all_hold(
+    pub(super) async fn validate_shards(
         &self,
-        asks: Vec<Ask>,
+        requests: Vec<CoreCall>,
         timeout: Duration,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, ApiError> {
         let mut all = true;
-        for answer in self.calls.ask(asks, timeout).await {
-            let Response::Read(Answer::Holds(holds)) = answer.map_err(Failure::from_core)? else {
-                return Err(Failure::unexpected_answer());
+        for result in self.calls.call_all(requests, timeout).await {
+            let Response::Read(ReadResult::Validated(holds)) =
+                result.map_err(ApiError::from_core)?
+            else {
+                return Err(ApiError::unexpected_response());
             };
             all &= holds;
         }
@@ -57,17 +59,17 @@ impl KvService {
         &self,
         keyspace: &str,
         transact: kv::Transact,
-        by: CallContext<'_>,
-    ) -> Result<kv::TransactResponse, Failure> {
-        let singles = vec![Single::Transact(transact)];
-        let mut answers = self.singles(keyspace, singles, by).await?;
-        match answers.pop() {
-            Some(Ok(Worded::Transact(done))) => Ok(done),
-            Some(Ok(Worded::Get(_) | Worded::Write(_) | Worded::Validate(_))) => {
-                Err(Failure::unexpected_answer())
+        ctx: CallContext<'_>,
+    ) -> Result<kv::TransactResponse, ApiError> {
+        let ops = vec![ShardOp::Transact(transact)];
+        let mut results = self.execute_batch(keyspace, ops, ctx).await?;
+        match results.pop() {
+            Some(Ok(WireResponse::Transact(response))) => Ok(response),
+            Some(Ok(WireResponse::Get(_) | WireResponse::Write(_) | WireResponse::Validate(_))) => {
+                Err(ApiError::unexpected_response())
             }
-            Some(Err(failure)) => Err(failure),
-            None => Err(Failure::unanswered(None)),
+            Some(Err(error)) => Err(error),
+            None => Err(ApiError::no_response(None)),
         }
     }
 
@@ -75,8 +77,11 @@ impl KvService {
     pub(super) async fn open_view(
         &self,
         keyspace: &str,
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<kv::ViewOpenResponse, Failure> {
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::ViewOpenResponse, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
@@ -85,13 +90,14 @@ impl KvService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let verdict = rights.judge(Right::Read, What::Part(scope.keyspace))?;
+        let authorized =
+            permissions.authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
-        let ask = ask(keyspace, Request::ViewOpen { keyspace }, verdict);
+        let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized);
         let core = self.calls.next_core();
-        let answer = self.calls.ask_core(core, ask, timeout).await;
-        let Response::ViewOpened(view) = answer.map_err(Failure::from_core)? else {
-            return Err(Failure::unexpected_answer());
+        let result = self.calls.call_core(core, call, timeout).await;
+        let Response::ViewOpened(view) = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
         };
         Ok(kv::ViewOpenResponse {
             view: views::seal(&catalog, &view),
@@ -105,31 +111,36 @@ impl KvService {
     pub(super) async fn close_view(
         &self,
         token: &[u8],
-        CallContext { rights, timeout }: CallContext<'_>,
-    ) -> Result<(), Failure> {
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<(), ApiError> {
         let catalog = self.calls.shared.catalog();
         let view = views::open(&catalog, token)?;
-        let verdict = match catalog.keyspaces.get(&view.keyspace) {
-            Some(keyspace) => rights.judge(Right::Read, What::Part(keyspace))?,
+        let authorized = match catalog.keyspaces.get(&view.keyspace) {
+            Some(keyspace) => {
+                permissions.authorize(Permission::Read, Resource::AnyKey(keyspace))?
+            }
             // The keyspace has been deleted, so the rest of the view is cleaned up without a
             // request.
             None => return Ok(()),
         };
-        let ask = ask(view.keyspace, Request::ViewClose { view }, verdict);
-        let answer = self.calls.ask_core(CLOSING_CORE, ask, timeout).await;
-        let Response::ViewClosed = answer.map_err(Failure::from_core)? else {
-            return Err(Failure::unexpected_answer());
+        let call = view_call(view.keyspace, Request::ViewClose { view }, authorized);
+        let result = self.calls.call_core(CLOSING_CORE, call, timeout).await;
+        let Response::ViewClosed = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
         };
         Ok(())
     }
 }
 
-fn ask(keyspace: KeyspaceId, request: Request, verdict: Verdict) -> Ask {
-    Ask {
-        kind: Kind::View,
+fn view_call(keyspace: KeyspaceId, request: Request, authorized: Authorized) -> CoreCall {
+    CoreCall {
+        kind: RequestKind::View,
         keyspace,
         shard: ShardId(0),
         request,
-        verdict,
+        authorized,
     }
 }

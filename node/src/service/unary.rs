@@ -3,135 +3,143 @@
 
 use std::collections::BTreeMap;
 
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::CallContext;
 use super::operate::OperateStream;
-use super::scan::Caller;
-use super::serving::{Form, Single, Slot, Worded};
+use super::scan::PageOptions;
+use super::serving::{ReplySlot, ResponseMode, ShardOp, WireResponse};
 use super::watch::WatchStream;
-use super::{KvService, deadline, rights, size};
-use crate::access::Bearer;
-use crate::convert::Failure;
+use super::{KvService, deadline, permissions_of, size};
+use crate::access::Principal;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
-use crate::cores::{Done, Replies};
+use crate::cores::{Completion, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 
 impl KvService {
     /// Executes the operations of one call, and returns one result for each, in request order.
-    pub(crate) async fn singles(
+    pub(crate) async fn execute_batch(
         &self,
         keyspace: &str,
-        singles: Vec<Single>,
-        by: CallContext<'_>,
-    ) -> Result<Vec<Result<Worded, Failure>>, Failure> {
-        let mut answers: Vec<Option<Result<Worded, Failure>>> = Vec::new();
-        answers.resize_with(singles.len(), || None);
-        let take = |place: usize, answer| {
-            if let Some(empty) = answers.get_mut(place) {
-                *empty = Some(answer);
+        ops: Vec<ShardOp>,
+        ctx: CallContext<'_>,
+    ) -> Result<Vec<Result<WireResponse, ApiError>>, ApiError> {
+        let mut results: Vec<Option<Result<WireResponse, ApiError>>> = Vec::new();
+        results.resize_with(ops.len(), || None);
+        let store = |index: usize, result| {
+            if let Some(entry) = results.get_mut(index) {
+                *entry = Some(result);
             }
         };
-        self.each_single(keyspace, singles, by, take).await?;
-        let answers = answers.into_iter();
-        let answers =
-            answers.map(|answer| answer.unwrap_or_else(|| Err(Failure::unanswered(None))));
-        Ok(answers.collect())
+        self.execute_each(keyspace, ops, ctx, store).await?;
+        let results = results.into_iter();
+        let results =
+            results.map(|result| result.unwrap_or_else(|| Err(ApiError::no_response(None))));
+        Ok(results.collect())
     }
 
     /// Executes the operations of one call, and passes each result to `on_result` as soon as it is
     /// ready, together with the operation's index.
-    pub(crate) async fn each_single(
+    pub(crate) async fn execute_each(
         &self,
         keyspace: &str,
-        singles: Vec<Single>,
-        CallContext { rights, timeout }: CallContext<'_>,
-        mut tell: impl FnMut(usize, Result<Worded, Failure>) + Send,
-    ) -> Result<(), Failure> {
+        ops: Vec<ShardOp>,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+        mut on_result: impl FnMut(usize, Result<WireResponse, ApiError>) + Send,
+    ) -> Result<(), ApiError> {
         self.admit()?;
-        let count = singles.len();
+        let count = ops.len();
         if count > BATCH_OPERATIONS_MAX {
             let message = format!(
                 "the batch contains {count} operations, which exceeds the limit of {BATCH_OPERATIONS_MAX}"
             );
-            return Err(Failure::invalid("BATCH_TOO_LARGE", message));
+            return Err(ApiError::invalid("BATCH_TOO_LARGE", message));
         }
         let catalog = self.calls.shared.catalog();
         let (zone, times) = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, keyspace, zone, times)?.by(rights);
-        let replies = Replies::new();
+        let scope = Scope::find(&catalog, keyspace, zone, times)?.with_permissions(permissions);
+        let replies = ResponseQueue::new();
         let mut batch = Vec::new();
-        let mut awaited = BTreeMap::new();
-        for (place, single) in singles.into_iter().enumerate() {
-            let slot = Slot {
+        let mut pending = BTreeMap::new();
+        for (position, op) in ops.into_iter().enumerate() {
+            let slot = ReplySlot {
                 replies: &replies,
-                id: u64::try_from(place).unwrap_or(u64::MAX),
+                id: u64::try_from(position).unwrap_or(u64::MAX),
                 timeout,
                 forward: false,
             };
-            match self.submission(&scope, single, &slot) {
+            match self.prepare_submission(&scope, op, &slot) {
                 Ok(submission) => {
-                    awaited.insert(place, submission.ticket.op_id);
+                    pending.insert(position, submission.ticket.op_id);
                     batch.push(submission);
                 }
-                Err(failure) => tell(place, Err(failure)),
+                Err(error) => on_result(position, Err(error)),
             }
         }
         let submitted = batch.len();
         self.calls.cores.submit(batch);
-        let word = |done: Vec<Done>| {
+        let encode = |done: Vec<Completion>| {
             let catalog = self.calls.shared.catalog();
             for done in done {
-                let place = usize::try_from(done.ticket.slot).unwrap_or(usize::MAX);
-                if awaited.remove(&place).is_some() {
-                    tell(place, self.word(&catalog, done, Form::Unary));
+                let position = usize::try_from(done.ticket.slot).unwrap_or(usize::MAX);
+                if pending.remove(&position).is_some() {
+                    on_result(
+                        position,
+                        self.encode_result(&catalog, done, ResponseMode::Unary),
+                    );
                 }
             }
         };
-        let gathered = self.calls.gather_each(&replies, submitted, timeout, word);
+        let gathered = self
+            .calls
+            .for_each_batch(&replies, submitted, timeout, encode);
         gathered.await;
-        for (place, op_id) in awaited {
-            tell(place, Err(Failure::unanswered(op_id)));
+        for (position, op_id) in pending {
+            on_result(position, Err(ApiError::no_response(op_id)));
         }
         Ok(())
     }
 
-    async fn single<T>(
+    async fn execute_one<T>(
         &self,
         keyspace: &str,
-        single: Single,
+        op: ShardOp,
         request: &Request<T>,
-    ) -> Result<Worded, Status>
+    ) -> Result<WireResponse, Status>
     where
         T: Sync,
     {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let by = CallContext {
-            rights: &rights(request),
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let ctx = CallContext {
+            rights: &permissions_of(request),
             timeout,
         };
-        let answers = self.singles(keyspace, vec![single], by).await;
-        let answer = answers.and_then(|mut answers| {
-            answers
+        let results = self.execute_batch(keyspace, vec![op], ctx).await;
+        let result = results.and_then(|mut results| {
+            results
                 .pop()
-                .unwrap_or_else(|| Err(Failure::unanswered(None)))
+                .unwrap_or_else(|| Err(ApiError::no_response(None)))
         });
-        answer.map_err(|failure| failure.to_status())
+        result.map_err(|error| error.to_status())
     }
 
-    async fn write<T: Sync>(
+    async fn execute_write<T: Sync>(
         &self,
         keyspace: &str,
-        single: Single,
+        op: ShardOp,
         request: &Request<T>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
-        match self.single(keyspace, single, request).await? {
-            Worded::Write(write) => Ok(Response::new(write)),
-            Worded::Get(_) | Worded::Transact(_) | Worded::Validate(_) => {
-                Err(Failure::unexpected_answer().to_status())
+        match self.execute_one(keyspace, op, request).await? {
+            WireResponse::Write(write) => Ok(Response::new(write)),
+            WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_) => {
+                Err(ApiError::unexpected_response().to_status())
             }
         }
     }
@@ -165,14 +173,16 @@ impl Kv for KvService {
     ) -> Result<Response<kv::GetResponse>, Status> {
         let kv::GetRequest { keyspace, get } = std::mem::take(request.get_mut());
         match self
-            .single(&keyspace, Single::Get(get.unwrap_or_default()), &request)
+            .execute_one(&keyspace, ShardOp::Get(get.unwrap_or_default()), &request)
             .await?
         {
-            Worded::Get(get) => {
-                size::answer(Ok(get), size::of_call(request.metadata()), size::none)
-            }
-            Worded::Write(_) | Worded::Transact(_) | Worded::Validate(_) => {
-                Err(Failure::unexpected_answer().to_status())
+            WireResponse::Get(get) => size::check_response(
+                Ok(get),
+                size::from_header(request.metadata()),
+                size::no_effect,
+            ),
+            WireResponse::Write(_) | WireResponse::Transact(_) | WireResponse::Validate(_) => {
+                Err(ApiError::unexpected_response().to_status())
             }
         }
     }
@@ -182,7 +192,7 @@ impl Kv for KvService {
         mut request: Request<kv::PutRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::PutRequest { keyspace, put } = std::mem::take(request.get_mut());
-        self.write(&keyspace, Single::Put(put.unwrap_or_default()), &request)
+        self.execute_write(&keyspace, ShardOp::Put(put.unwrap_or_default()), &request)
             .await
     }
 
@@ -191,9 +201,9 @@ impl Kv for KvService {
         mut request: Request<kv::DeleteRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::DeleteRequest { keyspace, delete } = std::mem::take(request.get_mut());
-        self.write(
+        self.execute_write(
             &keyspace,
-            Single::Delete(delete.unwrap_or_default()),
+            ShardOp::Delete(delete.unwrap_or_default()),
             &request,
         )
         .await
@@ -204,7 +214,7 @@ impl Kv for KvService {
         mut request: Request<kv::AddRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::AddRequest { keyspace, add } = std::mem::take(request.get_mut());
-        self.write(&keyspace, Single::Add(add.unwrap_or_default()), &request)
+        self.execute_write(&keyspace, ShardOp::Add(add.unwrap_or_default()), &request)
             .await
     }
 
@@ -213,26 +223,27 @@ impl Kv for KvService {
         mut request: Request<kv::ExpireRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::ExpireRequest { keyspace, expire } = std::mem::take(request.get_mut());
-        let expire = Single::Expire(expire.unwrap_or_default());
-        self.write(&keyspace, expire, &request).await
+        let expire = ShardOp::Expire(expire.unwrap_or_default());
+        self.execute_write(&keyspace, expire, &request).await
     }
 
     async fn change_fields(
         &self,
         mut request: Request<kv::ChangeFieldsRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
-        let asked = std::mem::take(request.get_mut());
-        let change = Single::ChangeFields(asked.change_fields.unwrap_or_default());
-        self.write(&asked.keyspace, change, &request).await
+        let message = std::mem::take(request.get_mut());
+        let change = ShardOp::ChangeFields(message.change_fields.unwrap_or_default());
+        self.execute_write(&message.keyspace, change, &request)
+            .await
     }
 
     async fn batch_get(
         &self,
         request: Request<kv::BatchGetRequest>,
     ) -> Result<Response<kv::BatchGetResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let limit = size::of_call(request.metadata());
-        let rights = rights(&request);
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let limit = size::from_header(request.metadata());
+        let permissions = permissions_of(&request);
         let kv::BatchGetRequest {
             keyspace,
             keys,
@@ -240,7 +251,7 @@ impl Kv for KvService {
             session,
         } = request.into_inner();
         let get = |key: &bytes::Bytes| {
-            Single::Get(kv::Get {
+            ShardOp::Get(kv::Get {
                 key: key.clone(),
                 level,
                 session: session.clone(),
@@ -249,255 +260,250 @@ impl Kv for KvService {
                 every_version: false,
             })
         };
-        let singles = keys.iter().map(get).collect();
-        let answers = self
-            .singles(
+        let ops = keys.iter().map(get).collect();
+        let results = self
+            .execute_batch(
                 &keyspace,
-                singles,
+                ops,
                 CallContext {
-                    rights: &rights,
+                    rights: &permissions,
                     timeout,
                 },
             )
             .await
-            .map_err(|failure| failure.to_status())?;
-        let mut room = size::Room::new(limit, &keys);
-        let outcomes = keys.into_iter().zip(answers).map(|(key, answer)| {
-            let read = answer.and_then(|answer| match answer {
-                Worded::Get(get) => room.take(get),
-                Worded::Write(_) | Worded::Transact(_) | Worded::Validate(_) => {
-                    Err(Failure::unexpected_answer())
+            .map_err(|error| error.to_status())?;
+        let mut budget = size::BatchBudget::new(limit, &keys);
+        let outcomes = keys.into_iter().zip(results).map(|(key, result)| {
+            let read = result.and_then(|result| match result {
+                WireResponse::Get(get) => budget.try_add(get),
+                WireResponse::Write(_) | WireResponse::Transact(_) | WireResponse::Validate(_) => {
+                    Err(ApiError::unexpected_response())
                 }
             });
             let outcome = match read {
                 Ok(get) => kv::get_outcome::Outcome::Get(get),
-                Err(failure) => kv::get_outcome::Outcome::Error(failure.into_wire()),
+                Err(error) => kv::get_outcome::Outcome::Error(error.into_wire()),
             };
             kv::GetOutcome {
                 key,
                 outcome: Some(outcome),
             }
         });
-        let all = kv::BatchGetResponse {
+        let response = kv::BatchGetResponse {
             outcomes: outcomes.collect(),
             served_by: Some(self.calls.shared.served_by()),
             stamp_ms: self.calls.shared.clock.stamp_ms(),
         };
-        size::answer(Ok(all), limit, size::none)
+        size::check_response(Ok(response), limit, size::no_effect)
     }
 
     async fn batch_write(
         &self,
         request: Request<kv::BatchWriteRequest>,
     ) -> Result<Response<kv::BatchWriteResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let limit = size::of_call(request.metadata());
-        let rights = rights(&request);
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let limit = size::from_header(request.metadata());
+        let permissions = permissions_of(&request);
         let kv::BatchWriteRequest { keyspace, writes } = request.into_inner();
-        let singles: Vec<Single> = writes.into_iter().map(single_write).collect();
-        let keys = singles.iter().map(|single| single.key().cloned());
+        let ops: Vec<ShardOp> = writes.into_iter().map(write_to_op).collect();
+        let keys = ops.iter().map(|op| op.key().cloned());
         let keys: Vec<bytes::Bytes> = keys.map(Option::unwrap_or_default).collect();
-        let answers = self
-            .singles(
+        let results = self
+            .execute_batch(
                 &keyspace,
-                singles,
+                ops,
                 CallContext {
-                    rights: &rights,
+                    rights: &permissions,
                     timeout,
                 },
             )
             .await
-            .map_err(|failure| failure.to_status())?;
-        let outcomes = keys.into_iter().zip(answers).map(|(key, answer)| {
-            let outcome = match answer {
-                Ok(Worded::Write(write)) => kv::write_outcome::Outcome::Write(write),
-                Ok(Worded::Get(_) | Worded::Transact(_) | Worded::Validate(_)) => {
-                    kv::write_outcome::Outcome::Error(Failure::unexpected_answer().into_wire())
-                }
-                Err(failure) => kv::write_outcome::Outcome::Error(failure.into_wire()),
+            .map_err(|error| error.to_status())?;
+        let outcomes = keys.into_iter().zip(results).map(|(key, result)| {
+            let outcome = match result {
+                Ok(WireResponse::Write(write)) => kv::write_outcome::Outcome::Write(write),
+                Ok(
+                    WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_),
+                ) => kv::write_outcome::Outcome::Error(ApiError::unexpected_response().into_wire()),
+                Err(error) => kv::write_outcome::Outcome::Error(error.into_wire()),
             };
             kv::WriteOutcome {
                 key,
                 outcome: Some(outcome),
             }
         });
-        let all = kv::BatchWriteResponse {
+        let response = kv::BatchWriteResponse {
             outcomes: outcomes.collect(),
             served_by: Some(self.calls.shared.served_by()),
             stamp_ms: self.calls.shared.clock.stamp_ms(),
         };
-        size::answer(Ok(all), limit, |_| EffectOf::Unknown)
+        size::check_response(Ok(response), limit, |_| EffectStatus::Unknown)
     }
 
     async fn scan(
         &self,
         request: Request<kv::ScanRequest>,
     ) -> Result<Response<kv::ScanResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let limit = size::of_call(request.metadata());
-        let rights = rights(&request);
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let limit = size::from_header(request.metadata());
+        let permissions = permissions_of(&request);
         let kv::ScanRequest { keyspace, scan } = request.into_inner();
-        self.admit().map_err(|failure| failure.to_status())?;
-        let caller = Caller {
-            within: None,
-            form: Form::Unary,
+        self.admit().map_err(|error| error.to_status())?;
+        let options = PageOptions {
+            dir_len: None,
+            mode: ResponseMode::Unary,
             forward: false,
-            limit,
+            size_limit: limit,
         };
         let page = self.scan_page(
             &keyspace,
-            &rights,
+            &permissions,
             scan.unwrap_or_default(),
             timeout,
-            caller,
+            options,
         );
-        size::answer(page.await, limit, size::none)
+        size::check_response(page.await, limit, size::no_effect)
     }
 
     async fn transact(
         &self,
         mut request: Request<kv::TransactRequest>,
     ) -> Result<Response<kv::TransactResponse>, Status> {
-        let asked = std::mem::take(request.get_mut());
-        let timeout = deadline::of_either(request.metadata(), asked.deadline_ms);
-        let transact = asked.transact.unwrap_or_default();
-        let by = CallContext {
-            rights: &rights(&request),
+        let message = std::mem::take(request.get_mut());
+        let timeout = deadline::from_header_and_ms(request.metadata(), message.deadline_ms);
+        let transact = message.transact.unwrap_or_default();
+        let ctx = CallContext {
+            rights: &permissions_of(&request),
             timeout,
         };
-        let done = self.transact_once(&asked.keyspace, transact, by);
-        let limit = size::of_call(request.metadata());
-        size::answer(done.await, limit, size::of_transaction)
+        let done = self.transact_once(&message.keyspace, transact, ctx);
+        let limit = size::from_header(request.metadata());
+        size::check_response(done.await, limit, size::transaction_effect)
     }
 
     async fn view_open(
         &self,
         request: Request<kv::ViewOpenRequest>,
     ) -> Result<Response<kv::ViewOpenResponse>, Status> {
-        let timeout = deadline::of_either(request.metadata(), request.get_ref().deadline_ms);
-        let by = CallContext {
-            rights: &rights(&request),
+        let timeout =
+            deadline::from_header_and_ms(request.metadata(), request.get_ref().deadline_ms);
+        let ctx = CallContext {
+            rights: &permissions_of(&request),
             timeout,
         };
-        let opened = self.open_view(&request.get_ref().keyspace, by);
+        let opened = self.open_view(&request.get_ref().keyspace, ctx);
         opened
             .await
             .map(Response::new)
-            .map_err(|failure| failure.to_status())
+            .map_err(|error| error.to_status())
     }
 
     async fn view_close(
         &self,
         request: Request<kv::ViewCloseRequest>,
     ) -> Result<Response<kv::ViewCloseResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let by = CallContext {
-            rights: &rights(&request),
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let ctx = CallContext {
+            rights: &permissions_of(&request),
             timeout,
         };
-        let closed = self.close_view(&request.get_ref().view, by).await;
+        let closed = self.close_view(&request.get_ref().view, ctx).await;
         closed
             .map(|()| Response::new(kv::ViewCloseResponse {}))
-            .map_err(|failure| failure.to_status())
+            .map_err(|error| error.to_status())
     }
 
     async fn lease_acquire(
         &self,
         request: Request<kv::LeaseAcquireRequest>,
     ) -> Result<Response<kv::LeaseResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let bearer = request.extensions().get::<Bearer>().cloned();
-        let held = self.acquire(request.into_inner(), bearer, timeout).await;
-        held.map(Response::new)
-            .map_err(|failure| failure.to_status())
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let principal = request.extensions().get::<Principal>().cloned();
+        let result = self
+            .acquire_lease(request.into_inner(), principal, timeout)
+            .await;
+        result.map(Response::new).map_err(|error| error.to_status())
     }
 
     async fn lease_renew(
         &self,
         request: Request<kv::LeaseRenewRequest>,
     ) -> Result<Response<kv::LeaseResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let held = {
-            let rights = rights(&request);
-            self.renew(
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let result = {
+            let permissions = permissions_of(&request);
+            self.renew_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &rights,
+                    rights: &permissions,
                     timeout,
                 },
             )
             .await
         };
-        held.map(Response::new)
-            .map_err(|failure| failure.to_status())
+        result.map(Response::new).map_err(|error| error.to_status())
     }
 
     async fn lease_end(
         &self,
         request: Request<kv::LeaseEndRequest>,
     ) -> Result<Response<kv::LeaseEndResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let ended = {
-            let rights = rights(&request);
-            self.end(
+            let permissions = permissions_of(&request);
+            self.end_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &rights,
+                    rights: &permissions,
                     timeout,
                 },
             )
             .await
         };
-        ended
-            .map(Response::new)
-            .map_err(|failure| failure.to_status())
+        ended.map(Response::new).map_err(|error| error.to_status())
     }
 
     async fn lease_get(
         &self,
         request: Request<kv::LeaseGetRequest>,
     ) -> Result<Response<kv::LeaseGetResponse>, Status> {
-        let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let lease = {
-            let rights = rights(&request);
-            self.show(
+            let permissions = permissions_of(&request);
+            self.get_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &rights,
+                    rights: &permissions,
                     timeout,
                 },
             )
             .await
         };
-        lease
-            .map(Response::new)
-            .map_err(|failure| failure.to_status())
+        lease.map(Response::new).map_err(|error| error.to_status())
     }
 
     async fn operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
     ) -> Result<Response<Self::OperateStream>, Status> {
-        self.admit().map_err(|failure| failure.to_status())?;
-        Ok(Response::new(self.operate_on(request)))
+        self.admit().map_err(|error| error.to_status())?;
+        Ok(Response::new(self.serve_operate(request)))
     }
 
     async fn watch(
         &self,
         request: Request<kv::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let bearer = request.extensions().get::<Bearer>().cloned();
-        let stream = self.watch_on(request.into_inner(), bearer).await;
-        stream
-            .map(Response::new)
-            .map_err(|failure| failure.to_status())
+        let principal = request.extensions().get::<Principal>().cloned();
+        let stream = self.serve_watch(request.into_inner(), principal).await;
+        stream.map(Response::new).map_err(|error| error.to_status())
     }
 }
 
-fn single_write(write: kv::Write) -> Single {
+fn write_to_op(write: kv::Write) -> ShardOp {
     match write.write {
-        Some(kv::write::Write::Put(put)) => Single::Put(put),
-        Some(kv::write::Write::Delete(delete)) => Single::Delete(delete),
-        None => Single::Unknown,
+        Some(kv::write::Write::Put(put)) => ShardOp::Put(put),
+        Some(kv::write::Write::Delete(delete)) => ShardOp::Delete(delete),
+        None => ShardOp::Unknown,
     }
 }

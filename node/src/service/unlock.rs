@@ -2,55 +2,58 @@
 //! operator confirms that no client still holds a lock, and the zone resumes granting locks.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::request::{AlterAsk, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_proto::admin::v1 as pb;
 
 use super::AdminService;
-use super::admin::{By, control};
-use crate::convert::Failure;
+use super::admin::{AdminCtx, control_call};
+use crate::convert::ApiError;
 
 impl AdminService {
     /// Resumes granting locks in a keyspace, and returns the names of the affected zones.
-    pub(super) async fn unlock(
+    pub(super) async fn unlock_keyspace(
         &self,
-        asked: pb::KeyspaceUnlockRequest,
-        (verdict, timeout): By,
-    ) -> Result<Vec<String>, Failure> {
-        let zone = zone_named(&self.calls.shared.catalog(), &asked.zone)?;
+        request: pb::KeyspaceUnlockRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<Vec<String>, ApiError> {
+        let zone = optional_zone_id(&self.calls.shared.catalog(), &request.zone)?;
         let alter = KeyspaceAlter {
-            name: asked.name.clone(),
-            ask: AlterAsk::FreeLeases { zone },
-            near: self.calls.shared.zone,
+            name: request.name.clone(),
+            request: AlterRequest::FreeLeases { zone },
+            local_zone: self.calls.shared.zone,
         };
-        let ask = control(Request::KeyspaceAlter(Box::new(alter)), verdict);
-        let answer = self.calls.ask_one(ask, timeout).await;
-        let Response::LeasesFreed(freed) = answer.map_err(Failure::from_core)? else {
-            return Err(Failure::unexpected_answer());
+        let call = control_call(Request::KeyspaceAlter(Box::new(alter)), authorized);
+        let result = self.calls.call(call, timeout).await;
+        let Response::LeasesFreed(freed) = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
         };
         // Wait for this node's catalog, so that the next lock request to this node succeeds.
-        let is_known = |catalog: &Catalog| {
-            let keyspace = catalog.keyspace_named(&asked.name);
-            let waiting = keyspace.map(|found| catalog.zones_without_leases(found.id));
-            waiting.is_none_or(|waiting| freed.iter().all(|zone| !waiting.contains(zone)))
+        let is_applied = |catalog: &Catalog| {
+            let keyspace = catalog.keyspace_named(&request.name);
+            let blocked = keyspace.map(|found| catalog.zones_in_lease_grace(found.id));
+            blocked.is_none_or(|blocked| freed.iter().all(|zone| !blocked.contains(zone)))
         };
-        let catalog = self.await_catalog(timeout, is_known).await?;
-        Ok(names(&catalog, &asked.name, &freed))
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        Ok(freed_zone_names(&catalog, &request.name, &freed))
     }
 }
 
-fn zone_named(catalog: &Catalog, name: &str) -> Result<Option<ZoneId>, Failure> {
+fn optional_zone_id(catalog: &Catalog, name: &str) -> Result<Option<ZoneId>, ApiError> {
     if name.is_empty() {
         return Ok(None);
     }
-    let found = catalog.zones.iter().find(|(_, known)| *known == name);
-    let found = found.ok_or_else(|| Failure::zone_not_found(name))?;
+    let found = catalog
+        .zones
+        .iter()
+        .find(|(_, zone_name)| *zone_name == name);
+    let found = found.ok_or_else(|| ApiError::zone_not_found(name))?;
     Ok(Some(*found.0))
 }
 
 /// Returns the names of the `freed` zones. A group that spans zones represents all zones that store
 /// the keyspace.
-fn names(catalog: &Catalog, keyspace: &str, freed: &[ZoneId]) -> Vec<String> {
+fn freed_zone_names(catalog: &Catalog, keyspace: &str, freed: &[ZoneId]) -> Vec<String> {
     let keyspace = catalog.keyspace_named(keyspace);
     let all = keyspace.map_or(&[][..], |keyspace| &keyspace.policy.zones);
     let zones = if freed.contains(&ZoneId::GLOBAL) {

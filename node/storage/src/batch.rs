@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn size_and_length_follow_every_change() {
+    fn size_and_length_account_for_every_change() {
         let mut batch = Batch::new();
         assert!(batch.is_empty());
         batch.put("key", "value");

@@ -92,7 +92,7 @@ pub trait Engine: Read + Send + Sync + 'static {
 
     /// Allows the engine to store large values in the value log, a format that earlier releases
     /// cannot read. Until this call, the engine writes only data that those releases can read.
-    fn keep_values_apart(&self) {}
+    fn enable_value_log(&self) {}
 
     /// Returns the records that are known to refer to a damaged value. A record leaves the list
     /// shortly after it is replaced or deleted.

@@ -21,7 +21,7 @@ pub enum StorageError {
         detail: String,
     },
     /// Records refer to value files that are not in the store's directory. No record was changed.
-    #[error("records refer to missing value files: {}", file_names(files))]
+    #[error("records refer to missing value files: {}", format_file_names(files))]
     MissingValueFiles {
         /// The numbers of the missing files.
         files: Vec<u32>,
@@ -69,11 +69,11 @@ pub enum StorageError {
 }
 
 /// Formats the names of the first few `files` for an error message.
-fn file_names(files: &[u32]) -> String {
-    const NAMED_MAX: usize = 8;
-    let named = files.iter().take(NAMED_MAX);
-    let names: Vec<String> = named.map(|file| format!("{file:06}.values")).collect();
-    match files.len().saturating_sub(NAMED_MAX) {
+fn format_file_names(files: &[u32]) -> String {
+    const LISTED_MAX: usize = 8;
+    let listed = files.iter().take(LISTED_MAX);
+    let names: Vec<String> = listed.map(|file| format!("{file:06}.values")).collect();
+    match files.len().saturating_sub(LISTED_MAX) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
     }

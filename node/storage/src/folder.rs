@@ -8,7 +8,7 @@ use std::path::Path;
 ///
 /// A directory entry is durable only after its parent directory is fsynced, so the parent of each
 /// new directory is synced.
-pub fn create_folder(path: &Path) -> io::Result<()> {
+pub fn create_dir_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -16,7 +16,7 @@ pub fn create_folder(path: &Path) -> io::Result<()> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         Some(_) | None => Path::new("."),
     };
-    create_folder(parent)?;
+    create_dir_durably(parent)?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         Ok(()) | Err(_) => File::open(parent)?.sync_all(),

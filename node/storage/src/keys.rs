@@ -30,14 +30,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix_is_the_next_prefix_of_the_same_length_or_shorter() {
+    fn prefix_end_is_the_next_prefix_of_equal_or_shorter_length() {
         assert_eq!(prefix_end(b"ab"), b"ac");
         assert_eq!(prefix_end(&[1, 0xff]), [2]);
         assert_eq!(prefix_end(&[0]), [1]);
     }
 
     #[test]
-    fn a_prefix_without_successor_ends_above_every_key_in_use() {
+    fn prefix_without_successor_ends_above_every_key_in_use() {
         assert_eq!(prefix_end(&[]), [0xff; OPEN_END_LEN]);
         assert_eq!(prefix_end(&[0xff, 0xff]), [0xff; OPEN_END_LEN]);
     }

@@ -38,14 +38,14 @@ mod rocks;
 mod tolerant;
 
 pub use apart::{
-    ApartEngine, DamagedRecord, DamagedValue, Files, Locate, MemoryFiles, PartialRecord,
-    PlantedValueBugs, ValueOptions, checksum,
+    DamagedRecord, DamagedValue, FileBackend, InjectedValueBugs, MemoryFiles, PartialRecord,
+    ValueLocator, ValueLogEngine, ValueOptions, checksum,
 };
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
 pub use engine::{Durability, Engine, PartialVisitor, Read, View, Visitor};
 pub use error::StorageError;
-pub use folder::create_folder;
+pub use folder::create_dir_durably;
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]

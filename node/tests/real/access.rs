@@ -9,7 +9,7 @@ use meridian_proto::FILE_DESCRIPTOR_SET;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{Frame, Handshake};
-use meridian_tls::{Files, Identity, Role};
+use meridian_tls::{CertFiles, Identity, Role};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use tonic::client::Grpc;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use crate::certs::{Certs, call};
+use crate::certs::{Certs, connect};
 use crate::cluster::Cluster;
 
 /// This and the next three constants are sets of allowed callers, as space-separated certificate
@@ -85,19 +85,19 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("some.v1.Other", "Call", OPERATORS),
 ];
 
-const TRIES: usize = 5;
+const RETRIES: usize = 5;
 
 /// Returns the allowed callers for each RPC path in `ROWS`.
-fn rows() -> BTreeMap<String, &'static str> {
-    let paths = ROWS.iter().flat_map(|(service, methods, served)| {
+fn allowed_callers() -> BTreeMap<String, &'static str> {
+    let paths = ROWS.iter().flat_map(|(service, methods, allowed)| {
         let methods = methods.split(' ');
-        methods.map(move |method| (format!("/{service}/{method}"), *served))
+        methods.map(move |method| (format!("/{service}/{method}"), *allowed))
     });
     paths.collect()
 }
 
 /// Returns the path of every RPC in an encoded file descriptor set.
-pub(crate) fn described(descriptors: &[u8]) -> Vec<String> {
+pub(crate) fn rpc_paths(descriptors: &[u8]) -> Vec<String> {
     let set = FileDescriptorSet::decode(descriptors).unwrap();
     let mut paths = Vec::new();
     for file in &set.file {
@@ -114,7 +114,7 @@ pub(crate) fn described(descriptors: &[u8]) -> Vec<String> {
 
 /// The result of sending an empty request to an RPC.
 #[derive(Debug, PartialEq, Eq)]
-enum Met {
+enum Outcome {
     /// The request passed authorization and reached the service, which may still have returned an
     /// error.
     Served,
@@ -122,17 +122,17 @@ enum Met {
     NoConnection(String),
 }
 
-async fn ask(channel: &Channel, path: &str) -> Met {
+async fn probe(channel: &Channel, path: &str) -> Outcome {
     let mut grpc = Grpc::new(channel.clone());
     if let Err(error) = grpc.ready().await {
-        return Met::NoConnection(innermost(&error));
+        return Outcome::NoConnection(root_cause(&error));
     }
     let path = path.parse().unwrap();
-    let asked = grpc.server_streaming(Request::new(()), path, ProstCodec::<(), ()>::default());
-    match tokio::time::timeout(Duration::from_secs(10), asked).await {
-        Ok(Err(status)) if is_denied(&status) => Met::Denied,
-        Ok(Err(status)) if status.source().is_some() => Met::NoConnection(innermost(&status)),
-        Ok(_) | Err(_) => Met::Served,
+    let response = grpc.server_streaming(Request::new(()), path, ProstCodec::<(), ()>::default());
+    match tokio::time::timeout(Duration::from_secs(10), response).await {
+        Ok(Err(status)) if is_denied(&status) => Outcome::Denied,
+        Ok(Err(status)) if status.source().is_some() => Outcome::NoConnection(root_cause(&status)),
+        Ok(_) | Err(_) => Outcome::Served,
     }
 }
 
@@ -143,96 +143,96 @@ fn is_denied(status: &Status) -> bool {
     )
 }
 
-fn innermost(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), innermost)
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 #[tokio::test]
-async fn every_call_serves_those_it_is_for_and_nobody_else() {
-    for path in described(FILE_DESCRIPTOR_SET)
+async fn every_rpc_accepts_only_the_certificate_roles_in_its_row() {
+    for path in rpc_paths(FILE_DESCRIPTOR_SET)
         .into_iter()
-        .chain(described(tonic_health::pb::FILE_DESCRIPTOR_SET))
+        .chain(rpc_paths(tonic_health::pb::FILE_DESCRIPTOR_SET))
     {
-        assert!(rows().contains_key(&path), "{path} has no row");
+        assert!(allowed_callers().contains_key(&path), "{path} has no row");
     }
     let cluster = Cluster::prepare(&[1], &[]);
-    let folder = cluster.folder.path().to_owned();
-    let certs = Certs::beside(&folder);
-    certs.nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
-    let other_ca = Certs::new(&folder.join("other"));
+    let dir = cluster.dir.path().to_owned();
+    let certs = Certs::for_cluster(&dir);
+    certs.issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
+    let other_ca = Certs::new(&dir.join("other"));
     let foreign = Identity::new("prod", Role::Operator, "eve").unwrap();
-    let ended = Identity::new("test", Role::Operator, "late").unwrap();
+    let expired = Identity::new("test", Role::Operator, "late").unwrap();
     let now = SystemTime::now();
-    let stranger = Files {
+    let untrusted = CertFiles {
         cert: other_ca
-            .make(Role::Operator, "mallory", Duration::ZERO)
+            .issue(Role::Operator, "mallory", Duration::ZERO)
             .cert,
-        ..certs.nobody()
+        ..certs.anonymous()
     };
     let callers = [
-        ("none", certs.nobody()),
-        ("node", certs.make(Role::Node, "n2", Duration::ZERO)),
-        ("user", certs.make(Role::User, "alice", Duration::ZERO)),
+        ("none", certs.anonymous()),
+        ("node", certs.issue(Role::Node, "n2", Duration::ZERO)),
+        ("user", certs.issue(Role::User, "alice", Duration::ZERO)),
         (
             "operator",
-            certs.make(Role::Operator, "root", Duration::ZERO),
+            certs.issue(Role::Operator, "root", Duration::ZERO),
         ),
         (
             "another-cluster",
-            certs.signed(&foreign, now + Duration::from_hours(1)),
+            certs.sign(&foreign, now + Duration::from_hours(1)),
         ),
-        ("another-ca", stranger),
-        ("ended", certs.signed(&ended, now - Duration::from_mins(1))),
+        ("another-ca", untrusted),
+        ("ended", certs.sign(&expired, now - Duration::from_mins(1))),
     ];
     let ip = &cluster.nodes[0].ip;
     for (caller, files) in callers {
-        let clients = call(&format!("{ip}:7400"), files.clone());
-        let peers = call(&format!("{ip}:7401"), files);
-        for (path, served) in rows() {
+        let clients = connect(&format!("{ip}:7400"), files.clone());
+        let peers = connect(&format!("{ip}:7401"), files);
+        for (path, allowed) in allowed_callers() {
             let port = if path.starts_with("/peer") {
                 &peers
             } else {
                 &clients
             };
             let expected = match caller {
-                "another-ca" => Met::NoConnection(
+                "another-ca" => Outcome::NoConnection(
                     "the peer does not trust the CA that issued our certificate".to_owned(),
                 ),
                 // The client aborts this handshake. The unit tests of `access::rpc_policy` cover
                 // the node's response.
-                "another-cluster" => Met::NoConnection(
+                "another-cluster" => Outcome::NoConnection(
                     "the peer's certificate does not belong to the expected node and cluster".to_owned(),
                 ),
-                "ended" => Met::NoConnection(
+                "ended" => Outcome::NoConnection(
                     "the peer rejected our certificate as expired: renew it, or check the system clocks".to_owned(),
                 ),
-                _ if served.split(' ').any(|one| one == caller) => Met::Served,
-                _ => Met::Denied,
+                _ if allowed.split(' ').any(|role| role == caller) => Outcome::Served,
+                _ => Outcome::Denied,
             };
-            let mut met = ask(port, &path).await;
-            for _ in 0..TRIES {
+            let mut outcome = probe(port, &path).await;
+            for _ in 0..RETRIES {
                 // Retry, because the handshake can time out on a slow machine.
-                if met != expected && matches!(met, Met::NoConnection(_)) {
-                    met = ask(port, &path).await;
+                if outcome != expected && matches!(outcome, Outcome::NoConnection(_)) {
+                    outcome = probe(port, &path).await;
                 }
             }
-            assert_eq!(met, expected, "{path} by {caller}");
+            assert_eq!(outcome, expected, "{path} by {caller}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_node_speaks_for_itself_alone() {
+async fn node_cannot_connect_under_the_id_of_another_node() {
     let cluster = Cluster::prepare(&[3], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(3);
-    cluster.speak("required");
-    let cluster = cluster.started();
-    let posing = certs.make(Role::Node, "n2", Duration::ZERO);
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(3);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
+    let n2_cert = certs.issue(Role::Node, "n2", Duration::ZERO);
     let address = format!("{}:7401", cluster.nodes[0].ip);
-    let mut peer = PeerClient::new(call(&address, posing));
+    let mut peer = PeerClient::new(connect(&address, n2_cert));
     let mut link = async |node| {
         let handshake = Handshake {
             protocol: 1,
@@ -251,9 +251,9 @@ async fn a_node_speaks_for_itself_alone() {
             .map_err(|status| status.message().to_owned())
     };
     assert_eq!(link(2).await, Ok(()));
-    let refused = link(3).await.unwrap_err();
+    let error = link(3).await.unwrap_err();
     assert_eq!(
-        refused,
+        error,
         "the connecting node claims to be n3, but its certificate was issued to node n2"
     );
 }

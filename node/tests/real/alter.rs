@@ -30,15 +30,15 @@ async fn modes(cluster: &Cluster) -> Vec<String> {
     for node in ALL {
         let name = "default".into();
         let request = admin::KeyspaceShowRequest { name };
-        let shown = cluster.admin(node).await.keyspace_show(request).await;
-        let keyspace = shown.unwrap().into_inner().keyspace.unwrap();
+        let response = cluster.admin(node).await.keyspace_show(request).await;
+        let keyspace = response.unwrap().into_inner().keyspace.unwrap();
         modes.push(keyspace.mode);
     }
     modes
 }
 
 /// Attempts one write and returns whether it was acknowledged.
-async fn put(cluster: &Cluster, key: &str) -> bool {
+async fn try_put(cluster: &Cluster, key: &str) -> bool {
     let put = kv::Put {
         key: key.to_owned().into(),
         value: key.to_owned().into(),
@@ -53,10 +53,10 @@ async fn put(cluster: &Cluster, key: &str) -> bool {
 
 /// Writes keys until every node reports `mode`, and kills and restarts one node meanwhile. Appends
 /// the acknowledged keys to `acknowledged`.
-async fn write_through(cluster: &mut Cluster, mode: &str, acknowledged: &mut Vec<String>) {
+async fn write_during_alter(cluster: &mut Cluster, mode: &str, acknowledged: &mut Vec<String>) {
     for n in 0..WRITES_MAX {
         let key = format!("{mode}-{n}");
-        if put(cluster, &key).await {
+        if try_put(cluster, &key).await {
             acknowledged.push(key);
         }
         if n == 3 {
@@ -64,7 +64,7 @@ async fn write_through(cluster: &mut Cluster, mode: &str, acknowledged: &mut Vec
             cluster.spawn(VICTIM);
             cluster.wait_ready(VICTIM);
         }
-        if n > 3 && modes(cluster).await.iter().all(|at| at == mode) {
+        if n > 3 && modes(cluster).await.iter().all(|reported| reported == mode) {
             return;
         }
     }
@@ -72,7 +72,7 @@ async fn write_through(cluster: &mut Cluster, mode: &str, acknowledged: &mut Vec
 }
 
 #[tokio::test]
-async fn what_is_acknowledged_on_the_way_is_there_though_a_node_is_killed() {
+async fn writes_acknowledged_during_an_alter_survive_a_node_kill() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     let mut acknowledged = Vec::new();
     for n in 0..20 {
@@ -82,7 +82,7 @@ async fn what_is_acknowledged_on_the_way_is_there_though_a_node_is_killed() {
     }
     for mode in ["sync", "snapshot", "async"] {
         alter(&cluster, mode).await;
-        write_through(&mut cluster, mode, &mut acknowledged).await;
+        write_during_alter(&mut cluster, mode, &mut acknowledged).await;
     }
     for key in &acknowledged {
         cluster.expect(&ALL, key, &[key]).await;
@@ -92,7 +92,7 @@ async fn what_is_acknowledged_on_the_way_is_there_though_a_node_is_killed() {
 }
 
 #[tokio::test]
-async fn an_alter_that_cannot_be_is_refused_and_changes_nothing() {
+async fn invalid_alter_is_rejected_and_changes_nothing() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let request = |mode: &str| admin::KeyspaceAlterRequest {
         name: "default".into(),
@@ -109,8 +109,8 @@ async fn an_alter_that_cannot_be_is_refused_and_changes_nothing() {
         cancel: true,
         ..request("")
     };
-    let nothing = cluster.admin(0).await.keyspace_alter(cancel).await;
-    assert_eq!(nothing.unwrap_err().code(), tonic::Code::InvalidArgument);
+    let cancelled = cluster.admin(0).await.keyspace_alter(cancel).await;
+    assert_eq!(cancelled.unwrap_err().code(), tonic::Code::InvalidArgument);
     cluster.put_until_acknowledged(0, "k", "v").await;
     cluster.expect(&[0, 1], "k", &["v"]).await;
 }

@@ -23,17 +23,17 @@ const VALUE_BYTES: usize = 1_000_000;
 const LARGE: &str = "large";
 
 /// The default limit of gRPC libraries on the size of a received message.
-const PLAIN_BYTES_MAX: usize = 4 << 20;
+const GRPC_DEFAULT_BYTES_MAX: usize = 4 << 20;
 
 /// Starts a cluster at the feature level of the previous release, which did not limit the total
 /// size of a key's siblings. Keys written at that level remain stored.
-fn unbounded(zones: &[usize]) -> Cluster {
+fn start_at_old_level(zones: &[usize]) -> Cluster {
     // On a slow machine, a large response can take longer than the default election timeout.
-    let patient = "[timing]\nelection_ticks = 40\n";
-    Cluster::configured(zones, &format!("[upgrade]\nby_hand = true\n{patient}"))
+    let timing = "[timing]\nelection_ticks = 40\n";
+    Cluster::with_config(zones, &format!("[upgrade]\nby_hand = true\n{timing}"))
 }
 
-fn taking<T>(message: T) -> Request<T> {
+fn large_limit<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let metadata = request.metadata_mut();
     metadata.insert(MESSAGE_BYTES_MAX_KEY, "67108864".parse().unwrap());
@@ -59,11 +59,11 @@ async fn transact(
     client: &mut KvClient<Channel>,
     request: impl Fn() -> Request<kv::TransactRequest>,
 ) -> Result<kv::TransactResponse, Status> {
-    let answer = eventually(async || match client.transact(request()).await {
+    let response = eventually(async || match client.transact(request()).await {
         Err(status) if status.code() == Code::Aborted => Err(status),
-        answer => Ok(answer.map(Response::into_inner)),
+        response => Ok(response.map(Response::into_inner)),
     });
-    answer.await.and_then(|answer| answer)
+    response.await.and_then(|response| response)
 }
 
 async fn write(cluster: &Cluster, put: kv::Put) {
@@ -96,28 +96,34 @@ fn get(key: &str) -> kv::Get {
     }
 }
 
-async fn read(cluster: &Cluster, node: usize, get: kv::Get) -> Result<usize, Status> {
+async fn count_siblings(cluster: &Cluster, node: usize, get: kv::Get) -> Result<usize, Status> {
     let request = kv::GetRequest {
         keyspace: String::new(),
         get: Some(get),
     };
-    let answer = client(cluster, node).await.get(taking(request)).await?;
-    Ok(answer.into_inner().siblings.len())
+    let response = client(cluster, node)
+        .await
+        .get(large_limit(request))
+        .await?;
+    Ok(response.into_inner().siblings.len())
 }
 
 /// Waits until each of `nodes` returns all siblings of the large key.
 async fn expect_large(cluster: &Cluster, nodes: &[usize], get: kv::Get) {
     for node in nodes {
-        let seen = eventually(async || match read(cluster, *node, get.clone()).await {
-            Ok(SIBLINGS) => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-        seen.await
+        let result = eventually(
+            async || match count_siblings(cluster, *node, get.clone()).await {
+                Ok(SIBLINGS) => Ok(()),
+                other => Err(format!("{other:?}")),
+            },
+        );
+        result
+            .await
             .unwrap_or_else(|last| panic!("at n{}: {last}", node + 1));
     }
 }
 
-fn reason(status: &Status) -> (String, String) {
+fn reason_and_effect(status: &Status) -> (String, String) {
     let details = status.get_error_details();
     let info = details.error_info().unwrap_or_else(|| panic!("{status:?}"));
     (info.reason.clone(), info.metadata["effect"].clone())
@@ -129,16 +135,20 @@ fn too_large(effect: &str) -> (String, String) {
 
 /// Reads `keys`, one per message, on an `Operate` stream that declares no size limit. Returns the
 /// sibling count or the error reason for each key.
-async fn on_a_stream(cluster: &Cluster, node: usize, keys: &[&str]) -> Vec<Result<usize, String>> {
-    let (ask, asked) = tokio::sync::mpsc::channel(1);
-    let asked = tokio_stream::wrappers::ReceiverStream::new(asked);
-    let mut answers = client(cluster, node)
+async fn read_on_stream(
+    cluster: &Cluster,
+    node: usize,
+    keys: &[&str],
+) -> Vec<Result<usize, String>> {
+    let (sender, requests) = tokio::sync::mpsc::channel(1);
+    let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
+    let mut responses = client(cluster, node)
         .await
-        .operate(asked)
+        .operate(requests)
         .await
         .unwrap()
         .into_inner();
-    let mut seen = Vec::new();
+    let mut results = Vec::new();
     for key in keys {
         let operation = kv::Operation {
             operation: Some(kv::operation::Operation::Get(get(key))),
@@ -148,9 +158,9 @@ async fn on_a_stream(cluster: &Cluster, node: usize, keys: &[&str]) -> Vec<Resul
             operations: vec![operation],
             ..kv::OperateRequest::default()
         };
-        ask.send(request).await.unwrap();
-        let mut answer = answers.message().await.unwrap().unwrap();
-        seen.push(match answer.outcomes.remove(0).outcome.unwrap() {
+        sender.send(request).await.unwrap();
+        let mut response = responses.message().await.unwrap().unwrap();
+        results.push(match response.outcomes.remove(0).outcome.unwrap() {
             kv::outcome::Outcome::Get(get) => Ok(get.siblings.len()),
             kv::outcome::Outcome::Error(error) => Err(error.reason),
             other @ (kv::outcome::Outcome::Write(_)
@@ -159,12 +169,12 @@ async fn on_a_stream(cluster: &Cluster, node: usize, keys: &[&str]) -> Vec<Resul
             | kv::outcome::Outcome::Validate(_)) => panic!("{other:?}"),
         });
     }
-    seen
+    results
 }
 
 #[tokio::test]
-async fn a_key_larger_than_a_message_is_read_at_every_node_and_fails_alone_where_it_is_not_taken() {
-    let cluster = unbounded(&[2]);
+async fn oversized_key_is_readable_at_every_node_and_only_its_read_fails_at_the_default_limit() {
+    let cluster = start_at_old_level(&[2]);
     write_large(&cluster).await;
     write(&cluster, put("small", kv::Intent::Blind)).await;
     // One node leads the shard. The other forwards the read and receives the response over a peer
@@ -175,24 +185,25 @@ async fn a_key_larger_than_a_message_is_read_at_every_node_and_fails_alone_where
             keyspace: String::new(),
             get: Some(get(LARGE)),
         };
-        let refused = client(&cluster, node).await.get(request).await.unwrap_err();
-        assert_eq!(reason(&refused), too_large("none"));
-        let seen = on_a_stream(&cluster, node, &["small", LARGE, "small"]).await;
+        let error = client(&cluster, node).await.get(request).await.unwrap_err();
+        assert_eq!(reason_and_effect(&error), too_large("none"));
+        let seen = read_on_stream(&cluster, node, &["small", LARGE, "small"]).await;
         assert_eq!(seen, [Ok(1), Err("ANSWER_TOO_LARGE".to_owned()), Ok(1)]);
     }
     let batch = kv::BatchGetRequest {
         keys: [LARGE, "small"].map(Bytes::from).into(),
         ..kv::BatchGetRequest::default()
     };
-    let answer = client(&cluster, 0).await.batch_get(batch).await.unwrap();
-    let outcomes = answer.into_inner().outcomes.into_iter();
-    let read = outcomes.map(|one| matches!(one.outcome, Some(kv::get_outcome::Outcome::Get(_))));
+    let response = client(&cluster, 0).await.batch_get(batch).await.unwrap();
+    let outcomes = response.into_inner().outcomes.into_iter();
+    let read =
+        outcomes.map(|outcome| matches!(outcome.outcome, Some(kv::get_outcome::Outcome::Get(_))));
     assert_eq!(read.collect::<Vec<_>>(), [false, true]);
 }
 
 #[tokio::test]
-async fn pages_are_taken_by_every_client_and_a_larger_key_has_one_to_itself() {
-    let cluster = unbounded(&[1]);
+async fn scan_pages_fit_the_grpc_default_limit_and_an_oversized_key_gets_its_own_page() {
+    let cluster = start_at_old_level(&[1]);
     for key in ["a", "b", "c", "d", "m", "n", "o", "p"] {
         write(&cluster, put(key, kv::Intent::Blind)).await;
     }
@@ -209,11 +220,11 @@ async fn pages_are_taken_by_every_client_and_a_larger_key_has_one_to_itself() {
         };
         let page = client(&cluster, 0)
             .await
-            .scan(taking(request))
+            .scan(large_limit(request))
             .await
             .unwrap()
             .into_inner();
-        assert!(page.entries.len() == 1 || page.encoded_len() < PLAIN_BYTES_MAX);
+        assert!(page.entries.len() == 1 || page.encoded_len() < GRPC_DEFAULT_BYTES_MAX);
         page_token = page.next_page_token.clone();
         pages.push(page);
         if page_token.is_empty() {
@@ -229,8 +240,8 @@ async fn pages_are_taken_by_every_client_and_a_larger_key_has_one_to_itself() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_reads_more_than_is_taken_says_whether_it_wrote() {
-    let cluster = unbounded(&[2]);
+async fn transaction_with_an_oversized_response_reports_whether_it_wrote() {
+    let cluster = start_at_old_level(&[2]);
     let keys: Vec<String> = (0..20).map(|n| format!("k{n}")).collect();
     for key in &keys {
         write(&cluster, put(key, kv::Intent::Blind)).await;
@@ -251,22 +262,25 @@ async fn a_transaction_that_reads_more_than_is_taken_says_whether_it_wrote() {
     };
     for node in [0, 1] {
         let mut client = client(&cluster, node).await;
-        let done = transact(&mut client, || taking(request(reads.clone()))).await;
+        let done = transact(&mut client, || large_limit(request(reads.clone()))).await;
         assert_eq!(done.unwrap().results.len(), keys.len());
-        let refused = transact(&mut client, || Request::new(request(reads.clone()))).await;
-        let refused = refused.unwrap_err();
-        assert_eq!(reason(&refused), too_large("none"));
-        assert_eq!(refused.code(), Code::ResourceExhausted);
+        let error = transact(&mut client, || Request::new(request(reads.clone()))).await;
+        let error = error.unwrap_err();
+        assert_eq!(reason_and_effect(&error), too_large("none"));
+        assert_eq!(error.code(), Code::ResourceExhausted);
         let written = format!("written at {node}");
         let mut both = reads.clone();
         both.push(action(kv::action::Action::Put(put(
             &written,
             kv::Intent::IfAbsent,
         ))));
-        let refused = transact(&mut client, || Request::new(request(both.clone()))).await;
-        let refused = refused.unwrap_err();
-        assert_eq!(reason(&refused), too_large("applied"));
-        assert_eq!(read(&cluster, node, get(&written)).await.unwrap(), 1);
+        let error = transact(&mut client, || Request::new(request(both.clone()))).await;
+        let error = error.unwrap_err();
+        assert_eq!(reason_and_effect(&error), too_large("applied"));
+        assert_eq!(
+            count_siblings(&cluster, node, get(&written)).await.unwrap(),
+            1
+        );
     }
 }
 
@@ -281,21 +295,25 @@ async fn alter(cluster: &Cluster, mode: &str) {
     };
     let altered = eventually(async || cluster.admin(0).await.keyspace_alter(request()).await);
     altered.await.unwrap();
-    let in_force = eventually(async || {
+    let applied = eventually(async || {
         let name = "default".into();
         let request = admin::KeyspaceShowRequest { name };
-        let shown = cluster.admin(0).await.keyspace_show(request).await;
-        let now = shown.unwrap().into_inner().keyspace.unwrap();
-        if now.mode == mode { Ok(()) } else { Err(now) }
+        let response = cluster.admin(0).await.keyspace_show(request).await;
+        let keyspace = response.unwrap().into_inner().keyspace.unwrap();
+        if keyspace.mode == mode {
+            Ok(())
+        } else {
+            Err(keyspace)
+        }
     });
-    in_force
+    applied
         .await
         .unwrap_or_else(|last| panic!("never {mode}: {last:?}"));
 }
 
 #[tokio::test]
-async fn a_key_larger_than_a_message_reaches_other_zones_and_goes_through_every_mode() {
-    let cluster = unbounded(&[1, 1, 1]);
+async fn oversized_key_replicates_to_other_zones_and_survives_every_mode_change() {
+    let cluster = start_at_old_level(&[1, 1, 1]);
     write_large(&cluster).await;
     expect_large(&cluster, &[0, 1, 2], get(LARGE)).await;
     for mode in ["sync", "snapshot", "async"] {
@@ -314,8 +332,8 @@ async fn a_key_larger_than_a_message_reaches_other_zones_and_goes_through_every_
 }
 
 #[tokio::test]
-async fn a_key_larger_than_a_message_reaches_a_replica_that_was_away() {
-    let mut cluster = unbounded(&[3]);
+async fn oversized_key_reaches_a_replica_that_was_down() {
+    let mut cluster = start_at_old_level(&[3]);
     cluster.kill(2);
     write_large(&cluster).await;
     cluster.spawn(2);

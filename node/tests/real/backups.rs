@@ -11,14 +11,14 @@ use tonic::{Response, Status};
 use crate::cluster::{Cluster, eventually};
 
 /// Retries `call` until it succeeds, because a new keyspace is not immediately known to every node.
-async fn told<T: Debug>(
+async fn retry_call<T: Debug>(
     cluster: &Cluster,
-    ask: impl AsyncFn(BackupsClient<Channel>) -> Result<Response<T>, Status>,
+    call: impl AsyncFn(BackupsClient<Channel>) -> Result<Response<T>, Status>,
 ) -> T {
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let client = BackupsClient::connect(address).await.unwrap();
-    let told = eventually(async || ask(client.clone()).await).await;
-    told.unwrap().into_inner()
+    let response = eventually(async || call(client.clone()).await).await;
+    response.unwrap().into_inner()
 }
 
 /// Restores a last-writer-wins keyspace with the given versions of the key `k`.
@@ -36,10 +36,10 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
         shards: 1,
         policy: Some(policy),
     };
-    let made = told(cluster, async |mut client| {
+    let begun = retry_call(cluster, async |mut client| {
         client.restore_begin(begin.clone()).await
     });
-    let keyspace = made.await.keyspace;
+    let keyspace = begun.await.keyspace;
     let versions = versions.iter().map(|(value, order)| admin::RestoreVersion {
         key: "k".into(),
         version: Some(admin::BackupVersion {
@@ -61,26 +61,26 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
     };
     let received = eventually(async || {
         let write = write.clone();
-        let written = told(cluster, async |mut client| {
+        let written = retry_call(cluster, async |mut client| {
             client.restore_write(write.clone()).await
         });
         let written = written.await;
-        let is_whole = written.received == 2 && written.op_floor_ms >= 9;
-        is_whole.then_some(()).ok_or(written)
+        let is_complete = written.received == 2 && written.op_floor_ms >= 9;
+        is_complete.then_some(()).ok_or(written)
     });
     received.await.unwrap();
     let end = admin::RestoreEndRequest {
         keyspace,
         give_up: false,
     };
-    let ended = told(cluster, async |mut client| client.restore_end(end).await);
+    let ended = retry_call(cluster, async |mut client| client.restore_end(end).await);
     ended.await.keyspace.unwrap()
 }
 
 #[tokio::test]
-async fn a_restored_keyspace_shows_the_newest_version_alone_as_before() {
+async fn restored_lww_keyspace_still_returns_only_the_newest_version() {
     let cluster = Cluster::start(&[1], &[]);
-    for (versions, shown) in [
+    for (versions, expected) in [
         ([("new", 1), ("old", 0)], &["new"][..]),
         ([("old", 0), ("", 1)], &[]),
     ] {
@@ -96,7 +96,7 @@ async fn a_restored_keyspace_shows_the_newest_version_alone_as_before() {
         };
         let found = cluster.kv(0).await.get(get).await.unwrap().into_inner();
         let values = found.siblings.iter().map(|sibling| &sibling.value);
-        assert_eq!(values.collect::<Vec<_>>(), shown, "of {versions:?}");
+        assert_eq!(values.collect::<Vec<_>>(), expected, "of {versions:?}");
         let name = "monday".to_owned();
         let delete = admin::KeyspaceDeleteRequest { name };
         cluster

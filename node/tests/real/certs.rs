@@ -5,69 +5,69 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meridian_tls::authority::{Authority, write};
-use meridian_tls::{Dial, Files, Identity, Keeper, Role, connector};
+use meridian_tls::{CertFiles, CertReloader, Dialer, Identity, Role, connector};
 use tonic::transport::{Channel, Endpoint};
 
 const HOUR: Duration = Duration::from_hours(1);
 
 /// A CA for the cluster `test` that writes its files and all issued certificates to one directory.
 pub(crate) struct Certs {
-    folder: PathBuf,
+    dir: PathBuf,
     authority: Authority,
 }
 
 impl Certs {
     /// Creates a CA in the `certs` subdirectory of the cluster's directory, from which the nodes
     /// load their certificates.
-    pub(crate) fn beside(cluster: &Path) -> Self {
-        Self::new(&cluster.join("certs"))
+    pub(crate) fn for_cluster(cluster_dir: &Path) -> Self {
+        Self::new(&cluster_dir.join("certs"))
     }
 
-    pub(crate) fn new(folder: &Path) -> Self {
-        std::fs::create_dir_all(folder).unwrap();
-        let ends = SystemTime::now() + HOUR;
+    pub(crate) fn new(dir: &Path) -> Self {
+        std::fs::create_dir_all(dir).unwrap();
+        let expires_at = SystemTime::now() + HOUR;
         Self {
-            folder: folder.to_owned(),
-            authority: Authority::create(folder, "test", ends).unwrap(),
+            dir: dir.to_owned(),
+            authority: Authority::create(dir, "test", expires_at).unwrap(),
         }
     }
 
     /// Issues a certificate that expires in one hour plus `extra`.
-    pub(crate) fn make(&self, role: Role, name: &str, later: Duration) -> Files {
+    pub(crate) fn issue(&self, role: Role, name: &str, extra: Duration) -> CertFiles {
         let identity = Identity::new("test", role, name).unwrap();
-        self.signed(&identity, SystemTime::now() + HOUR + later)
+        self.sign(&identity, SystemTime::now() + HOUR + extra)
     }
 
-    pub(crate) fn signed(&self, identity: &Identity, ends: SystemTime) -> Files {
-        let made = self.authority.sign(identity, &[], ends).unwrap();
-        let cert = write(&self.folder, identity.name(), &made, true).unwrap();
-        Files::beside(cert)
+    pub(crate) fn sign(&self, identity: &Identity, expires_at: SystemTime) -> CertFiles {
+        let issued = self.authority.sign(identity, &[], expires_at).unwrap();
+        let cert = write(&self.dir, identity.name(), &issued, true).unwrap();
+        CertFiles::from_cert(cert)
     }
 
-    pub(crate) fn nodes(&self, count: usize) {
+    pub(crate) fn issue_for_nodes(&self, count: usize) {
         for id in 1..=count {
-            self.make(Role::Node, &format!("n{id}"), Duration::ZERO);
+            self.issue(Role::Node, &format!("n{id}"), Duration::ZERO);
         }
     }
 
     /// Returns the files of a client that trusts this CA but presents no certificate.
-    pub(crate) fn nobody(&self) -> Files {
-        Files::ca_only(self.folder.join("ca.crt"))
+    pub(crate) fn anonymous(&self) -> CertFiles {
+        CertFiles::ca_only(self.dir.join("ca.crt"))
     }
 }
 
 /// Returns a lazily connected TLS channel to `address` that uses `files` and accepts any node as
 /// the server.
-pub(crate) fn call(address: &str, files: Files) -> Channel {
-    let dial = Dial {
-        keeper: Arc::new(Keeper::open(files).unwrap()),
+pub(crate) fn connect(address: &str, files: CertFiles) -> Channel {
+    let dial = Dialer {
+        reloader: Arc::new(CertReloader::open(files).unwrap()),
         node: None,
     };
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     endpoint.connect_with_connector_lazy(connector(move |authority| {
         let dial = dial.clone();
         async move {
-            dial.keeper.refresh();
+            dial.reloader.refresh();
             dial.connect(&authority).await
         }
     }))

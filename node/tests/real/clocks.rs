@@ -15,8 +15,8 @@ const AHEAD_MS: u64 = 590_000;
 
 impl Cluster {
     /// Starts three zones of one node each that remember only `OP_IDS_MAX` op ids.
-    fn forgetful() -> Self {
-        Self::configured(&[1; 3], &format!("[bounds]\nop_ids_max = {OP_IDS_MAX}\n"))
+    fn with_few_op_ids() -> Self {
+        Self::with_config(&[1; 3], &format!("[bounds]\nop_ids_max = {OP_IDS_MAX}\n"))
     }
 
     async fn put_stamped(&self, index: usize, stamp_ms: u64, id: u128) -> Result<(), Status> {
@@ -37,10 +37,10 @@ impl Cluster {
     /// with a client's op id that carries the node's timestamp.
     async fn put_twice(&self, index: usize, id: u128) {
         let written = self.put(index, "k", "1").await;
-        written.unwrap_or_else(|refused| panic!("n{}: {refused}", index + 1));
+        written.unwrap_or_else(|error| panic!("n{}: {error}", index + 1));
         let stamp_ms = self.stamp(index).await;
         let written = self.put_stamped(index, stamp_ms, id).await;
-        written.unwrap_or_else(|refused| panic!("n{}, stamped: {refused}", index + 1));
+        written.unwrap_or_else(|error| panic!("n{}, stamped: {error}", index + 1));
     }
 }
 
@@ -56,34 +56,34 @@ fn op_id(stamp_ms: u64, id: u128) -> kv::OpId {
 async fn idle_stream(cluster: &Cluster, index: usize) -> (Streaming<kv::OperateResponse>, u64) {
     let hello = tokio_stream::iter([kv::OperateRequest::default()]);
     let requests = futures::StreamExt::chain(hello, futures::stream::pending());
-    let answers = cluster.kv(index).await.operate(requests).await;
-    let mut answers = answers.unwrap().into_inner();
-    let first = answers.message().await.unwrap().unwrap();
-    (answers, first.stamp_ms)
+    let responses = cluster.kv(index).await.operate(requests).await;
+    let mut responses = responses.unwrap().into_inner();
+    let first = responses.message().await.unwrap().unwrap();
+    (responses, first.stamp_ms)
 }
 
 #[tokio::test]
-async fn an_op_id_from_the_future_ends_no_writes_in_any_zone_when_it_is_forgotten() {
-    let cluster = Cluster::forgetful();
+async fn writes_succeed_in_every_zone_after_a_future_op_id_is_evicted() {
+    let cluster = Cluster::with_few_op_ids();
     cluster.put_until_acknowledged(0, "k", "0").await;
     cluster.expect(&[1, 2], "k", &["0"]).await;
     let (mut idle, before_ms) = idle_stream(&cluster, 1).await;
     let future_ms = cluster.stamp(0).await + AHEAD_MS;
     cluster.put_stamped(0, future_ms, 1).await.unwrap();
-    let told = idle.message().await.unwrap().unwrap();
-    assert!(told.stamp_ms >= future_ms && before_ms < future_ms);
+    let update = idle.message().await.unwrap().unwrap();
+    assert!(update.stamp_ms >= future_ms && before_ms < future_ms);
     let mut id = 1_000;
-    let forgotten = eventually(async || {
+    let evicted = eventually(async || {
         for node in 0..3 {
             id += 1;
             cluster.put_twice(node, id).await;
         }
         match cluster.put_stamped(0, future_ms, 1).await {
-            Err(refused) if refused.code() == Code::DeadlineExceeded => Ok(()),
+            Err(error) if error.code() == Code::DeadlineExceeded => Ok(()),
             other => Err(format!("a retry is answered {other:?}")),
         }
     });
-    forgotten.await.unwrap();
+    evicted.await.unwrap();
     for _ in 0..10 * OP_IDS_MAX {
         for node in 0..3 {
             id += 1;
@@ -94,10 +94,10 @@ async fn an_op_id_from_the_future_ends_no_writes_in_any_zone_when_it_is_forgotte
 }
 
 #[tokio::test]
-async fn an_op_id_too_far_ahead_is_refused_without_effect() {
+async fn op_id_too_far_in_the_future_is_rejected_without_effect() {
     let cluster = Cluster::start(&[1], &[]);
     let future_ms = cluster.stamp(0).await + 2 * AHEAD_MS;
-    let refused = cluster.put_stamped(0, future_ms, 1).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    let error = cluster.put_stamped(0, future_ms, 1).await.unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
     assert_eq!(cluster.get(0, "k").await.unwrap(), Vec::<String>::new());
 }

@@ -33,10 +33,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    fn new(folder: &Path, id: usize, ip: String) -> Self {
+    fn new(dir: &Path, id: usize, ip: String) -> Self {
         let name = format!("n{id}");
         Self {
-            data: folder.join(&name),
+            data: dir.join(&name),
             name,
             ip,
             child: None,
@@ -48,7 +48,7 @@ impl Node {
 
 /// A test cluster. Dropping it kills all of its processes.
 pub(crate) struct Cluster {
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     pub(crate) nodes: Vec<Node>,
     pub(crate) flags: Vec<&'static str>,
 }
@@ -57,9 +57,9 @@ impl Cluster {
     /// Writes the configuration files of a cluster without starting any node. `zones` gives the
     /// number of nodes in the zones `a`, `b` and so on.
     pub(crate) fn prepare(zones: &[usize], flags: &[&'static str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let count: usize = zones.iter().sum();
-        let net = free_net(count + 1);
+        let net = find_free_network(count + 1);
         let mut file = String::from("cluster = \"test\"\n");
         let mut nodes = Vec::new();
         for (zone, count) in ('a'..).zip(zones) {
@@ -71,13 +71,13 @@ impl Cluster {
                     "[[node]]\nname = \"n{id}\"\nid = {id}\nzone = \"{zone}\"\naddr = \"{ip}:7400\"\n\
                      peer_addr = \"{ip}:7401\"\nmetrics_addr = \"{ip}:7402\""
 ).unwrap();
-                nodes.push(Node::new(folder.path(), id, ip));
+                nodes.push(Node::new(dir.path(), id, ip));
             }
         }
-        std::fs::write(folder.path().join("cluster.toml"), file).unwrap();
-        std::fs::write(folder.path().join("node.toml"), NODE_CONFIG).unwrap();
+        std::fs::write(dir.path().join("cluster.toml"), file).unwrap();
+        std::fs::write(dir.path().join("node.toml"), NODE_CONFIG).unwrap();
         Self {
-            folder,
+            dir,
             nodes,
             flags: flags.to_vec(),
         }
@@ -85,39 +85,39 @@ impl Cluster {
 
     /// Prepares a cluster, starts all nodes and waits until they are ready.
     pub(crate) fn start(zones: &[usize], flags: &[&'static str]) -> Self {
-        Self::prepare(zones, flags).started()
+        Self::prepare(zones, flags).start_all()
     }
 
     /// Like `start`, but appends `config` to the configuration of every node.
-    pub(crate) fn configured(zones: &[usize], config: &str) -> Self {
+    pub(crate) fn with_config(zones: &[usize], config: &str) -> Self {
         let cluster = Self::prepare(zones, &[]);
-        let path = cluster.folder.path().join("node.toml");
+        let path = cluster.dir.path().join("node.toml");
         std::fs::write(path, format!("{NODE_CONFIG}{config}")).unwrap();
-        cluster.started()
+        cluster.start_all()
     }
 
     /// Allocates a name and an address for a node that is not in the cluster file, and returns its
     /// index. Does not start the node.
-    pub(crate) fn expect_another(&mut self) -> usize {
+    pub(crate) fn reserve_node(&mut self) -> usize {
         let id = self.nodes.len() + 1;
         let (net, _) = self.nodes[0].ip.rsplit_once('.').unwrap();
-        let node = Node::new(self.folder.path(), id, format!("{net}.{id}"));
+        let node = Node::new(self.dir.path(), id, format!("{net}.{id}"));
         self.nodes.push(node);
         id - 1
     }
 
     /// Sets the TLS mode of the nodes that start after this call.
-    pub(crate) fn speak(&self, tls: &str) {
-        self.set(&format!("tls = \"{tls}\""));
+    pub(crate) fn set_tls(&self, tls: &str) {
+        self.set_config(&format!("tls = \"{tls}\""));
     }
 
     /// Sets the configuration of the nodes that start after this call to `line` plus the defaults.
-    pub(crate) fn set(&self, line: &str) {
-        let path = self.folder.path().join("node.toml");
+    pub(crate) fn set_config(&self, line: &str) {
+        let path = self.dir.path().join("node.toml");
         std::fs::write(path, format!("{line}\n{NODE_CONFIG}")).unwrap();
     }
 
-    pub(crate) fn started(mut self) -> Self {
+    pub(crate) fn start_all(mut self) -> Self {
         for index in 0..self.nodes.len() {
             self.spawn(index);
         }
@@ -129,20 +129,20 @@ impl Cluster {
 
     /// Returns the command that runs node `index` with the cluster file.
     pub(crate) fn command(&self, index: usize) -> Command {
-        let mut command = self.command_alone(index);
+        let mut command = self.base_command(index);
         command
             .arg("--cluster")
-            .arg(self.folder.path().join("cluster.toml"));
+            .arg(self.dir.path().join("cluster.toml"));
         command
     }
 
     /// Returns the command that runs node `index` without a cluster file.
-    pub(crate) fn command_alone(&self, index: usize) -> Command {
+    pub(crate) fn base_command(&self, index: usize) -> Command {
         let node = &self.nodes[index];
         let mut command = Command::new(env!("CARGO_BIN_EXE_kv-node"));
         command
             .arg("--config")
-            .arg(self.folder.path().join("node.toml"))
+            .arg(self.dir.path().join("node.toml"))
             .args(["--node", &node.name, "--core-threads", "2"])
             .args(["--redis-addr", &format!("{}:7403", node.ip)])
             .arg("--data")
@@ -156,15 +156,15 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, index: usize) {
-        self.spawn_as(index, self.command(index));
+        self.spawn_with(index, self.command(index));
     }
 
     /// Starts node `index` with a custom command.
-    pub(crate) fn spawn_as(&mut self, index: usize, mut command: Command) {
+    pub(crate) fn spawn_with(&mut self, index: usize, mut command: Command) {
         let mut child = command.spawn().unwrap();
         let node = &mut self.nodes[index];
-        node.ready = Some(lines(child.stdout.take().unwrap()));
-        node.log = Some(lines(child.stderr.take().unwrap()));
+        node.ready = Some(forward_lines(child.stdout.take().unwrap()));
+        node.log = Some(forward_lines(child.stderr.take().unwrap()));
         node.child = Some(child);
     }
 
@@ -292,8 +292,8 @@ impl Cluster {
     }
 
     /// Polls until the node's local replica has exactly these values for `key`.
-    pub(crate) async fn expect_held(&self, index: usize, key: &str, values: &[&str]) {
-        let held = eventually(async || {
+    pub(crate) async fn expect_local(&self, index: usize, key: &str, values: &[&str]) {
+        let result = eventually(async || {
             match self
                 .get_at(index, key, kv::read_level::Kind::Eventual)
                 .await
@@ -302,18 +302,20 @@ impl Cluster {
                 other => Err(format!("{other:?}")),
             }
         });
-        held.await
+        result
+            .await
             .unwrap_or_else(|last| panic!("{key} held by n{}: {last}, not {values:?}", index + 1));
     }
 
     /// Polls until each of `nodes` returns exactly these values for `key`.
     pub(crate) async fn expect(&self, nodes: &[usize], key: &str, values: &[&str]) {
         for index in nodes {
-            let seen = eventually(async || match self.get(*index, key).await {
+            let result = eventually(async || match self.get(*index, key).await {
                 Ok(found) if found == values => Ok(()),
                 other => Err(format!("{other:?}")),
             });
-            seen.await
+            result
+                .await
                 .unwrap_or_else(|last| panic!("{key} at n{}: {last}, not {values:?}", index + 1));
         }
     }
@@ -382,33 +384,35 @@ impl Drop for Cluster {
 const NODE_CONFIG: &str = "[store]\nblock_cache_bytes = 8388608\nwrite_buffer_bytes = 4194304\n";
 
 /// Retries `attempt` until it returns `Ok`. Returns the last error after `TIMEOUT`.
-pub(crate) async fn eventually<T, E>(mut ask: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
-    let began = Instant::now();
+pub(crate) async fn eventually<T, E>(
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let started = Instant::now();
     loop {
-        match ask().await {
+        match attempt().await {
             Ok(found) => return Ok(found),
-            Err(error) if began.elapsed() > TIMEOUT => return Err(error),
+            Err(error) if started.elapsed() > TIMEOUT => return Err(error),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
 /// Runs a command until it exits, and returns its exit code and standard error.
-pub(crate) fn run_to_end(mut command: Command) -> (Option<i32>, String) {
+pub(crate) fn run_to_exit(mut command: Command) -> (Option<i32>, String) {
     let mut child = command.spawn().unwrap();
-    let mut said = String::new();
+    let mut stderr = String::new();
     child
         .stderr
         .take()
         .unwrap()
-        .read_to_string(&mut said)
+        .read_to_string(&mut stderr)
         .unwrap();
-    (child.wait().unwrap().code(), said)
+    (child.wait().unwrap().code(), stderr)
 }
 
 /// Forwards the lines of `pipe` to a channel from a background thread, so that the pipe never
 /// fills.
-fn lines(pipe: impl std::io::Read + Send + 'static) -> Receiver<String> {
+fn forward_lines(pipe: impl std::io::Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
@@ -422,7 +426,7 @@ fn lines(pipe: impl std::io::Read + Send + 'static) -> Receiver<String> {
 
 /// Returns the first three octets of a loopback network in which every address that `nodes` nodes
 /// need can be bound.
-fn free_net(nodes: usize) -> String {
+fn find_free_network(nodes: usize) -> String {
     for _ in 0..200 {
         let [x, y, ..] = getrandom::u32().unwrap().to_be_bytes();
         let net = format!("127.{}.{y}", x.max(2));

@@ -20,21 +20,21 @@ const CONNECTIONS: usize = 160;
 
 /// Starts a one-node cluster with a low open-file limit. The limit applies only to the node's
 /// process.
-fn confined() -> Cluster {
+fn start_with_fd_limit() -> Cluster {
     let mut cluster = Cluster::prepare(&[1], &[]);
-    let usual = cluster.command(0);
+    let base = cluster.command(0);
     let mut command = Command::new("sh");
     command
         .args([
             "-c",
             &format!("ulimit -n {OPEN_FILES} && exec \"$0\" \"$@\""),
         ])
-        .arg(usual.get_program())
-        .args(usual.get_args())
+        .arg(base.get_program())
+        .args(base.get_args())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    cluster.spawn_as(0, command);
+    cluster.spawn_with(0, command);
     cluster.wait_ready(0);
     cluster
 }
@@ -45,10 +45,10 @@ async fn hello(channel: &Channel) -> Result<kv::HelloResponse, Status> {
 }
 
 #[tokio::test]
-async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() {
-    let cluster = confined();
+async fn connections_over_the_fd_limit_are_rejected_and_the_others_keep_working() {
+    let cluster = start_with_fd_limit();
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
-    let (mut open, mut told) = (Vec::new(), Vec::new());
+    let (mut open, mut rejected) = (Vec::new(), Vec::new());
     for _ in 0..CONNECTIONS {
         // The node may also reject a connection by closing it immediately.
         let Ok(channel) = Channel::from_shared(address.clone())
@@ -60,13 +60,17 @@ async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() 
         };
         match hello(&channel).await {
             Ok(_) => open.push(channel),
-            Err(status) => told.push((channel, status)),
+            Err(status) => rejected.push((channel, status)),
         }
     }
-    assert!(open.len() > 16 && !told.is_empty(), "{} open", open.len());
-    let (channel, refused) = told.first().unwrap();
-    assert_eq!(refused.code(), Code::Unavailable);
-    let details = refused.get_error_details();
+    assert!(
+        open.len() > 16 && !rejected.is_empty(),
+        "{} open",
+        open.len()
+    );
+    let (channel, rejection) = rejected.first().unwrap();
+    assert_eq!(rejection.code(), Code::Unavailable);
+    let details = rejection.get_error_details();
     assert_eq!(details.error_info().unwrap().reason, "OVERLOADED");
     assert!(details.retry_info().is_some());
     let mut operator = meridian_proto::admin::v1::admin_client::AdminClient::new(channel.clone());
@@ -89,8 +93,8 @@ async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() 
             .await
             .unwrap();
     }
-    drop((open, told));
-    let after = eventually(async || {
+    drop((open, rejected));
+    let recovered = eventually(async || {
         let connected = Channel::from_shared(address.clone())
             .unwrap()
             .connect()
@@ -98,6 +102,6 @@ async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() 
         let channel = connected.map_err(|error| Status::unavailable(error.to_string()))?;
         hello(&channel).await
     });
-    after.await.unwrap();
+    recovered.await.unwrap();
     cluster.expect_no_panic();
 }

@@ -34,67 +34,67 @@ async fn block(cluster: &Cluster, from: &str, to: &str, one_way: bool) {
 }
 
 /// Polls until `node` reports exactly the `expected` peers as unreachable.
-async fn expect_unheard(cluster: &Cluster, node: usize, expected: &[&str]) {
-    let told = eventually(async || {
+async fn expect_unreachable(cluster: &Cluster, node: usize, expected: &[&str]) {
+    let result = eventually(async || {
         let peers = status(cluster, node).await.peers;
-        let silent = peers.into_iter().filter(|peer| peer.silent_ms > 0);
-        let silent: Vec<String> = silent.map(|peer| peer.node).collect();
-        if silent == expected {
+        let unreachable = peers.into_iter().filter(|peer| peer.silent_ms > 0);
+        let unreachable: Vec<String> = unreachable.map(|peer| peer.node).collect();
+        if unreachable == expected {
             Ok(())
         } else {
-            Err(silent)
+            Err(unreachable)
         }
     });
-    let last = told.await;
+    let last = result.await;
     last.unwrap_or_else(|last| panic!("n{} does not hear {last:?}", node + 1));
 }
 
 /// Polls until the other zones have confirmed to the first node that they have all of its writes.
-async fn expect_nothing_waits(cluster: &Cluster) {
-    let told = eventually(async || {
-        let waiting = status(cluster, 0).await.waiting;
+async fn expect_no_backlog(cluster: &Cluster) {
+    let result = eventually(async || {
+        let backlog = status(cluster, 0).await.waiting;
         let has_all = |zone: &admin::ZoneWaiting| zone.entries == 0 && zone.untold_shards == 0;
-        if waiting.iter().all(has_all) {
+        if backlog.iter().all(has_all) {
             Ok(())
         } else {
-            Err(waiting)
+            Err(backlog)
         }
     });
-    assert_eq!(told.await, Ok(()));
+    assert_eq!(result.await, Ok(()));
 }
 
 #[tokio::test]
-async fn a_zone_that_is_cut_off_is_missed_on_both_sides_and_what_waits_is_counted() {
+async fn partition_is_reported_on_both_sides_with_the_replication_backlog() {
     let mut cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
     for node in ALL {
-        expect_unheard(&cluster, node, &[]).await;
+        expect_unreachable(&cluster, node, &[]).await;
     }
     cluster.put(0, "k", "0").await.unwrap();
-    expect_nothing_waits(&cluster).await;
+    expect_no_backlog(&cluster).await;
     block(&cluster, "a", "b", false).await;
     block(&cluster, "a", "c", false).await;
     cluster.put(0, "k", "1").await.unwrap();
-    expect_unheard(&cluster, 0, &["n2", "n3"]).await;
-    expect_unheard(&cluster, 1, &["n1"]).await;
-    expect_unheard(&cluster, 2, &["n1"]).await;
-    let waiting = status(&cluster, 0).await.waiting;
-    let waiting = waiting
+    expect_unreachable(&cluster, 0, &["n2", "n3"]).await;
+    expect_unreachable(&cluster, 1, &["n1"]).await;
+    expect_unreachable(&cluster, 2, &["n1"]).await;
+    let backlog = status(&cluster, 0).await.waiting;
+    let backlog = backlog
         .iter()
-        .map(|waiting| (&*waiting.zone, waiting.entries));
-    assert_eq!(waiting.collect::<Vec<_>>(), [("b", 1), ("c", 1)]);
+        .map(|backlog| (&*backlog.zone, backlog.entries));
+    assert_eq!(backlog.collect::<Vec<_>>(), [("b", 1), ("c", 1)]);
     for node in ALL {
         let heal = admin::FaultHealRequest::default();
         cluster.admin(node).await.fault_heal(heal).await.unwrap();
     }
     cluster.expect(&ALL, "k", &["1"]).await;
     cluster.kill(2);
-    expect_unheard(&cluster, 0, &["n3"]).await;
-    expect_unheard(&cluster, 1, &["n3"]).await;
+    expect_unreachable(&cluster, 0, &["n3"]).await;
+    expect_unreachable(&cluster, 1, &["n3"]).await;
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_zone_whose_messages_do_not_reach_the_leaders_does_not_serve() {
+async fn zone_that_cannot_send_to_the_leaders_reports_not_serving() {
     let cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
     let request = admin::KeyspaceCreateRequest {
         name: "ledger".into(),
@@ -114,9 +114,12 @@ async fn a_zone_whose_messages_do_not_reach_the_leaders_does_not_serve() {
     });
     led.await.unwrap();
     block(&cluster, "b", "a", true).await;
-    let refused = eventually(async || {
+    let rejected = eventually(async || {
         let status = status(&cluster, 1).await;
-        let reasons = status.refused.iter().map(|refusal| refusal.reason.clone());
+        let reasons = status
+            .refused
+            .iter()
+            .map(|rejection| rejection.reason.clone());
         let reasons: Vec<String> = reasons.collect();
         if status.serving {
             Err(reasons)
@@ -124,9 +127,9 @@ async fn a_zone_whose_messages_do_not_reach_the_leaders_does_not_serve() {
             Ok(reasons)
         }
     });
-    assert_eq!(refused.await.unwrap(), ["NO_QUORUM"]);
-    expect_unheard(&cluster, 0, &["n2"]).await;
-    expect_unheard(&cluster, 1, &[]).await;
+    assert_eq!(rejected.await.unwrap(), ["NO_QUORUM"]);
+    expect_unreachable(&cluster, 0, &["n2"]).await;
+    expect_unreachable(&cluster, 1, &[]).await;
     assert!(status(&cluster, 2).await.serving);
     cluster.expect_no_panic();
 }
@@ -141,14 +144,14 @@ fn metrics(cluster: &Cluster, node: usize) -> String {
 }
 
 #[tokio::test]
-async fn metrics_of_a_node_end_with_it() {
+async fn metrics_about_a_node_disappear_when_it_is_removed() {
     let mut cluster = Cluster::start(&[1], &[]);
-    let newcomer = cluster.expect_another();
+    let new_node = cluster.reserve_node();
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let mut nodes = NodesClient::connect(address).await.unwrap();
-    let own = "clock_ahead_seconds{of_node=\"n1\",of_zone=\"a\",node=\"n1\"}";
-    assert!(metrics(&cluster, 0).contains(own));
-    let ip = &cluster.nodes[newcomer].ip;
+    let own_series = "clock_ahead_seconds{of_node=\"n1\",of_zone=\"a\",node=\"n1\"}";
+    assert!(metrics(&cluster, 0).contains(own_series));
+    let ip = &cluster.nodes[new_node].ip;
     let add = admin::NodeAddRequest {
         name: "n2".into(),
         zone: "a".into(),
@@ -157,8 +160,8 @@ async fn metrics_of_a_node_end_with_it() {
         ..admin::NodeAddRequest::default()
     };
     nodes.add(add).await.unwrap();
-    let of_other = "of_node=\"n2\"";
-    assert!(metrics(&cluster, 0).contains(of_other));
+    let peer_label = "of_node=\"n2\"";
+    assert!(metrics(&cluster, 0).contains(peer_label));
     let drain = admin::NodeDrainRequest {
         name: "n2".into(),
         undo: false,
@@ -167,7 +170,10 @@ async fn metrics_of_a_node_end_with_it() {
     let name = "n2".into();
     let removed = nodes.remove(admin::NodeRemoveRequest { name });
     removed.await.unwrap();
-    let left = metrics(&cluster, 0);
-    assert!(left.contains(own) && !left.contains(of_other), "{left}");
+    let remaining = metrics(&cluster, 0);
+    assert!(
+        remaining.contains(own_series) && !remaining.contains(peer_label),
+        "{remaining}"
+    );
     cluster.expect_no_panic();
 }

@@ -7,7 +7,7 @@ use meridian_proto::admin::v1::{StatusRequest, StatusResponse};
 use meridian_proto::kv::v1 as kv;
 use tonic::Code;
 
-use crate::cluster::{Cluster, eventually, run_to_end};
+use crate::cluster::{Cluster, eventually, run_to_exit};
 
 /// Returns a value that is large enough to be stored in a value file.
 fn document() -> String {
@@ -19,11 +19,11 @@ fn values_directory(cluster: &Cluster, node: usize) -> PathBuf {
 }
 
 /// Starts a cluster, writes the key `doc` and waits until every node stores it.
-async fn with_document(zones: &[usize]) -> Cluster {
+async fn start_with_document(zones: &[usize]) -> Cluster {
     let cluster = Cluster::start(zones, &[]);
     cluster.put_until_acknowledged(0, "doc", &document()).await;
     for node in 0..cluster.nodes.len() {
-        cluster.expect_held(node, "doc", &[&document()]).await;
+        cluster.expect_local(node, "doc", &[&document()]).await;
     }
     cluster
 }
@@ -39,10 +39,14 @@ async fn status(cluster: &Cluster, node: usize) -> StatusResponse {
     response.unwrap().into_inner()
 }
 
-async fn expect_status(cluster: &Cluster, node: usize, holds: impl Fn(&StatusResponse) -> bool) {
+async fn expect_status(cluster: &Cluster, node: usize, matches: impl Fn(&StatusResponse) -> bool) {
     let matched = eventually(async || {
         let status = status(cluster, node).await;
-        if holds(&status) { Ok(()) } else { Err(status) }
+        if matches(&status) {
+            Ok(())
+        } else {
+            Err(status)
+        }
     });
     matched.await.unwrap();
 }
@@ -78,15 +82,15 @@ async fn expire(cluster: &Cluster, node: usize) -> Result<(), tonic::Status> {
 }
 
 #[tokio::test]
-async fn a_node_without_its_value_files_does_not_start_and_loses_nothing() {
-    let mut cluster = with_document(&[1]).await;
+async fn node_without_its_value_files_fails_to_start_and_loses_nothing() {
+    let mut cluster = start_with_document(&[1]).await;
     assert!(cluster.terminate(0).success());
-    let (values, aside) = (
+    let (values, moved) = (
         values_directory(&cluster, 0),
-        cluster.folder.path().join("aside"),
+        cluster.dir.path().join("aside"),
     );
-    std::fs::rename(&values, &aside).unwrap();
-    let (code, message) = run_to_end(cluster.command(0));
+    std::fs::rename(&values, &moved).unwrap();
+    let (code, message) = run_to_exit(cluster.command(0));
     assert_eq!(code, Some(1));
     assert!(
         message.contains("missing value files: 000000.values"),
@@ -94,15 +98,15 @@ async fn a_node_without_its_value_files_does_not_start_and_loses_nothing() {
     );
     assert!(!values.exists());
 
-    std::fs::rename(&aside, &values).unwrap();
+    std::fs::rename(&moved, &values).unwrap();
     cluster.spawn(0);
     cluster.wait_ready(0);
     cluster.expect(&[0], "doc", &[&document()]).await;
 }
 
 #[tokio::test]
-async fn the_only_replica_reports_a_damaged_value_until_a_write_repairs_the_key() {
-    let cluster = with_document(&[1]).await;
+async fn single_replica_reports_a_damaged_value_until_a_write_repairs_the_key() {
+    let cluster = start_with_document(&[1]).await;
     flip_byte(&cluster, 0);
     assert_eq!(
         cluster.get(0, "doc").await.unwrap_err().code(),
@@ -127,8 +131,8 @@ async fn the_only_replica_reports_a_damaged_value_until_a_write_repairs_the_key(
 }
 
 #[tokio::test]
-async fn a_damaged_leader_transfers_leadership_and_restarts_with_the_value_in_its_log() {
-    let mut cluster = with_document(&[3]).await;
+async fn damaged_leader_transfers_leadership_and_restarts_with_the_value_in_its_log() {
+    let mut cluster = start_with_document(&[3]).await;
     let damaged = leader(&cluster).await;
     flip_byte(&cluster, damaged);
     let read = eventually(async || match cluster.get(damaged, "doc").await {
@@ -144,13 +148,13 @@ async fn a_damaged_leader_transfers_leadership_and_restarts_with_the_value_in_it
     assert!(cluster.terminate(damaged).success());
     cluster.spawn(damaged);
     cluster.wait_ready(damaged);
-    cluster.expect_held(damaged, "doc", &[&document()]).await;
+    cluster.expect_local(damaged, "doc", &[&document()]).await;
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_follower_that_needs_a_damaged_value_to_apply_an_entry_takes_a_snapshot() {
-    let cluster = with_document(&[3]).await;
+async fn follower_that_needs_a_damaged_value_to_apply_an_entry_installs_a_snapshot() {
+    let cluster = start_with_document(&[3]).await;
     let leader = leader(&cluster).await;
     let follower = (leader + 1) % 3;
     flip_byte(&cluster, follower);
@@ -166,12 +170,12 @@ async fn a_follower_that_needs_a_damaged_value_to_apply_an_entry_takes_a_snapsho
     installed.await.unwrap();
     expect_status(&cluster, follower, |status| status.damaged_records == 0).await;
     cluster.put(leader, "doc", "new").await.unwrap();
-    cluster.expect_held(follower, "doc", &["new"]).await;
+    cluster.expect_local(follower, "doc", &["new"]).await;
 }
 
 #[tokio::test]
-async fn a_value_that_is_damaged_on_every_replica_is_an_error_until_it_is_overwritten() {
-    let cluster = with_document(&[3]).await;
+async fn value_damaged_on_every_replica_is_an_error_until_it_is_overwritten() {
+    let cluster = start_with_document(&[3]).await;
     (0..3).for_each(|node| flip_byte(&cluster, node));
     let failed = eventually(async || match cluster.get(0, "doc").await {
         Err(error) if error.code() == Code::DataLoss => Ok(()),

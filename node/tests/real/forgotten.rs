@@ -32,12 +32,12 @@ async fn lock(cluster: &Cluster, owner: u8) -> Result<(), Status> {
 }
 
 /// Requests the lock, retries while it is unavailable, and returns the first other result.
-async fn judged(cluster: &Cluster, owner: u8) -> Result<(), Status> {
-    let answer = eventually(async || match lock(cluster, owner).await {
+async fn lock_once_available(cluster: &Cluster, owner: u8) -> Result<(), Status> {
+    let response = eventually(async || match lock(cluster, owner).await {
         Err(status) if status.code() == tonic::Code::Unavailable => Err(status),
-        answer => Ok(answer),
+        response => Ok(response),
     });
-    answer.await.unwrap()
+    response.await.unwrap()
 }
 
 async fn add(cluster: &Cluster, op_id: &kv::OpId) -> Result<kv::WriteResponse, Status> {
@@ -51,8 +51,8 @@ async fn add(cluster: &Cluster, op_id: &kv::OpId) -> Result<kv::WriteResponse, S
         keyspace: String::new(),
         add: Some(add),
     };
-    let answer = cluster.kv(0).await.add(request).await?;
-    Ok(answer.into_inner())
+    let response = cluster.kv(0).await.add(request).await?;
+    Ok(response.into_inner())
 }
 
 async fn stamp_ms(cluster: &Cluster) -> u64 {
@@ -68,11 +68,11 @@ async fn locks_from_ms(cluster: &Cluster) -> u64 {
 
 /// Checks that the zone rejects the lock because it does not know the holder, explains this in the
 /// error, and grants the lock after an operator unlocks the keyspace.
-async fn expect_forgotten(cluster: &Cluster) {
-    let refused = judged(cluster, 2).await.unwrap_err();
-    assert_eq!(reason(&refused), "LEASE_HELD", "{refused}");
-    let told = refused.message();
-    assert!(told.contains("kv keyspace unlock default"), "{told}");
+async fn expect_lease_grace_period(cluster: &Cluster) {
+    let error = lock_once_available(cluster, 2).await.unwrap_err();
+    assert_eq!(reason(&error), "LEASE_HELD", "{error}");
+    let message = error.message();
+    assert!(message.contains("kv keyspace unlock default"), "{message}");
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let until_ms = u128::from(locks_from_ms(cluster).await);
     assert!(until_ms > now_ms.as_millis(), "until when is told");
@@ -92,7 +92,7 @@ async fn expect_forgotten(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_zone_that_lost_its_disk_does_nothing_twice_and_gives_no_lock_that_is_held() {
+async fn zone_that_lost_its_disk_applies_no_retry_twice_and_grants_no_held_lock() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     cluster.put_until_acknowledged(0, "k", "v").await;
     let op_id = kv::OpId {
@@ -108,13 +108,13 @@ async fn a_zone_that_lost_its_disk_does_nothing_twice_and_gives_no_lock_that_is_
     cluster.wipe(0);
     cluster.spawn(0);
     cluster.wait_ready(0);
-    let again = eventually(async || match add(&cluster, &op_id).await {
+    let retried = eventually(async || match add(&cluster, &op_id).await {
         Err(status) if reason(&status) == "OUTCOME_UNKNOWN" => Ok(None),
         Err(status) => Err(status),
         Ok(written) => Ok(written.number),
     });
-    assert!(matches!(again.await.unwrap(), None | Some(1)));
+    assert!(matches!(retried.await.unwrap(), None | Some(1)));
     cluster.expect(&[0, 1, 2], "count", &["1"]).await;
-    expect_forgotten(&cluster).await;
+    expect_lease_grace_period(&cluster).await;
     cluster.expect_no_panic();
 }

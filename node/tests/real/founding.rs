@@ -12,7 +12,7 @@ use tonic_types::StatusExt as _;
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis::Client;
 
-async fn nodes(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
+async fn nodes_client(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
     let address = format!("http://{}:7400", cluster.nodes[index].ip);
     let connected = eventually(async || NodesClient::connect(address.clone()).await);
     connected.await.unwrap()
@@ -29,40 +29,42 @@ fn reason(status: &Status) -> String {
 }
 
 #[tokio::test]
-async fn a_founder_that_is_ready_does_all_that_it_knows() {
+async fn ready_initial_member_supports_its_newest_features() {
     let cluster = Cluster::start(&[1, 1], &[]);
     for index in [0, 1] {
-        let mut door = Client::of(&cluster, index);
-        assert_eq!(door.ask("PUBLISH news first"), ":0");
-        assert_eq!(door.ask(&format!("HSET cart{index} item 1")), ":1");
+        let mut redis = Client::connect(&cluster, index);
+        assert_eq!(redis.request("PUBLISH news first"), ":0");
+        assert_eq!(redis.request(&format!("HSET cart{index} item 1")), ":1");
     }
-    add_witness(&mut nodes(&cluster, 0).await).await.unwrap();
+    add_witness(&mut nodes_client(&cluster, 0).await)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
-async fn who_asks_from_the_start_is_told_to_wait_and_never_to_finish_an_upgrade() {
+async fn request_during_bootstrap_gets_not_admitted_and_never_an_upgrade_error() {
     let mut cluster = Cluster::prepare(&[1, 1], &[]);
     cluster.spawn(0);
-    let mut nodes = nodes(&cluster, 0).await;
-    let alone = add_witness(&mut nodes).await.unwrap_err();
-    assert_eq!(reason(&alone), "NOT_ADMITTED");
+    let mut nodes = nodes_client(&cluster, 0).await;
+    let early_error = add_witness(&mut nodes).await.unwrap_err();
+    assert_eq!(reason(&early_error), "NOT_ADMITTED");
     cluster.spawn(1);
     // Poll without sleeping, because the cluster stays at its initial feature level for only one
     // tick.
-    let began = Instant::now();
-    while let Err(refused) = add_witness(&mut nodes).await {
-        assert_eq!(reason(&refused), "NOT_ADMITTED", "{refused}");
-        assert!(began.elapsed() < TIMEOUT, "{refused}");
+    let started = Instant::now();
+    while let Err(error) = add_witness(&mut nodes).await {
+        assert_eq!(reason(&error), "NOT_ADMITTED", "{error}");
+        assert!(started.elapsed() < TIMEOUT, "{error}");
     }
 }
 
 #[tokio::test]
-async fn founders_that_rise_by_hand_serve_and_refuse_what_is_new() {
-    let cluster = Cluster::configured(&[1, 1], "[upgrade]\nby_hand = true\n");
+async fn cluster_with_manual_upgrades_serves_requests_but_rejects_new_features() {
+    let cluster = Cluster::with_config(&[1, 1], "[upgrade]\nby_hand = true\n");
     cluster.put_until_acknowledged(0, "k", "v").await;
-    let refused = add_witness(&mut nodes(&cluster, 0).await).await;
-    let refused = refused.unwrap_err();
-    assert!(refused.message().contains("kv upgrade finish"), "{refused}");
+    let error = add_witness(&mut nodes_client(&cluster, 0).await).await;
+    let error = error.unwrap_err();
+    assert!(error.message().contains("kv upgrade finish"), "{error}");
 }
 
 async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
@@ -72,24 +74,24 @@ async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
 }
 
 #[tokio::test]
-async fn a_bootstrap_that_is_killed_before_the_raise_finishes_without_an_operator() {
+async fn bootstrap_killed_before_raising_the_feature_level_finishes_without_an_operator() {
     // `by_hand` stops the cluster after the bootstrap and before it raises the feature level.
-    let mut cluster = Cluster::configured(&[1, 1], "[upgrade]\nby_hand = true\n");
+    let mut cluster = Cluster::with_config(&[1, 1], "[upgrade]\nby_hand = true\n");
     assert_eq!(status(&cluster, 0).await.level, 0);
     (0..2).for_each(|index| cluster.kill(index));
-    let path = cluster.folder.path().join("node.toml");
+    let path = cluster.dir.path().join("node.toml");
     let config = std::fs::read_to_string(&path).unwrap();
     std::fs::write(path, config.replace("by_hand = true", "")).unwrap();
-    let cluster = cluster.started();
+    let cluster = cluster.start_all();
     let status = status(&cluster, 0).await;
     assert_eq!(status.level, status.level_known);
 }
 
 #[tokio::test]
-async fn the_catalog_outlives_a_zone_that_had_most_nodes_at_bootstrap() {
+async fn catalog_survives_losing_the_zone_that_had_most_nodes_at_bootstrap() {
     let mut cluster = Cluster::start(&[3, 1, 1], &[]);
     (0..3).for_each(|index| cluster.kill(index));
-    let mut nodes = nodes(&cluster, 3).await;
+    let mut nodes = nodes_client(&cluster, 3).await;
     let added = eventually(async || add_witness(&mut nodes).await);
     added.await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use meridian_client::{Client, Health, NodeAdmin};
-use meridian_headline::{Headline, Severity};
+use meridian_headline::{HealthSummary, Severity};
 use meridian_proto::admin::v1 as admin;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
@@ -38,7 +38,7 @@ fn policy(mode: &str, set: impl FnOnce(&mut admin::Policy)) -> admin::Policy {
 }
 
 /// Returns policies that together use every value of every keyspace option.
-fn every_option() -> Vec<admin::Policy> {
+fn all_policies() -> Vec<admin::Policy> {
     let two_zones = || vec!["a".to_owned(), "b".to_owned()];
     vec![
         policy("sync", |p| p.read_level = "session".into()),
@@ -128,26 +128,26 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), String> {
     }
     let topology = node(cluster, 0).topology(admin::TopologyRequest {}).await;
     let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-    let headline = Headline::of(&topology.unwrap(), &statuses, now_ms);
-    (headline.severity == Severity::Well)
+    let summary = HealthSummary::new(&topology.unwrap(), &statuses, now_ms);
+    (summary.severity == Severity::Well)
         .then_some(())
-        .ok_or(headline.text)
+        .ok_or(summary.text)
 }
 
 /// Waits until a node reports exactly these rejection reasons and shards for a keyspace.
-async fn expect_refused(
+async fn expect_rejections(
     cluster: &Cluster,
     index: usize,
     keyspace: &str,
     expected: &[(&str, &[u32])],
 ) {
     let reported = eventually(async || {
-        let refused = status(cluster, index).await.refused;
-        let of_keyspace = refused
+        let rejections = status(cluster, index).await.refused;
+        let matching = rejections
             .iter()
-            .filter(|refusal| refusal.keyspace == keyspace);
-        let found: Vec<_> = of_keyspace
-            .map(|refusal| (&*refusal.reason, &*refusal.shards))
+            .filter(|rejection| rejection.keyspace == keyspace);
+        let found: Vec<_> = matching
+            .map(|rejection| (&*rejection.reason, &*rejection.shards))
             .collect();
         (found == expected)
             .then_some(())
@@ -157,11 +157,11 @@ async fn expect_refused(
 }
 
 #[tokio::test]
-async fn a_healthy_cluster_reports_no_problem_with_any_keyspace_option() {
+async fn healthy_cluster_reports_no_problem_with_any_keyspace_option() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     let client = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
     let client = client.timeout(TIMEOUT).connect().await.unwrap();
-    for (number, policy) in every_option().into_iter().enumerate() {
+    for (number, policy) in all_policies().into_iter().enumerate() {
         let name = format!("k{number}");
         create(&cluster, &name, 1, policy).await;
         let keyspace = client.open(&name);
@@ -172,10 +172,10 @@ async fn a_healthy_cluster_reports_no_problem_with_any_keyspace_option() {
             .await
             .unwrap();
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let healthy = eventually(async || {
         check_healthy(&cluster).await?;
-        (began.elapsed() > OBSERVATION)
+        (started.elapsed() > OBSERVATION)
             .then_some(())
             .ok_or_else(String::new)
     });
@@ -201,27 +201,27 @@ async fn shards_without_a_live_replica_are_reported_by_the_remaining_nodes() {
 
     cluster.kill(5);
     for index in 0..5 {
-        expect_refused(&cluster, index, "strict", &[("ZONES_SHORT", &[1])]).await;
-        expect_refused(&cluster, index, "orders", &[]).await;
+        expect_rejections(&cluster, index, "strict", &[("ZONES_SHORT", &[1])]).await;
+        expect_rejections(&cluster, index, "orders", &[]).await;
     }
 
     cluster.kill(3);
     cluster.kill(1);
     for index in [0, 2, 4] {
-        expect_refused(&cluster, index, "orders", &[("NO_QUORUM", &[1])]).await;
+        expect_rejections(&cluster, index, "orders", &[("NO_QUORUM", &[1])]).await;
         assert!(!status(&cluster, index).await.serving);
         assert_eq!(
             node(&cluster, index).health().await.unwrap(),
             Health::NotServing
         );
-        let [refusing] = metrics(&cluster, index, ["meridian_shards_refusing"]);
-        assert!(refusing >= 2.0, "{refusing}");
+        let [rejecting] = metrics(&cluster, index, ["meridian_shards_refusing"]);
+        assert!(rejecting >= 2.0, "{rejecting}");
     }
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_broken_link_that_no_leader_uses_is_not_reported_as_a_missing_zone() {
+async fn broken_link_that_no_leader_uses_is_not_reported_as_a_missing_zone() {
     let cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
     let led_in_c = policy("sync", |p| (p.ack, p.home) = ("all".into(), "c".into()));
     create(&cluster, "strict", 1, led_in_c).await;
@@ -238,11 +238,11 @@ async fn a_broken_link_that_no_leader_uses_is_not_reported_as_a_missing_zone() {
     }
     let serving = eventually(async || {
         let status = status(&cluster, 0).await;
-        let silence = status
+        let unreachable_for = status
             .peers
             .iter()
             .map(|peer| Duration::from_millis(peer.silent_ms));
-        let is_observed = silence.max() > Some(OBSERVATION + Duration::from_secs(1));
+        let is_observed = unreachable_for.max() > Some(OBSERVATION + Duration::from_secs(1));
         (is_observed && status.serving)
             .then_some(())
             .ok_or(status.reason)

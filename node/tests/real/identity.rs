@@ -9,7 +9,7 @@ use meridian_proto::admin::v1 as admin;
 use crate::cluster::{Cluster, eventually};
 
 #[tokio::test]
-async fn a_client_rejects_another_cluster_at_its_nodes_address_and_returns_to_its_own() {
+async fn client_rejects_another_cluster_at_a_known_address_and_reconnects_to_its_own() {
     let mut cluster = Cluster::start(&[1], &[]);
     let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
     let builder = builder.timeout(Duration::from_secs(1));
@@ -26,7 +26,7 @@ async fn a_client_rejects_another_cluster_at_its_nodes_address_and_returns_to_it
     cluster.kill(0);
     let (data, saved) = (
         cluster.nodes[0].data.clone(),
-        cluster.folder.path().join("saved"),
+        cluster.dir.path().join("saved"),
     );
     std::fs::rename(&data, &saved).unwrap();
     cluster.spawn(0);
@@ -65,7 +65,7 @@ async fn a_client_rejects_another_cluster_at_its_nodes_address_and_returns_to_it
 }
 
 #[tokio::test]
-async fn an_admin_call_succeeds_at_once_after_the_node_has_restarted() {
+async fn first_admin_call_after_a_node_restart_succeeds() {
     let mut cluster = Cluster::start(&[1], &[]);
     let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
     let client = builder

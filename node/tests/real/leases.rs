@@ -10,9 +10,9 @@ use tonic_types::StatusExt as _;
 use crate::cluster::{Cluster, eventually};
 
 /// A TTL that is long enough that it never expires during a test.
-const LONG_MS: u64 = 600_000;
+const LONG_TTL_MS: u64 = 600_000;
 
-fn acquisition(name: &str, ttl_ms: u64, owner: u8, wait: bool) -> kv::LeaseAcquireRequest {
+fn lease_request(name: &str, ttl_ms: u64, owner: u8, wait: bool) -> kv::LeaseAcquireRequest {
     kv::LeaseAcquireRequest {
         keyspace: String::new(),
         name: name.to_owned().into(),
@@ -29,17 +29,17 @@ impl Cluster {
     async fn acquire(
         &self,
         index: usize,
-        asked: kv::LeaseAcquireRequest,
+        message: kv::LeaseAcquireRequest,
     ) -> Result<kv::LeaseRef, Status> {
-        let mut request = Request::new(asked);
+        let mut request = Request::new(message);
         request.set_timeout(Duration::from_secs(20));
-        let answer = self.kv(index).await.lease_acquire(request).await?;
-        Ok(answer.into_inner().lease.unwrap())
+        let response = self.kv(index).await.lease_acquire(request).await?;
+        Ok(response.into_inner().lease.unwrap())
     }
 
     /// Retries an acquisition, with the same op id, until the lease is granted.
-    async fn acquired(&self, index: usize, asked: &kv::LeaseAcquireRequest) -> kv::LeaseRef {
-        let granted = eventually(async || self.acquire(index, asked.clone()).await);
+    async fn must_acquire(&self, index: usize, message: &kv::LeaseAcquireRequest) -> kv::LeaseRef {
+        let granted = eventually(async || self.acquire(index, message.clone()).await);
         granted
             .await
             .unwrap_or_else(|last| panic!("at n{}: {last}", index + 1))
@@ -53,7 +53,7 @@ impl Cluster {
         self.kv(index).await.lease_renew(request).await.map(drop)
     }
 
-    async fn end(&self, index: usize, lease: &kv::LeaseRef) -> Result<(), Status> {
+    async fn end_lease(&self, index: usize, lease: &kv::LeaseRef) -> Result<(), Status> {
         let request = kv::LeaseEndRequest {
             keyspace: String::new(),
             lease: Some(lease.clone()),
@@ -112,8 +112,8 @@ async fn move_home(cluster: &Cluster, home: usize) {
             let request = admin::KeyspaceShowRequest {
                 name: "default".into(),
             };
-            let shown = cluster.admin(node).await.keyspace_show(request).await;
-            let policy = shown
+            let response = cluster.admin(node).await.keyspace_show(request).await;
+            let policy = response
                 .unwrap()
                 .into_inner()
                 .keyspace
@@ -131,49 +131,49 @@ async fn move_home(cluster: &Cluster, home: usize) {
 }
 
 #[tokio::test]
-async fn a_holder_in_the_former_home_zone_keeps_its_lease_after_a_failover() {
+async fn holder_in_the_former_home_zone_keeps_its_lease_after_a_failover() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     move_home(&cluster, 0).await;
-    let held = cluster
-        .acquired(0, &acquisition("l", LONG_MS, 1, false))
+    let lease = cluster
+        .must_acquire(0, &lease_request("l", LONG_TTL_MS, 1, false))
         .await;
     move_home(&cluster, 1).await;
-    eventually(async || cluster.renew(0, &held).await)
+    eventually(async || cluster.renew(0, &lease).await)
         .await
         .unwrap();
-    let second = acquisition("l", LONG_MS, 2, false);
+    let second = lease_request("l", LONG_TTL_MS, 2, false);
     let rejected = cluster.acquire(1, second.clone()).await.unwrap_err();
     assert_eq!(reason(&rejected), "LEASE_HELD");
-    cluster.end(0, &held).await.unwrap();
-    assert!(cluster.acquired(1, &second).await.token > held.token);
+    cluster.end_lease(0, &lease).await.unwrap();
+    assert!(cluster.must_acquire(1, &second).await.token > lease.token);
     assert_eq!(
-        reason(&cluster.renew(0, &held).await.unwrap_err()),
+        reason(&cluster.renew(0, &lease).await.unwrap_err()),
         "LEASE_LOST"
     );
 }
 
 #[tokio::test]
-async fn a_lease_has_one_holder_at_every_node_and_a_greater_token_each_time() {
+async fn lease_has_one_holder_across_nodes_and_each_holder_gets_a_greater_token() {
     let cluster = Cluster::start(&[3], &[]);
     let first = cluster
-        .acquired(0, &acquisition("l", LONG_MS, 1, false))
+        .must_acquire(0, &lease_request("l", LONG_TTL_MS, 1, false))
         .await;
     // The same owner gets the same token from another node. A different owner is rejected.
     let again = cluster
-        .acquired(1, &acquisition("l", LONG_MS, 1, false))
+        .must_acquire(1, &lease_request("l", LONG_TTL_MS, 1, false))
         .await;
     assert_eq!(again, first);
-    let refused = eventually(async || {
+    let rejected = eventually(async || {
         match cluster
-            .acquire(2, acquisition("l", LONG_MS, 2, false))
+            .acquire(2, lease_request("l", LONG_TTL_MS, 2, false))
             .await
         {
             Err(status) if status.code() == Code::Aborted => Ok(reason(&status)),
             other => Err(other),
         }
     });
-    assert_eq!(refused.await.unwrap(), "LEASE_HELD");
-    let shown = cluster
+    assert_eq!(rejected.await.unwrap(), "LEASE_HELD");
+    let response = cluster
         .kv(2)
         .await
         .lease_get(kv::LeaseGetRequest {
@@ -183,14 +183,17 @@ async fn a_lease_has_one_holder_at_every_node_and_a_greater_token_each_time() {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!((shown.lease, shown.ttl_ms), (Some(first.clone()), LONG_MS));
+    assert_eq!(
+        (response.lease, response.ttl_ms),
+        (Some(first.clone()), LONG_TTL_MS)
+    );
     eventually(async || cluster.renew(1, &first).await)
         .await
         .unwrap();
 
     // A client waits at another node until the holder releases the lease.
-    let waiting = cluster.acquire(2, acquisition("l", LONG_MS, 3, true));
-    let ending = async { eventually(async || cluster.end(0, &first).await).await };
+    let waiting = cluster.acquire(2, lease_request("l", LONG_TTL_MS, 3, true));
+    let ending = async { eventually(async || cluster.end_lease(0, &first).await).await };
     let (next, ended) = tokio::join!(waiting, ending);
     ended.unwrap();
     let next = next.unwrap();
@@ -201,23 +204,26 @@ async fn a_lease_has_one_holder_at_every_node_and_a_greater_token_each_time() {
 }
 
 #[tokio::test]
-async fn a_lease_whose_next_holder_has_left_is_free_all_the_same() {
+async fn lease_becomes_free_when_its_next_waiter_has_cancelled() {
     let cluster = Cluster::start(&[3], &[]);
     for node in 0..3 {
-        let held = cluster
-            .acquired(node, &acquisition("l", LONG_MS, 1, false))
+        let lease = cluster
+            .must_acquire(node, &lease_request("l", LONG_TTL_MS, 1, false))
             .await;
-        let waiting = cluster.acquire(node, acquisition("l", LONG_MS, 2, true));
-        let left = tokio::time::timeout(Duration::from_millis(300), waiting).await;
-        assert!(left.is_err(), "it has got what another holds: {left:?}");
-        eventually(async || cluster.end(0, &held).await)
+        let waiting = cluster.acquire(node, lease_request("l", LONG_TTL_MS, 2, true));
+        let timed_out = tokio::time::timeout(Duration::from_millis(300), waiting).await;
+        assert!(
+            timed_out.is_err(),
+            "it has got what another holds: {timed_out:?}"
+        );
+        eventually(async || cluster.end_lease(0, &lease).await)
             .await
             .unwrap();
         let next = cluster
-            .acquired(node, &acquisition("l", LONG_MS, 3, false))
+            .must_acquire(node, &lease_request("l", LONG_TTL_MS, 3, false))
             .await;
-        assert!(next.token > held.token);
-        eventually(async || cluster.end(0, &next).await)
+        assert!(next.token > lease.token);
+        eventually(async || cluster.end_lease(0, &next).await)
             .await
             .unwrap();
     }
@@ -225,33 +231,33 @@ async fn a_lease_whose_next_holder_has_left_is_free_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_lease_survives_its_leader_and_ends_when_nobody_renews_it() {
+async fn lease_survives_leader_loss_and_expires_without_renewal() {
     let mut cluster = Cluster::start(&[3], &[]);
     let lease = cluster
-        .acquired(0, &acquisition("l", 2_000, 1, false))
+        .must_acquire(0, &lease_request("l", 2_000, 1, false))
         .await;
-    for lost in 0..3 {
-        cluster.kill(lost);
-        let other = (lost + 1) % 3;
+    for victim in 0..3 {
+        cluster.kill(victim);
+        let other = (victim + 1) % 3;
         // This waits until the previous holder's lease expires, because it is never renewed.
         let next = cluster
-            .acquired(
+            .must_acquire(
                 other,
-                &acquisition("l", 2_000, u8::try_from(lost).unwrap() + 2, true),
+                &lease_request("l", 2_000, u8::try_from(victim).unwrap() + 2, true),
             )
             .await;
         assert!(next.token > lease.token);
-        cluster.spawn(lost);
-        cluster.wait_ready(lost);
+        cluster.spawn(victim);
+        cluster.wait_ready(victim);
     }
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn keys_of_all_shards_vanish_with_their_lease() {
+async fn attached_keys_in_all_shards_are_deleted_when_their_lease_ends() {
     let cluster = Cluster::start(&[3], &[]);
     let lease = cluster
-        .acquired(0, &acquisition("l", LONG_MS, 1, false))
+        .must_acquire(0, &lease_request("l", LONG_TTL_MS, 1, false))
         .await;
     let keys: Vec<String> = (0..16).map(|key| format!("k{key}")).collect();
     for key in &keys {
@@ -264,7 +270,7 @@ async fn keys_of_all_shards_vanish_with_their_lease() {
             .unwrap();
     }
     cluster.expect(&[0, 1, 2], "k0", &["1"]).await;
-    cluster.end(1, &lease).await.unwrap();
+    cluster.end_lease(1, &lease).await.unwrap();
     for key in &keys {
         cluster.expect(&[0], key, &[]).await;
     }
@@ -274,27 +280,27 @@ async fn keys_of_all_shards_vanish_with_their_lease() {
         lease: Some(lease.clone()),
         ..put("l")
     };
-    let refused = cluster.put_with(0, late).await.unwrap_err();
+    let rejected = cluster.put_with(0, late).await.unwrap_err();
     assert_eq!(
-        (refused.code(), reason(&refused).as_str()),
+        (rejected.code(), reason(&rejected).as_str()),
         (Code::FailedPrecondition, "LEASE_NOT_FOUND")
     );
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_value_with_a_time_to_live_goes_by_itself_in_every_zone() {
+async fn value_with_a_ttl_expires_in_every_zone() {
     let cluster = Cluster::start(&[1, 1], &[]);
-    let passing = kv::Put {
+    let short_lived = kv::Put {
         ttl_ms: 1,
         ..put("passing")
     };
-    let lasting = kv::Put {
-        ttl_ms: LONG_MS,
+    let long_lived = kv::Put {
+        ttl_ms: LONG_TTL_MS,
         ..put("lasting")
     };
-    cluster.put_with(0, lasting).await.unwrap();
-    cluster.put_with(0, passing).await.unwrap();
+    cluster.put_with(0, long_lived).await.unwrap();
+    cluster.put_with(0, short_lived).await.unwrap();
     cluster.expect(&[0, 1], "lasting", &["1"]).await;
     cluster.expect(&[0, 1], "passing", &[]).await;
     cluster.expect(&[0, 1], "lasting", &["1"]).await;
@@ -302,14 +308,14 @@ async fn a_value_with_a_time_to_live_goes_by_itself_in_every_zone() {
 }
 
 #[tokio::test]
-async fn a_lease_without_a_name_or_with_an_impossible_time_is_refused() {
+async fn lease_with_an_empty_name_or_invalid_ttl_is_rejected() {
     let cluster = Cluster::start(&[1], &[]);
     for (name, ttl_ms) in [("", 1_000), ("l", 0), ("l", u64::MAX)] {
-        let refused = cluster
-            .acquire(0, acquisition(name, ttl_ms, 1, false))
+        let rejected = cluster
+            .acquire(0, lease_request(name, ttl_ms, 1, false))
             .await;
         assert_eq!(
-            refused.unwrap_err().code(),
+            rejected.unwrap_err().code(),
             Code::InvalidArgument,
             "{name:?} {ttl_ms}"
         );

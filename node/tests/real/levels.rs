@@ -11,14 +11,14 @@ use crate::cluster::{Cluster, eventually};
 const ALL: [usize; 3] = [0, 1, 2];
 
 /// The session token that starts a new session.
-const BEGIN: Bytes = Bytes::from_static(&[0]);
+const NEW_SESSION: Bytes = Bytes::from_static(&[0]);
 
 fn three_zones() -> Cluster {
     Cluster::start(&[1, 1, 1], &["--allow-fault-injection"])
 }
 
 /// Partitions `zone` from the other two zones.
-async fn cut_off(cluster: &Cluster, zone: &str) {
+async fn isolate_zone(cluster: &Cluster, zone: &str) {
     for node in ALL {
         for other in ["a", "b", "c"].into_iter().filter(|other| *other != zone) {
             let block = admin::FaultBlockRequest {
@@ -39,7 +39,7 @@ async fn heal(cluster: &Cluster) {
 }
 
 /// Wraps `message` in a request with a timeout of `ms` milliseconds.
-fn within<T>(ms: u64, message: T) -> tonic::Request<T> {
+fn with_timeout<T>(ms: u64, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(std::time::Duration::from_millis(ms));
     request
@@ -67,15 +67,15 @@ async fn get(
             ..kv::Get::default()
         }),
     };
-    let answer = cluster
+    let response = cluster
         .kv(node)
         .await
-        .get(within(timeout_ms, request))
+        .get(with_timeout(timeout_ms, request))
         .await?;
-    Ok(answer.into_inner())
+    Ok(response.into_inner())
 }
 
-fn plain(value: &'static str) -> kv::Put {
+fn plain_put(value: &'static str) -> kv::Put {
     kv::Put {
         key: "k".into(),
         value: value.into(),
@@ -94,12 +94,12 @@ async fn put_in(
         keyspace: keyspace.into(),
         put: Some(put),
     };
-    let answer = cluster
+    let response = cluster
         .kv(node)
         .await
-        .put(within(timeout_ms, request))
+        .put(with_timeout(timeout_ms, request))
         .await?;
-    Ok(answer.into_inner())
+    Ok(response.into_inner())
 }
 
 async fn put(
@@ -111,7 +111,7 @@ async fn put(
     put_in(cluster, node, "", put, timeout_ms).await
 }
 
-fn fact(status: &Status, name: &str) -> Option<String> {
+fn error_field(status: &Status, name: &str) -> Option<String> {
     let details = status.get_error_details();
     let info = details.error_info().unwrap_or_else(|| panic!("{status:?}"));
     match name {
@@ -121,16 +121,16 @@ fn fact(status: &Status, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_session_reads_its_own_write_in_another_zone_and_is_told_when_that_zone_lacks_it() {
+async fn session_reads_its_own_write_in_another_zone_or_fails_while_that_zone_is_behind() {
     let cluster = three_zones();
     cluster.put(1, "k", "old").await.unwrap();
     cluster.expect(&ALL, "k", &["old"]).await;
-    cut_off(&cluster, "a").await;
-    let own = kv::Put {
-        session: BEGIN,
-        ..plain("new")
+    isolate_zone(&cluster, "a").await;
+    let session_put = kv::Put {
+        session: NEW_SESSION,
+        ..plain_put("new")
     };
-    let written = put(&cluster, 0, own, 5_000).await.unwrap();
+    let written = put(&cluster, 0, session_put, 5_000).await.unwrap();
     assert!(!written.session.is_empty());
 
     let session = |behind: kv::OnBehind| {
@@ -140,12 +140,18 @@ async fn a_session_reads_its_own_write_in_another_zone_and_is_told_when_that_zon
         };
         (level, written.session.clone())
     };
-    let refused = get(&cluster, 1, session(kv::OnBehind::Fail), 5_000).await;
-    assert_eq!(fact(&refused.unwrap_err(), "reason").unwrap(), "STALE");
-    let refused = get(&cluster, 1, session(kv::OnBehind::Redirect), 5_000).await;
-    assert_eq!(fact(&refused.unwrap_err(), "zone").unwrap(), "a");
-    let late = get(&cluster, 1, session(kv::OnBehind::Wait), 300).await;
-    assert_eq!(fact(&late.unwrap_err(), "reason").unwrap(), "STALE");
+    let rejected = get(&cluster, 1, session(kv::OnBehind::Fail), 5_000).await;
+    assert_eq!(
+        error_field(&rejected.unwrap_err(), "reason").unwrap(),
+        "STALE"
+    );
+    let rejected = get(&cluster, 1, session(kv::OnBehind::Redirect), 5_000).await;
+    assert_eq!(error_field(&rejected.unwrap_err(), "zone").unwrap(), "a");
+    let timed_out = get(&cluster, 1, session(kv::OnBehind::Wait), 300).await;
+    assert_eq!(
+        error_field(&timed_out.unwrap_err(), "reason").unwrap(),
+        "STALE"
+    );
     let eventual = (read_level(kv::read_level::Kind::Eventual), Bytes::new());
     let old = get(&cluster, 1, eventual, 5_000).await.unwrap();
     assert_eq!(old.siblings[0].value, "old");
@@ -159,21 +165,24 @@ async fn a_session_reads_its_own_write_in_another_zone_and_is_told_when_that_zon
 }
 
 #[tokio::test]
-async fn a_read_that_names_no_level_heeds_its_session_beside_that_of_the_keyspace() {
+async fn read_without_a_level_respects_its_session_and_the_keyspace_default_level() {
     let cluster = three_zones();
     cluster.put(1, "k", "old").await.unwrap();
     cluster.expect(&ALL, "k", &["old"]).await;
-    cut_off(&cluster, "a").await;
-    let own = kv::Put {
-        session: BEGIN,
-        ..plain("new")
+    isolate_zone(&cluster, "a").await;
+    let session_put = kv::Put {
+        session: NEW_SESSION,
+        ..plain_put("new")
     };
-    let session = put(&cluster, 0, own, 5_000).await.unwrap().session;
-    let late = get(&cluster, 1, (None, session.clone()), 300).await;
-    assert_eq!(fact(&late.unwrap_err(), "reason").unwrap(), "STALE");
-    let named = read_level(kv::read_level::Kind::Linearizable);
-    for unheeded in [(Some(named), session.clone()), (None, BEGIN)] {
-        let read = get(&cluster, 1, unheeded, 5_000).await.unwrap();
+    let session = put(&cluster, 0, session_put, 5_000).await.unwrap().session;
+    let timed_out = get(&cluster, 1, (None, session.clone()), 300).await;
+    assert_eq!(
+        error_field(&timed_out.unwrap_err(), "reason").unwrap(),
+        "STALE"
+    );
+    let explicit = read_level(kv::read_level::Kind::Linearizable);
+    for without_wait in [(Some(explicit), session.clone()), (None, NEW_SESSION)] {
+        let read = get(&cluster, 1, without_wait, 5_000).await.unwrap();
         assert_eq!(read.siblings[0].value, "old");
     }
 
@@ -187,22 +196,25 @@ async fn a_read_that_names_no_level_heeds_its_session_beside_that_of_the_keyspac
 }
 
 #[tokio::test]
-async fn a_forged_session_token_is_refused() {
+async fn forged_session_token_is_rejected() {
     let cluster = Cluster::start(&[1], &[]);
-    let own = kv::Put {
-        session: BEGIN,
-        ..plain("v")
+    let session_put = kv::Put {
+        session: NEW_SESSION,
+        ..plain_put("v")
     };
-    let written = put(&cluster, 0, own, 5_000).await.unwrap();
+    let written = put(&cluster, 0, session_put, 5_000).await.unwrap();
     let mut forged = written.session.to_vec();
     *forged.last_mut().unwrap() ^= 1;
     let level = read_level(kv::read_level::Kind::Session);
-    let refused = get(&cluster, 0, (level, forged.into()), 5_000).await;
-    assert_eq!(fact(&refused.unwrap_err(), "reason").unwrap(), "BAD_TOKEN");
+    let rejected = get(&cluster, 0, (level, forged.into()), 5_000).await;
+    assert_eq!(
+        error_field(&rejected.unwrap_err(), "reason").unwrap(),
+        "BAD_TOKEN"
+    );
 }
 
 #[tokio::test]
-async fn a_bounded_read_is_answered_inside_the_bound_and_a_zone_cut_off_states_its_age() {
+async fn bounded_read_succeeds_within_the_bound_and_a_partitioned_zone_reports_its_staleness() {
     let cluster = three_zones();
     cluster.put(1, "k", "v").await.unwrap();
     let bounded = |max_age_ms| {
@@ -218,14 +230,14 @@ async fn a_bounded_read_is_answered_inside_the_bound_and_a_zone_cut_off_states_i
         !read.staleness_unknown && read.staleness_ms <= 2_000,
         "{read:?}"
     );
-    cut_off(&cluster, "a").await;
+    isolate_zone(&cluster, "a").await;
     let stale = eventually(async || match get(&cluster, 0, bounded(50), 5_000).await {
         Ok(read) => Err(format!("{read:?}")),
         Err(status) => Ok(status),
     });
     let stale = stale.await.unwrap();
-    assert_eq!(fact(&stale, "reason").unwrap(), "STALE");
-    let behind_ms: u64 = fact(&stale, "behind_ms").unwrap().parse().unwrap();
+    assert_eq!(error_field(&stale, "reason").unwrap(), "STALE");
+    let behind_ms: u64 = error_field(&stale, "behind_ms").unwrap().parse().unwrap();
     assert!(behind_ms > 50);
     heal(&cluster).await;
     // A read within the staleness bound may still miss the write, so retry until it appears.
@@ -240,11 +252,11 @@ async fn a_bounded_read_is_answered_inside_the_bound_and_a_zone_cut_off_states_i
 }
 
 #[tokio::test]
-async fn a_read_of_two_zones_shows_every_sibling_and_who_holds_it() {
+async fn multi_zone_read_returns_every_sibling_and_the_zones_that_store_it() {
     let cluster = three_zones();
-    cut_off(&cluster, "a").await;
-    put(&cluster, 0, plain("left"), 5_000).await.unwrap();
-    put(&cluster, 1, plain("right"), 5_000).await.unwrap();
+    isolate_zone(&cluster, "a").await;
+    put(&cluster, 0, plain_put("left"), 5_000).await.unwrap();
+    put(&cluster, 1, plain_put("right"), 5_000).await.unwrap();
     let zones = |zones| {
         let level = kv::ReadLevel {
             zones,
@@ -252,10 +264,10 @@ async fn a_read_of_two_zones_shows_every_sibling_and_who_holds_it() {
         };
         (level, Bytes::new())
     };
-    let short = get(&cluster, 0, zones(2), 1_000).await.unwrap_err();
-    assert_eq!(fact(&short, "reason").unwrap(), "ZONES_SHORT");
-    assert_eq!(fact(&short, "zones").unwrap(), "a");
-    assert_eq!(fact(&short, "effect").unwrap(), "none");
+    let too_few = get(&cluster, 0, zones(2), 1_000).await.unwrap_err();
+    assert_eq!(error_field(&too_few, "reason").unwrap(), "ZONES_SHORT");
+    assert_eq!(error_field(&too_few, "zones").unwrap(), "a");
+    assert_eq!(error_field(&too_few, "effect").unwrap(), "none");
     heal(&cluster).await;
     let both = eventually(async || {
         let read = get(&cluster, 0, zones(3), 5_000).await;
@@ -274,16 +286,19 @@ async fn a_read_of_two_zones_shows_every_sibling_and_who_holds_it() {
             .all(|sibling| !sibling.held_by.is_empty())
     );
     let too_many = get(&cluster, 0, zones(4), 1_000).await.unwrap_err();
-    assert_eq!(fact(&too_many, "reason").unwrap(), "INVALID_ARGUMENT");
+    assert_eq!(
+        error_field(&too_many, "reason").unwrap(),
+        "INVALID_ARGUMENT"
+    );
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_write_that_misses_its_level_stands_and_reaches_it_after_healing() {
+async fn write_that_misses_its_level_stays_applied_and_reaches_it_after_healing() {
     let cluster = three_zones();
     cluster.put(0, "k", "old").await.unwrap();
     cluster.expect(&ALL, "k", &["old"]).await;
-    cut_off(&cluster, "c").await;
+    isolate_zone(&cluster, "c").await;
     let level = |kind: kv::write_level::Kind, zones| {
         Some(kv::WriteLevel {
             kind: i32::from(kind),
@@ -297,31 +312,34 @@ async fn a_write_that_misses_its_level_stands_and_reaches_it_after_healing() {
     let all = kv::Put {
         level: level(kv::write_level::Kind::All, 0),
         op_id,
-        ..plain("v")
+        ..plain_put("v")
     };
     let missed = put(&cluster, 0, all.clone(), 1_500).await.unwrap_err();
-    assert_eq!(fact(&missed, "reason").unwrap(), "LEVEL_NOT_REACHED");
-    assert_eq!(fact(&missed, "effect").unwrap(), "applied");
-    assert_eq!(fact(&missed, "zones").unwrap(), "a,b");
+    assert_eq!(error_field(&missed, "reason").unwrap(), "LEVEL_NOT_REACHED");
+    assert_eq!(error_field(&missed, "effect").unwrap(), "applied");
+    assert_eq!(error_field(&missed, "zones").unwrap(), "a,b");
     cluster.expect(&[0, 1], "k", &["v"]).await;
     let two = kv::Put {
         level: level(kv::write_level::Kind::Zones, 2),
-        ..plain("w")
+        ..plain_put("w")
     };
     let receipt = put(&cluster, 0, two, 5_000).await.unwrap().receipt.unwrap();
     assert_eq!(receipt.zones, ["a", "b"]);
     assert_eq!(receipt.level.unwrap().zones, 2);
 
     heal(&cluster).await;
-    let again = eventually(async || put(&cluster, 0, all.clone(), 2_000).await);
-    let receipt = again.await.unwrap().receipt.unwrap();
+    let retried = eventually(async || put(&cluster, 0, all.clone(), 2_000).await);
+    let receipt = retried.await.unwrap().receipt.unwrap();
     assert_eq!(receipt.zones, ["a", "b", "c"]);
     let four = kv::Put {
         level: level(kv::write_level::Kind::Zones, 4),
-        ..plain("x")
+        ..plain_put("x")
     };
-    let refused = put(&cluster, 0, four, 5_000).await.unwrap_err();
-    assert_eq!(fact(&refused, "reason").unwrap(), "INVALID_ARGUMENT");
+    let rejected = put(&cluster, 0, four, 5_000).await.unwrap_err();
+    assert_eq!(
+        error_field(&rejected, "reason").unwrap(),
+        "INVALID_ARGUMENT"
+    );
     cluster.expect_no_panic();
 }
 
@@ -345,15 +363,17 @@ async fn expect_bounded_lag(on_breach: &str) {
         .keyspace_create(create)
         .await
         .unwrap();
-    let written = async || put_in(&cluster, 0, "bounded", plain("v"), 1_000).await;
-    eventually(written).await.unwrap();
-    cut_off(&cluster, "c").await;
-    let limited = eventually(async || match written().await {
-        Err(status) if fact(&status, "reason").as_deref() == Some("RATE_LIMITED") => Ok(status),
+    let write = async || put_in(&cluster, 0, "bounded", plain_put("v"), 1_000).await;
+    eventually(write).await.unwrap();
+    isolate_zone(&cluster, "c").await;
+    let limited = eventually(async || match write().await {
+        Err(status) if error_field(&status, "reason").as_deref() == Some("RATE_LIMITED") => {
+            Ok(status)
+        }
         other => Err(format!("{other:?}")),
     });
     let limited = limited.await.unwrap();
-    assert_eq!(fact(&limited, "effect").unwrap(), "none");
+    assert_eq!(error_field(&limited, "effect").unwrap(), "none");
     assert!(limited.get_error_details().retry_info().is_some());
     let breach_ms = async || {
         let mut operator = cluster.admin(0).await;
@@ -363,21 +383,21 @@ async fn expect_bounded_lag(on_breach: &str) {
     };
     assert!(breach_ms().await > Some(300), "status shows it");
     heal(&cluster).await;
-    eventually(written).await.unwrap();
-    let over = eventually(async || match breach_ms().await {
+    eventually(write).await.unwrap();
+    let recovered = eventually(async || match breach_ms().await {
         Some(0) => Ok(()),
         other => Err(other),
     });
-    over.await.unwrap();
+    recovered.await.unwrap();
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_keyspace_that_rejects_takes_no_writes_while_a_zone_is_too_far_behind() {
+async fn reject_policy_blocks_writes_while_a_zone_exceeds_the_lag_limit() {
     expect_bounded_lag("reject").await;
 }
 
 #[tokio::test]
-async fn a_keyspace_that_throttles_lets_nothing_through_while_a_zone_takes_nothing_in() {
+async fn throttle_policy_blocks_writes_while_a_zone_receives_nothing() {
     expect_bounded_lag("throttle").await;
 }

@@ -19,31 +19,31 @@ async fn create(cluster: &Cluster, name: &str, mode: &str, zones: &[&str]) {
         shards: 2,
         policy: Some(policy),
     };
-    let made = cluster.admin(0).await.keyspace_create(request).await;
-    made.unwrap();
+    let created = cluster.admin(0).await.keyspace_create(request).await;
+    created.unwrap();
 }
 
 /// Returns the lag rows of `node`, each formatted as `from>to keyspace`.
 async fn lag(cluster: &Cluster, node: usize, keyspace: &str) -> Result<Vec<String>, tonic::Status> {
     let keyspace = keyspace.to_owned();
-    let asked = admin::LagRequest { keyspace };
-    let told = cluster.admin(node).await.lag(asked).await?.into_inner();
+    let request = admin::LagRequest { keyspace };
+    let response = cluster.admin(node).await.lag(request).await?.into_inner();
     let row = |row: admin::LagRow| format!("{}>{} {}", row.from, row.to, row.keyspace);
-    Ok(told.rows.into_iter().map(row).collect())
+    Ok(response.rows.into_iter().map(row).collect())
 }
 
 /// Returns the digests of `node`. Retries because the call fails until a new mirror has data to
 /// serve.
 async fn digests(cluster: &Cluster, node: usize) -> Vec<admin::DigestRow> {
-    let told = eventually(async || {
-        let asked = admin::DigestRequest::default();
-        cluster.admin(node).await.digest(asked).await
+    let response = eventually(async || {
+        let request = admin::DigestRequest::default();
+        cluster.admin(node).await.digest(request).await
     });
-    told.await.unwrap().into_inner().rows
+    response.await.unwrap().into_inner().rows
 }
 
 /// Returns the keyspaces for which `node` reports a digest.
-async fn told(cluster: &Cluster, node: usize) -> Vec<String> {
+async fn digest_keyspaces(cluster: &Cluster, node: usize) -> Vec<String> {
     let rows = digests(cluster, node).await.into_iter();
     rows.map(|row| row.keyspace).collect()
 }
@@ -54,16 +54,16 @@ async fn expect_known(cluster: &Cluster, name: &str) {
         let request = admin::KeyspaceShowRequest {
             name: name.to_owned(),
         };
-        let shown = eventually(async || {
+        let response = eventually(async || {
             let mut operator = cluster.admin(node).await;
             operator.keyspace_show(request.clone()).await
         });
-        shown.await.unwrap();
+        response.await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn keyspaces_that_other_zones_do_not_have_are_measured_where_they_are() {
+async fn each_zone_reports_lag_and_digests_only_for_its_own_keyspaces() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, "own", "async", &["a"]).await;
     create(&cluster, "two", "async", &["a", "b"]).await;
@@ -71,11 +71,11 @@ async fn keyspaces_that_other_zones_do_not_have_are_measured_where_they_are() {
     create(&cluster, "spans", "sync", &[]).await;
     expect_known(&cluster, "spans").await;
 
-    let spans = |to: &str| format!("global>{to} spans");
+    let sync_row = |to: &str| format!("global>{to} spans");
     let rows = lag(&cluster, 0, "").await.unwrap();
     assert_eq!(rows[..3], ["a>b default", "a>c default", "a>b two"]);
     assert!(
-        rows.contains(&spans("b")) || rows.contains(&spans("c")),
+        rows.contains(&sync_row("b")) || rows.contains(&sync_row("c")),
         "{rows:?}"
     );
     let rows = lag(&cluster, 2, "").await.unwrap();
@@ -85,14 +85,20 @@ async fn keyspaces_that_other_zones_do_not_have_are_measured_where_they_are() {
     assert!(lag(&cluster, 1, "nobody's").await.is_err());
 
     let all = ["default", "own", "two", "mirrored", "spans"];
-    assert_eq!(told(&cluster, 0).await, all);
-    assert_eq!(told(&cluster, 1).await, ["default", "two", "spans"]);
-    assert_eq!(told(&cluster, 2).await, ["default", "mirrored", "spans"]);
+    assert_eq!(digest_keyspaces(&cluster, 0).await, all);
+    assert_eq!(
+        digest_keyspaces(&cluster, 1).await,
+        ["default", "two", "spans"]
+    );
+    assert_eq!(
+        digest_keyspaces(&cluster, 2).await,
+        ["default", "mirrored", "spans"]
+    );
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn keyspaces_that_come_and_go_meanwhile_fail_no_measurement() {
+async fn lag_and_digest_succeed_while_keyspaces_are_created_and_deleted() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     let changes = async {
         for mode in ["async", "snapshot", "sync", "async"] {

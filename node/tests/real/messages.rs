@@ -3,38 +3,38 @@
 use meridian_proto::admin::v1 as pb;
 
 use crate::cluster::Cluster;
-use crate::grants::with_user;
+use crate::grants::create_alice;
 use crate::redis::Client;
 
-async fn listener(cluster: &Cluster, node: usize) -> Client {
-    let mut client = Client::of(cluster, node);
+async fn subscribe(cluster: &Cluster, node: usize) -> Client {
+    let mut client = Client::connect(cluster, node);
     client.expect("subscribe news", "[subscribe news :1]").await;
     client
 }
 
 #[tokio::test]
-async fn subscribers_of_all_zones_hear_each_message_once_and_in_order() {
+async fn subscribers_in_all_zones_receive_each_message_once_and_in_order() {
     let cluster = Cluster::start(&[2, 1], &[]);
-    let mut listeners = Vec::new();
+    let mut subscribers = Vec::new();
     for node in 0..3 {
-        listeners.push(listener(&cluster, node).await);
+        subscribers.push(subscribe(&cluster, node).await);
     }
-    let mut by_pattern = Client::of(&cluster, 2);
-    assert_eq!(by_pattern.ask("psubscribe n*"), "[psubscribe n* :1]");
-    let mut client = Client::of(&cluster, 0);
+    let mut by_pattern = Client::connect(&cluster, 2);
+    assert_eq!(by_pattern.request("psubscribe n*"), "[psubscribe n* :1]");
+    let mut client = Client::connect(&cluster, 0);
     client
         .expect("pubsub numsub news x", "[news :3 x :0]")
         .await;
     client.expect("pubsub numpat", ":1").await;
-    assert_eq!(client.ask("pubsub channels"), "[news]");
+    assert_eq!(client.request("pubsub channels"), "[news]");
     for number in 0..200 {
-        assert_eq!(client.ask("publish other x"), ":0");
-        assert_eq!(client.ask(&format!("publish news {number}")), ":1");
+        assert_eq!(client.request("publish other x"), ":0");
+        assert_eq!(client.request(&format!("publish news {number}")), ":1");
     }
     for number in 0..200 {
-        for listener in &mut listeners {
+        for subscriber in &mut subscribers {
             assert_eq!(
-                listener.reply().unwrap(),
+                subscriber.reply().unwrap(),
                 format!("[message news {number}]")
             );
         }
@@ -43,72 +43,76 @@ async fn subscribers_of_all_zones_hear_each_message_once_and_in_order() {
             format!("[pmessage n* news {number}]")
         );
     }
-    drop(listeners);
+    drop(subscribers);
     client.expect("pubsub channels", "[]").await;
 }
 
 #[tokio::test]
-async fn only_what_was_done_is_published_and_once_however_often_it_ran() {
+async fn messages_are_published_only_on_commit_and_once_even_if_a_script_reruns() {
     let cluster = Cluster::start(&[1], &[]);
-    let (mut listener, mut client) = (listener(&cluster, 0).await, Client::of(&cluster, 0));
+    let (mut subscriber, mut client) = (subscribe(&cluster, 0).await, Client::connect(&cluster, 0));
     client.expect("mset a b b 1", "+OK").await;
     for line in ["watch b", "set b 2", "multi", "publish news overtaken"] {
-        client.ask(line);
+        client.request(line);
     }
-    assert_eq!(client.ask("exec"), "[]");
+    assert_eq!(client.request("exec"), "[]");
     let flood = "while true do redis.call('publish', 'news', 'flood') end";
     assert!(
         client
             .call(&["eval", flood, "0"])
             .ends_with("nothing was done")
     );
-    let thrice =
+    let runs_thrice =
         "redis.call('publish', 'news', 'once') return redis.call('get', redis.call('get', 'a'))";
-    assert_eq!(client.call(&["eval", thrice, "0"]), "2");
-    assert_eq!(listener.reply().unwrap(), "[message news once]");
-    assert_eq!(listener.ask("ping"), "[pong ]");
+    assert_eq!(client.call(&["eval", runs_thrice, "0"]), "2");
+    assert_eq!(subscriber.reply().unwrap(), "[message news once]");
+    assert_eq!(subscriber.request("ping"), "[pong ]");
 }
 
 #[tokio::test]
-async fn a_subscriber_gives_other_commands_in_the_newer_protocol_alone() {
+async fn subscriber_can_run_other_commands_only_in_resp3() {
     let cluster = Cluster::start(&[1], &[]);
-    let mut client = listener(&cluster, 0).await;
-    assert!(client.ask("get a").starts_with("-ERR Can't execute 'get'"));
+    let mut client = subscribe(&cluster, 0).await;
+    assert!(
+        client
+            .request("get a")
+            .starts_with("-ERR Can't execute 'get'")
+    );
     let long = format!("subscribe short {}", "x".repeat(1025));
     assert!(
         client
-            .ask(&long)
+            .request(&long)
             .starts_with("-ERR channel name or pattern is longer")
     );
-    assert_eq!(client.ask("punsubscribe"), "[punsubscribe nothing :1]");
-    assert_eq!(client.ask("unsubscribe"), "[unsubscribe news :0]");
-    client.ask("hello 3");
-    assert_eq!(client.ask("subscribe news"), ">[subscribe news :1]");
+    assert_eq!(client.request("punsubscribe"), "[punsubscribe nothing :1]");
+    assert_eq!(client.request("unsubscribe"), "[unsubscribe news :0]");
+    client.request("hello 3");
+    assert_eq!(client.request("subscribe news"), ">[subscribe news :1]");
     client.expect("get a", "_").await;
-    assert_eq!(client.ask("reset"), "+RESET");
-    assert_eq!(client.ask("publish news x"), ":0");
+    assert_eq!(client.request("reset"), "+RESET");
+    assert_eq!(client.request("publish news x"), ":0");
 }
 
 #[tokio::test]
-async fn a_subscriber_that_reads_nothing_loses_its_connection_and_holds_up_nobody() {
+async fn subscriber_that_never_reads_is_disconnected_without_blocking_others() {
     let cluster = Cluster::start(&[1], &[]);
-    let (_deaf, mut eager) = (listener(&cluster, 0).await, listener(&cluster, 0).await);
-    let (mut client, large) = (Client::of(&cluster, 0), "x".repeat(1 << 20));
+    let (_stalled, mut active) = (subscribe(&cluster, 0).await, subscribe(&cluster, 0).await);
+    let (mut client, large) = (Client::connect(&cluster, 0), "x".repeat(1 << 20));
     for _ in 0..100 {
         client.call(&["publish", "news", &large]);
-        assert!(eager.reply().unwrap().len() > large.len());
+        assert!(active.reply().unwrap().len() > large.len());
     }
     client.expect("pubsub numsub news", "[news :1]").await;
 }
 
 #[tokio::test]
-async fn a_reader_listens_for_as_long_as_it_may_and_publishes_nothing() {
+async fn read_only_user_cannot_publish_and_stays_subscribed_until_deleted() {
     let cluster = Cluster::start(&[1], &[]);
-    let mut root = with_user(&cluster, &["reader"], "secret").await;
-    let mut client = Client::of(&cluster, 0);
+    let mut root = create_alice(&cluster, &["reader"], "secret").await;
+    let mut client = Client::connect(&cluster, 0);
     client.expect("auth alice secret", "+OK").await;
-    assert!(client.ask("publish news x").starts_with("-NOPERM "));
-    assert_eq!(client.ask("subscribe news"), "[subscribe news :1]");
+    assert!(client.request("publish news x").starts_with("-NOPERM "));
+    assert_eq!(client.request("subscribe news"), "[subscribe news :1]");
     let user = "alice".to_owned();
     root.users
         .user_delete(pb::UserDeleteRequest { user })

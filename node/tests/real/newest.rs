@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis;
 
 #[tokio::test]
-async fn a_cache_fill_in_two_zones_is_no_conflict() {
+async fn same_value_cached_concurrently_in_two_zones_is_not_a_conflict() {
     let cluster = Cluster::start(&[1, 1], &["--allow-fault-injection"]);
     let alter = admin::KeyspaceAlterRequest {
         name: "default".into(),
@@ -32,9 +32,9 @@ async fn a_cache_fill_in_two_zones_is_no_conflict() {
             .await
             .unwrap();
     }
-    let mut redis = [0, 1].map(|node| redis::Client::of(&cluster, node));
-    assert_eq!(redis[0].ask("SET page hello EX 600"), "+OK");
-    assert_eq!(redis[1].ask("SET page hello EX 900"), "+OK");
+    let mut redis = [0, 1].map(|node| redis::Client::connect(&cluster, node));
+    assert_eq!(redis[0].request("SET page hello EX 600"), "+OK");
+    assert_eq!(redis[1].request("SET page hello EX 900"), "+OK");
     for node in [0, 1] {
         let heal = admin::FaultHealRequest::default();
         cluster.admin(node).await.fault_heal(heal).await.unwrap();
@@ -50,14 +50,14 @@ async fn a_cache_fill_in_two_zones_is_no_conflict() {
     });
     replicated.await.unwrap();
 
-    assert_eq!(redis[0].ask("GET page"), "hello");
-    assert_eq!(redis[0].ask("MGET page"), "[hello]");
+    assert_eq!(redis[0].request("GET page"), "hello");
+    assert_eq!(redis[0].request("MGET page"), "[hello]");
     let keyspace = client.open_here();
     assert_eq!(keyspace.get("page").await.unwrap().siblings.len(), 1);
     let scanned = keyspace.scan("").next().await.unwrap();
     assert_eq!(scanned.unwrap().siblings.len(), 1);
     let in_transaction = keyspace.txn(|txn| async move { txn.get("page").await });
     assert_eq!(in_transaction.await.unwrap().siblings.len(), 1);
-    assert_eq!(redis[0].ask("APPEND page !"), ":6");
+    assert_eq!(redis[0].request("APPEND page !"), ":6");
     cluster.expect_no_panic();
 }

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 
 #[tokio::test]
-async fn any_node_takes_any_request_and_the_zone_goes_on_without_any_one_of_them() {
+async fn any_node_serves_any_request_and_the_zone_survives_losing_any_one_node() {
     let mut cluster = Cluster::start(&[3], &[]);
     for node in 0..3 {
         cluster
@@ -36,7 +36,7 @@ async fn any_node_takes_any_request_and_the_zone_goes_on_without_any_one_of_them
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_disk_comes_back_and_holds_everything_again() {
+async fn node_that_lost_its_disk_rejoins_and_recovers_all_data() {
     let mut cluster = Cluster::start(&[3], &[]);
     for key in 0..8 {
         cluster
@@ -52,7 +52,7 @@ async fn a_node_that_lost_its_disk_comes_back_and_holds_everything_again() {
         .map(|key| format!("k{key}"))
         .chain(["while-away".to_owned()]);
     for key in keys {
-        cluster.expect_held(2, &key, &["1"]).await;
+        cluster.expect_local(2, &key, &["1"]).await;
     }
     cluster.put_until_acknowledged(2, "after", "2").await;
     cluster.expect(&[0, 1, 2], "after", &["2"]).await;

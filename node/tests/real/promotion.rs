@@ -57,8 +57,8 @@ async fn values(cluster: &Cluster, node: usize, key: &str) -> Vec<String> {
             ..kv::Get::default()
         }),
     };
-    let got = eventually(async || cluster.kv(node).await.get(request()).await);
-    let siblings = got.await.unwrap().into_inner().siblings;
+    let response = eventually(async || cluster.kv(node).await.get(request()).await);
+    let siblings = response.await.unwrap().into_inner().siblings;
     let live = siblings.iter().filter(|sibling| !sibling.deleted);
     let mut values: Vec<String> = live
         .map(|sibling| String::from_utf8(sibling.value.to_vec()).unwrap())
@@ -68,16 +68,16 @@ async fn values(cluster: &Cluster, node: usize, key: &str) -> Vec<String> {
 }
 
 async fn mirror_now(cluster: &Cluster, node: usize) -> admin::MirrorResponse {
-    let told = eventually(async || {
+    let response = eventually(async || {
         let request = admin::MirrorRequest {
             keyspace: KEYSPACE.into(),
             now: true,
         };
-        let mut asked = tonic::Request::new(request);
-        asked.set_timeout(Duration::from_secs(20));
-        cluster.admin(node).await.mirror(asked).await
+        let mut call = tonic::Request::new(request);
+        call.set_timeout(Duration::from_secs(20));
+        cluster.admin(node).await.mirror(call).await
     });
-    told.await.unwrap().into_inner()
+    response.await.unwrap().into_inner()
 }
 
 async fn alter(cluster: &Cluster, node: usize, request: admin::KeyspaceAlterRequest) {
@@ -99,21 +99,25 @@ async fn promote(cluster: &Cluster) {
 }
 
 /// Waits until the keyspace, as reported by `node`, satisfies `matches`.
-async fn until(cluster: &Cluster, node: usize, wanted: impl Fn(&admin::Keyspace) -> bool) {
-    let seen = eventually(async || {
+async fn expect_keyspace(
+    cluster: &Cluster,
+    node: usize,
+    matches: impl Fn(&admin::Keyspace) -> bool,
+) {
+    let result = eventually(async || {
         let request = admin::KeyspaceShowRequest {
             name: KEYSPACE.into(),
         };
-        let shown = cluster.admin(node).await.keyspace_show(request).await;
-        let keyspace = shown.map_err(|status| status.to_string())?;
+        let response = cluster.admin(node).await.keyspace_show(request).await;
+        let keyspace = response.map_err(|status| status.to_string())?;
         let keyspace = keyspace.into_inner().keyspace.unwrap_or_default();
-        if wanted(&keyspace) {
+        if matches(&keyspace) {
             Ok(())
         } else {
             Err(format!("{keyspace:?}"))
         }
     });
-    seen.await.unwrap();
+    result.await.unwrap();
 }
 
 fn home(keyspace: &admin::Keyspace) -> &str {
@@ -121,15 +125,15 @@ fn home(keyspace: &admin::Keyspace) -> &str {
     policy.map_or("", |policy| policy.home.as_str())
 }
 
-fn is_whole(keyspace: &admin::Keyspace) -> bool {
+fn is_fully_recovered(keyspace: &admin::Keyspace) -> bool {
     let divergence = keyspace.divergence.as_ref();
     divergence.is_some_and(|divergence| divergence.returned == "whole")
 }
 
 /// Returns the keys that have writes recovered from the old home zone, each with the outcome of its
 /// last recovered write.
-async fn returned(cluster: &Cluster) -> Vec<(String, String)> {
-    let mut listed = Vec::new();
+async fn recovered_writes(cluster: &Cluster) -> Vec<(String, String)> {
+    let mut recovered = Vec::new();
     for shard in 0..SHARDS {
         let request = admin::ReturnedRequest {
             keyspace: KEYSPACE.into(),
@@ -140,15 +144,15 @@ async fn returned(cluster: &Cluster) -> Vec<(String, String)> {
         let page = cluster.admin(OLD).await.returned(request).await;
         for row in page.unwrap().into_inner().rows {
             let key = String::from_utf8(row.key.to_vec()).unwrap();
-            listed.push((key, row.writes.last().unwrap().became.clone()));
+            recovered.push((key, row.writes.last().unwrap().became.clone()));
         }
     }
-    listed.sort();
-    listed
+    recovered.sort();
+    recovered
 }
 
 #[tokio::test]
-async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back() {
+async fn mirror_replaces_a_killed_home_zone_whose_last_writes_are_later_recovered() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster).await;
     for key in ["both", "old", "kept"] {
@@ -161,7 +165,7 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
     cluster.kill(OLD);
 
     promote(&cluster).await;
-    until(&cluster, NEW, |keyspace| home(keyspace) == "b").await;
+    expect_keyspace(&cluster, NEW, |keyspace| home(keyspace) == "b").await;
     for key in ["both", "old", "kept"] {
         assert_eq!(values(&cluster, NEW, key).await, ["cut"], "{key}");
     }
@@ -170,15 +174,15 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
 
     cluster.spawn(OLD);
     cluster.wait_ready(OLD);
-    until(&cluster, OLD, is_whole).await;
+    expect_keyspace(&cluster, OLD, is_fully_recovered).await;
     assert_eq!(values(&cluster, NEW, "both").await, ["new", "old"]);
     assert_eq!(values(&cluster, NEW, "old").await, ["old"]);
     assert_eq!(values(&cluster, NEW, "added").await, ["old"]);
     assert_eq!(values(&cluster, NEW, "kept").await, ["cut"]);
-    let listed = [("added", "newest"), ("both", "sibling"), ("old", "newest")];
-    let listed = listed.map(|(key, became)| (key.to_owned(), became.to_owned()));
-    assert_eq!(returned(&cluster).await, listed);
-    let refused = {
+    let expected = [("added", "newest"), ("both", "sibling"), ("old", "newest")];
+    let expected = expected.map(|(key, outcome)| (key.to_owned(), outcome.to_owned()));
+    assert_eq!(recovered_writes(&cluster).await, expected);
+    let error = {
         let request = kv::PutRequest {
             keyspace: KEYSPACE.into(),
             put: Some(kv::Put {
@@ -188,7 +192,7 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
         };
         cluster.kv(OLD).await.put(request).await.unwrap_err()
     };
-    let info = refused.get_error_details().error_info().unwrap().clone();
+    let info = error.get_error_details().error_info().unwrap().clone();
     assert_eq!(
         (info.reason.as_str(), info.metadata["home_zone"].as_str()),
         ("NOT_HOME_ZONE", "b")
@@ -205,7 +209,7 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
         ..admin::KeyspaceAlterRequest::default()
     };
     alter(&cluster, NEW, failback).await;
-    until(&cluster, OLD, |keyspace| home(keyspace) == "a").await;
+    expect_keyspace(&cluster, OLD, |keyspace| home(keyspace) == "a").await;
     assert_eq!(values(&cluster, OLD, "both").await, ["new", "old"]);
     put(&cluster, OLD, "kept", "back").await;
     assert_eq!(values(&cluster, OLD, "kept").await, ["back"]);
@@ -213,30 +217,30 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
 }
 
 #[tokio::test]
-async fn a_promotion_needs_force_a_mirror_and_a_zone_that_exists() {
+async fn promotion_requires_force_and_an_existing_mirror_zone() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster).await;
-    let refused = async |promote: &str, force| {
+    let error_code = async |promote: &str, force| {
         let request = admin::KeyspaceAlterRequest {
             name: KEYSPACE.into(),
             promote: promote.into(),
             force,
             ..admin::KeyspaceAlterRequest::default()
         };
-        let asked = eventually(async || {
-            let answer = cluster
+        let call = eventually(async || {
+            let response = cluster
                 .admin(NEW)
                 .await
                 .keyspace_alter(request.clone())
                 .await;
-            match answer {
+            match response {
                 Err(status) if status.code() == tonic::Code::Unavailable => Err(status),
-                answer => Ok(answer),
+                response => Ok(response),
             }
         });
-        asked.await.unwrap().unwrap_err().code()
+        call.await.unwrap().unwrap_err().code()
     };
-    assert_eq!(refused("b", false).await, tonic::Code::InvalidArgument);
-    assert_eq!(refused("a", true).await, tonic::Code::InvalidArgument);
-    assert_eq!(refused("nowhere", true).await, tonic::Code::NotFound);
+    assert_eq!(error_code("b", false).await, tonic::Code::InvalidArgument);
+    assert_eq!(error_code("a", true).await, tonic::Code::InvalidArgument);
+    assert_eq!(error_code("nowhere", true).await, tonic::Code::NotFound);
 }

@@ -10,7 +10,7 @@ use meridian_proto::admin::v1::nodes_client::NodesClient;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis::Client;
-use crate::scripts::{loaded, patient};
+use crate::scripts::{load_script, start_with_long_timeout};
 
 /// The SHA-1 digest of the script `return 7`.
 const SEVEN: &str = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";
@@ -42,7 +42,7 @@ async fn kv_client(cluster: &Cluster) -> Keyspace {
 #[tokio::test]
 async fn counters_that_two_zones_initialize_and_increment_in_one_script_add_up() {
     let cluster = Cluster::start(&[1, 1], &["--allow-fault-injection"]);
-    let mut clients = [0, 1].map(|node| Client::of(&cluster, node));
+    let mut clients = [0, 1].map(|node| Client::connect(&cluster, node));
     let block = admin::FaultBlockRequest {
         from: "a".into(),
         to: "b".into(),
@@ -74,14 +74,14 @@ async fn counters_that_two_zones_initialize_and_increment_in_one_script_add_up()
     for client in &mut clients {
         client.expect("mget used left", "[30 70]").await;
         client.expect("hget h n", "35").await;
-        assert_ne!(client.ask("ttl used"), ":-1");
+        assert_ne!(client.request("ttl used"), ":-1");
     }
 }
 
 #[tokio::test]
 async fn writes_that_keep_a_ttl_keep_the_exact_deadline() {
-    let cluster = patient(&[1]);
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_with_long_timeout(&[1]);
+    let mut client = Client::connect(&cluster, 0);
     client.expect("set a 1 pxat 4000000000123", "+OK").await;
     for write in [
         "set a 2 keepttl",
@@ -91,43 +91,43 @@ async fn writes_that_keep_a_ttl_keep_the_exact_deadline() {
         r#"eval 'redis.call("incr", "a") return redis.call("pexpireat", "a", 4000000000123)' 0"#,
         "pexpireat a 4000000000123",
     ] {
-        assert!(!client.ask(write).starts_with('-'), "{write}");
-        assert_eq!(client.ask("pexpiretime a"), ":4000000000123", "{write}");
+        assert!(!client.request(write).starts_with('-'), "{write}");
+        assert_eq!(client.request("pexpiretime a"), ":4000000000123", "{write}");
     }
 }
 
 #[tokio::test]
 async fn exec_fails_after_a_watched_key_has_expired() {
-    let cluster = patient(&[1]);
-    let (mut client, mut other) = (Client::of(&cluster, 0), Client::of(&cluster, 0));
+    let cluster = start_with_long_timeout(&[1]);
+    let (mut client, mut other) = (Client::connect(&cluster, 0), Client::connect(&cluster, 0));
     client.expect("set a 1 px 1500", "+OK").await;
-    assert_eq!(client.ask("watch a"), "+OK");
-    let was_live = client.ask("exists a") == ":1";
+    assert_eq!(client.request("watch a"), "+OK");
+    let was_live = client.request("exists a") == ":1";
     other.expect("exists a", ":0").await;
-    assert_eq!(client.ask("multi"), "+OK");
-    assert_eq!(client.ask("ping"), "+QUEUED");
+    assert_eq!(client.request("multi"), "+OK");
+    assert_eq!(client.request("ping"), "+QUEUED");
     // On a machine so slow that the key expired before `WATCH`, either reply is correct.
-    assert!(client.ask("exec") == "[]" || !was_live);
+    assert!(client.request("exec") == "[]" || !was_live);
 }
 
 #[tokio::test]
 async fn scripts_of_one_transaction_get_distinct_times() {
-    let cluster = patient(&[1]);
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_with_long_timeout(&[1]);
+    let mut client = Client::connect(&cluster, 0);
     client.expect("multi", "+OK").await;
     for _ in 0..20 {
         let time = "return table.concat(redis.call('time'), '.')";
         assert_eq!(client.call(&["EVAL", time, "1", ""]), "+QUEUED");
     }
-    let times = client.ask("exec");
+    let times = client.request("exec");
     let distinct: BTreeSet<&str> = times.trim_matches(['[', ']']).split(' ').collect();
     assert_eq!(distinct.len(), 20, "{times}");
 }
 
 #[tokio::test]
-async fn a_script_lists_keys_with_its_own_changes() {
-    let cluster = patient(&[1]);
-    let mut client = Client::of(&cluster, 0);
+async fn key_listing_in_a_script_includes_its_own_changes() {
+    let cluster = start_with_long_timeout(&[1]);
+    let mut client = Client::connect(&cluster, 0);
     client.expect("mset t:a 1 t:b 1 other 1", "+OK").await;
     let list = "redis.call('del', 't:a') redis.call('set', 't:c', 1)
         local keys = redis.call('keys', 't:*') table.sort(keys) return keys";
@@ -138,26 +138,26 @@ async fn a_script_lists_keys_with_its_own_changes() {
         local page = redis.call('scan', cursor, 'match', 't:*') cursor = page[1]
         if #page[2] > 0 then n = n + redis.call('del', unpack(page[2])) end until cursor == '0' return n";
     assert_eq!(client.call(&["EVAL", clear, "0"]), ":602");
-    assert_eq!(client.ask("keys *"), "[other]");
+    assert_eq!(client.request("keys *"), "[other]");
     let invalid = client.call(&["EVAL", "return redis.call('scan', 12345)", "0"]);
     assert!(invalid.starts_with("-ERR invalid cursor"), "{invalid}");
 }
 
 #[tokio::test]
-async fn a_script_that_reads_and_then_writes_in_a_mirror_zone_is_read_only() {
+async fn script_that_reads_and_then_writes_in_a_mirror_zone_fails_with_readonly() {
     let cluster = Cluster::prepare(&[1, 1], &[]);
-    cluster.set("redis_databases = [\"pages\"]");
-    let cluster = cluster.started();
+    cluster.set_config("redis_databases = [\"pages\"]");
+    let cluster = cluster.start_all();
     create(&cluster, "pages", "snapshot").await;
-    Client::of(&cluster, 0).expect("set a 1", "+OK").await;
-    let mut mirror = Client::of(&cluster, 1);
+    Client::connect(&cluster, 0).expect("set a 1", "+OK").await;
+    let mut mirror = Client::connect(&cluster, 1);
     mirror.expect("exists a", ":1").await;
-    let refusal = mirror.call(&[
+    let error = mirror.call(&[
         "EVAL",
         "redis.call('set', 'b', redis.call('get', 'a'))",
         "0",
     ]);
-    assert!(refusal.starts_with("-READONLY "), "{refusal}");
+    assert!(error.starts_with("-READONLY "), "{error}");
 }
 
 #[tokio::test]
@@ -165,32 +165,32 @@ async fn scripts_load_without_a_quorum_and_reach_nodes_that_were_down() {
     let mut cluster = Cluster::start(&[3], &[]);
     cluster.kill(1);
     cluster.kill(2);
-    let mut client = Client::of(&cluster, 0);
+    let mut client = Client::connect(&cluster, 0);
     for _ in 0..1100 {
-        assert_eq!(loaded(&mut client, "return 7"), SEVEN);
+        assert_eq!(load_script(&mut client, "return 7"), SEVEN);
     }
     cluster.kill(0);
     (0..3).for_each(|node| cluster.spawn(node));
     (0..3).for_each(|node| cluster.wait_ready(node));
     let call = format!("evalsha {SEVEN} 0");
     for node in [2, 0] {
-        Client::of(&cluster, node).expect(&call, ":7").await;
+        Client::connect(&cluster, node).expect(&call, ":7").await;
     }
     assert!(kv_client(&cluster).await.scan("").next().await.is_none());
-    Client::of(&cluster, 1).expect(&call, ":7").await;
-    assert_eq!(Client::of(&cluster, 1).ask("script flush"), "+OK");
-    let flushed = Client::of(&cluster, 1).ask(&call);
+    Client::connect(&cluster, 1).expect(&call, ":7").await;
+    assert_eq!(Client::connect(&cluster, 1).request("script flush"), "+OK");
+    let flushed = Client::connect(&cluster, 1).request(&call);
     assert!(flushed.starts_with("-NOSCRIPT "), "{flushed}");
 }
 
 #[tokio::test]
-async fn a_script_key_of_an_earlier_release_is_hidden_and_migrated() {
-    let mut cluster = patient(&[1]);
+async fn script_key_of_an_earlier_release_is_hidden_and_migrated() {
+    let mut cluster = start_with_long_timeout(&[1]);
     let client = kv_client(&cluster).await;
     let key = [PREFIX, SEVEN.as_bytes()].concat();
     client.put(key.clone(), "return 7").await.unwrap();
     assert!(client.scan("").next().await.is_none());
-    assert_eq!(Client::of(&cluster, 0).ask("dbsize"), ":0");
+    assert_eq!(Client::connect(&cluster, 0).request("dbsize"), ":0");
     assert!(cluster.terminate(0).success());
     cluster.spawn(0);
     cluster.wait_ready(0);
@@ -200,15 +200,15 @@ async fn a_script_key_of_an_earlier_release_is_hidden_and_migrated() {
     });
     migrated.await.unwrap();
     assert_eq!(
-        Client::of(&cluster, 0).ask(&format!("evalsha {SEVEN} 0")),
+        Client::connect(&cluster, 0).request(&format!("evalsha {SEVEN} 0")),
         ":7"
     );
 }
 
 #[tokio::test]
-async fn a_subscriber_of_a_removed_node_is_disconnected() {
+async fn subscriber_of_a_removed_node_is_disconnected() {
     let cluster = Cluster::start(&[4], &[]);
-    let mut subscriber = Client::of(&cluster, 3);
+    let mut subscriber = Client::connect(&cluster, 3);
     subscriber
         .expect("subscribe news", "[subscribe news :1]")
         .await;

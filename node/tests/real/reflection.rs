@@ -41,9 +41,8 @@ async fn channel(cluster: &Cluster) -> Channel {
         .unwrap()
 }
 
-async fn first<T>(asked: impl Future<Output = Result<Response<Streaming<T>>, Status>>) -> T {
-    asked
-        .await
+async fn first<T>(call: impl Future<Output = Result<Response<Streaming<T>>, Status>>) -> T {
+    call.await
         .unwrap()
         .into_inner()
         .message()
@@ -53,7 +52,7 @@ async fn first<T>(asked: impl Future<Output = Result<Response<Streaming<T>>, Sta
 }
 
 #[tokio::test]
-async fn tools_of_either_version_are_told_of_what_is_served_to_clients_and_of_nothing_else() {
+async fn both_reflection_versions_list_exactly_the_client_facing_services() {
     let cluster = Cluster::start(&[1], &[]);
     let expected = [
         "admin.v1.Admin",

@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::cluster::{Cluster, TIMEOUT, run_to_end};
+use crate::cluster::{Cluster, TIMEOUT, run_to_exit};
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::peer::v1 as peer;
@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 /// Returns the code, reason and effect of an error.
-fn facts(status: &Status) -> (Code, String, String) {
+fn error_parts(status: &Status) -> (Code, String, String) {
     let details = status.get_error_details();
     let info = details
         .error_info()
@@ -25,19 +25,19 @@ fn facts(status: &Status) -> (Code, String, String) {
     )
 }
 
-async fn put_refused(cluster: &Cluster, keyspace: &str, put: kv::Put) -> (Code, String, String) {
+async fn put_error(cluster: &Cluster, keyspace: &str, put: kv::Put) -> (Code, String, String) {
     let request = kv::PutRequest {
         keyspace: keyspace.into(),
         put: Some(put),
     };
-    facts(&cluster.kv(0).await.put(request).await.unwrap_err())
+    error_parts(&cluster.kv(0).await.put(request).await.unwrap_err())
 }
 
-fn none(code: Code, reason: &str) -> (Code, String, String) {
+fn no_effect(code: Code, reason: &str) -> (Code, String, String) {
     (code, reason.into(), "none".into())
 }
 
-fn plain() -> kv::Put {
+fn plain_put() -> kv::Put {
     kv::Put {
         key: "k".into(),
         value: "v".into(),
@@ -45,93 +45,99 @@ fn plain() -> kv::Put {
     }
 }
 
-fn argument(reason: &str) -> (Code, String, String) {
-    none(Code::InvalidArgument, reason)
+fn invalid(reason: &str) -> (Code, String, String) {
+    no_effect(Code::InvalidArgument, reason)
 }
 
 fn unsupported(reason: &str) -> (Code, String, String) {
-    none(Code::FailedPrecondition, reason)
+    no_effect(Code::FailedPrecondition, reason)
 }
 
 #[tokio::test]
-async fn sizes_out_of_bounds_and_bad_op_ids_are_refused_without_effect() {
+async fn invalid_sizes_and_op_ids_are_rejected_without_effect() {
     let cluster = Cluster::start(&[1], &[]);
     let stamped = |stamp_ms, id: &'static [u8]| kv::Put {
         op_id: Some(kv::OpId {
             stamp_ms,
             id: id.into(),
         }),
-        ..plain()
+        ..plain_put()
     };
     let cases = [
         (
             kv::Put {
                 key: vec![b'k'; 4097].into(),
-                ..plain()
+                ..plain_put()
             },
-            argument("KEY_TOO_LARGE"),
+            invalid("KEY_TOO_LARGE"),
         ),
         (
             kv::Put {
                 key: bytes::Bytes::new(),
-                ..plain()
+                ..plain_put()
             },
-            argument("KEY_EMPTY"),
+            invalid("KEY_EMPTY"),
         ),
         (
             kv::Put {
                 value: vec![0; (1 << 20) + 1].into(),
-                ..plain()
+                ..plain_put()
             },
-            argument("VALUE_TOO_LARGE"),
+            invalid("VALUE_TOO_LARGE"),
         ),
-        (stamped(u64::MAX, &[7; 16]), argument("BAD_OP_ID")),
-        (stamped(1, &[7; 3]), argument("BAD_OP_ID")),
+        (stamped(u64::MAX, &[7; 16]), invalid("BAD_OP_ID")),
+        (stamped(1, &[7; 3]), invalid("BAD_OP_ID")),
     ];
     for (put, expected) in cases {
-        assert_eq!(put_refused(&cluster, "", put).await, expected);
+        assert_eq!(put_error(&cluster, "", put).await, expected);
     }
-    let nowhere = none(Code::NotFound, "KEYSPACE_NOT_FOUND");
-    assert_eq!(put_refused(&cluster, "nowhere", plain()).await, nowhere);
+    let not_found = no_effect(Code::NotFound, "KEYSPACE_NOT_FOUND");
+    assert_eq!(put_error(&cluster, "nowhere", plain_put()).await, not_found);
     assert_eq!(cluster.get(0, "k").await.unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn forged_and_foreign_contexts_and_levels_not_offered_are_refused_without_effect() {
+async fn invalid_contexts_and_unsupported_levels_are_rejected_without_effect() {
     let cluster = Cluster::start(&[1], &[]);
     let context = cluster.put(0, "other", "v").await.unwrap().context;
     let with_context = |context: bytes::Bytes| kv::Put {
         intent: i32::from(kv::Intent::Context),
         context,
-        ..plain()
+        ..plain_put()
     };
     let level = |kind| kv::Put {
         level: Some(kv::WriteLevel { kind, zones: 2 }),
-        ..plain()
+        ..plain_put()
     };
     let cases = [
-        (with_context(context.clone()), argument("BAD_TOKEN")),
-        (with_context("forged".into()), argument("BAD_TOKEN")),
-        (with_context(vec![1; 70_000].into()), argument("BAD_TOKEN")),
-        (kv::Put { context, ..plain() }, argument("INVALID_ARGUMENT")),
-        (level(1), argument("INVALID_ARGUMENT")),
+        (with_context(context.clone()), invalid("BAD_TOKEN")),
+        (with_context("forged".into()), invalid("BAD_TOKEN")),
+        (with_context(vec![1; 70_000].into()), invalid("BAD_TOKEN")),
+        (
+            kv::Put {
+                context,
+                ..plain_put()
+            },
+            invalid("INVALID_ARGUMENT"),
+        ),
+        (level(1), invalid("INVALID_ARGUMENT")),
         (level(77), unsupported("LEVEL_UNSUPPORTED")),
     ];
     for (put, expected) in cases {
-        assert_eq!(put_refused(&cluster, "", put).await, expected);
+        assert_eq!(put_error(&cluster, "", put).await, expected);
     }
     assert_eq!(cluster.get(0, "k").await.unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn reads_are_refused_by_reason() {
+async fn invalid_reads_are_rejected_with_a_specific_reason() {
     let cluster = Cluster::start(&[1], &[]);
     let mut client = cluster.kv(0).await;
     let keyspace = String::new();
     let zones = i32::from(kv::read_level::Kind::Zones);
     for (kind, count, expected) in [
-        (zones, 0, argument("INVALID_ARGUMENT")),
-        (zones, 2, argument("INVALID_ARGUMENT")),
+        (zones, 0, invalid("INVALID_ARGUMENT")),
+        (zones, 2, invalid("INVALID_ARGUMENT")),
         (77, 0, unsupported("LEVEL_UNSUPPORTED")),
     ] {
         let level = Some(kv::ReadLevel {
@@ -148,22 +154,22 @@ async fn reads_are_refused_by_reason() {
             keyspace: keyspace.clone(),
             get,
         };
-        let refused = client.get(request).await.unwrap_err();
-        assert_eq!(facts(&refused), expected);
+        let error = client.get(request).await.unwrap_err();
+        assert_eq!(error_parts(&error), expected);
     }
     let scan = Some(kv::Scan {
         page_token: "x".into(),
         ..kv::Scan::default()
     });
-    let refused = client
+    let error = client
         .scan(kv::ScanRequest { keyspace, scan })
         .await
         .unwrap_err();
-    assert_eq!(facts(&refused), argument("BAD_PAGE_TOKEN"));
+    assert_eq!(error_parts(&error), invalid("BAD_PAGE_TOKEN"));
 }
 
 #[tokio::test]
-async fn operators_are_refused_by_reason() {
+async fn invalid_admin_requests_are_rejected_with_a_specific_reason() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let mut operator = cluster.admin(0).await;
     let block = admin::FaultBlockRequest {
@@ -171,8 +177,8 @@ async fn operators_are_refused_by_reason() {
         to: "b".into(),
         one_way: false,
     };
-    let refused = operator.fault_block(block).await.unwrap_err();
-    assert_eq!(facts(&refused), unsupported("FAULTS_DISABLED"));
+    let error = operator.fault_block(block).await.unwrap_err();
+    assert_eq!(error_parts(&error), unsupported("FAULTS_DISABLED"));
     let create = |name: &str, mode: &str| admin::KeyspaceCreateRequest {
         name: name.into(),
         mode: mode.into(),
@@ -184,23 +190,23 @@ async fn operators_are_refused_by_reason() {
         .await
         .unwrap();
     let cases = [
-        (create("no spaces", ""), argument("INVALID_ARGUMENT")),
+        (create("no spaces", ""), invalid("INVALID_ARGUMENT")),
         // `sync` is invalid with two zones, because one zone would have half of the voters.
-        (create("s", "sync"), argument("INVALID_ARGUMENT")),
+        (create("s", "sync"), invalid("INVALID_ARGUMENT")),
         (create("s", "quorum"), unsupported("MODE_UNSUPPORTED")),
         (
             create("mine", "async"),
-            none(Code::AlreadyExists, "KEYSPACE_EXISTS"),
+            no_effect(Code::AlreadyExists, "KEYSPACE_EXISTS"),
         ),
     ];
     for (request, expected) in cases {
-        let refused = operator.keyspace_create(request).await.unwrap_err();
-        assert_eq!(facts(&refused), expected);
+        let error = operator.keyspace_create(request).await.unwrap_err();
+        assert_eq!(error_parts(&error), expected);
     }
 }
 
 #[tokio::test]
-async fn bytes_that_make_no_sense_on_any_port_leave_the_node_serving() {
+async fn node_keeps_serving_after_random_bytes_on_any_port() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut noise = vec![0; 4096];
@@ -239,17 +245,17 @@ fn handshake(cluster: &str, node: u64) -> peer::Frame {
 }
 
 /// Opens a peer link, sends `frames`, and returns the status with which the node closes the link.
-async fn link_ends(cluster: &Cluster, frames: Vec<peer::Frame>) -> Status {
+async fn link_status(cluster: &Cluster, frames: Vec<peer::Frame>) -> Status {
     let address = format!("http://{}:7401", cluster.nodes[0].ip);
     let mut client = PeerClient::connect(address).await.unwrap();
     // Keep the stream open after the last frame, so that only the node can close the link.
     let frames = futures::StreamExt::chain(tokio_stream::iter(frames), futures::stream::pending());
-    let mut answers = match client.link(frames).await {
-        Ok(answers) => answers.into_inner(),
+    let mut responses = match client.link(frames).await {
+        Ok(responses) => responses.into_inner(),
         Err(status) => return status,
     };
     loop {
-        match answers.message().await {
+        match responses.message().await {
             Ok(Some(_welcome)) => {}
             Ok(None) => return Status::ok("ended"),
             Err(status) => return status,
@@ -258,23 +264,23 @@ async fn link_ends(cluster: &Cluster, frames: Vec<peer::Frame>) -> Status {
 }
 
 #[tokio::test]
-async fn a_link_that_does_not_fit_or_makes_no_sense_is_closed_with_its_reason() {
+async fn mismatched_or_malformed_peer_link_is_closed_with_a_reason() {
     let cluster = Cluster::start(&[1, 1], &[]);
-    let refused = link_ends(&cluster, vec![handshake("prod", 2)]).await;
-    assert_eq!(refused.code(), Code::FailedPrecondition);
+    let error = link_status(&cluster, vec![handshake("prod", 2)]).await;
+    assert_eq!(error.code(), Code::FailedPrecondition);
     assert!(
-        refused
+        error
             .message()
             .contains("cluster \"prod\", not to cluster \"test\""),
-        "{refused:?}"
+        "{error:?}"
     );
-    let refused = link_ends(&cluster, vec![handshake("test", 9)]).await;
+    let error = link_status(&cluster, vec![handshake("test", 9)]).await;
     assert!(
-        refused.message().contains("node 9 is not a known member"),
-        "{refused:?}"
+        error.message().contains("node 9 is not a known member"),
+        "{error:?}"
     );
     assert_eq!(
-        link_ends(&cluster, vec![peer::Frame::default()])
+        link_status(&cluster, vec![peer::Frame::default()])
             .await
             .code(),
         Code::InvalidArgument
@@ -285,16 +291,16 @@ async fn a_link_that_does_not_fit_or_makes_no_sense_is_closed_with_its_reason() 
             ..peer::Batch::default()
         })),
     };
-    let nonsense = batch(Some(peer::peer_message::Message::Forward(
+    let malformed = batch(Some(peer::peer_message::Message::Forward(
         peer::Forward::default(),
     )));
     // The node skips frames and messages that only newer versions know, and processes the next
     // frame.
-    let newer = [batch(None), peer::Frame::default()];
-    let frames = [handshake("test", 2)].into_iter().chain(newer);
-    let refused = link_ends(&cluster, frames.chain([nonsense]).collect()).await;
+    let unknown = [batch(None), peer::Frame::default()];
+    let frames = [handshake("test", 2)].into_iter().chain(unknown);
+    let error = link_status(&cluster, frames.chain([malformed]).collect()).await;
     assert_eq!(
-        (refused.code(), refused.message()),
+        (error.code(), error.message()),
         (Code::InvalidArgument, "request is missing")
     );
     cluster.put(0, "k", "1").await.unwrap();
@@ -303,41 +309,41 @@ async fn a_link_that_does_not_fit_or_makes_no_sense_is_closed_with_its_reason() 
 }
 
 #[tokio::test]
-async fn a_directory_in_use_or_of_somebody_else_is_refused_with_exit_code_1() {
+async fn node_exits_with_1_if_its_data_directory_is_in_use_foreign_or_of_unknown_format() {
     let mut cluster = Cluster::start(&[1, 1], &[]);
-    let (code, said) = run_to_end(cluster.command(0));
+    let (code, stderr) = run_to_exit(cluster.command(0));
     assert_eq!(code, Some(1));
-    assert!(said.contains("is in use by another process"), "{said}");
+    assert!(stderr.contains("is in use by another process"), "{stderr}");
     assert!(cluster.terminate(1).success());
     cluster.nodes[1].name = "n1".into();
-    let (code, said) = run_to_end(cluster.command(1));
+    let (code, stderr) = run_to_exit(cluster.command(1));
     assert_eq!(code, Some(1));
     assert!(
-        said.contains("belongs to node id 2, but the configuration specifies node id 1"),
-        "{said}"
+        stderr.contains("belongs to node id 2, but the configuration specifies node id 1"),
+        "{stderr}"
     );
     std::fs::write(cluster.nodes[1].data.join("FORMAT"), "99\n").unwrap();
-    let (code, said) = run_to_end(cluster.command(1));
+    let (code, stderr) = run_to_exit(cluster.command(1));
     assert_eq!(code, Some(1));
-    assert!(said.contains("has format 99"), "{said}");
+    assert!(stderr.contains("has format 99"), "{stderr}");
 }
 
 #[tokio::test]
-async fn a_node_told_to_stop_ends_open_streams_and_exits_with_0() {
+async fn node_closes_open_streams_and_exits_with_0_on_sigterm() {
     let mut cluster = Cluster::start(&[1], &[]);
     cluster.put(0, "k", "1").await.unwrap();
     let (keep_open, requests) = tokio::sync::mpsc::channel(1);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
     keep_open.send(kv::OperateRequest::default()).await.unwrap();
-    let mut answers = cluster
+    let mut responses = cluster
         .kv(0)
         .await
         .operate(requests)
         .await
         .unwrap()
         .into_inner();
-    assert!(answers.message().await.unwrap().is_some());
-    let ended = tokio::task::spawn_blocking(move || cluster.terminate(0));
-    while let Ok(Some(_)) = answers.message().await {}
-    assert!(ended.await.unwrap().success());
+    assert!(responses.message().await.unwrap().is_some());
+    let exited = tokio::task::spawn_blocking(move || cluster.terminate(0));
+    while let Ok(Some(_)) = responses.message().await {}
+    assert!(exited.await.unwrap().success());
 }

@@ -1,9 +1,9 @@
 //! A malformed private key in any file that a node reads. The log must describe the problem without
 //! revealing the file's contents.
 
-use crate::broken::{expect_unsaid, kinds};
+use crate::broken::{assert_not_leaked, broken_keys};
 use crate::certs::Certs;
-use crate::cluster::{Cluster, eventually, run_to_end};
+use crate::cluster::{Cluster, eventually, run_to_exit};
 
 /// The files in the cluster's directory that the test replaces with a malformed key, one at a time.
 const FILES: [&str; 5] = [
@@ -15,48 +15,47 @@ const FILES: [&str; 5] = [
 ];
 
 #[test]
-fn a_node_that_finds_a_key_broken_does_not_start_and_repeats_nothing_of_it() {
+fn node_with_a_malformed_key_fails_to_start_without_logging_the_key() {
     let cluster = Cluster::prepare(&[1], &[]);
-    Certs::beside(cluster.folder.path()).nodes(1);
-    cluster.speak("required");
-    let path = |file: &str| cluster.folder.path().join(file);
+    Certs::for_cluster(cluster.dir.path()).issue_for_nodes(1);
+    cluster.set_tls("required");
+    let path = |file: &str| cluster.dir.path().join(file);
     let key = std::fs::read_to_string(path("certs/n1.key")).unwrap();
-    for broken in kinds(&key) {
+    for broken in broken_keys(&key) {
         for file in FILES {
-            if file == "node.toml" && broken.told == "empty" {
+            if file == "node.toml" && broken.expected_error == "empty" {
                 continue;
             }
-            let good = std::fs::read(path(file)).unwrap();
+            let original = std::fs::read(path(file)).unwrap();
             std::fs::write(path(file), &broken.bytes).unwrap();
-            let (code, said) = run_to_end(cluster.command(0));
-            std::fs::write(path(file), good).unwrap();
-            assert_eq!(code, Some(1), "{} in {file}: {said}", broken.name);
-            expect_unsaid(&said, &broken.bytes);
+            let (code, stderr) = run_to_exit(cluster.command(0));
+            std::fs::write(path(file), original).unwrap();
+            assert_eq!(code, Some(1), "{} in {file}: {stderr}", broken.name);
+            assert_not_leaked(&stderr, &broken.bytes);
         }
     }
 }
 
 #[tokio::test]
-async fn a_running_node_keeps_its_certificate_and_repeats_nothing_of_a_renewed_key_that_is_broken()
-{
+async fn running_node_keeps_its_certificate_and_does_not_log_a_malformed_renewed_key() {
     let cluster = Cluster::prepare(&[1], &[]);
-    Certs::beside(cluster.folder.path()).nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
-    let path = cluster.folder.path().join("certs/n1.key");
+    Certs::for_cluster(cluster.dir.path()).issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
+    let path = cluster.dir.path().join("certs/n1.key");
     let key = std::fs::read_to_string(&path).unwrap();
-    let kinds = kinds(&key).into_iter();
+    let kinds = broken_keys(&key).into_iter();
     for broken in kinds.filter(|broken| ["one line", "written breaks"].contains(&broken.name)) {
         std::fs::write(&path, &broken.bytes).unwrap();
         let mut log = String::new();
-        let told = eventually(async || {
+        let logged = eventually(async || {
             log.push_str(&cluster.log(0));
             log.contains("keeping the current certificate")
                 .then_some(())
                 .ok_or(())
         });
-        told.await.unwrap();
-        assert!(log.contains(broken.told), "{log}");
-        expect_unsaid(&log, &broken.bytes);
+        logged.await.unwrap();
+        assert!(log.contains(broken.expected_error), "{log}");
+        assert_not_leaked(&log, &broken.bytes);
     }
 }

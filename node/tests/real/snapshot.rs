@@ -28,10 +28,10 @@ async fn create(cluster: &Cluster, interval_ms: u64) {
         interval_ms,
         ..admin::Policy::default()
     };
-    create_as(cluster, policy).await;
+    create_with_policy(cluster, policy).await;
 }
 
-async fn create_as(cluster: &Cluster, policy: admin::Policy) {
+async fn create_with_policy(cluster: &Cluster, policy: admin::Policy) {
     let request = admin::KeyspaceCreateRequest {
         name: KEYSPACE.into(),
         mode: "snapshot".into(),
@@ -91,22 +91,22 @@ async fn get_from(
         keyspace: KEYSPACE.into(),
         get: Some(get),
     };
-    let answer = cluster.kv(node).await.get(request).await?;
-    Ok(answer.into_inner())
+    let response = cluster.kv(node).await.get(request).await?;
+    Ok(response.into_inner())
 }
 
 /// Takes a cut and waits until every mirror serves it.
 async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
-    let told = eventually(async || {
+    let report = eventually(async || {
         let request = admin::MirrorRequest {
             keyspace: KEYSPACE.into(),
             now: true,
         };
-        let mut asked = tonic::Request::new(request);
-        asked.set_timeout(Duration::from_secs(20));
-        cluster.admin(HOME).await.mirror(asked).await
+        let mut call = tonic::Request::new(request);
+        call.set_timeout(Duration::from_secs(20));
+        cluster.admin(HOME).await.mirror(call).await
     });
-    told.await.unwrap().into_inner()
+    report.await.unwrap().into_inner()
 }
 
 /// Scans the mirror and returns its generation and all values. The page size is small, so that the
@@ -127,32 +127,36 @@ async fn scan(cluster: &Cluster) -> Result<(u64, Vec<String>), tonic::Status> {
             scan: Some(scan),
         };
         let page = cluster.kv(MIRROR).await.scan(request).await?.into_inner();
-        let shown = page.mirror.unwrap().generation;
-        assert_eq!(*generation.get_or_insert(shown), shown, "pages of one scan");
+        let current = page.mirror.unwrap().generation;
+        assert_eq!(
+            *generation.get_or_insert(current),
+            current,
+            "pages of one scan"
+        );
         for entry in &page.entries {
             let value = entry.siblings[0].value.to_vec();
             values.push(String::from_utf8(value).unwrap());
         }
         page_token = page.next_page_token;
         if page_token.is_empty() {
-            return Ok((shown, values));
+            return Ok((current, values));
         }
     }
 }
 
-fn reason(status: &tonic::Status) -> (String, std::collections::HashMap<String, String>) {
+fn error_info(status: &tonic::Status) -> (String, std::collections::HashMap<String, String>) {
     let info = status.get_error_details().error_info().unwrap().clone();
     (info.reason, info.metadata)
 }
 
 #[tokio::test]
-async fn a_mirror_shows_what_home_wrote_and_refuses_what_is_for_home() {
+async fn mirror_serves_the_last_cut_and_rejects_requests_that_need_the_home_zone() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, NEVER_MS).await;
     put_at_home(&cluster, "k", "1").await;
-    let told = mirror_now(&cluster).await;
-    assert_eq!(told.home, "a");
-    assert!(told.zones.len() == 2 && told.zones.iter().all(|zone| zone.generation > 0));
+    let report = mirror_now(&cluster).await;
+    assert_eq!(report.home, "a");
+    assert!(report.zones.len() == 2 && report.zones.iter().all(|zone| zone.generation > 0));
 
     let eventual = Some(level(kv::read_level::Kind::Eventual, 0));
     let read = get(&cluster, "k", eventual).await.unwrap();
@@ -162,26 +166,26 @@ async fn a_mirror_shows_what_home_wrote_and_refuses_what_is_for_home() {
     put_at_home(&cluster, "k", "2").await;
     let read = get(&cluster, "k", eventual).await.unwrap();
     assert_eq!(read.siblings[0].value, "1", "not before the next cut");
-    let told = mirror_now(&cluster).await;
-    assert!(told.zones.iter().all(|zone| zone.keys == 1), "{told:?}");
+    let report = mirror_now(&cluster).await;
+    assert!(report.zones.iter().all(|zone| zone.keys == 1), "{report:?}");
     let read = get(&cluster, "k", eventual).await.unwrap();
     assert_eq!(read.siblings[0].value, "2");
 
     let wide = Some(level(kv::read_level::Kind::Bounded, 600_000));
     assert!(get(&cluster, "k", wide).await.is_ok());
     let narrow = Some(level(kv::read_level::Kind::Bounded, 0));
-    let refused = get(&cluster, "k", narrow).await.unwrap_err();
-    assert_eq!(reason(&refused).0, "STALE");
-    for refused in [
+    let error = get(&cluster, "k", narrow).await.unwrap_err();
+    assert_eq!(error_info(&error).0, "STALE");
+    for error in [
         put(&cluster, MIRROR, "k", "3").await.unwrap_err(),
         get(&cluster, "k", None).await.unwrap_err(),
     ] {
-        let (reason, facts) = reason(&refused);
+        let (reason, metadata) = error_info(&error);
         assert_eq!(reason, "NOT_HOME_ZONE");
-        assert_eq!(facts["home_zone"], "a");
-        assert_eq!(facts["effect"], "none");
+        assert_eq!(metadata["home_zone"], "a");
+        assert_eq!(metadata["effect"], "none");
         assert_eq!(
-            facts["home_addr"],
+            metadata["home_addr"],
             format!("{}:7400", cluster.nodes[HOME].ip)
         );
     }
@@ -189,7 +193,7 @@ async fn a_mirror_shows_what_home_wrote_and_refuses_what_is_for_home() {
 }
 
 #[tokio::test]
-async fn a_cut_that_was_waited_for_is_shown_by_every_node_of_the_zone() {
+async fn every_node_of_a_mirror_zone_serves_a_cut_once_mirror_now_returns() {
     let cluster = Cluster::start(&[1, 3], &[]);
     create(&cluster, NEVER_MS).await;
     let eventual = Some(level(kv::read_level::Kind::Eventual, 0));
@@ -206,7 +210,7 @@ async fn a_cut_that_was_waited_for_is_shown_by_every_node_of_the_zone() {
 }
 
 #[tokio::test]
-async fn a_mirror_that_is_killed_while_it_receives_never_shows_a_mixed_cut() {
+async fn mirror_killed_during_a_transfer_never_serves_a_mix_of_cuts() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, 100).await;
     let padding = "x".repeat(20_000);
@@ -262,7 +266,7 @@ fn expect_one_cut(values: &[String]) {
 }
 
 #[tokio::test]
-async fn reads_that_name_no_level_go_by_the_keyspace_and_an_alter_changes_it_live() {
+async fn reads_without_a_level_use_the_keyspace_default_which_can_be_altered_online() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     let policy = admin::Policy {
         home: "a".into(),
@@ -270,16 +274,16 @@ async fn reads_that_name_no_level_go_by_the_keyspace_and_an_alter_changes_it_liv
         read_level: "eventual".into(),
         ..admin::Policy::default()
     };
-    create_as(&cluster, policy).await;
+    create_with_policy(&cluster, policy).await;
     put_at_home(&cluster, "k", "1").await;
     mirror_now(&cluster).await;
-    let unnamed = get(&cluster, "k", None).await.unwrap();
-    assert_eq!(unnamed.siblings[0].value, "1");
-    let served = unnamed.level.unwrap();
+    let implicit = get(&cluster, "k", None).await.unwrap();
+    assert_eq!(implicit.siblings[0].value, "1");
+    let served = implicit.level.unwrap();
     assert_eq!(served.kind(), kv::read_level::Kind::Eventual);
-    let named = Some(level(kv::read_level::Kind::Linearizable, 0));
-    let refused = get(&cluster, "k", named).await.unwrap_err();
-    assert_eq!(reason(&refused).0, "NOT_HOME_ZONE", "it is named");
+    let explicit = Some(level(kv::read_level::Kind::Linearizable, 0));
+    let error = get(&cluster, "k", explicit).await.unwrap_err();
+    assert_eq!(error_info(&error).0, "NOT_HOME_ZONE", "it is named");
 
     let alter = |read_level: &str, read_zones| admin::KeyspaceAlterRequest {
         name: KEYSPACE.into(),
@@ -291,26 +295,26 @@ async fn reads_that_name_no_level_go_by_the_keyspace_and_an_alter_changes_it_liv
         ..admin::KeyspaceAlterRequest::default()
     };
     let mut operator = cluster.admin(HOME).await;
-    let many = operator.keyspace_alter(alter("zones", 4)).await;
-    assert_eq!(reason(&many.unwrap_err()).0, "INVALID_ARGUMENT");
+    let too_many = operator.keyspace_alter(alter("zones", 4)).await;
+    assert_eq!(error_info(&too_many.unwrap_err()).0, "INVALID_ARGUMENT");
     let altered = operator.keyspace_alter(alter("linearizable", 0)).await;
     let altered = altered.unwrap().into_inner().keyspace.unwrap();
     assert!(altered.altering.is_none(), "no group moves for it");
     assert_eq!(altered.policy.unwrap().read_level, "linearizable");
-    let refused = eventually(async || match get(&cluster, "k", None).await {
-        Err(refused) => Ok(refused),
+    let error = eventually(async || match get(&cluster, "k", None).await {
+        Err(error) => Ok(error),
         Ok(read) => Err(format!("{read:?}")),
     });
-    assert_eq!(reason(&refused.await.unwrap()).0, "NOT_HOME_ZONE");
+    assert_eq!(error_info(&error.await.unwrap()).0, "NOT_HOME_ZONE");
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_read_of_home_and_mirrors_names_who_holds_what_and_their_generations() {
+async fn multi_zone_read_reports_the_zones_of_each_version_and_the_mirror_generations() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, NEVER_MS).await;
     put_at_home(&cluster, "k", "old").await;
-    let shown = mirror_now(&cluster).await;
+    let report = mirror_now(&cluster).await;
     put_at_home(&cluster, "k", "new").await;
     let zones = Some(kv::ReadLevel {
         zones: 3,
@@ -323,7 +327,7 @@ async fn a_read_of_home_and_mirrors_names_who_holds_what_and_their_generations()
     assert_eq!(read.siblings[0].value, "new");
     assert_eq!(read.siblings[0].held_by, ["a"]);
     for mirror in &read.mirrors {
-        let zone = shown.zones.iter().find(|zone| zone.zone == mirror.zone);
+        let zone = report.zones.iter().find(|zone| zone.zone == mirror.zone);
         let generation = mirror.mirror.unwrap().generation;
         assert_eq!(generation, zone.unwrap().generation);
     }
@@ -335,7 +339,7 @@ async fn a_read_of_home_and_mirrors_names_who_holds_what_and_their_generations()
 }
 
 #[tokio::test]
-async fn a_write_at_home_may_ask_for_one_zone_and_not_for_mirrors() {
+async fn write_level_may_require_the_home_zone_but_not_mirrors() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, NEVER_MS).await;
     put_at_home(&cluster, "k", "1").await;
@@ -357,22 +361,22 @@ async fn a_write_at_home_may_ask_for_one_zone_and_not_for_mirrors() {
     };
     let receipt = put(1).await.unwrap().into_inner().receipt.unwrap();
     assert_eq!(receipt.zones, ["a"]);
-    let refused = put(2).await.unwrap_err();
-    assert_eq!(reason(&refused).0, "LEVEL_UNSUPPORTED");
-    assert!(refused.message().contains("kv mirror now"), "{refused}");
+    let error = put(2).await.unwrap_err();
+    assert_eq!(error_info(&error).0, "LEVEL_UNSUPPORTED");
+    assert!(error.message().contains("kv mirror now"), "{error}");
 }
 
 #[tokio::test]
-async fn a_mirror_tells_the_bytes_of_the_messages_that_came() {
+async fn mirror_reports_the_number_of_bytes_received() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster, NEVER_MS).await;
     mirror_now(&cluster).await;
     for key in 0..KEYS {
         put_at_home(&cluster, &format!("key-{key:012}"), &"v".repeat(64)).await;
     }
-    let told = mirror_now(&cluster).await;
+    let report = mirror_now(&cluster).await;
     let changed = u64::try_from(KEYS * (16 + 64)).unwrap();
-    for zone in &told.zones {
+    for zone in &report.zones {
         assert_eq!(zone.keys, u64::try_from(KEYS).unwrap());
         assert!(zone.bytes >= u64::try_from(KEYS * 64).unwrap(), "{zone:?}");
         assert!(zone.bytes <= changed * 12 / 10 + (64 << 10), "{zone:?}");

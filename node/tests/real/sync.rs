@@ -41,14 +41,15 @@ async fn put(
         keyspace: KEYSPACE.into(),
         put: Some(put),
     };
-    let answer = cluster.kv(node).await.put(request).await?;
-    Ok(answer.into_inner().receipt.unwrap())
+    let response = cluster.kv(node).await.put(request).await?;
+    Ok(response.into_inner().receipt.unwrap())
 }
 
 /// Retries a write until it is acknowledged.
-async fn put_at_last(cluster: &Cluster, node: usize, key: &str, value: &str) -> kv::Receipt {
-    let done = eventually(async || put(cluster, node, key, value).await);
-    done.await
+async fn must_put(cluster: &Cluster, node: usize, key: &str, value: &str) -> kv::Receipt {
+    let result = eventually(async || put(cluster, node, key, value).await);
+    result
+        .await
         .unwrap_or_else(|last| panic!("{key} at n{}: {last:?}", node + 1))
 }
 
@@ -76,7 +77,7 @@ async fn get(
     Ok(found.siblings.iter().map(text).collect())
 }
 
-async fn linearizable(
+async fn get_latest(
     cluster: &Cluster,
     node: usize,
     key: &str,
@@ -85,14 +86,14 @@ async fn linearizable(
 }
 
 /// Returns the reason and the effect of an error.
-fn facts(status: &tonic::Status) -> (String, String) {
+fn reason_and_effect(status: &tonic::Status) -> (String, String) {
     let info = status.get_error_details().error_info().unwrap().clone();
     let effect = info.metadata.get("effect").cloned().unwrap_or_default();
     (info.reason, effect)
 }
 
 /// Partitions zone `a` from the other zones by blocking the links at every node.
-async fn cut_off_a(cluster: &Cluster) {
+async fn isolate_zone_a(cluster: &Cluster) {
     for node in ALL {
         for other in ["b", "c"] {
             let block = admin::FaultBlockRequest {
@@ -113,66 +114,71 @@ async fn heal(cluster: &Cluster) {
 }
 
 /// Retries a write until it is rejected with `reason` and the effect `none`.
-async fn expect_refused(cluster: &Cluster, node: usize, key: &str, reason: &str) {
-    let refused = eventually(async || match put(cluster, node, key, "refused").await {
-        Err(status) if facts(&status) == (reason.to_owned(), "none".to_owned()) => Ok(()),
+async fn expect_rejected(cluster: &Cluster, node: usize, key: &str, reason: &str) {
+    let rejected = eventually(async || match put(cluster, node, key, "refused").await {
+        Err(status) if reason_and_effect(&status) == (reason.to_owned(), "none".to_owned()) => {
+            Ok(())
+        }
         other => Err(format!("{other:?}")),
     });
-    refused
+    rejected
         .await
         .unwrap_or_else(|last| panic!("{key} at n{}: {last}, not {reason}", node + 1));
 }
 
 #[tokio::test]
-async fn a_sync_write_is_read_in_every_zone_and_a_zone_cut_off_says_so_while_the_others_go_on() {
+async fn write_is_readable_in_every_zone_and_only_a_partitioned_zone_reports_no_quorum() {
     let cluster = Cluster::start(&ALL.map(|_| 1), &["--allow-fault-injection"]);
     create(&cluster, admin::Policy::default()).await;
-    let receipt = put_at_last(&cluster, 0, "k", "1").await;
+    let receipt = must_put(&cluster, 0, "k", "1").await;
     assert_eq!((receipt.mode.as_str(), receipt.degraded), ("sync", false));
     assert!(receipt.zones.len() >= 2, "{receipt:?}");
     for node in ALL {
-        let read = eventually(async || linearizable(&cluster, node, "k").await).await;
+        let read = eventually(async || get_latest(&cluster, node, "k").await).await;
         assert_eq!(read.unwrap(), ["1"]);
     }
 
-    cut_off_a(&cluster).await;
-    put_at_last(&cluster, 1, "k", "2").await;
-    let read = eventually(async || linearizable(&cluster, 2, "k").await).await;
+    isolate_zone_a(&cluster).await;
+    must_put(&cluster, 1, "k", "2").await;
+    let read = eventually(async || get_latest(&cluster, 2, "k").await).await;
     assert_eq!(read.unwrap(), ["2"]);
-    expect_refused(&cluster, 0, "k", "NO_QUORUM").await;
-    let refused = linearizable(&cluster, 0, "k").await.unwrap_err();
-    assert_eq!(facts(&refused), ("NO_QUORUM".into(), "none".into()));
+    expect_rejected(&cluster, 0, "k", "NO_QUORUM").await;
+    let rejected = get_latest(&cluster, 0, "k").await.unwrap_err();
+    assert_eq!(
+        reason_and_effect(&rejected),
+        ("NO_QUORUM".into(), "none".into())
+    );
     let old = get(&cluster, 0, "k", kv::read_level::Kind::Eventual).await;
     assert_eq!(old.unwrap(), ["1"]);
 
     heal(&cluster).await;
-    let read = eventually(async || linearizable(&cluster, 0, "k").await).await;
+    let read = eventually(async || get_latest(&cluster, 0, "k").await).await;
     assert_eq!(read.unwrap(), ["2"]);
-    put_at_last(&cluster, 0, "k", "3").await;
-    assert_eq!(linearizable(&cluster, 2, "k").await.unwrap(), ["3"]);
+    must_put(&cluster, 0, "k", "3").await;
+    assert_eq!(get_latest(&cluster, 2, "k").await.unwrap(), ["3"]);
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn writes_that_need_all_zones_are_refused_while_one_is_missing() {
+async fn writes_that_need_all_zones_are_rejected_while_one_is_unreachable() {
     let cluster = Cluster::start(&ALL.map(|_| 1), &["--allow-fault-injection"]);
     let policy = admin::Policy {
         ack: "all".into(),
         ..admin::Policy::default()
     };
     create(&cluster, policy).await;
-    let receipt = put_at_last(&cluster, 1, "k", "1").await;
+    let receipt = must_put(&cluster, 1, "k", "1").await;
     assert_eq!(receipt.zones, ["a", "b", "c"]);
-    cut_off_a(&cluster).await;
-    expect_refused(&cluster, 1, "k", "ZONES_SHORT").await;
+    isolate_zone_a(&cluster).await;
+    expect_rejected(&cluster, 1, "k", "ZONES_SHORT").await;
     heal(&cluster).await;
-    let receipt = put_at_last(&cluster, 1, "k", "2").await;
+    let receipt = must_put(&cluster, 1, "k", "2").await;
     assert_eq!(receipt.zones, ["a", "b", "c"]);
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_keyspace_that_degrades_says_so_and_returns_by_itself() {
+async fn degraded_keyspace_is_reported_and_recovers_automatically() {
     let cluster = Cluster::start(&ALL.map(|_| 1), &["--allow-fault-injection"]);
     let policy = admin::Policy {
         ack: "all".into(),
@@ -180,14 +186,14 @@ async fn a_keyspace_that_degrades_says_so_and_returns_by_itself() {
         ..admin::Policy::default()
     };
     create(&cluster, policy).await;
-    assert!(!put_at_last(&cluster, 1, "k", "1").await.degraded);
-    cut_off_a(&cluster).await;
+    assert!(!must_put(&cluster, 1, "k", "1").await.degraded);
+    isolate_zone_a(&cluster).await;
     let degraded = eventually(async || match put(&cluster, 1, "k", "2").await {
         Ok(receipt) if receipt.degraded => Ok(receipt),
         other => Err(format!("{other:?}")),
     });
     assert_eq!(degraded.await.unwrap().zones, ["b", "c"]);
-    let shown = eventually(async || {
+    let reported = eventually(async || {
         let mut zones = Vec::new();
         for node in [1, 2] {
             let mut operator = cluster.admin(node).await;
@@ -202,21 +208,21 @@ async fn a_keyspace_that_degrades_says_so_and_returns_by_itself() {
             Err(zones)
         }
     });
-    shown.await.unwrap();
+    reported.await.unwrap();
     heal(&cluster).await;
-    let whole = eventually(async || match put(&cluster, 1, "k", "3").await {
+    let recovered = eventually(async || match put(&cluster, 1, "k", "3").await {
         Ok(receipt) if !receipt.degraded => Ok(receipt),
         other => Err(format!("{other:?}")),
     });
-    assert_eq!(whole.await.unwrap().zones, ["a", "b", "c"]);
+    assert_eq!(recovered.await.unwrap().zones, ["a", "b", "c"]);
     cluster.expect_no_panic();
 }
 
 /// Asserts that every zone reads `value` and has the same digest, and that lag is reported relative
 /// to the `global` store instead of another zone.
-async fn expect_one_store(cluster: &Cluster, key: &str, value: &str) {
+async fn expect_single_copy(cluster: &Cluster, key: &str, value: &str) {
     for node in ALL {
-        let read = eventually(async || linearizable(cluster, node, key).await).await;
+        let read = eventually(async || get_latest(cluster, node, key).await).await;
         assert_eq!(read.unwrap(), [value]);
     }
     let lag = admin::LagRequest {
@@ -246,19 +252,19 @@ async fn expect_one_store(cluster: &Cluster, key: &str, value: &str) {
 }
 
 #[tokio::test]
-async fn a_watcher_and_a_transaction_in_other_zones_see_one_store() {
+async fn watcher_sees_a_transaction_from_another_zone_and_all_zones_agree() {
     let cluster = Cluster::start(&ALL.map(|_| 1), &[]);
     create(&cluster, admin::Policy::default()).await;
-    put_at_last(&cluster, 0, "a", "1").await;
+    must_put(&cluster, 0, "a", "1").await;
     let watch = kv::WatchRequest {
         keyspace: KEYSPACE.into(),
         keys: Some(kv::watch_request::Keys::Prefix("".into())),
         from: Vec::new().into(),
     };
-    let begun = eventually(async || cluster.kv(2).await.watch(watch.clone()).await);
-    let mut changes = begun.await.unwrap().into_inner();
-    let begun = changes.message().await.unwrap();
-    assert!(begun.is_some(), "a watch says first where it begins");
+    let started = eventually(async || cluster.kv(2).await.watch(watch.clone()).await);
+    let mut changes = started.await.unwrap().into_inner();
+    let started = changes.message().await.unwrap();
+    assert!(started.is_some(), "a watch says first where it begins");
 
     let write = |key: &str| kv::Action {
         action: Some(kv::action::Action::Put(kv::Put {
@@ -276,9 +282,9 @@ async fn a_watcher_and_a_transaction_in_other_zones_see_one_store() {
         }),
         deadline_ms: 0,
     };
-    let done = eventually(async || cluster.kv(1).await.transact(transact.clone()).await);
-    let done = done.await.unwrap().into_inner();
-    assert!(done.succeeded && done.zones.len() >= 2, "{done:?}");
+    let result = eventually(async || cluster.kv(1).await.transact(transact.clone()).await);
+    let result = result.await.unwrap().into_inner();
+    assert!(result.succeeded && result.zones.len() >= 2, "{result:?}");
 
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 3 {
@@ -291,15 +297,15 @@ async fn a_watcher_and_a_transaction_in_other_zones_see_one_store() {
         seen.extend(message.events.into_iter().map(|event| event.key));
     }
     assert!(seen.iter().map(AsRef::as_ref).eq([b"a", b"b", b"c"]));
-    expect_one_store(&cluster, "c", "2").await;
+    expect_single_copy(&cluster, "c", "2").await;
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_write_and_a_read_may_ask_for_zones_and_are_told_which_hold_it() {
+async fn zone_levels_of_writes_and_reads_report_the_zones_that_store_the_value() {
     let cluster = Cluster::start(&ALL.map(|_| 1), &["--allow-fault-injection"]);
     create(&cluster, admin::Policy::default()).await;
-    put_at_last(&cluster, 1, "k", "0").await;
+    must_put(&cluster, 1, "k", "0").await;
     let put_at = async |kind: kv::write_level::Kind, zones| {
         let put = kv::Put {
             key: "k".into(),
@@ -315,10 +321,10 @@ async fn a_write_and_a_read_may_ask_for_zones_and_are_told_which_hold_it() {
             keyspace: KEYSPACE.into(),
             put: Some(put),
         };
-        let answer = cluster.kv(1).await.put(request).await?;
-        Ok::<_, tonic::Status>(answer.into_inner().receipt.unwrap())
+        let response = cluster.kv(1).await.put(request).await?;
+        Ok::<_, tonic::Status>(response.into_inner().receipt.unwrap())
     };
-    let read_of = async |zones| {
+    let read_at = async |zones| {
         let get = kv::Get {
             key: "k".into(),
             level: Some(kv::ReadLevel {
@@ -336,21 +342,24 @@ async fn a_write_and_a_read_may_ask_for_zones_and_are_told_which_hold_it() {
     };
     let all = eventually(async || put_at(kv::write_level::Kind::All, 0).await);
     assert_eq!(all.await.unwrap().zones, ["a", "b", "c"]);
-    let read = eventually(async || read_of(3).await).await.unwrap();
+    let read = eventually(async || read_at(3).await).await.unwrap();
     assert_eq!(read.zones, ["a", "b", "c"]);
     assert_eq!(read.siblings[0].held_by, ["a", "b", "c"]);
 
-    cut_off_a(&cluster).await;
-    let refused = eventually(async || match put_at(kv::write_level::Kind::All, 0).await {
-        Err(status) if facts(&status).0 == "ZONES_SHORT" => Ok(status),
+    isolate_zone_a(&cluster).await;
+    let rejected = eventually(async || match put_at(kv::write_level::Kind::All, 0).await {
+        Err(status) if reason_and_effect(&status).0 == "ZONES_SHORT" => Ok(status),
         other => Err(format!("{other:?}")),
     });
-    assert_eq!(facts(&refused.await.unwrap()).1, "none");
+    assert_eq!(reason_and_effect(&rejected.await.unwrap()).1, "none");
     let two = eventually(async || put_at(kv::write_level::Kind::Zones, 2).await);
     assert_eq!(two.await.unwrap().zones, ["b", "c"]);
-    let short = read_of(3).await.unwrap_err();
-    assert_eq!(facts(&short), ("ZONES_SHORT".into(), "none".into()));
-    let read = eventually(async || read_of(2).await).await.unwrap();
+    let too_few = read_at(3).await.unwrap_err();
+    assert_eq!(
+        reason_and_effect(&too_few),
+        ("ZONES_SHORT".into(), "none".into())
+    );
+    let read = eventually(async || read_at(2).await).await.unwrap();
     assert_eq!(read.siblings[0].held_by, ["b", "c"]);
     cluster.expect_no_panic();
 }

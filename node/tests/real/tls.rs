@@ -10,13 +10,13 @@ use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_tls::Role;
 use tokio::task::JoinHandle;
 
-use crate::certs::{Certs, call};
+use crate::certs::{Certs, connect};
 use crate::cluster::{Cluster, eventually};
 
 /// A background task that writes keys sequentially until it is stopped.
 struct Load {
     stop: Arc<AtomicBool>,
-    done: Arc<AtomicU64>,
+    writes: Arc<AtomicU64>,
     task: JoinHandle<Result<(), meridian_client::Error>>,
 }
 
@@ -27,8 +27,8 @@ impl Load {
             .connect()
             .await
             .unwrap();
-        let (stop, done) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&done));
+        let (stop, writes) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&writes));
         let task = tokio::spawn(async move {
             while !stopped.load(Ordering::Relaxed) {
                 let key = format!("{name}/{}", count.load(Ordering::Relaxed));
@@ -37,29 +37,29 @@ impl Load {
             }
             Ok(())
         });
-        Self { stop, done, task }
+        Self { stop, writes, task }
     }
 
     /// Stops the task, asserts that no write failed, and returns the number of writes.
-    async fn end(self) -> u64 {
+    async fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap().unwrap();
-        self.done.load(Ordering::Relaxed)
+        self.writes.load(Ordering::Relaxed)
     }
 
     /// Waits for 50 more writes, so that the preceding change has been exercised. Returns early if
     /// the task has exited.
-    async fn go_on(&self) {
-        let wanted = self.done.load(Ordering::Relaxed) + 50;
-        let more = eventually(async || {
-            let done = self.done.load(Ordering::Relaxed);
-            if done >= wanted || self.task.is_finished() {
+    async fn await_progress(&self) {
+        let target = self.writes.load(Ordering::Relaxed) + 50;
+        let progress = eventually(async || {
+            let writes = self.writes.load(Ordering::Relaxed);
+            if writes >= target || self.task.is_finished() {
                 Ok(())
             } else {
-                Err(done)
+                Err(writes)
             }
         });
-        more.await.unwrap();
+        progress.await.unwrap();
     }
 }
 
@@ -72,11 +72,11 @@ fn restart_each(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_cluster_moves_to_tls_and_renews_its_certificates_without_a_failed_write() {
+async fn running_cluster_enables_tls_and_renews_certificates_without_a_failed_write() {
     let mut cluster = Cluster::start(&[3], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(3);
-    let alice = certs.make(Role::User, "alice", Duration::ZERO);
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(3);
+    let alice = certs.issue(Role::User, "alice", Duration::ZERO);
     let endpoints: Vec<String> = cluster
         .nodes
         .iter()
@@ -85,41 +85,45 @@ async fn a_running_cluster_moves_to_tls_and_renews_its_certificates_without_a_fa
     let plain = || Client::builder().endpoints(endpoints.clone());
     let load = Load::start("plain", plain()).await;
 
-    cluster.speak("both");
+    cluster.set_tls("both");
     restart_each(&mut cluster);
-    load.go_on().await;
-    let certified = || plain().cert(alice.cert.clone().unwrap());
-    let tls = Load::start("tls", certified()).await;
-    tls.go_on().await;
-    assert!(load.end().await > 0);
+    load.await_progress().await;
+    let with_cert = || plain().cert(alice.cert.clone().unwrap());
+    let tls = Load::start("tls", with_cert()).await;
+    tls.await_progress().await;
+    assert!(load.finish().await > 0);
 
-    cluster.speak("required");
+    cluster.set_tls("required");
     restart_each(&mut cluster);
-    tls.go_on().await;
-    let refused = plain().connect().await.err().unwrap();
-    assert_eq!(refused.reason(), "TLS_REQUIRED");
+    tls.await_progress().await;
+    let error = plain().connect().await.err().unwrap();
+    assert_eq!(error.reason(), "TLS_REQUIRED");
 
     for id in 1..=3 {
-        certs.make(Role::Node, &format!("n{id}"), Duration::from_mins(30));
+        certs.issue(Role::Node, &format!("n{id}"), Duration::from_mins(30));
     }
-    let soon = ends_ms(&cluster, 0, &certs).await + 60_000;
+    let threshold_ms = cert_expiry_ms(&cluster, 0, &certs).await + 60_000;
     for index in 0..3 {
         let renewed = eventually(async || {
-            let ends = ends_ms(&cluster, index, &certs).await;
-            if ends > soon { Ok(()) } else { Err(ends) }
+            let expiry_ms = cert_expiry_ms(&cluster, index, &certs).await;
+            if expiry_ms > threshold_ms {
+                Ok(())
+            } else {
+                Err(expiry_ms)
+            }
         });
         renewed.await.unwrap();
     }
-    tls.go_on().await;
-    assert!(tls.end().await > 0);
+    tls.await_progress().await;
+    assert!(tls.finish().await > 0);
     cluster.expect_no_panic();
 }
 
 /// Waits until every node has reloaded its certificate files.
-async fn taken_by_all(cluster: &Cluster) {
+async fn await_reload(cluster: &Cluster) {
     for index in 0..cluster.nodes.len() {
         let mut log = String::new();
-        let taken = eventually(async || {
+        let reloaded = eventually(async || {
             log.push_str(&cluster.log(index));
             if log.contains("loaded a renewed TLS certificate") {
                 Ok(())
@@ -127,76 +131,72 @@ async fn taken_by_all(cluster: &Cluster) {
                 Err(log.clone())
             }
         });
-        taken.await.unwrap();
+        reloaded.await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_cluster_changes_its_ca_without_a_failed_write() {
+async fn running_cluster_rotates_its_ca_without_a_failed_write() {
     let cluster = Cluster::prepare(&[3], &[]);
-    let folder = cluster.folder.path().to_owned();
-    let old = Certs::beside(&folder);
-    old.nodes(3);
-    let alice = old.make(Role::User, "alice", Duration::ZERO).cert.unwrap();
-    cluster.speak("required");
-    let mut cluster = cluster.started();
+    let dir = cluster.dir.path().to_owned();
+    let old = Certs::for_cluster(&dir);
+    old.issue_for_nodes(3);
+    let alice = old.issue(Role::User, "alice", Duration::ZERO).cert.unwrap();
+    cluster.set_tls("required");
+    let mut cluster = cluster.start_all();
     let endpoints = cluster.nodes.iter().map(|node| format!("{}:7400", node.ip));
     let client = Client::builder().endpoints(endpoints).cert(&alice);
     let load = Load::start("ca", client).await;
 
-    let new = Certs::new(&folder.join("new"));
-    let read = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
+    let new = Certs::new(&dir.join("new"));
+    let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
     let both = read("new/ca.crt") + &read("certs/ca.crt");
-    std::fs::write(folder.join("certs/ca.crt"), both).unwrap();
-    taken_by_all(&cluster).await;
-    new.nodes(3);
-    new.make(Role::User, "alice", Duration::ZERO);
+    std::fs::write(dir.join("certs/ca.crt"), both).unwrap();
+    await_reload(&cluster).await;
+    new.issue_for_nodes(3);
+    new.issue(Role::User, "alice", Duration::ZERO);
     for name in ["n1", "n2", "n3", "alice"] {
-        for end in ["key", "crt"] {
-            let file = format!("{name}.{end}");
-            std::fs::copy(
-                folder.join("new").join(&file),
-                folder.join("certs").join(&file),
-            )
-            .unwrap();
+        for extension in ["key", "crt"] {
+            let file = format!("{name}.{extension}");
+            std::fs::copy(dir.join("new").join(&file), dir.join("certs").join(&file)).unwrap();
         }
     }
-    taken_by_all(&cluster).await;
-    std::fs::copy(folder.join("new/ca.crt"), folder.join("certs/ca.crt")).unwrap();
-    taken_by_all(&cluster).await;
+    await_reload(&cluster).await;
+    std::fs::copy(dir.join("new/ca.crt"), dir.join("certs/ca.crt")).unwrap();
+    await_reload(&cluster).await;
     restart_each(&mut cluster);
-    load.go_on().await;
-    assert!(load.end().await > 0);
+    load.await_progress().await;
+    assert!(load.finish().await > 0);
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn a_certificate_that_no_other_node_would_take_is_not_used_and_status_says_why() {
+async fn certificate_that_peers_would_reject_is_not_loaded_and_status_reports_why() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
-    let operator = certs.make(Role::Operator, "root", Duration::ZERO);
-    let mut admin = AdminClient::new(call(&format!("{}:7400", cluster.nodes[0].ip), operator));
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
+    let operator = certs.issue(Role::Operator, "root", Duration::ZERO);
+    let mut admin = AdminClient::new(connect(&format!("{}:7400", cluster.nodes[0].ip), operator));
     let mut status = async || admin.status(StatusRequest {}).await.unwrap().into_inner();
     let before = status().await;
     assert_eq!(before.certificate_trouble, "");
 
     // The node must reject a certificate from a foreign CA. Installing that CA as well makes the
     // files consistent, but the other nodes still would not trust it.
-    let kept = cluster.folder.path().join("certs");
-    let stranger = cluster.folder.path().join("stranger");
-    Certs::new(&stranger).make(Role::Node, "n1", Duration::from_mins(30));
-    let put = |from: &std::path::Path, name: &str| {
-        std::fs::copy(from.join(name), kept.join(name)).unwrap();
+    let cert_dir = cluster.dir.path().join("certs");
+    let foreign = cluster.dir.path().join("stranger");
+    Certs::new(&foreign).issue(Role::Node, "n1", Duration::from_mins(30));
+    let install = |from: &std::path::Path, name: &str| {
+        std::fs::copy(from.join(name), cert_dir.join(name)).unwrap();
     };
-    let good = cluster.folder.path().join("good");
-    std::fs::create_dir(&good).unwrap();
+    let backup = cluster.dir.path().join("good");
+    std::fs::create_dir(&backup).unwrap();
     for name in ["n1.key", "n1.crt", "ca.crt"] {
-        std::fs::copy(kept.join(name), good.join(name)).unwrap();
+        std::fs::copy(cert_dir.join(name), backup.join(name)).unwrap();
     }
-    for (names, told) in [
+    for (names, expected) in [
         (
             ["n1.key", "n1.crt"].as_slice(),
             "issued by a CA that is not in ca.crt",
@@ -207,78 +207,81 @@ async fn a_certificate_that_no_other_node_would_take_is_not_used_and_status_says
         ),
     ] {
         for name in names {
-            put(&stranger, name);
+            install(&foreign, name);
         }
-        let seen = eventually(async || {
+        let reported = eventually(async || {
             let status = status().await;
             assert_eq!(status.certificate_ends_ms, before.certificate_ends_ms);
-            let trouble = status.certificate_trouble;
-            if trouble.contains(told) {
+            let problem = status.certificate_trouble;
+            if problem.contains(expected) {
                 Ok(())
             } else {
-                Err(trouble)
+                Err(problem)
             }
         });
-        seen.await.unwrap();
+        reported.await.unwrap();
     }
     for name in ["n1.key", "n1.crt", "ca.crt"] {
-        put(&good, name);
+        install(&backup, name);
     }
-    let mended = eventually(async || match status().await.certificate_trouble.as_str() {
+    let fixed = eventually(async || match status().await.certificate_trouble.as_str() {
         "" => Ok(()),
-        trouble => Err(trouble.to_owned()),
+        problem => Err(problem.to_owned()),
     });
-    mended.await.unwrap();
+    fixed.await.unwrap();
 }
 
-async fn ends_ms(cluster: &Cluster, index: usize, certs: &Certs) -> u64 {
-    let operator = certs.make(Role::Operator, "root", Duration::ZERO);
-    let channel = call(&format!("{}:7400", cluster.nodes[index].ip), operator);
+async fn cert_expiry_ms(cluster: &Cluster, index: usize, certs: &Certs) -> u64 {
+    let operator = certs.issue(Role::Operator, "root", Duration::ZERO);
+    let channel = connect(&format!("{}:7400", cluster.nodes[index].ip), operator);
     let status = AdminClient::new(channel).status(StatusRequest {}).await;
     status.unwrap().into_inner().certificate_ends_ms
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_the_certificate_that_made_it() {
+async fn connection_closes_when_its_certificate_expires() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
     let alice = meridian_tls::Identity::new("test", Role::User, "alice").unwrap();
-    let short = certs.signed(&alice, SystemTime::now() + Duration::from_secs(6));
-    let mut admin = AdminClient::new(call(&format!("{}:7400", cluster.nodes[0].ip), short));
+    let short_lived = certs.sign(&alice, SystemTime::now() + Duration::from_secs(6));
+    let mut admin = AdminClient::new(connect(
+        &format!("{}:7400", cluster.nodes[0].ip),
+        short_lived,
+    ));
     admin.status(StatusRequest {}).await.unwrap();
-    let ended = eventually(
+    let closed = eventually(
         async || match admin.clone().status(StatusRequest {}).await {
             Ok(_) => Err("it is served"),
             Err(_) => Ok(()),
         },
     );
-    ended.await.unwrap();
+    closed.await.unwrap();
 }
 
 #[tokio::test]
-async fn connections_end_in_order_before_their_certificate_and_no_request_is_lost() {
+async fn connections_close_gracefully_before_certificate_expiry_and_lose_no_request() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
     let alice = meridian_tls::Identity::new("test", Role::User, "alice").unwrap();
     // This lifetime is shorter than the usual margin for closing a connection before its
     // certificate expires, so each connection stays open for half of it.
-    let lasts = Duration::from_secs(4);
-    let renew = || certs.signed(&alice, SystemTime::now() + lasts);
-    let channel = call(&format!("{}:7400", cluster.nodes[0].ip), renew());
+    let lifetime = Duration::from_secs(4);
+    let renew = || certs.sign(&alice, SystemTime::now() + lifetime);
+    let channel = connect(&format!("{}:7400", cluster.nodes[0].ip), renew());
     let mut admin = AdminClient::new(channel);
-    let began = Instant::now();
-    while began.elapsed() < lasts + lasts / 2 {
+    let started = Instant::now();
+    while started.elapsed() < lifetime + lifetime / 2 {
         renew();
-        let served = admin.status(StatusRequest {}).await;
+        let result = admin.status(StatusRequest {}).await;
         // If the connection has already closed, the channel cancels the request before sending any
         // of it.
         let is_unsent = |status: &tonic::Status| status.code() == tonic::Code::Cancelled;
-        assert!(served.as_ref().err().is_none_or(is_unsent), "{served:?}");
+        assert!(result.as_ref().err().is_none_or(is_unsent), "{result:?}");
     }
 }

@@ -28,9 +28,9 @@ async fn operate(
     };
     let mut client = cluster.kv(index).await;
     let stream = futures::stream::iter([request]);
-    let mut answers = client.operate(stream).await.unwrap().into_inner();
+    let mut responses = client.operate(stream).await.unwrap().into_inner();
     let mut outcomes = BTreeMap::new();
-    while let Some(message) = answers.message().await.unwrap() {
+    while let Some(message) = responses.message().await.unwrap() {
         outcomes.extend(
             message
                 .outcomes
@@ -42,8 +42,8 @@ async fn operate(
 }
 
 /// Runs one operation, retrying it as long as it fails with a retryable error.
-async fn ask(cluster: &Cluster, index: usize, operation: Operation) -> Outcome {
-    let answered = eventually(async || {
+async fn execute(cluster: &Cluster, index: usize, operation: Operation) -> Outcome {
+    let result = eventually(async || {
         let mut outcomes = operate(cluster, index, vec![operation.clone()]).await;
         let outcome = outcomes.remove(&0).unwrap();
         if let Outcome::Error(error) = &outcome
@@ -53,7 +53,7 @@ async fn ask(cluster: &Cluster, index: usize, operation: Operation) -> Outcome {
         }
         Ok(outcome)
     });
-    answered.await.unwrap()
+    result.await.unwrap()
 }
 
 fn stamped_get(key: &str) -> Operation {
@@ -64,8 +64,8 @@ fn stamped_get(key: &str) -> Operation {
     })
 }
 
-async fn stamp_of(cluster: &Cluster, index: usize, key: &str) -> kv::Compare {
-    let Outcome::Get(get) = ask(cluster, index, stamped_get(key)).await else {
+async fn read_stamp(cluster: &Cluster, index: usize, key: &str) -> kv::Compare {
+    let Outcome::Get(get) = execute(cluster, index, stamped_get(key)).await else {
         panic!("{key} was not read")
     };
     kv::Compare {
@@ -76,13 +76,13 @@ async fn stamp_of(cluster: &Cluster, index: usize, key: &str) -> kv::Compare {
     }
 }
 
-async fn ranges_of(cluster: &Cluster, index: usize, prefix: &str) -> Vec<kv::Compare> {
+async fn read_range_stamps(cluster: &Cluster, index: usize, prefix: &str) -> Vec<kv::Compare> {
     let scan = kv::Scan {
         prefix: prefix.to_owned().into(),
         stamped: true,
         ..kv::Scan::default()
     };
-    let Outcome::Scan(page) = ask(cluster, index, Operation::Scan(scan)).await else {
+    let Outcome::Scan(page) = execute(cluster, index, Operation::Scan(scan)).await else {
         panic!("{prefix} was not read")
     };
     let compare = page.range_stamps.into_iter().map(|range| kv::Compare {
@@ -91,47 +91,47 @@ async fn ranges_of(cluster: &Cluster, index: usize, prefix: &str) -> Vec<kv::Com
     compare.collect()
 }
 
-async fn holds(cluster: &Cluster, index: usize, compare: Vec<kv::Compare>) -> bool {
+async fn is_valid(cluster: &Cluster, index: usize, compare: Vec<kv::Compare>) -> bool {
     let validate = Operation::Validate(kv::Validate { compare });
-    let Outcome::Validate(answer) = ask(cluster, index, validate).await else {
+    let Outcome::Validate(response) = execute(cluster, index, validate).await else {
         panic!("an answer to something else");
     };
-    answer.holds
+    response.holds
 }
 
 #[tokio::test]
-async fn stamps_hold_through_any_node_until_what_they_name_changes() {
+async fn stamps_validate_at_any_node_until_their_key_or_range_changes() {
     let cluster = Cluster::start(&[3], &[]);
     for n in 0..8 {
         let key = format!("k{n}");
         cluster.put_until_acknowledged(n % 3, &key, "1").await;
     }
-    let mut read = Vec::new();
+    let mut stamps = Vec::new();
     for n in 0..8 {
-        read.push(stamp_of(&cluster, n % 3, &format!("k{n}")).await);
+        stamps.push(read_stamp(&cluster, n % 3, &format!("k{n}")).await);
     }
-    read.push(stamp_of(&cluster, 1, "absent").await);
-    let ranges = ranges_of(&cluster, 2, "k").await;
+    stamps.push(read_stamp(&cluster, 1, "absent").await);
+    let ranges = read_range_stamps(&cluster, 2, "k").await;
     assert!(ranges.len() > 1, "every shard stamps its part");
-    read.extend(ranges.clone());
+    stamps.extend(ranges.clone());
     for node in 0..3 {
-        assert!(holds(&cluster, node, read.clone()).await);
-        assert!(holds(&cluster, node, read[..1].to_vec()).await);
-        assert!(holds(&cluster, node, Vec::new()).await);
+        assert!(is_valid(&cluster, node, stamps.clone()).await);
+        assert!(is_valid(&cluster, node, stamps[..1].to_vec()).await);
+        assert!(is_valid(&cluster, node, Vec::new()).await);
     }
     cluster.put_until_acknowledged(0, "k-new", "2").await;
     for node in 0..3 {
-        assert!(holds(&cluster, node, read[..9].to_vec()).await);
-        assert!(!holds(&cluster, node, ranges.clone()).await);
+        assert!(is_valid(&cluster, node, stamps[..9].to_vec()).await);
+        assert!(!is_valid(&cluster, node, ranges.clone()).await);
     }
     cluster.put_until_acknowledged(0, "absent", "3").await;
-    assert!(!holds(&cluster, 1, read[8..9].to_vec()).await);
-    assert!(holds(&cluster, 1, read[..8].to_vec()).await);
+    assert!(!is_valid(&cluster, 1, stamps[8..9].to_vec()).await);
+    assert!(is_valid(&cluster, 1, stamps[..8].to_vec()).await);
     cluster.expect_no_panic();
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_without_effect() {
+async fn invalid_transaction_requests_are_rejected_without_effect() {
     let cluster = Cluster::start(&[1], &[]);
     cluster.put_until_acknowledged(0, "k", "1").await;
     let forged = kv::Get {
@@ -180,15 +180,15 @@ async fn what_makes_no_sense_is_refused_without_effect() {
         }),
         ..kv::TransactRequest::default()
     };
-    let refused = cluster.kv(0).await.transact(request).await.unwrap_err();
-    let details = refused.get_error_details();
+    let rejected = cluster.kv(0).await.transact(request).await.unwrap_err();
+    let details = rejected.get_error_details();
     let reason = &details.error_info().unwrap().reason;
     assert_eq!(reason, "TRANSACTION_TOO_LARGE");
     let close = kv::ViewCloseRequest {
         view: "forged".into(),
     };
-    let refused = cluster.kv(0).await.view_close(close).await.unwrap_err();
-    let details = refused.get_error_details();
+    let rejected = cluster.kv(0).await.view_close(close).await.unwrap_err();
+    let details = rejected.get_error_details();
     assert_eq!(details.error_info().unwrap().reason, "BAD_TOKEN");
     cluster.expect_no_panic();
 }
@@ -211,7 +211,7 @@ fn absent(key: &str) -> kv::Compare {
 
 /// Returns a transaction that writes all keys if the first key is absent. If that key exists and
 /// `otherwise` is set, the transaction reads it instead.
-fn fill(value: &str, otherwise: bool) -> kv::Transact {
+fn fill_if_absent(value: &str, otherwise: bool) -> kv::Transact {
     let get = kv::Action {
         action: Some(kv::action::Action::Get(kv::Get {
             key: "k0".into(),
@@ -227,30 +227,31 @@ fn fill(value: &str, otherwise: bool) -> kv::Transact {
 }
 
 #[tokio::test]
-async fn a_transaction_over_many_shards_takes_effect_in_all_of_them_or_in_none() {
+async fn multi_shard_transaction_takes_effect_in_all_shards_or_none() {
     let cluster = Cluster::start(&[3], &[]);
-    let done = match ask(&cluster, 1, Operation::Transact(fill("1", false))).await {
-        Outcome::Transact(done) => done,
+    let result = match execute(&cluster, 1, Operation::Transact(fill_if_absent("1", false))).await {
+        Outcome::Transact(result) => result,
         Outcome::Get(_)
         | Outcome::Write(_)
         | Outcome::Scan(_)
         | Outcome::Validate(_)
         | Outcome::Error(_) => panic!("not done"),
     };
-    assert!(done.succeeded && done.parts > 1 && done.results.len() == 8);
+    assert!(result.succeeded && result.parts > 1 && result.results.len() == 8);
     let keys: Vec<String> = (0..8).map(|n| format!("k{n}")).collect();
     for key in &keys {
         cluster.expect(&[0, 1, 2], key, &["1"]).await;
     }
-    let refused = ask(&cluster, 2, Operation::Transact(fill("2", false))).await;
-    let Outcome::Error(error) = refused else {
+    let rejected = execute(&cluster, 2, Operation::Transact(fill_if_absent("2", false))).await;
+    let Outcome::Error(error) = rejected else {
         panic!("the first key was there")
     };
     assert_eq!(
         (error.reason.as_str(), error.effect()),
         ("CONFLICT", kv::Effect::None)
     );
-    let Outcome::Transact(read) = ask(&cluster, 0, Operation::Transact(fill("2", true))).await
+    let Outcome::Transact(read) =
+        execute(&cluster, 0, Operation::Transact(fill_if_absent("2", true))).await
     else {
         panic!("the other list was to be done")
     };
@@ -262,7 +263,7 @@ async fn a_transaction_over_many_shards_takes_effect_in_all_of_them_or_in_none()
 }
 
 #[tokio::test]
-async fn a_view_shows_what_was_there_when_it_was_opened_whichever_node_is_asked() {
+async fn view_returns_the_data_as_of_its_opening_at_every_node() {
     let cluster = Cluster::start(&[3], &[]);
     for n in 0..8 {
         cluster
@@ -286,13 +287,13 @@ async fn a_view_shows_what_was_there_when_it_was_opened_whichever_node_is_asked(
             view: view.clone(),
             ..kv::Get::default()
         };
-        let Outcome::Get(found) = ask(&cluster, n % 3, Operation::Get(get)).await else {
+        let Outcome::Get(found) = execute(&cluster, n % 3, Operation::Get(get)).await else {
             panic!("k{n} was not read")
         };
         assert_eq!(found.siblings.len(), 1);
         assert_eq!(found.siblings[0].value, "1");
     }
-    let closed = kv::ViewCloseRequest { view };
-    cluster.kv(1).await.view_close(closed).await.unwrap();
+    let close = kv::ViewCloseRequest { view };
+    cluster.kv(1).await.view_close(close).await.unwrap();
     cluster.expect_no_panic();
 }

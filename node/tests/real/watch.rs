@@ -17,7 +17,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn begin(
+    async fn open(
         cluster: &Cluster,
         index: usize,
         prefix: &'static str,
@@ -40,19 +40,19 @@ impl Watcher {
 
     /// Starts a watch at the current revision, retrying until the node accepts it.
     async fn start(cluster: &Cluster, index: usize, prefix: &'static str) -> Self {
-        let begun = eventually(async || Self::begin(cluster, index, prefix, Bytes::new()).await);
-        begun.await.unwrap()
+        let opened = eventually(async || Self::open(cluster, index, prefix, Bytes::new()).await);
+        opened.await.unwrap()
     }
 
     /// Resumes the watch from its last revision at node `index`.
-    async fn go_on(self, cluster: &Cluster, index: usize) -> Self {
+    async fn resume(self, cluster: &Cluster, index: usize) -> Self {
         let (prefix, from) = (self.prefix, self.revision);
-        let begun = eventually(async || Self::begin(cluster, index, prefix, from.clone()).await);
-        begun.await.unwrap()
+        let opened = eventually(async || Self::open(cluster, index, prefix, from.clone()).await);
+        opened.await.unwrap()
     }
 
     /// Receives the next `count` events and sets `revision` to that of the last one.
-    async fn take(&mut self, count: usize) -> Result<Vec<kv::WatchEvent>, Status> {
+    async fn next_events(&mut self, count: usize) -> Result<Vec<kv::WatchEvent>, Status> {
         let mut events = Vec::new();
         while events.len() < count {
             let message = tokio::time::timeout(TIMEOUT, self.stream.message());
@@ -96,8 +96,8 @@ fn by_key(events: &[kv::WatchEvent]) -> BTreeMap<String, Vec<String>> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for event in events {
-        let of = by_key.entry(text(&event.key)).or_default();
-        of.push(text(&event.value));
+        let values = by_key.entry(text(&event.key)).or_default();
+        values.push(text(&event.value));
     }
     by_key
 }
@@ -109,8 +109,7 @@ fn reason(status: &Status) -> String {
 }
 
 #[tokio::test]
-async fn a_watcher_sees_each_write_once_and_in_order_when_its_node_is_killed_and_it_goes_on_elsewhere()
- {
+async fn watch_resumed_on_another_node_after_a_kill_sees_each_write_once_and_in_order() {
     let mut cluster = Cluster::start(&[3], &[]);
     let mut watcher = Watcher::start(&cluster, 0, "k").await;
     let mut seen = Vec::new();
@@ -122,14 +121,14 @@ async fn a_watcher_sees_each_write_once_and_in_order_when_its_node_is_killed_and
             if round == 0 && n == 10 {
                 // Consume fewer events than have arrived. The rest must be delivered again after
                 // the watch resumes.
-                seen.extend(watcher.take(7).await.unwrap());
+                seen.extend(watcher.next_events(7).await.unwrap());
             }
         }
         let node = [0, 1, 2][round];
         cluster.kill(node);
-        watcher = watcher.go_on(&cluster, (round + 1) % 3).await;
+        watcher = watcher.resume(&cluster, (round + 1) % 3).await;
         let missing = 20 * (round + 1) - seen.len();
-        seen.extend(watcher.take(missing).await.unwrap());
+        seen.extend(watcher.next_events(missing).await.unwrap());
         cluster.spawn(node);
         cluster.wait_ready(node);
     }
@@ -146,13 +145,13 @@ async fn a_watcher_sees_each_write_once_and_in_order_when_its_node_is_killed_and
 }
 
 #[tokio::test]
-async fn writes_of_another_zone_are_shown_with_their_zone_and_revisions_stay_in_theirs() {
+async fn events_report_their_origin_zone_and_revisions_are_valid_only_in_their_own_zone() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let mut watcher = Watcher::start(&cluster, 0, "k").await;
     cluster.put(0, "k1", "here").await.unwrap();
     cluster.put(1, "k2", "there").await.unwrap();
     cluster.put(1, "other", "unwatched").await.unwrap();
-    let mut events = watcher.take(2).await.unwrap();
+    let mut events = watcher.next_events(2).await.unwrap();
     events.sort_by(|a, b| a.key.cmp(&b.key));
     let zones: Vec<&str> = events.iter().map(|event| event.zone.as_str()).collect();
     assert_eq!(zones, ["a", "b"]);
@@ -160,8 +159,8 @@ async fn writes_of_another_zone_are_shown_with_their_zone_and_revisions_stay_in_
         let dot = event.dot.as_ref().unwrap();
         !event.deleted && dot.zone == event.zone && !event.revision.is_empty()
     }));
-    let refused = Watcher::begin(&cluster, 1, "k", watcher.revision.clone()).await;
-    let status = refused.err().unwrap();
+    let rejected = Watcher::open(&cluster, 1, "k", watcher.revision.clone()).await;
+    let status = rejected.err().unwrap();
     assert_eq!(
         (reason(&status).as_str(), status.code()),
         ("BAD_TOKEN", Code::InvalidArgument)
@@ -170,9 +169,9 @@ async fn writes_of_another_zone_are_shown_with_their_zone_and_revisions_stay_in_
 }
 
 #[tokio::test]
-async fn a_watcher_whose_past_is_gone_is_told_so() {
+async fn watch_from_a_compacted_revision_fails_with_compacted() {
     let mut cluster = Cluster::prepare(&[1], &[]);
-    let file = cluster.folder.path().join("node.toml");
+    let file = cluster.dir.path().join("node.toml");
     std::fs::write(file, "[bounds]\nwatch_bytes = 0\n").unwrap();
     cluster.spawn(0);
     cluster.wait_ready(0);
@@ -180,10 +179,10 @@ async fn a_watcher_whose_past_is_gone_is_told_so() {
     let old = watcher.revision.clone();
     drop(watcher);
     cluster.put_until_acknowledged(0, "k", "1").await;
-    let told = eventually(async || {
-        let mut again = Watcher::begin(&cluster, 0, "", old.clone()).await;
-        let watched = match &mut again {
-            Ok(watcher) => watcher.take(1).await.map(drop),
+    let compacted = eventually(async || {
+        let mut resumed = Watcher::open(&cluster, 0, "", old.clone()).await;
+        let watched = match &mut resumed {
+            Ok(watcher) => watcher.next_events(1).await.map(drop),
             Err(status) => Err(status.clone()),
         };
         match watched {
@@ -191,5 +190,5 @@ async fn a_watcher_whose_past_is_gone_is_told_so() {
             other => Err(format!("{other:?}")),
         }
     });
-    assert_eq!(told.await, Ok(Code::OutOfRange));
+    assert_eq!(compacted.await, Ok(Code::OutOfRange));
 }

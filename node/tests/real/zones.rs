@@ -15,7 +15,7 @@ fn block(from: &str, to: &str) -> admin::FaultBlockRequest {
 }
 
 #[tokio::test]
-async fn a_write_in_one_zone_is_read_in_every_zone_and_survives_kill_and_restart() {
+async fn write_in_one_zone_is_readable_in_every_zone_and_survives_kill_and_restart() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     cluster.put(0, "k", "1").await.unwrap();
     cluster.expect(&ALL, "k", &["1"]).await;
@@ -31,7 +31,7 @@ async fn a_write_in_one_zone_is_read_in_every_zone_and_survives_kill_and_restart
 }
 
 /// Partitions zone `a` from the other two zones.
-async fn cut_off(cluster: &Cluster) {
+async fn isolate_zone_a(cluster: &Cluster) {
     for node in ALL {
         let mut operator = cluster.admin(node).await;
         operator.fault_block(block("a", "b")).await.unwrap();
@@ -74,8 +74,8 @@ async fn resolve(cluster: &Cluster, node: usize, value: &'static str) {
 
 /// Creates a conflict on `k`: writes it in two zones during a partition, heals the partition, and
 /// waits until every zone has both siblings.
-async fn conflict(cluster: &Cluster) {
-    cut_off(cluster).await;
+async fn create_conflict(cluster: &Cluster) {
+    isolate_zone_a(cluster).await;
     cluster.put(0, "k", "left").await.unwrap();
     cluster.put(1, "k", "right").await.unwrap();
     cluster.expect(&[1, 2], "k", &["right"]).await;
@@ -85,10 +85,9 @@ async fn conflict(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn concurrent_writes_across_a_block_are_siblings_everywhere_after_healing_and_can_be_resolved()
- {
+async fn writes_across_a_partition_become_siblings_everywhere_and_can_be_resolved() {
     let cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
-    conflict(&cluster).await;
+    create_conflict(&cluster).await;
     resolve(&cluster, 2, "both").await;
     cluster.expect(&ALL, "k", &["both"]).await;
     expect_equal_digests(&cluster).await;
@@ -96,7 +95,7 @@ async fn concurrent_writes_across_a_block_are_siblings_everywhere_after_healing_
 }
 
 /// Returns the number of siblings of each key that `node` lists as being in conflict.
-async fn conflicts(cluster: &Cluster, node: usize) -> Vec<usize> {
+async fn conflict_sizes(cluster: &Cluster, node: usize) -> Vec<usize> {
     let scan = kv::Scan {
         keys_only: true,
         conflicts_only: true,
@@ -112,11 +111,11 @@ async fn conflicts(cluster: &Cluster, node: usize) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn a_conflict_that_two_zones_settle_alike_is_settled() {
+async fn conflict_that_two_zones_resolve_to_the_same_value_stays_resolved() {
     let cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
-    conflict(&cluster).await;
-    assert_eq!(conflicts(&cluster, 0).await, [2]);
-    cut_off(&cluster).await;
+    create_conflict(&cluster).await;
+    assert_eq!(conflict_sizes(&cluster, 0).await, [2]);
+    isolate_zone_a(&cluster).await;
     resolve(&cluster, 0, "settled").await;
     resolve(&cluster, 1, "settled").await;
     cluster.expect(&ALL, "k", &["settled"]).await;
@@ -128,7 +127,7 @@ async fn a_conflict_that_two_zones_settle_alike_is_settled() {
 
     expect_equal_digests(&cluster).await;
     cluster.expect(&ALL, "k", &["settled"]).await;
-    assert_eq!(conflicts(&cluster, 0).await, [0; 0]);
+    assert_eq!(conflict_sizes(&cluster, 0).await, [0; 0]);
     // A later plain write must not bring the conflict back either.
     cluster.put(2, "k", "next").await.unwrap();
     cluster.expect(&ALL, "k", &["next"]).await;
@@ -136,7 +135,7 @@ async fn a_conflict_that_two_zones_settle_alike_is_settled() {
 }
 
 async fn expect_equal_digests(cluster: &Cluster) {
-    let same = eventually(async || {
+    let converged = eventually(async || {
         let mut digests = Vec::new();
         for node in ALL {
             let rows = cluster
@@ -157,11 +156,11 @@ async fn expect_equal_digests(cluster: &Cluster) {
             Err(format!("{digests:?}"))
         }
     });
-    same.await.unwrap();
+    converged.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_stream_answers_every_operation_by_id_and_pages_of_a_scan_add_up() {
+async fn stream_responds_to_every_operation_by_id_and_a_paged_scan_returns_all_keys() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     let puts = (0..500_u64).map(|id| kv::Operation {
         id,
@@ -179,7 +178,7 @@ async fn a_stream_answers_every_operation_by_id_and_pages_of_a_scan_add_up() {
     };
     let empty = kv::OperateRequest::default();
     let stream = tokio_stream::iter([message, empty]);
-    let mut answers = cluster
+    let mut responses = cluster
         .kv(0)
         .await
         .operate(stream)
@@ -188,9 +187,9 @@ async fn a_stream_answers_every_operation_by_id_and_pages_of_a_scan_add_up() {
         .into_inner();
     let mut ids = Vec::new();
     let mut stamped = false;
-    while let Some(answer) = answers.message().await.unwrap() {
-        stamped |= answer.stamp_ms > 0 && answer.served_by.is_some();
-        for outcome in answer.outcomes {
+    while let Some(response) = responses.message().await.unwrap() {
+        stamped |= response.stamp_ms > 0 && response.served_by.is_some();
+        for outcome in response.outcomes {
             assert!(
                 matches!(outcome.outcome, Some(kv::outcome::Outcome::Write(_))),
                 "{outcome:?}"
@@ -238,7 +237,7 @@ async fn scan_all(cluster: &Cluster, node: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_zone_that_lost_its_disk_gets_everything_back_from_the_others() {
+async fn zone_that_lost_its_disk_recovers_all_data_from_the_other_zones() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     for key in 0..8 {
         cluster.put(0, &format!("k{key}"), "1").await.unwrap();

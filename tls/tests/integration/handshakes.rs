@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use meridian_tls::authority::{Authority, write};
 use meridian_tls::{
-    Accepted, Application, Credentials, Dial, Files, Identity, Keeper, Look, Role, Shown, Trouble,
-    accept,
+    AcceptedStream, AppProtocol, CertFiles, CertReloader, Credentials, Dialer, HandshakeError,
+    Identity, PeerCert, ReloadOutcome, Role, accept,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,35 +17,35 @@ use tokio::time::timeout;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-fn soon() -> SystemTime {
+fn in_one_hour() -> SystemTime {
     SystemTime::now() + HOUR
 }
 
 /// A CA in its own temporary directory.
 struct Ca {
-    folder: TempDir,
+    dir: TempDir,
     authority: Authority,
 }
 
 impl Ca {
     fn new(cluster: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::create(folder.path(), cluster, soon()).unwrap();
-        Self { folder, authority }
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::create(dir.path(), cluster, in_one_hour()).unwrap();
+        Self { dir, authority }
     }
 
     fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Issues a certificate for `identity` in the CA's directory, and returns its path.
-    fn made(&self, identity: &Identity, ends: SystemTime) -> PathBuf {
-        let made = self.authority.sign(identity, &[], ends).unwrap();
-        write(self.path(), identity.name(), &made, true).unwrap()
+    fn issue(&self, identity: &Identity, expiry: SystemTime) -> PathBuf {
+        let issued = self.authority.sign(identity, &[], expiry).unwrap();
+        write(self.path(), identity.name(), &issued, true).unwrap()
     }
 
-    fn node(&self, name: &str) -> Files {
-        Files::beside(self.made(&identity(Role::Node, name), soon()))
+    fn node(&self, name: &str) -> CertFiles {
+        CertFiles::from_cert(self.issue(&identity(Role::Node, name), in_one_hour()))
     }
 }
 
@@ -53,92 +53,119 @@ fn identity(role: Role, name: &str) -> Identity {
     Identity::new("demo", role, name).unwrap()
 }
 
-fn trouble(error: &io::Error) -> Trouble {
-    Trouble::of(error).unwrap_or_else(|| panic!("{error:?}"))
+fn handshake_error(error: &io::Error) -> HandshakeError {
+    HandshakeError::from_io(error).unwrap_or_else(|| panic!("{error:?}"))
 }
 
 /// Connects a client to a server. Returns the server's result, which is the client's certificate or
 /// an error, and the client's result.
-async fn call(
-    server: &Files,
-    caller: &Files,
+async fn handshake(
+    server: &CertFiles,
+    client: &CertFiles,
     node: Option<&str>,
-) -> (Result<Shown, Trouble>, Result<(), Trouble>) {
+) -> (Result<PeerCert, HandshakeError>, Result<(), HandshakeError>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let credentials = Credentials::load(server).unwrap();
     let serving = async {
         let (stream, _) = listener.accept().await.unwrap();
-        let accepted = accept(stream, &credentials, Application::Http2).await;
-        let Accepted {
-            mut stream, shown, ..
-        } = accepted.map_err(|error| trouble(&error))?;
+        let accepted = accept(stream, &credentials, AppProtocol::Http2).await;
+        let AcceptedStream {
+            mut stream,
+            peer_cert,
+            ..
+        } = accepted.map_err(|error| handshake_error(&error))?;
         stream.write_all(b"x").await.unwrap();
-        Ok(shown)
+        Ok(peer_cert)
     };
-    let dial = Dial {
-        keeper: Arc::new(Keeper::open(caller.clone()).unwrap()),
+    let dialer = Dialer {
+        reloader: Arc::new(CertReloader::open(client.clone()).unwrap()),
         node: node.map(str::to_owned),
     };
-    let calling = async {
-        let told = |error: io::Error| trouble(&error);
-        let mut stream = dial.connect(&address).await.map_err(told)?;
-        stream.read_u8().await.map(|_| ()).map_err(told)
+    let connecting = async {
+        let classify = |error: io::Error| handshake_error(&error);
+        let mut stream = dialer.connect(&address).await.map_err(classify)?;
+        stream.read_u8().await.map(|_| ()).map_err(classify)
     };
-    tokio::join!(serving, calling)
+    tokio::join!(serving, connecting)
 }
 
 #[tokio::test]
-async fn both_ends_know_each_other_by_name() {
+async fn both_sides_identify_each_other_by_name() {
     let ca = Ca::new("demo");
-    let alice = Files::beside(ca.made(&identity(Role::User, "alice"), soon()));
-    let met = call(&ca.node("n1"), &alice, Some("n1")).await;
+    let alice = CertFiles::from_cert(ca.issue(&identity(Role::User, "alice"), in_one_hour()));
+    let results = handshake(&ca.node("n1"), &alice, Some("n1")).await;
     assert_eq!(
-        met,
-        (Ok(Shown::Identity(identity(Role::User, "alice"))), Ok(()))
+        results,
+        (
+            Ok(PeerCert::Identity(identity(Role::User, "alice"))),
+            Ok(())
+        )
     );
-    let unknown = Files::ca_only(ca.path().join("ca.crt"));
-    let met = call(&ca.node("n1"), &unknown, None).await;
-    assert_eq!(met, (Ok(Shown::Nothing), Ok(())));
+    let anonymous = CertFiles::ca_only(ca.path().join("ca.crt"));
+    let results = handshake(&ca.node("n1"), &anonymous, None).await;
+    assert_eq!(results, (Ok(PeerCert::Absent), Ok(())));
 }
 
 #[tokio::test]
-async fn a_caller_leaves_when_another_answers_than_was_meant() {
+async fn client_rejects_a_server_that_is_not_the_expected_node() {
     let ca = Ca::new("demo");
-    let alice = Files::beside(ca.made(&identity(Role::User, "alice"), soon()));
-    let (seen, heard) = call(&ca.node("n2"), &alice, Some("n1")).await;
+    let alice = CertFiles::from_cert(ca.issue(&identity(Role::User, "alice"), in_one_hour()));
+    let (server_result, client_result) = handshake(&ca.node("n2"), &alice, Some("n1")).await;
     assert_eq!(
-        (seen, heard),
-        (Err(Trouble::RefusedHere), Err(Trouble::OtherName))
+        (server_result, client_result),
+        (
+            Err(HandshakeError::OwnCertRejected),
+            Err(HandshakeError::WrongIdentity)
+        )
     );
     // A user cannot impersonate a node.
-    let (_, heard) = call(&alice, &alice, None).await;
-    assert!(heard.is_err());
+    let (_, client_result) = handshake(&alice, &alice, None).await;
+    assert!(client_result.is_err());
 }
 
 #[tokio::test]
-async fn each_end_says_what_does_not_fit() {
+async fn both_sides_report_the_cause_of_a_failed_handshake() {
     let (ca, other) = (Ca::new("demo"), Ca::new("demo"));
-    let stranger = Files {
+    let untrusted = CertFiles {
         ca: ca.path().join("ca.crt"),
         cert: other.node("n2").cert,
     };
-    let met = call(&ca.node("n1"), &stranger, None).await;
-    assert_eq!(met, (Err(Trouble::OtherCa), Err(Trouble::OtherCaHere)));
-    let met = call(&ca.node("n1"), &other.node("n2"), None).await;
-    assert_eq!(met, (Err(Trouble::OtherCaHere), Err(Trouble::OtherCa)));
-    let ended = Files::beside(ca.made(&identity(Role::User, "late"), SystemTime::now() - HOUR / 2));
-    let met = call(&ca.node("n1"), &ended, None).await;
-    assert_eq!(met, (Err(Trouble::Expired), Err(Trouble::ExpiredHere)));
+    let results = handshake(&ca.node("n1"), &untrusted, None).await;
+    assert_eq!(
+        results,
+        (
+            Err(HandshakeError::UntrustedCa),
+            Err(HandshakeError::OwnCaUntrusted)
+        )
+    );
+    let results = handshake(&ca.node("n1"), &other.node("n2"), None).await;
+    assert_eq!(
+        results,
+        (
+            Err(HandshakeError::OwnCaUntrusted),
+            Err(HandshakeError::UntrustedCa)
+        )
+    );
+    let expired =
+        CertFiles::from_cert(ca.issue(&identity(Role::User, "late"), SystemTime::now() - HOUR / 2));
+    let results = handshake(&ca.node("n1"), &expired, None).await;
+    assert_eq!(
+        results,
+        (
+            Err(HandshakeError::Expired),
+            Err(HandshakeError::OwnCertExpired)
+        )
+    );
 }
 
 #[tokio::test]
-async fn plain_text_at_either_end_is_named() {
+async fn plaintext_on_either_side_is_detected() {
     let ca = Ca::new("demo");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let credentials = Credentials::load(&ca.node("n1")).unwrap();
-    let caller = async {
+    let client = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream
             .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
@@ -146,12 +173,18 @@ async fn plain_text_at_either_end_is_named() {
             .unwrap();
         stream
     };
-    let (_caller, taken) = tokio::join!(caller, listener.accept());
-    let accepted = accept(taken.unwrap().0, &credentials, Application::Http2).await;
-    assert_eq!(trouble(&accepted.err().unwrap()), Trouble::PlainText);
+    let (_client, incoming) = tokio::join!(client, listener.accept());
+    let accepted = accept(incoming.unwrap().0, &credentials, AppProtocol::Http2).await;
+    assert_eq!(
+        handshake_error(&accepted.err().unwrap()),
+        HandshakeError::UnexpectedPlaintext
+    );
 
-    let keeper = Arc::new(Keeper::open(ca.node("n2")).unwrap());
-    let dial = Dial { keeper, node: None };
+    let reloader = Arc::new(CertReloader::open(ca.node("n2")).unwrap());
+    let dialer = Dialer {
+        reloader,
+        node: None,
+    };
     let plain = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream
@@ -161,12 +194,15 @@ async fn plain_text_at_either_end_is_named() {
         stream
     };
     let address = address.to_string();
-    let (_plain, dialled) = tokio::join!(plain, dial.connect(&address));
-    assert_eq!(trouble(&dialled.err().unwrap()), Trouble::PlainText);
+    let (_plain, connected) = tokio::join!(plain, dialer.connect(&address));
+    assert_eq!(
+        handshake_error(&connected.err().unwrap()),
+        HandshakeError::UnexpectedPlaintext
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_machine_that_is_off_is_given_up() {
+async fn connecting_to_an_unresponsive_host_times_out() {
     let ca = Ca::new("demo");
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -177,71 +213,83 @@ async fn a_machine_that_is_off_is_given_up() {
     while let Ok(next) = timeout(HOUR, TcpStream::connect(address)).await {
         queue.push(next);
     }
-    let keeper = Arc::new(Keeper::open(ca.node("n2")).unwrap());
-    let dial = Dial { keeper, node: None };
-    let dialled = timeout(HOUR, dial.connect(&address.to_string())).await;
-    let error = dialled.expect("it has a limit of its own").err().unwrap();
+    let reloader = Arc::new(CertReloader::open(ca.node("n2")).unwrap());
+    let dialer = Dialer {
+        reloader,
+        node: None,
+    };
+    let connected = timeout(HOUR, dialer.connect(&address.to_string())).await;
+    let error = connected.expect("it has a limit of its own").err().unwrap();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
 }
 
 #[test]
-fn renewed_files_are_taken_when_they_are_whole_and_others_change_nothing() {
+fn renewed_files_are_loaded_once_stable_and_invalid_files_are_ignored() {
     let ca = Ca::new("demo");
     let files = ca.node("n1");
-    let keeper = Keeper::open(files.clone()).unwrap();
-    let fits = |_: &Credentials| Ok(());
-    let ends = |keeper: &Keeper| keeper.current().own.as_ref().unwrap().ends;
-    let before = ends(&keeper);
-    assert!(matches!(keeper.look(fits), Ok(Look::Same)));
+    let reloader = CertReloader::open(files.clone()).unwrap();
+    let accept_all = |_: &Credentials| Ok(());
+    let expiry = |reloader: &CertReloader| reloader.current().own.as_ref().unwrap().expiry;
+    let before = expiry(&reloader);
+    assert!(matches!(
+        reloader.poll(accept_all),
+        Ok(ReloadOutcome::Unchanged)
+    ));
 
-    let cert = ca.made(&identity(Role::Node, "n1"), soon() + HOUR);
+    let cert = ca.issue(&identity(Role::Node, "n1"), in_one_hour() + HOUR);
     assert!(
-        matches!(keeper.look(fits), Ok(Look::Same)),
+        matches!(reloader.poll(accept_all), Ok(ReloadOutcome::Unchanged)),
         "it may be half written"
     );
-    assert!(matches!(keeper.look(fits), Ok(Look::Renewed(_))));
-    let renewed = ends(&keeper);
+    assert!(matches!(
+        reloader.poll(accept_all),
+        Ok(ReloadOutcome::Renewed(_))
+    ));
+    let renewed = expiry(&reloader);
     assert!(renewed > before);
 
     std::fs::write(&cert, "nothing").unwrap();
-    assert!(matches!(keeper.look(fits), Ok(Look::Same)));
-    let error = keeper.look(fits).unwrap_err().to_string();
+    assert!(matches!(
+        reloader.poll(accept_all),
+        Ok(ReloadOutcome::Unchanged)
+    ));
+    let error = reloader.poll(accept_all).unwrap_err().to_string();
     assert!(
         error.contains("n1.crt contains unrecognized data instead of a certificate"),
         "{error}"
     );
     assert!(
-        matches!(keeper.look(fits), Ok(Look::Same)),
+        matches!(reloader.poll(accept_all), Ok(ReloadOutcome::Unchanged)),
         "it is said once"
     );
-    assert_eq!(ends(&keeper), renewed);
+    assert_eq!(expiry(&reloader), renewed);
 }
 
 #[test]
-fn a_key_that_others_can_read_or_that_is_another_ones_is_refused() {
+fn world_readable_or_mismatched_key_is_rejected() {
     use std::os::unix::fs::PermissionsExt as _;
     let ca = Ca::new("demo");
     let (files, other) = (ca.node("n1"), ca.node("n2"));
     let key = files.cert.as_ref().unwrap().with_extension("key");
-    let refused = || Credentials::load(&files).unwrap_err().to_string();
+    let load_error = || Credentials::load(&files).unwrap_err().to_string();
     std::fs::copy(other.cert.unwrap().with_extension("key"), &key).unwrap();
     assert!(
-        refused().contains("n1.key does not match the certificate"),
+        load_error().contains("n1.key does not match the certificate"),
         "{}",
-        refused()
+        load_error()
     );
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(
-        refused().contains("is accessible to other users"),
+        load_error().contains("is accessible to other users"),
         "{}",
-        refused()
+        load_error()
     );
 }
 
 #[test]
-fn a_ca_is_made_once_and_opened_with_its_cluster() {
+fn ca_keeps_its_cluster_name_and_cannot_be_created_twice() {
     let ca = Ca::new("demo");
     assert_eq!(Authority::open(ca.path()).unwrap().cluster(), "demo");
-    let again = Authority::create(ca.path(), "demo", soon()).unwrap_err();
+    let again = Authority::create(ca.path(), "demo", in_one_hour()).unwrap_err();
     assert!(again.to_string().contains("ca.key"), "{again}");
 }

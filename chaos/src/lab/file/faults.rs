@@ -4,9 +4,9 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::mistake::Mistake;
-use super::units::{LENGTH_MS_MAX, duration_ms, listed, offset_ms};
-use crate::lab::experiment::{Deed, Fault, Place, Whom};
+use super::mistake::ParseError;
+use super::units::{LENGTH_MS_MAX, duration_ms, offset_ms, zone_indexes};
+use crate::lab::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
 use meridian_core::catalog::Mode;
 
 /// The interval between the nodes of a rolling restart. It is long enough for each node to be
@@ -14,12 +14,12 @@ use meridian_core::catalog::Mode;
 pub(in crate::lab) const RESTART_EVERY_MS: u64 = 5_000;
 
 /// The default downtime of a node that loses its disk.
-const REPLACED_AFTER_MS: u64 = 2_000;
+const DISK_LOSS_DOWNTIME_MS: u64 = 2_000;
 
 /// Maximum number of faults in an experiment.
 const FAULTS_MAX: usize = 100;
 
-const DEEDS: &str =
+const FAULT_KEYS: &str =
     "cut, loss, slow, kill, pause, restart, lose-disk, fill-disk, clock, alter, promote";
 
 #[derive(Clone, Debug, Deserialize)]
@@ -52,196 +52,234 @@ pub(super) struct RawFault {
 
 /// How a fault type determines its duration.
 #[derive(Clone, Copy)]
-enum Lasts {
+enum DurationRule {
     /// The file must specify the duration.
-    AsLong,
+    Required,
     /// The file may specify the duration, which defaults to this many milliseconds.
-    Or(u64),
+    Optional(u64),
     /// The duration is this many milliseconds, and the file must not specify one.
     Fixed(u64),
 }
 
-pub(super) fn faults(raw: &[Spanned<RawFault>], place: &Place) -> Result<Vec<Fault>, Mistake> {
-    if let Some(beyond) = raw.get(FAULTS_MAX) {
-        return Err(Mistake::at(
-            beyond,
+pub(super) fn parse_faults(
+    raw: &[Spanned<RawFault>],
+    topology: &ClusterTopology,
+) -> Result<Vec<Fault>, ParseError> {
+    if let Some(excess) = raw.get(FAULTS_MAX) {
+        return Err(ParseError::at(
+            excess,
             format!("fault: an experiment can have at most {FAULTS_MAX} faults"),
         ));
     }
-    raw.iter().map(|raw| fault(raw, place)).collect()
+    raw.iter().map(|raw| parse_fault(raw, topology)).collect()
 }
 
-fn fault(spanned: &Spanned<RawFault>, place: &Place) -> Result<Fault, Mistake> {
+fn parse_fault(
+    spanned: &Spanned<RawFault>,
+    topology: &ClusterTopology,
+) -> Result<Fault, ParseError> {
     let raw = spanned.get_ref();
-    let mut found = raw.deeds(place)?.into_iter();
-    let (Some((deed, lasts)), None) = (found.next(), found.next()) else {
-        let what = format!("fault: each [[fault]] needs exactly one of these keys: {DEEDS}");
-        return Err(Mistake::at(spanned, what));
+    let mut kinds = raw.fault_types(topology)?.into_iter();
+    let (Some((kind, duration)), None) = (kinds.next(), kinds.next()) else {
+        let message =
+            format!("fault: each [[fault]] needs exactly one of these keys: {FAULT_KEYS}");
+        return Err(ParseError::at(spanned, message));
     };
-    raw.check_extras(&deed)?;
-    let for_ms = match (lasts, &raw.r#for) {
-        (Lasts::AsLong | Lasts::Or(_), Some(lasts)) => duration_ms("for", lasts)?,
-        (Lasts::Or(ms) | Lasts::Fixed(ms), None) => ms,
-        (Lasts::AsLong, None) => {
-            return Err(Mistake::at(
+    raw.check_options(&kind)?;
+    let for_ms = match (duration, &raw.r#for) {
+        (DurationRule::Required | DurationRule::Optional(_), Some(duration)) => {
+            duration_ms("for", duration)?
+        }
+        (DurationRule::Optional(ms) | DurationRule::Fixed(ms), None) => ms,
+        (DurationRule::Required, None) => {
+            return Err(ParseError::at(
                 spanned,
                 "fault: `for` is missing; add a duration such as for = \"10s\"",
             ));
         }
-        (Lasts::Fixed(_), Some(lasts)) => {
-            return Err(Mistake::at(
-                lasts,
+        (DurationRule::Fixed(_), Some(duration)) => {
+            return Err(ParseError::at(
+                duration,
                 "for: this kind of fault has no duration; remove the `for` setting",
             ));
         }
     };
     let at_ms = duration_ms("at", &raw.at)?;
     if at_ms.saturating_add(for_ms) > LENGTH_MS_MAX {
-        let what = "fault: the experiment would exceed the limit of one hour; reduce `at` or `for`";
-        return Err(Mistake::at(spanned, what));
+        let message =
+            "fault: the experiment would exceed the limit of one hour; reduce `at` or `for`";
+        return Err(ParseError::at(spanned, message));
     }
     Ok(Fault {
         at_ms,
         for_ms,
-        deed,
+        kind,
     })
 }
 
 impl RawFault {
     /// Returns every fault type that this table specifies. A valid table has exactly one.
-    fn deeds(&self, place: &Place) -> Result<Vec<(Deed, Lasts)>, Mistake> {
-        let mut deeds = self.of_links(place)?;
-        deeds.extend(self.of_nodes(place)?);
-        deeds.extend(self.of_operators(place)?);
-        Ok(deeds)
+    fn fault_types(
+        &self,
+        topology: &ClusterTopology,
+    ) -> Result<Vec<(FaultType, DurationRule)>, ParseError> {
+        let mut kinds = self.link_faults(topology)?;
+        kinds.extend(self.node_faults(topology)?);
+        kinds.extend(self.operator_faults(topology)?);
+        Ok(kinds)
     }
 
-    fn of_links(&self, place: &Place) -> Result<Vec<(Deed, Lasts)>, Mistake> {
-        let mut deeds = Vec::new();
+    fn link_faults(
+        &self,
+        topology: &ClusterTopology,
+    ) -> Result<Vec<(FaultType, DurationRule)>, ParseError> {
+        let mut kinds = Vec::new();
         let one_way = self
             .one_way
             .as_ref()
             .is_some_and(|one_way| *one_way.get_ref());
-        let links = |field, zones| links(field, zones, one_way, place);
+        let links = |field, zones| parse_links(field, zones, one_way, topology);
         if let Some(zones) = &self.cut {
             let flap = self.flap.as_ref().map(|flap| duration_ms("flap", flap));
             let flap = flap.transpose()?.map(|ms| ms.max(10));
-            deeds.push((Deed::Cut(links("cut", zones)?, flap), Lasts::AsLong));
+            kinds.push((
+                FaultType::Cut(links("cut", zones)?, flap),
+                DurationRule::Required,
+            ));
         }
         if let Some(zones) = &self.loss {
-            deeds.push((Deed::Loss(links("loss", zones)?), Lasts::AsLong));
+            kinds.push((
+                FaultType::Loss(links("loss", zones)?),
+                DurationRule::Required,
+            ));
         }
         if let Some(zones) = &self.slow {
             let by = self.by.as_ref();
             let by = by.ok_or_else(|| {
-                Mistake::at(
+                ParseError::at(
                     zones,
                     "slow: `by` is missing; add a delay such as by = \"200ms\"",
                 )
             })?;
-            let slow = Deed::Slow(links("slow", zones)?, duration_ms("by", by)?.min(10_000));
-            deeds.push((slow, Lasts::AsLong));
+            let slow = FaultType::Slow(links("slow", zones)?, duration_ms("by", by)?.min(10_000));
+            kinds.push((slow, DurationRule::Required));
         }
-        Ok(deeds)
+        Ok(kinds)
     }
 
-    fn of_nodes(&self, place: &Place) -> Result<Vec<(Deed, Lasts)>, Mistake> {
-        let mut deeds = Vec::new();
+    fn node_faults(
+        &self,
+        topology: &ClusterTopology,
+    ) -> Result<Vec<(FaultType, DurationRule)>, ParseError> {
+        let mut kinds = Vec::new();
         if let Some(names) = &self.kill {
-            deeds.push((Deed::Kill(whom("kill", names, place)?), Lasts::AsLong));
+            kinds.push((
+                FaultType::Kill(parse_target("kill", names, topology)?),
+                DurationRule::Required,
+            ));
         }
         if let Some(names) = &self.pause {
-            deeds.push((Deed::Pause(whom("pause", names, place)?), Lasts::AsLong));
+            kinds.push((
+                FaultType::Pause(parse_target("pause", names, topology)?),
+                DurationRule::Required,
+            ));
         }
         if let Some(names) = &self.restart {
-            let nodes = nodes("restart", names, place)?;
-            let all_ms = u64::try_from(nodes.len()).unwrap_or(u64::MAX) * RESTART_EVERY_MS;
-            deeds.push((Deed::Restart(nodes), Lasts::Fixed(all_ms)));
+            let nodes = parse_nodes("restart", names, topology)?;
+            let total_ms = u64::try_from(nodes.len()).unwrap_or(u64::MAX) * RESTART_EVERY_MS;
+            kinds.push((FaultType::Restart(nodes), DurationRule::Fixed(total_ms)));
         }
         if let Some(names) = &self.lose_disk {
-            let lost = Deed::LoseDisk(whom("lose-disk", names, place)?);
-            deeds.push((lost, Lasts::Or(REPLACED_AFTER_MS)));
+            let lost = FaultType::LoseDisk(parse_target("lose-disk", names, topology)?);
+            kinds.push((lost, DurationRule::Optional(DISK_LOSS_DOWNTIME_MS)));
         }
         if let Some(names) = &self.fill_disk {
-            deeds.push((
-                Deed::FillDisk(whom("fill-disk", names, place)?),
-                Lasts::AsLong,
+            kinds.push((
+                FaultType::FillDisk(parse_target("fill-disk", names, topology)?),
+                DurationRule::Required,
             ));
         }
         if let Some(names) = &self.clock {
             let by = self.by.as_ref();
             let by = by.ok_or_else(|| {
-                Mistake::at(
+                ParseError::at(
                     names,
                     "clock: `by` is missing; add an offset such as by = \"+2h\"",
                 )
             })?;
-            let set = Deed::SetClock(nodes("clock", names, place)?, offset_ms("by", by)?);
-            deeds.push((set, Lasts::Fixed(0)));
+            let set =
+                FaultType::SetClock(parse_nodes("clock", names, topology)?, offset_ms("by", by)?);
+            kinds.push((set, DurationRule::Fixed(0)));
         }
-        Ok(deeds)
+        Ok(kinds)
     }
 
-    fn of_operators(&self, place: &Place) -> Result<Vec<(Deed, Lasts)>, Mistake> {
-        let mut deeds = Vec::new();
+    fn operator_faults(
+        &self,
+        topology: &ClusterTopology,
+    ) -> Result<Vec<(FaultType, DurationRule)>, ParseError> {
+        let mut kinds = Vec::new();
         if let Some(mode) = &self.alter {
-            let found = Mode::named(mode.get_ref());
+            let found = Mode::from_name(mode.get_ref());
             let found = found.ok_or_else(|| {
-                let what = format!(
+                let message = format!(
                     "alter: unknown mode {:?}, expected async, sync or snapshot",
                     mode.get_ref()
                 );
-                Mistake::at(mode, what)
+                ParseError::at(mode, message)
             })?;
-            deeds.push((Deed::Alter(found), Lasts::Fixed(0)));
+            kinds.push((FaultType::Alter(found), DurationRule::Fixed(0)));
         }
         if let Some(zone) = &self.promote {
-            let found = place.zones.iter().position(|name| name == zone.get_ref());
+            let found = topology
+                .zones
+                .iter()
+                .position(|name| name == zone.get_ref());
             let found = found.ok_or_else(|| {
-                let what = format!(
+                let message = format!(
                     "promote: unknown zone {:?}, expected one of {}",
                     zone.get_ref(),
-                    place.zones.join(", ")
+                    topology.zones.join(", ")
                 );
-                Mistake::at(zone, what)
+                ParseError::at(zone, message)
             })?;
-            deeds.push((Deed::Promote(found), Lasts::Fixed(0)));
+            kinds.push((FaultType::Promote(found), DurationRule::Fixed(0)));
         }
-        Ok(deeds)
+        Ok(kinds)
     }
 
     /// Rejects settings that do not apply to this fault type, because the file's author would
     /// expect them to have an effect.
-    fn check_extras(&self, deed: &Deed) -> Result<(), Mistake> {
-        let (of_links, flaps, by) = match deed {
-            Deed::Cut(..) => (true, true, false),
-            Deed::Loss(_) => (true, false, false),
-            Deed::Slow(..) => (true, false, true),
-            Deed::SetClock(..) => (false, false, true),
-            Deed::Kill(_)
-            | Deed::Pause(_)
-            | Deed::Restart(_)
-            | Deed::LoseDisk(_)
-            | Deed::FillDisk(_)
-            | Deed::Alter(_)
-            | Deed::Promote(_) => (false, false, false),
+    fn check_options(&self, kind: &FaultType) -> Result<(), ParseError> {
+        let (uses_one_way, uses_flap, uses_by) = match kind {
+            FaultType::Cut(..) => (true, true, false),
+            FaultType::Loss(_) => (true, false, false),
+            FaultType::Slow(..) => (true, false, true),
+            FaultType::SetClock(..) => (false, false, true),
+            FaultType::Kill(_)
+            | FaultType::Pause(_)
+            | FaultType::Restart(_)
+            | FaultType::LoseDisk(_)
+            | FaultType::FillDisk(_)
+            | FaultType::Alter(_)
+            | FaultType::Promote(_) => (false, false, false),
         };
-        let extras = [
+        let options = [
             (
                 "one-way",
-                of_links,
+                uses_one_way,
                 self.one_way.as_ref().map(Spanned::span),
             ),
-            ("flap", flaps, self.flap.as_ref().map(Spanned::span)),
-            ("by", by, self.by.as_ref().map(Spanned::span)),
+            ("flap", uses_flap, self.flap.as_ref().map(Spanned::span)),
+            ("by", uses_by, self.by.as_ref().map(Spanned::span)),
         ];
-        let idle = extras
+        let unused = options
             .into_iter()
-            .find_map(|(field, means, at)| at.filter(|_| !means).map(|at| (field, at)));
-        match idle {
-            Some((field, at)) => Err(Mistake {
-                at,
-                what: format!(
+            .find_map(|(field, applies, span)| span.filter(|_| !applies).map(|span| (field, span)));
+        match unused {
+            Some((field, span)) => Err(ParseError {
+                span,
+                message: format!(
                     "{field}: this setting does not apply to this kind of fault; remove it"
                 ),
             }),
@@ -252,100 +290,110 @@ impl RawFault {
 
 /// Returns the links between the listed zones. If only one zone is listed, returns its links to all
 /// other zones.
-fn links(
+fn parse_links(
     field: &str,
     zones: &Spanned<Vec<String>>,
     one_way: bool,
-    place: &Place,
-) -> Result<Vec<(usize, usize)>, Mistake> {
-    let named = listed(field, zones, &place.zones)?;
+    topology: &ClusterTopology,
+) -> Result<Vec<(usize, usize)>, ParseError> {
+    let indexes = zone_indexes(field, zones, &topology.zones)?;
     let mut links = Vec::new();
-    match *named.as_slice() {
+    match *indexes.as_slice() {
         [] => {
-            return Err(Mistake::at(
+            return Err(ParseError::at(
                 zones,
                 format!("{field}: list at least one zone"),
             ));
         }
         [zone] => {
-            let others = (0..place.zones.len()).filter(|other| *other != zone);
+            let others = (0..topology.zones.len()).filter(|other| *other != zone);
             links.extend(others.map(|other| (zone, other)));
         }
         [_, _, _, ..] if one_way => {
-            let what = format!(
+            let message = format!(
                 "{field}: with one-way = true, list one zone (the sender) or two (the sender and the receiver)"
             );
-            return Err(Mistake::at(zones, what));
+            return Err(ParseError::at(zones, message));
         }
         [..] => {
-            for (nth, from) in named.iter().enumerate() {
-                links.extend(named.iter().skip(nth + 1).map(|to| (*from, *to)));
+            for (nth, from) in indexes.iter().enumerate() {
+                links.extend(indexes.iter().skip(nth + 1).map(|to| (*from, *to)));
             }
         }
     }
     if links.is_empty() || links.iter().any(|(from, to)| from == to) {
-        let what = format!("{field}: this fault needs two different zones");
-        return Err(Mistake::at(zones, what));
+        let message = format!("{field}: this fault needs two different zones");
+        return Err(ParseError::at(zones, message));
     }
     if !one_way {
-        let back: Vec<(usize, usize)> = links.iter().map(|(from, to)| (*to, *from)).collect();
-        links.extend(back);
+        let reversed: Vec<(usize, usize)> = links.iter().map(|(from, to)| (*to, *from)).collect();
+        links.extend(reversed);
     }
     Ok(links)
 }
 
 /// Parses a list of target nodes like `parse_target`, but rejects `leader`.
-fn nodes(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Vec<usize>, Mistake> {
-    match whom(field, names, place)? {
-        Whom::Nodes(nodes) => Ok(nodes),
-        Whom::Leader => {
-            let what = format!(
+fn parse_nodes(
+    field: &str,
+    names: &Spanned<Names>,
+    topology: &ClusterTopology,
+) -> Result<Vec<usize>, ParseError> {
+    match parse_target(field, names, topology)? {
+        FaultTarget::Nodes(nodes) => Ok(nodes),
+        FaultTarget::Leader => {
+            let message = format!(
                 "{field}: \"leader\" is not supported here; specify nodes, zones or \"all\""
             );
-            Err(Mistake::at(names, what))
+            Err(ParseError::at(names, message))
         }
     }
 }
 
 /// Parses the target of a fault: node names, zone names (which select all nodes of the zone),
 /// `all`, or `leader`.
-fn whom(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Whom, Mistake> {
+fn parse_target(
+    field: &str,
+    names: &Spanned<Names>,
+    topology: &ClusterTopology,
+) -> Result<FaultTarget, ParseError> {
     let given = match names.get_ref() {
         Names::One(name) => std::slice::from_ref(name),
         Names::Several(names) => names.as_slice(),
     };
     if given.iter().any(|name| name == "leader") {
-        let alone = "\"leader\" cannot be combined with other targets";
+        let problem = "\"leader\" cannot be combined with other targets";
         return match given {
-            [_] => Ok(Whom::Leader),
-            [..] => Err(Mistake::at(names, format!("{field}: {alone}"))),
+            [_] => Ok(FaultTarget::Leader),
+            [..] => Err(ParseError::at(names, format!("{field}: {problem}"))),
         };
     }
     let mut nodes = Vec::new();
     for name in given {
-        let all = 0..place.node_count();
-        let named: Vec<usize> = match place.zones.iter().position(|zone| zone == name) {
-            Some(zone) => place.nodes_of(zone).collect(),
+        let all = 0..topology.node_count();
+        let matching: Vec<usize> = match topology.zones.iter().position(|zone| zone == name) {
+            Some(zone) => topology.zone_nodes(zone).collect(),
             None if name == "all" => all.collect(),
-            None => all.filter(|node| place.node_name(*node) == *name).collect(),
+            None => all
+                .filter(|node| topology.node_name(*node) == *name)
+                .collect(),
         };
-        if named.is_empty() {
-            let zone = place.zones.first().map_or("", String::as_str);
-            let what = format!(
+        if matching.is_empty() {
+            let zone = topology.zones.first().map_or("", String::as_str);
+            let message = format!(
                 "{field}: unknown target {name:?}, expected a node such as {zone}1, a zone ({}), \"all\" or \"leader\"",
-                place.zones.join(", ")
+                topology.zones.join(", ")
             );
-            return Err(Mistake::at(names, what));
+            return Err(ParseError::at(names, message));
         }
-        nodes.extend(named);
+        nodes.extend(matching);
     }
     nodes.sort_unstable();
     nodes.dedup();
     if nodes.is_empty() {
-        return Err(Mistake::at(
+        return Err(ParseError::at(
             names,
             format!("{field}: list at least one node"),
         ));
     }
-    Ok(Whom::Nodes(nodes))
+    Ok(FaultTarget::Nodes(nodes))
 }

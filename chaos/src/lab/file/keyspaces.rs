@@ -5,10 +5,10 @@ use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::mistake::{Mistake, one_of};
+use super::mistake::{ParseError, parse_choice};
 use super::units::duration_ms;
-use crate::lab::experiment::{Keyspace, Load, Place, Reads};
-use crate::lab::promise::Promise;
+use crate::lab::experiment::{ClusterTopology, Keyspace, Load, ReadConsistency};
+use crate::lab::promise::Guarantee;
 
 /// Maximum number of keyspaces, because the report displays them side by side.
 const KEYSPACES_MAX: usize = 6;
@@ -25,54 +25,58 @@ pub(super) struct RawKeyspace {
     hold: Option<Spanned<Vec<String>>>,
 }
 
-pub(super) fn keyspaces(
+pub(super) fn parse_keyspaces(
     raw: &[Spanned<RawKeyspace>],
-    place: &Place,
+    topology: &ClusterTopology,
     load: &Load,
-) -> Result<Vec<Keyspace>, Mistake> {
-    if let Some(beyond) = raw.get(KEYSPACES_MAX) {
-        let what = format!("keyspace: an experiment can have at most {KEYSPACES_MAX} keyspaces");
-        return Err(Mistake::at(beyond, what));
+) -> Result<Vec<Keyspace>, ParseError> {
+    if let Some(excess) = raw.get(KEYSPACES_MAX) {
+        let message = format!("keyspace: an experiment can have at most {KEYSPACES_MAX} keyspaces");
+        return Err(ParseError::at(excess, message));
     }
     if raw.is_empty() {
         return Ok(vec![Keyspace {
             label: Mode::Async.name().to_owned(),
             policy: Policy::default(),
-            promises: promises(None, Mode::Async, load)?,
-            is_named: false,
+            guarantees: parse_guarantees(None, Mode::Async, load)?,
+            has_hold_list: false,
         }]);
     }
     raw.iter()
-        .map(|raw| keyspace(raw.get_ref(), place, load))
+        .map(|raw| parse_keyspace(raw.get_ref(), topology, load))
         .collect()
 }
 
-fn keyspace(raw: &RawKeyspace, place: &Place, load: &Load) -> Result<Keyspace, Mistake> {
+fn parse_keyspace(
+    raw: &RawKeyspace,
+    topology: &ClusterTopology,
+    load: &Load,
+) -> Result<Keyspace, ParseError> {
     let modes = [Mode::Async, Mode::Sync, Mode::Snapshot].map(|mode| (mode.name(), mode));
-    let mode = one_of("mode", &raw.mode, &modes)?;
-    let least = match mode {
+    let mode = parse_choice("mode", &raw.mode, &modes)?;
+    let zones_min = match mode {
         Mode::Async => 1,
         Mode::Sync => 3,
         Mode::Snapshot => 2,
     };
-    if place.zones.len() < least {
-        let what = format!("mode: {} needs at least {least} zones", mode.name());
-        return Err(Mistake::at(&raw.mode, what));
+    if topology.zones.len() < zones_min {
+        let message = format!("mode: {} needs at least {zones_min} zones", mode.name());
+        return Err(ParseError::at(&raw.mode, message));
     }
-    only("ack", raw.ack.as_ref(), mode, &[Mode::Sync])?;
-    only(
+    check_applies("ack", raw.ack.as_ref(), mode, &[Mode::Sync])?;
+    check_applies(
         "on-zone-loss",
         raw.on_zone_loss.as_ref(),
         mode,
         &[Mode::Sync],
     )?;
-    only(
+    check_applies(
         "home",
         raw.home.as_ref(),
         mode,
         &[Mode::Sync, Mode::Snapshot],
     )?;
-    only("interval", raw.interval.as_ref(), mode, &[Mode::Snapshot])?;
+    check_applies("interval", raw.interval.as_ref(), mode, &[Mode::Snapshot])?;
     let mut policy = Policy {
         mode,
         ..Policy::default()
@@ -81,7 +85,7 @@ fn keyspace(raw: &RawKeyspace, place: &Place, load: &Load) -> Result<Keyspace, M
         (policy.home, policy.interval_ms) = (Some(ZoneId(1)), 1_000);
     }
     if let Some(ack) = &raw.ack {
-        policy.ack = one_of(
+        policy.ack = parse_choice(
             "ack",
             ack,
             &[("majority", Ack::Majority), ("all", Ack::All)],
@@ -92,25 +96,25 @@ fn keyspace(raw: &RawKeyspace, place: &Place, load: &Load) -> Result<Keyspace, M
             ("refuse", OnZoneLoss::Refuse),
             ("degrade", OnZoneLoss::Degrade),
         ];
-        policy.on_zone_loss = one_of("on-zone-loss", loss, &all)?;
+        policy.on_zone_loss = parse_choice("on-zone-loss", loss, &all)?;
     }
     if let Some(home) = &raw.home {
-        let zones: Vec<(&str, u16)> = place.zones.iter().map(String::as_str).zip(1..).collect();
-        policy.home = Some(ZoneId(one_of("home", home, &zones)?));
+        let zones: Vec<(&str, u16)> = topology.zones.iter().map(String::as_str).zip(1..).collect();
+        policy.home = Some(ZoneId(parse_choice("home", home, &zones)?));
     }
     if let Some(interval) = &raw.interval {
         policy.interval_ms = duration_ms("interval", interval)?.max(1);
     }
-    let label = raw.label.clone().unwrap_or_else(|| label_of(&policy));
+    let label = raw.label.clone().unwrap_or_else(|| default_label(&policy));
     Ok(Keyspace {
         label,
         policy,
-        promises: promises(raw.hold.as_ref(), mode, load)?,
-        is_named: raw.hold.is_some(),
+        guarantees: parse_guarantees(raw.hold.as_ref(), mode, load)?,
+        has_hold_list: raw.hold.is_some(),
     })
 }
 
-fn label_of(policy: &Policy) -> String {
+fn default_label(policy: &Policy) -> String {
     let all = if policy.ack == Ack::All {
         ", all zones"
     } else {
@@ -121,19 +125,19 @@ fn label_of(policy: &Policy) -> String {
 
 /// Rejects a setting unless `mode` is one of the `modes` that it applies to, because the file's
 /// author would expect it to have an effect.
-fn only<T>(
+fn check_applies<T>(
     field: &str,
     given: Option<&Spanned<T>>,
     mode: Mode,
     modes: &[Mode],
-) -> Result<(), Mistake> {
+) -> Result<(), ParseError> {
     match given {
         Some(given) if !modes.contains(&mode) => {
-            let what = format!(
+            let message = format!(
                 "{field}: this setting does not apply to mode {}; remove it",
                 mode.name()
             );
-            Err(Mistake::at(given, what))
+            Err(ParseError::at(given, message))
         }
         Some(_) | None => Ok(()),
     }
@@ -141,20 +145,22 @@ fn only<T>(
 
 /// Returns the guarantees listed in `hold`. Without `hold`, returns all guarantees that `mode`
 /// provides at the load's read level.
-fn promises(
+fn parse_guarantees(
     hold: Option<&Spanned<Vec<String>>>,
     mode: Mode,
     load: &Load,
-) -> Result<Vec<Promise>, Mistake> {
+) -> Result<Vec<Guarantee>, ParseError> {
     let Some(hold) = hold else {
-        let mut promises = Promise::of(mode);
-        promises.retain(|one| *one != Promise::Linearizable || load.reads == Reads::Linearizable);
-        return Ok(promises);
+        let mut guarantees = Guarantee::for_mode(mode);
+        guarantees.retain(|guarantee| {
+            *guarantee != Guarantee::Linearizable || load.reads == ReadConsistency::Linearizable
+        });
+        return Ok(guarantees);
     };
-    let found = hold.get_ref().iter().map(|name| {
-        Promise::named(name).ok_or_else(|| {
-            let names = Promise::ALL.map(Promise::name).join(", ");
-            Mistake::at(
+    let parsed = hold.get_ref().iter().map(|name| {
+        Guarantee::from_name(name).ok_or_else(|| {
+            let names = Guarantee::ALL.map(Guarantee::name).join(", ");
+            ParseError::at(
                 hold,
                 format!(
                     "hold: unknown guarantee {name:?} in this setting, expected one of {names}"
@@ -162,5 +168,5 @@ fn promises(
             )
         })
     });
-    found.collect()
+    parsed.collect()
 }

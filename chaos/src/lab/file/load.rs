@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::mistake::{Mistake, one_of, within};
-use crate::lab::experiment::{Load, Reads};
+use super::mistake::{ParseError, parse_choice, parse_in_range};
+use crate::lab::experiment::{Load, ReadConsistency};
 
 /// Maximum number of clients per zone. `RATE_MAX` limits the operations per second of each client.
 const CLIENTS_MAX: u16 = 64;
@@ -24,52 +24,52 @@ pub(super) struct RawLoad {
 impl RawLoad {
     /// Returns the position of the setting that determines the volume of the load: `rate`, or else
     /// `clients`.
-    pub(super) fn at(&self) -> Option<std::ops::Range<usize>> {
+    pub(super) fn volume_span(&self) -> Option<std::ops::Range<usize>> {
         let rate = self.rate.as_ref().map(Spanned::span);
         rate.or_else(|| self.clients.as_ref().map(Spanned::span))
     }
 }
 
-pub(super) fn load(raw: &RawLoad) -> Result<Load, Mistake> {
-    let clients = within("clients", raw.clients.as_ref(), 4, (1, CLIENTS_MAX))?;
-    let of = match &raw.of {
-        None => Of::Everything,
-        Some(of) => one_of(
+pub(super) fn parse_load(raw: &RawLoad) -> Result<Load, ParseError> {
+    let clients = parse_in_range("clients", raw.clients.as_ref(), 4, (1, CLIENTS_MAX))?;
+    let workload = match &raw.of {
+        None => WorkloadKind::Everything,
+        Some(workload) => parse_choice(
             "of",
-            of,
+            workload,
             &[
-                ("everything", Of::Everything),
-                ("keys", Of::Keys),
-                ("transactions", Of::Transactions),
-                ("bank", Of::Bank),
+                ("everything", WorkloadKind::Everything),
+                ("keys", WorkloadKind::Keys),
+                ("transactions", WorkloadKind::Transactions),
+                ("bank", WorkloadKind::Bank),
             ],
         )?,
     };
-    let (clients, transactors) = match of {
-        Of::Everything => (clients, clients.div_ceil(2)),
-        Of::Keys => (clients, 0),
-        Of::Transactions | Of::Bank => (0, clients),
+    let (clients, txn_clients) = match workload {
+        WorkloadKind::Everything => (clients, clients.div_ceil(2)),
+        WorkloadKind::Keys => (clients, 0),
+        WorkloadKind::Transactions | WorkloadKind::Bank => (0, clients),
     };
     let reads = [
-        ("linearizable", Reads::Linearizable),
-        ("eventual", Reads::Eventual),
+        ("linearizable", ReadConsistency::Linearizable),
+        ("eventual", ReadConsistency::Eventual),
     ];
     Ok(Load {
         clients,
-        transactors,
-        rate: within("rate", raw.rate.as_ref(), 10, (1, RATE_MAX))?,
-        keys: within("keys", raw.keys.as_ref(), 8, (1, 1_000))?,
-        writes_percent: within("writes", raw.writes.as_ref(), 50, (0, 100))?,
-        is_bank: matches!(of, Of::Bank),
+        txn_clients,
+        rate: parse_in_range("rate", raw.rate.as_ref(), 10, (1, RATE_MAX))?,
+        keys: parse_in_range("keys", raw.keys.as_ref(), 8, (1, 1_000))?,
+        writes_percent: parse_in_range("writes", raw.writes.as_ref(), 50, (0, 100))?,
+        is_bank: matches!(workload, WorkloadKind::Bank),
         reads: match &raw.reads {
-            None => Reads::Linearizable,
-            Some(given) => one_of("reads", given, &reads)?,
+            None => ReadConsistency::Linearizable,
+            Some(given) => parse_choice("reads", given, &reads)?,
         },
     })
 }
 
 #[derive(Clone, Copy)]
-enum Of {
+enum WorkloadKind {
     Everything,
     Keys,
     Transactions,

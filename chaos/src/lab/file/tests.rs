@@ -1,10 +1,10 @@
 //! Tests that parse valid and invalid experiment files.
 
 use super::*;
-use crate::lab::experiment::{Deed, Whom};
-use crate::lab::promise::Promise;
+use crate::lab::experiment::{FaultTarget, FaultType};
+use crate::lab::promise::Guarantee;
 
-const MINE: &str = r#"about = "Frankfurt and Paris cut from each other"
+const EXAMPLE: &str = r#"about = "Frankfurt and Paris cut from each other"
 zones = ["frankfurt", "paris", "oslo"]
 [load]
 of = "bank"
@@ -17,32 +17,32 @@ for = "15s"
 "#;
 
 #[test]
-fn ten_lines_are_an_experiment() {
-    let experiment = read("mine", MINE).unwrap();
+fn ten_line_file_is_a_valid_experiment() {
+    let experiment = parse("mine", EXAMPLE).unwrap();
     assert_eq!(experiment.length_ms, 30_000);
     assert!(experiment.load.is_bank);
-    assert_eq!(experiment.load.transactors, 4);
+    assert_eq!(experiment.load.txn_clients, 4);
     let [fault] = experiment.faults.as_slice() else {
         panic!("another number of faults");
     };
-    assert_eq!(fault.deed, Deed::Cut(vec![(0, 1), (1, 0)], None));
+    assert_eq!(fault.kind, FaultType::Cut(vec![(0, 1), (1, 0)], None));
     assert_eq!(
-        fault.told(&experiment.place),
+        fault.describe(&experiment.topology),
         "network partition: frankfurt – paris"
     );
 }
 
 /// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
 /// if the file is still valid.
-fn said(line: &str, other: &str) -> String {
-    assert!(MINE.contains(line), "{line}");
-    let text = MINE.replacen(line, other, 1);
-    read("mine", &text).map_or_else(|bad| bad.to_string(), |_right| String::new())
+fn error_after_edit(line: &str, replacement: &str) -> String {
+    assert!(EXAMPLE.contains(line), "{line}");
+    let text = EXAMPLE.replacen(line, replacement, 1);
+    parse("mine", &text).map_or_else(|error| error.to_string(), |_valid| String::new())
 }
 
 /// Invalid variants of `EXAMPLE`: the original text, its replacement, and the expected start of the
 /// error message.
-const MISTAKES: &[(&str, &str, &str)] = &[
+const INVALID_CASES: &[(&str, &str, &str)] = &[
     (
         "of = \"bank\"",
         "clients = 64\nrate = 1000",
@@ -128,37 +128,40 @@ const MISTAKES: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn a_mistake_is_named_with_its_line_and_what_would_be_right() {
-    for (line, other, what) in MISTAKES {
-        let said = said(line, other);
-        assert!(said.starts_with(what), "{other}: {said}");
+fn error_reports_the_line_and_the_expected_input() {
+    for (line, replacement, expected) in INVALID_CASES {
+        let message = error_after_edit(line, replacement);
+        assert!(message.starts_with(expected), "{replacement}: {message}");
     }
 }
 
 #[test]
-fn what_a_file_leaves_out_is_filled_in() {
+fn omitted_settings_get_defaults() {
     let text = "about = \"x\"\n[[fault]]\nat = \"1s\"\nkill = \"leader\"\nfor = \"1s\"";
-    let experiment = read("x", text).unwrap();
-    assert_eq!(experiment.place.zones, ["a", "b", "c"]);
-    assert_eq!(experiment.faults[0].deed, Deed::Kill(Whom::Leader));
+    let experiment = parse("x", text).unwrap();
+    assert_eq!(experiment.topology.zones, ["a", "b", "c"]);
+    assert_eq!(
+        experiment.faults[0].kind,
+        FaultType::Kill(FaultTarget::Leader)
+    );
     let [keyspace] = experiment.keyspaces.as_slice() else {
         panic!("another number of keyspaces");
     };
-    assert!(keyspace.promises.contains(&Promise::Linearizable));
-    assert!(!keyspace.promises.contains(&Promise::Receipts));
+    assert!(keyspace.guarantees.contains(&Guarantee::Linearizable));
+    assert!(!keyspace.guarantees.contains(&Guarantee::Receipts));
 }
 
 #[test]
-fn reads_that_may_be_old_promise_nothing_new_unless_somebody_wants_it() {
-    let promises = |hold: &str| {
+fn eventual_reads_are_checked_for_linearizability_only_on_request() {
+    let guarantees = |hold: &str| {
         let text = format!(
             "about = \"x\"\n[load]\nreads = \"eventual\"\n[[keyspace]]\nmode = \"async\"\n{hold}"
         );
-        read("x", &text).unwrap().keyspaces[0].promises.clone()
+        parse("x", &text).unwrap().keyspaces[0].guarantees.clone()
     };
-    assert!(!promises("").contains(&Promise::Linearizable));
+    assert!(!guarantees("").contains(&Guarantee::Linearizable));
     assert_eq!(
-        promises("hold = [\"linearizable\"]"),
-        [Promise::Linearizable]
+        guarantees("hold = [\"linearizable\"]"),
+        [Guarantee::Linearizable]
     );
 }

@@ -2,7 +2,7 @@
 
 use toml::Spanned;
 
-use super::mistake::Mistake;
+use super::mistake::ParseError;
 
 /// Maximum duration of an experiment: one hour.
 pub(super) const LENGTH_MS_MAX: u64 = 3_600_000;
@@ -16,30 +16,30 @@ const UNITS: [(&str, u64); 5] = [
 ];
 
 /// Parses a duration such as `500ms`, `20s` or `2m` into milliseconds.
-pub(super) fn duration_ms(field: &str, text: &Spanned<String>) -> Result<u64, Mistake> {
+pub(super) fn duration_ms(field: &str, text: &Spanned<String>) -> Result<u64, ParseError> {
     parse_ms(text.get_ref()).ok_or_else(|| {
-        let what = format!(
+        let message = format!(
             "{field}: invalid duration {:?}, expected a value such as 500ms, 20s, 2m or 1h",
             text.get_ref()
         );
-        Mistake::at(text, what)
+        ParseError::at(text, message)
     })
 }
 
 /// Parses a signed duration such as `+2h` or `-300ms` into milliseconds.
-pub(super) fn offset_ms(field: &str, text: &Spanned<String>) -> Result<i64, Mistake> {
+pub(super) fn offset_ms(field: &str, text: &Spanned<String>) -> Result<i64, ParseError> {
     let given = text.get_ref();
     let signed = match given.strip_prefix('-') {
-        Some(back) => parse_ms(back).and_then(|ms| 0_i64.checked_sub_unsigned(ms)),
+        Some(magnitude) => parse_ms(magnitude).and_then(|ms| 0_i64.checked_sub_unsigned(ms)),
         None => {
             parse_ms(given.strip_prefix('+').unwrap_or(given)).and_then(|ms| i64::try_from(ms).ok())
         }
     };
     signed.ok_or_else(|| {
-        let what = format!(
+        let message = format!(
             "{field}: invalid clock offset {given:?}, expected a value such as +2h or -300ms"
         );
-        Mistake::at(text, what)
+        ParseError::at(text, message)
     })
 }
 
@@ -51,22 +51,22 @@ fn parse_ms(text: &str) -> Option<u64> {
 }
 
 /// Returns the index in `zones` of each of `names`, in the order of `names`.
-pub(super) fn listed(
+pub(super) fn zone_indexes(
     field: &str,
     names: &Spanned<Vec<String>>,
-    all: &[String],
-) -> Result<Vec<usize>, Mistake> {
-    let found = names.get_ref().iter().map(|name| {
-        let place = all.iter().position(|other| other == name);
-        place.ok_or_else(|| {
-            let what = format!(
+    zones: &[String],
+) -> Result<Vec<usize>, ParseError> {
+    let indexes = names.get_ref().iter().map(|name| {
+        let index = zones.iter().position(|other| other == name);
+        index.ok_or_else(|| {
+            let message = format!(
                 "{field}: unknown zone {name:?}, expected one of {}",
-                all.join(", ")
+                zones.join(", ")
             );
-            Mistake::at(names, what)
+            ParseError::at(names, message)
         })
     });
-    found.collect()
+    indexes.collect()
 }
 
 #[cfg(test)]
@@ -74,10 +74,10 @@ mod tests {
     use super::parse_ms;
 
     #[test]
-    fn times_have_a_number_and_a_unit() {
-        let times = ["500ms", "20s", "2m", "1h", "3d", "0s"].map(parse_ms);
+    fn durations_need_a_number_and_a_unit() {
+        let durations = ["500ms", "20s", "2m", "1h", "3d", "0s"].map(parse_ms);
         let ms = [500, 20_000, 120_000, 3_600_000, 259_200_000, 0];
-        assert_eq!(times, ms.map(Some));
+        assert_eq!(durations, ms.map(Some));
         for text in [
             "",
             "5",

@@ -4,8 +4,8 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, ReadOptions, WriteOptions};
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
 
-use super::load::stores;
-use super::{POLL, SERVES_WITHIN, text};
+use super::load::zones_by_store;
+use super::{POLL_INTERVAL, READY_TIMEOUT, error_text};
 use crate::lab::experiment::Keyspace;
 
 /// The name of the experiment's keyspace, in every replication mode.
@@ -28,20 +28,26 @@ pub(super) async fn create(
     let policy = &keyspace.policy;
     let home = policy.home.map(|home| usize::from(home.0) - 1);
     let home = home.and_then(|home| zones.get(home)).cloned();
-    let sync = policy.mode == Mode::Sync;
-    let word = |word: &str| if sync { word.to_owned() } else { String::new() };
+    let is_sync = policy.mode == Mode::Sync;
+    let if_sync = |if_sync: &str| {
+        if is_sync {
+            if_sync.to_owned()
+        } else {
+            String::new()
+        }
+    };
     let request = admin::KeyspaceCreateRequest {
         name: KEYSPACE.to_owned(),
         shards: SHARDS,
         policy: Some(admin::Policy {
             mode: policy.mode.name().to_owned(),
-            ack: word(if policy.ack == Ack::All {
+            ack: if_sync(if policy.ack == Ack::All {
                 "all"
             } else {
                 "majority"
             }),
             on_zone_loss: match policy.on_zone_loss {
-                OnZoneLoss::Degrade => word("degrade"),
+                OnZoneLoss::Degrade => if_sync("degrade"),
                 OnZoneLoss::Refuse => String::new(),
             },
             home: home.unwrap_or_default(),
@@ -57,41 +63,41 @@ pub(super) async fn create(
         let request = request.clone();
         async move { node.keyspace_create(request).await }
     });
-    Box::pin(created).await.map_err(text)?;
-    mark(keyspace, clients).await?;
+    Box::pin(created).await.map_err(error_text)?;
+    mark_owner(keyspace, clients).await?;
     for client in clients {
-        serves(client, ReadLevel::Eventual).await?;
+        wait_until_serving(client, ReadLevel::Eventual).await?;
     }
     Ok(())
 }
 
 /// Stores this process's id under `OWNER_KEY`, as soon as the keyspace accepts writes.
-async fn mark(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
-    let writers = stores(keyspace, clients.len()).concat();
+async fn mark_owner(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
+    let writers = zones_by_store(keyspace, clients.len()).concat();
     let client = writers.first().and_then(|zone| clients.get(*zone));
     let client = client.ok_or("the cluster has no zones")?;
-    serves(client, ReadLevel::Eventual).await?;
+    wait_until_serving(client, ReadLevel::Eventual).await?;
     let owner = std::process::id().to_string();
     let marked = client.put(OWNER_KEY, owner, &WriteOptions::default()).await;
-    marked.map(drop).map_err(text)
+    marked.map(drop).map_err(error_text)
 }
 
 /// Waits until the client's zone serves reads at `level` for every shard.
-pub(super) async fn serves(client: &Client, level: ReadLevel) -> Result<(), String> {
-    let until = tokio::time::Instant::now() + SERVES_WITHIN;
+pub(super) async fn wait_until_serving(client: &Client, level: ReadLevel) -> Result<(), String> {
+    let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
     loop {
         let keys = (0..PROBE_KEYS).map(|n| format!("probe-{n}").into());
-        let answers = client
+        let results = client
             .batch_get(keys.collect(), &ReadOptions::level(level))
             .await;
-        let Some(error) = answers.into_iter().find_map(Result::err) else {
+        let Some(error) = results.into_iter().find_map(Result::err) else {
             return Ok(());
         };
-        if tokio::time::Instant::now() >= until {
+        if tokio::time::Instant::now() >= deadline {
             return Err(format!(
                 "timed out waiting for a zone to serve the experiment's keyspace: {error}"
             ));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

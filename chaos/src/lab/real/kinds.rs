@@ -3,50 +3,54 @@
 
 use std::collections::BTreeSet;
 
-use super::load::Told;
+use super::load::ClientHistory;
 use crate::histories::samples::Sample;
-use crate::lab::experiment::Reads;
-use crate::lab::outcome::Kind;
-use crate::lab::tried::Tried;
+use crate::lab::experiment::ReadConsistency;
+use crate::lab::outcome::OpKind;
+use crate::lab::tried::RecordedOp;
 
 /// Classifies operations by their call time. It stores the call times of the operations that are
 /// neither plain writes nor linearizable reads.
-pub(super) struct Kinds {
+pub(super) struct OpClassifier {
     transactions: BTreeSet<u64>,
     eventual: BTreeSet<u64>,
     /// The zones whose clients only read from the mirror.
-    mirrors: Vec<usize>,
+    mirror_zones: Vec<usize>,
 }
 
-impl Kinds {
+impl OpClassifier {
     /// Builds a classifier from the clients' history. Register reads use the experiment's read
     /// level, `reads`; the write-chain clients always use linearizable reads.
-    pub(super) fn of(told: &Told, reads: Reads, mirrors: Vec<usize>) -> Self {
-        let txns = told.txns.iter().flatten().map(|one| one.invoke_ns);
-        let banks = told.banks.iter().flatten().map(|one| one.invoke_ns);
-        let registers = told.registers.iter().flatten();
-        let registers = registers.filter(|_| reads == Reads::Eventual);
+    pub(super) fn new(
+        history: &ClientHistory,
+        reads: ReadConsistency,
+        mirror_zones: Vec<usize>,
+    ) -> Self {
+        let txns = history.txns.iter().flatten().map(|op| op.invoke_ns);
+        let banks = history.banks.iter().flatten().map(|op| op.invoke_ns);
+        let registers = history.registers.iter().flatten();
+        let registers = registers.filter(|_| reads == ReadConsistency::Eventual);
         Self {
             transactions: txns.chain(banks).collect(),
-            eventual: registers.map(|one| one.call).collect(),
-            mirrors,
+            eventual: registers.map(|op| op.call).collect(),
+            mirror_zones,
         }
     }
 
     /// Returns `sample` together with its kind.
-    pub(super) fn tried(&self, sample: Sample) -> Tried {
+    pub(super) fn classify(&self, sample: Sample) -> RecordedOp {
         let is_eventual =
-            self.eventual.contains(&sample.call_ns) || self.mirrors.contains(&sample.zone);
+            self.eventual.contains(&sample.call_ns) || self.mirror_zones.contains(&sample.zone);
         let kind = if self.transactions.contains(&sample.call_ns) {
-            Kind::Transactions
+            OpKind::Transactions
         } else if sample.is_write {
-            Kind::Writes
+            OpKind::Writes
         } else if is_eventual {
-            Kind::Eventual
+            OpKind::Eventual
         } else {
-            Kind::Linearizable
+            OpKind::Linearizable
         };
-        Tried {
+        RecordedOp {
             kind: Some(kind),
             sample,
         }

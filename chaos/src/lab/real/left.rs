@@ -9,52 +9,53 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-const PREFIX: &str = "kv-chaos-lab-";
-const OWNER: &str = "owner";
+const DIR_PREFIX: &str = "kv-chaos-lab-";
+const OWNER_FILE: &str = "owner";
 
-fn text(error: impl ToString) -> String {
+fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
 /// Creates a temporary directory for an experiment, with this process as its owner.
-pub(super) fn folder() -> Result<tempfile::TempDir, String> {
-    let folder = tempfile::Builder::new()
-        .prefix(PREFIX)
+pub(super) fn create_owned_dir() -> Result<tempfile::TempDir, String> {
+    let dir = tempfile::Builder::new()
+        .prefix(DIR_PREFIX)
         .tempdir()
-        .map_err(text)?;
-    std::fs::write(folder.path().join(OWNER), std::process::id().to_string()).map_err(text)?;
-    Ok(folder)
+        .map_err(error_text)?;
+    std::fs::write(dir.path().join(OWNER_FILE), std::process::id().to_string())
+        .map_err(error_text)?;
+    Ok(dir)
 }
 
 /// Kills the nodes and removes the directories of experiments whose owner has exited. Returns the
 /// number of processes killed.
-pub(in crate::lab) fn end_all() -> Result<usize, String> {
-    let mut ended = 0;
-    for folder in abandoned(&std::env::temp_dir()) {
-        for pid in nodes_of(&folder) {
+pub(in crate::lab) fn kill_all() -> Result<usize, String> {
+    let mut killed = 0;
+    for dir in find_abandoned_dirs(&std::env::temp_dir()) {
+        for pid in find_node_pids(&dir) {
             // It is not an error if the process has exited in the meantime.
-            ended += usize::from(kill_process(pid, Signal::KILL).is_ok());
+            killed += usize::from(kill_process(pid, Signal::KILL).is_ok());
         }
-        std::fs::remove_dir_all(&folder).map_err(text)?;
+        std::fs::remove_dir_all(&dir).map_err(error_text)?;
     }
-    Ok(ended)
+    Ok(killed)
 }
 
-fn abandoned(parent: &Path) -> Vec<PathBuf> {
+fn find_abandoned_dirs(parent: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
-    let folders = entries.map(|entry| entry.path()).filter(|path| {
+    let dirs = entries.map(|entry| entry.path()).filter(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let owner = std::fs::read_to_string(path.join(OWNER));
-        name.starts_with(PREFIX) && owner.is_ok_and(|owner| !runs(&owner))
+        let owner = std::fs::read_to_string(path.join(OWNER_FILE));
+        name.starts_with(DIR_PREFIX) && owner.is_ok_and(|owner| !is_owner_running(&owner))
     });
-    folders.collect()
+    dirs.collect()
 }
 
 /// Returns whether `pid` is a running `kv-chaos` or Meridian process.
 ///
 /// The name is checked because process ids are reused. The state is checked because a process that
 /// has exited remains listed as a zombie until it is reaped.
-pub(super) fn runs(pid: &str) -> bool {
+pub(super) fn is_owner_running(pid: &str) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim()));
     let status = status.unwrap_or_default();
     let field = |name: &str| {
@@ -63,21 +64,21 @@ pub(super) fn runs(pid: &str) -> bool {
     };
     let is_ours = ["kv-chaos", "meridian"]
         .iter()
-        .any(|own| field("Name:").starts_with(own));
+        .any(|prefix| field("Name:").starts_with(prefix));
     is_ours && !field("State:").starts_with('Z')
 }
 
 /// Returns the `kv-node` processes that have `dir` on their command line.
-fn nodes_of(folder: &Path) -> Vec<Pid> {
-    let folder = folder.to_string_lossy().into_owned();
+fn find_node_pids(dir: &Path) -> Vec<Pid> {
+    let dir = dir.to_string_lossy().into_owned();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
-        let line = std::fs::read(entry.path().join("cmdline")).ok()?;
-        let line = String::from_utf8_lossy(&line).into_owned();
-        let mut words = line.split('\0');
-        let is_node = words.next()?.ends_with("kv-node");
-        (is_node && words.any(|word| word.starts_with(&folder))).then(|| Pid::from_raw(pid))?
+        let cmdline = std::fs::read(entry.path().join("cmdline")).ok()?;
+        let cmdline = String::from_utf8_lossy(&cmdline).into_owned();
+        let mut args = cmdline.split('\0');
+        let is_node = args.next()?.ends_with("kv-node");
+        (is_node && args.any(|arg| arg.starts_with(&dir))).then(|| Pid::from_raw(pid))?
     });
     pids.collect()
 }
@@ -87,16 +88,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_whose_owner_runs_is_left_alone_and_one_of_the_dead_is_found() {
+    fn only_experiment_dirs_with_a_dead_owner_are_abandoned() {
         let parent = tempfile::tempdir().unwrap();
-        let make = |name: &str, owner: &str| {
-            let folder = parent.path().join(name);
-            std::fs::create_dir(&folder).unwrap();
-            std::fs::write(folder.join(OWNER), owner).unwrap();
-            folder
+        let make_dir = |name: &str, owner: &str| {
+            let dir = parent.path().join(name);
+            std::fs::create_dir(&dir).unwrap();
+            std::fs::write(dir.join(OWNER_FILE), owner).unwrap();
+            dir
         };
-        make("kv-chaos-other", "0");
-        let dead = make("kv-chaos-lab-1", "0");
-        assert_eq!(abandoned(parent.path()), [dead]);
+        make_dir("kv-chaos-other", "0");
+        let dead = make_dir("kv-chaos-lab-1", "0");
+        assert_eq!(find_abandoned_dirs(parent.path()), [dead]);
     }
 }

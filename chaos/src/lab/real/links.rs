@@ -14,17 +14,17 @@ use meridian_client::{Admin, Error, NodeAdmin};
 use crate::lab::experiment::Experiment;
 
 /// The fraction of messages that a lossy link drops.
-const LOSS: f64 = 0.25;
+const LOSS_RATE: f64 = 0.25;
 
 /// How much longer than the experiment the injected faults last. This keeps the delays between
 /// zones in effect while the final state is verified.
-const LONGER_MS: u64 = 60_000;
+const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 /// The state of the link from one zone to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Link {
     delay_ms: u64,
-    slower_ms: u64,
+    extra_delay_ms: u64,
     /// The number of active partitions on this link. Several faults may partition the same link.
     cuts: u32,
     losses: u32,
@@ -32,15 +32,15 @@ struct Link {
 
 /// The state of all links between zones.
 pub(super) struct Links {
-    names: Vec<String>,
-    all: BTreeMap<(usize, usize), Link>,
-    for_ms: u64,
+    zone_names: Vec<String>,
+    by_zone_pair: BTreeMap<(usize, usize), Link>,
+    fault_ttl_ms: u64,
 }
 
 impl Links {
     /// Creates the links between the zones `zone_names`, with the base delays of `experiment`.
-    pub(super) fn new(names: Vec<String>, experiment: &Experiment) -> Self {
-        let rows = experiment.place.delays_ms.iter().enumerate();
+    pub(super) fn new(zone_names: Vec<String>, experiment: &Experiment) -> Self {
+        let rows = experiment.topology.delays_ms.iter().enumerate();
         let links = rows.flat_map(|(from, row)| {
             let columns = row.iter().enumerate().filter(move |(to, _)| *to != from);
             columns.map(move |(to, delay_ms)| {
@@ -52,33 +52,33 @@ impl Links {
             })
         });
         Self {
-            all: links.collect(),
-            names,
-            for_ms: experiment.length_ms + LONGER_MS,
+            by_zone_pair: links.collect(),
+            zone_names,
+            fault_ttl_ms: experiment.length_ms + EXPIRY_MARGIN_MS,
         }
     }
 
-    pub(super) fn cut(&mut self, links: &[(usize, usize)], begins: bool) {
-        self.change(links, |link| count(&mut link.cuts, begins));
+    pub(super) fn set_cut(&mut self, links: &[(usize, usize)], is_start: bool) {
+        self.update(links, |link| adjust_count(&mut link.cuts, is_start));
     }
 
-    pub(super) fn lose(&mut self, links: &[(usize, usize)], begins: bool) {
-        self.change(links, |link| count(&mut link.losses, begins));
+    pub(super) fn set_lossy(&mut self, links: &[(usize, usize)], is_start: bool) {
+        self.update(links, |link| adjust_count(&mut link.losses, is_start));
     }
 
-    pub(super) fn slow(&mut self, links: &[(usize, usize)], by_ms: u64) {
-        self.change(links, |link| link.slower_ms = by_ms);
+    pub(super) fn set_extra_delay(&mut self, links: &[(usize, usize)], by_ms: u64) {
+        self.update(links, |link| link.extra_delay_ms = by_ms);
     }
 
-    fn change(&mut self, links: &[(usize, usize)], act: impl Fn(&mut Link)) {
+    fn update(&mut self, links: &[(usize, usize)], apply: impl Fn(&mut Link)) {
         for pair in links {
-            self.all.entry(*pair).and_modify(&act);
+            self.by_zone_pair.entry(*pair).and_modify(&apply);
         }
     }
 
     /// Clears every fault and keeps only the base delays.
     pub(super) fn heal(&mut self) {
-        for link in self.all.values_mut() {
+        for link in self.by_zone_pair.values_mut() {
             *link = Link {
                 delay_ms: link.delay_ms,
                 ..Link::default()
@@ -87,20 +87,20 @@ impl Links {
     }
 
     /// Sends the state of all links to every node that responds.
-    pub(super) async fn tell(&self, admin: &Admin) {
+    pub(super) async fn send_to_nodes(&self, admin: &Admin) {
         // Errors are ignored: a node that is down or paused receives the state later.
-        drop(admin.each_node(|node| self.tell_node(node)).await);
+        drop(admin.each_node(|node| self.send_to_node(node)).await);
     }
 
-    async fn tell_node(&self, node: NodeAdmin) -> Result<(), Error> {
-        let node = node.with_faults_for(self.for_ms);
-        for ((from, to), link) in &self.all {
-            let name = |zone: &usize| self.names.get(*zone).cloned().unwrap_or_default();
+    async fn send_to_node(&self, node: NodeAdmin) -> Result<(), Error> {
+        let node = node.with_faults_for(self.fault_ttl_ms);
+        for ((from, to), link) in &self.by_zone_pair {
+            let name = |zone: &usize| self.zone_names.get(*zone).cloned().unwrap_or_default();
             let (from, to) = (name(from), name(to));
             let delay = admin::FaultDelayRequest {
                 from: from.clone(),
                 to: to.clone(),
-                delay_ms: link.delay_ms + link.slower_ms,
+                delay_ms: link.delay_ms + link.extra_delay_ms,
                 one_way: true,
             };
             node.fault_delay(delay).await?;
@@ -109,7 +109,7 @@ impl Links {
                 to: to.clone(),
                 probability: match (link.cuts, link.losses) {
                     (0, 0) => 0.0,
-                    (0, _) => LOSS,
+                    (0, _) => LOSS_RATE,
                     (_, _) => 1.0,
                 },
                 one_way: true,
@@ -120,8 +120,8 @@ impl Links {
     }
 }
 
-const fn count(count: &mut u32, begins: bool) {
-    *count = if begins {
+const fn adjust_count(count: &mut u32, is_start: bool) {
+    *count = if is_start {
         count.saturating_add(1)
     } else {
         count.saturating_sub(1)
@@ -133,17 +133,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_that_two_faults_cut_is_whole_when_both_are_over() {
-        let names = vec!["a".to_owned(), "b".to_owned()];
+    fn link_cut_by_two_faults_stays_cut_until_both_end() {
+        let zone_names = vec!["a".to_owned(), "b".to_owned()];
         let text = "about = \"\"\nzones = [\"a\", \"b\"]";
-        let mut links = Links::new(names, &crate::lab::file::read("", text).unwrap());
-        let cuts = |links: &Links| links.all[&(0, 1)].cuts;
-        links.cut(&[(0, 1)], true);
-        links.cut(&[(0, 1)], true);
-        links.cut(&[(0, 1)], false);
+        let mut links = Links::new(zone_names, &crate::lab::file::parse("", text).unwrap());
+        let cuts = |links: &Links| links.by_zone_pair[&(0, 1)].cuts;
+        links.set_cut(&[(0, 1)], true);
+        links.set_cut(&[(0, 1)], true);
+        links.set_cut(&[(0, 1)], false);
         assert_eq!(cuts(&links), 1);
-        assert_eq!(links.all[&(1, 0)].cuts, 0);
+        assert_eq!(links.by_zone_pair[&(1, 0)].cuts, 0);
         links.heal();
-        assert_eq!((cuts(&links), links.all[&(0, 1)].delay_ms), (0, 30));
+        assert_eq!(
+            (cuts(&links), links.by_zone_pair[&(0, 1)].delay_ms),
+            (0, 30)
+        );
     }
 }

@@ -14,14 +14,14 @@ use meridian_client::{Client, ReadLevel, ReadOptions};
 use meridian_core::catalog::Mode;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::kinds::Kinds;
-use crate::drive::{self, Session, Settings};
+use super::kinds::OpClassifier;
+use crate::drive::{self, Session, WorkloadSettings};
 use crate::histories::journal::Entry;
 use crate::histories::registers::Record;
-use crate::histories::transactions::Keys;
-use crate::lab::experiment::{self, Experiment, Keyspace, Reads};
-use crate::lab::tried::Tried;
-use crate::processes::ledger::{Attempt, Ledger};
+use crate::histories::transactions::KeyType;
+use crate::lab::experiment::{self, Experiment, Keyspace, ReadConsistency};
+use crate::lab::tried::RecordedOp;
+use crate::processes::ledger::{WriteAttempt, WriteLedger};
 use crate::processes::workload::Writer;
 use crate::serial::Txn;
 
@@ -32,39 +32,39 @@ const MIRRORED_KEYS: u64 = 25;
 
 /// Everything that the clients observed during a run.
 #[derive(Default)]
-pub(super) struct Told {
-    pub(super) tried: Vec<Tried>,
+pub(super) struct ClientHistory {
+    pub(super) operations: Vec<RecordedOp>,
     /// One register history for each store that orders its operations: one per zone, or one for all
     /// zones together.
     pub(super) registers: Vec<Vec<Record>>,
     pub(super) txns: Vec<Vec<Txn>>,
     pub(super) banks: Vec<Vec<Entry>>,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: WriteLedger,
     /// The keys in which a writer found versions from several zones.
     pub(super) in_conflict: BTreeSet<String>,
     /// Unexpected responses that no checker can interpret.
-    pub(super) strange: Vec<String>,
+    pub(super) unexpected: Vec<String>,
     /// Errors from the final reads, after all other operations had ended.
-    pub(super) unread: Vec<String>,
+    pub(super) read_errors: Vec<String>,
 }
 
 /// The running clients of an experiment.
-pub(super) struct Load {
+pub(super) struct RunningLoad {
     /// The root session, which provides the clock and the stop signal for all clients.
     pub(super) session: Session,
     sessions: Vec<Session>,
     registers: Vec<JoinHandle<Result<Vec<Record>, String>>>,
     txns: Vec<JoinHandle<Result<Vec<Txn>, String>>>,
     banks: Vec<JoinHandle<Result<drive::BankRun, String>>>,
-    writers: JoinSet<Vec<Attempt>>,
+    writers: JoinSet<Vec<WriteAttempt>>,
     stop: Arc<AtomicBool>,
-    reads: Reads,
+    reads: ReadConsistency,
     /// The zones that do not accept writes.
-    mirrors: Vec<usize>,
+    mirror_zones: Vec<usize>,
 }
 
 /// Groups the zones that accept writes by the store that their clients share.
-pub(super) fn stores(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
+pub(super) fn zones_by_store(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
     let home = keyspace.policy.home.map(|home| usize::from(home.0) - 1);
     match keyspace.policy.mode {
         Mode::Sync => vec![(0..zones).collect()],
@@ -73,15 +73,15 @@ pub(super) fn stores(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
     }
 }
 
-impl Load {
+impl RunningLoad {
     /// Starts all clients.
-    pub(super) fn begin(
+    pub(super) fn start(
         experiment: &Experiment,
         keyspace: &Keyspace,
         seed: u64,
         clients: &[Client],
     ) -> Result<Self, String> {
-        let settings = Settings {
+        let settings = WorkloadSettings {
             clients: 0,
             seed,
             keys: Some(u64::from(experiment.load.keys)),
@@ -90,9 +90,9 @@ impl Load {
             writes_percent: Some(u64::from(experiment.load.writes_percent)),
         };
         let first = clients.first().cloned().ok_or("the cluster has no zones")?;
-        let stores = stores(keyspace, clients.len());
-        let mut begun = Self {
-            session: Session::over((0, first), Vec::new(), settings),
+        let stores = zones_by_store(keyspace, clients.len());
+        let mut load = Self {
+            session: Session::with_zones((0, first), Vec::new(), settings),
             sessions: Vec::new(),
             registers: Vec::new(),
             txns: Vec::new(),
@@ -100,54 +100,55 @@ impl Load {
             writers: JoinSet::new(),
             stop: Arc::default(),
             reads: experiment.load.reads,
-            mirrors: Vec::new(),
+            mirror_zones: Vec::new(),
         };
-        for (number, store) in stores.iter().enumerate() {
-            begun.at_store(number, store, experiment.load, clients)?;
+        for (index, store) in stores.iter().enumerate() {
+            load.start_store_clients(index, store, experiment.load, clients)?;
         }
-        let writes = |zone: &usize| stores.iter().flatten().any(|other| other == zone);
+        let accepts_writes = |zone: &usize| stores.iter().flatten().any(|other| other == zone);
         let home = stores.iter().flatten().next().copied().unwrap_or(0);
-        begun.mirrors = (0..clients.len()).filter(|zone| !writes(zone)).collect();
-        for zone in begun.mirrors.clone() {
-            let session = begun.session_of("mirror", &[zone], clients, 1)?;
-            begun
-                .writers
-                .spawn(look(session, home, Arc::clone(&begun.stop)));
+        load.mirror_zones = (0..clients.len())
+            .filter(|zone| !accepts_writes(zone))
+            .collect();
+        for zone in load.mirror_zones.clone() {
+            let session = load.new_session("mirror", &[zone], clients, 1)?;
+            load.writers
+                .spawn(read_mirror(session, home, Arc::clone(&load.stop)));
         }
-        Ok(begun)
+        Ok(load)
     }
 
     /// Starts the clients of one store.
     ///
     /// Half of the single-key clients run register operations, and the other half write chains. At
     /// least one client writes chains, unless the experiment only reads.
-    fn at_store(
+    fn start_store_clients(
         &mut self,
-        number: usize,
+        index: usize,
         store: &[usize],
         load: experiment::Load,
         clients: &[Client],
     ) -> Result<(), String> {
-        let name = |kind: &str| format!("{kind}{number}");
-        let at_registers = load.clients.div_ceil(2);
-        if at_registers > 0 {
-            let session = self.session_of(&name("r"), store, clients, at_registers)?;
+        let name = |kind: &str| format!("{kind}{index}");
+        let register_clients = load.clients.div_ceil(2);
+        if register_clients > 0 {
+            let session = self.new_session(&name("r"), store, clients, register_clients)?;
             self.sessions.push(session.clone());
             let level = match load.reads {
-                Reads::Linearizable => ReadLevel::Linearizable,
-                Reads::Eventual => ReadLevel::Eventual,
+                ReadConsistency::Linearizable => ReadLevel::Linearizable,
+                ReadConsistency::Eventual => ReadLevel::Eventual,
             };
             let drive = async move { drive::register::drive(&session, level).await };
             self.registers.push(tokio::spawn(drive));
         }
-        if load.transactors > 0 {
-            let session = self.session_of(&name("t"), store, clients, load.transactors)?;
+        if load.txn_clients > 0 {
+            let session = self.new_session(&name("t"), store, clients, load.txn_clients)?;
             self.sessions.push(session.clone());
             if load.is_bank {
                 let drive = async move { drive::drive_bank(&session).await };
                 self.banks.push(tokio::spawn(drive));
             } else {
-                let drive = async move { drive::drive_lists(&session, Keys::Lists).await };
+                let drive = async move { drive::drive_lists(&session, KeyType::Lists).await };
                 self.txns.push(tokio::spawn(drive));
             }
         }
@@ -157,9 +158,12 @@ impl Load {
         };
         for zone in store {
             for writer in 0..writers {
-                let session = self.session_of("chains", &[*zone], clients, 1)?;
-                let writer =
-                    Writer::of(format!("{zone}.{writer}"), session, Arc::clone(&self.stop));
+                let session = self.new_session("chains", &[*zone], clients, 1)?;
+                let writer = Writer::from_session(
+                    format!("{zone}.{writer}"),
+                    session,
+                    Arc::clone(&self.stop),
+                );
                 self.writers.spawn(writer.run());
             }
         }
@@ -167,25 +171,27 @@ impl Load {
     }
 
     /// Creates a session with `clients_per_zone` clients in each of `zones`.
-    fn session_of(
+    fn new_session(
         &self,
         name: &str,
         zones: &[usize],
         clients: &[Client],
-        each: u16,
+        clients_per_zone: u16,
     ) -> Result<Session, String> {
-        let all = zones
+        let zone_clients = zones
             .iter()
             .filter_map(|zone| Some((*zone, clients.get(*zone)?.clone())));
-        let mut all = all.collect::<Vec<_>>().into_iter();
-        let first = all
+        let mut zone_clients = zone_clients.collect::<Vec<_>>().into_iter();
+        let first = zone_clients
             .next()
             .ok_or("no zone accepts writes for the workload")?;
-        let settings = Settings {
-            clients: u64::from(each) * u64::try_from(zones.len()).unwrap_or(1),
+        let settings = WorkloadSettings {
+            clients: u64::from(clients_per_zone) * u64::try_from(zones.len()).unwrap_or(1),
             ..self.session.settings
         };
-        Ok(self.session.beside(name, first, all.collect(), settings))
+        Ok(self
+            .session
+            .fork(name, first, zone_clients.collect(), settings))
     }
 
     /// Returns the time since the load started.
@@ -195,42 +201,43 @@ impl Load {
 
     /// Stops the clients, waits for their pending operations, and returns everything that they
     /// observed.
-    pub(super) async fn end(mut self) -> Result<Told, String> {
+    pub(super) async fn finish(mut self) -> Result<ClientHistory, String> {
         self.session.stop();
         self.stop.store(true, Ordering::Relaxed);
-        let mut told = Told::default();
+        let mut history = ClientHistory::default();
         let text = |error: tokio::task::JoinError| error.to_string();
         for registers in self.registers {
-            told.registers.push(registers.await.map_err(text)??);
+            history.registers.push(registers.await.map_err(text)??);
         }
         for txns in self.txns {
-            told.txns.push(txns.await.map_err(text)??);
+            history.txns.push(txns.await.map_err(text)??);
         }
         for bank in self.banks {
             let run = bank.await.map_err(text)??;
-            told.unread.extend(run.unread);
-            told.banks.push(run.entries);
+            history.read_errors.extend(run.final_read_error);
+            history.banks.push(run.entries);
         }
         while let Some(attempts) = self.writers.join_next().await {
             for attempt in attempts.map_err(text)? {
-                if is_of_several_zones(&attempt.replaces) {
-                    told.in_conflict.insert(attempt.key.clone());
+                if spans_several_zones(&attempt.replaces) {
+                    history.in_conflict.insert(attempt.key.clone());
                 }
-                told.ledger.note(attempt);
+                history.ledger.record(attempt);
             }
         }
-        told.strange
-            .extend(self.sessions.iter().flat_map(Session::strange));
-        let kinds = Kinds::of(&told, self.reads, self.mirrors);
+        history
+            .unexpected
+            .extend(self.sessions.iter().flat_map(Session::anomalies));
+        let classifier = OpClassifier::new(&history, self.reads, self.mirror_zones);
         let samples = self.session.samples().into_iter();
-        told.tried = samples.map(|one| kinds.tried(one)).collect();
-        Ok(told)
+        history.operations = samples.map(|sample| classifier.classify(sample)).collect();
+        Ok(history)
     }
 }
 
 /// Returns whether `values` were written in more than one zone. Each value starts with the zone of
 /// its writer.
-fn is_of_several_zones(values: &[String]) -> bool {
+fn spans_several_zones(values: &[String]) -> bool {
     let zones = values.iter().map(|value| value.split_once('.'));
     let zones: BTreeSet<&str> = zones.flatten().map(|(zone, _)| zone).collect();
     zones.len() > 1
@@ -238,21 +245,21 @@ fn is_of_several_zones(values: &[String]) -> bool {
 
 /// Reads from a mirror, as an application in its zone would, until `stop` is set. Writes nothing,
 /// so the returned list is empty.
-async fn look(session: Session, home: usize, stop: Arc<AtomicBool>) -> Vec<Attempt> {
+async fn read_mirror(session: Session, home: usize, stop: Arc<AtomicBool>) -> Vec<WriteAttempt> {
     let options = ReadOptions::level(ReadLevel::Eventual);
-    for number in 0.. {
+    for index in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let begun_ns = session.now_ns();
-        let key = format!("own-{home}.0-{}", number % MIRRORED_KEYS);
+        let start_ns = session.now_ns();
+        let key = format!("own-{home}.0-{}", index % MIRRORED_KEYS);
         let read = session.client.get(key, &options).await;
-        let ended = read.as_ref().map(meridian_client::Versions::in_conflict);
-        session.tried(false, begun_ns, ended);
+        let result = read.as_ref().map(meridian_client::Versions::in_conflict);
+        session.record_sample(false, start_ns, result);
         if read.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        session.pace(begun_ns).await;
+        session.pace(start_ns).await;
     }
     Vec::new()
 }

@@ -35,34 +35,34 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, WriteOptions};
 use meridian_core::catalog::Mode;
 
-use super::evidence::During;
+use super::evidence::FaultPeriod;
 use super::experiment::{Experiment, Keyspace};
 use super::outcome::Run;
 use super::{one_zone, series};
-use crate::processes::converge::{check_zone, converged};
-use crate::processes::ends::Ends;
-use crate::processes::ledger::Ledger;
-pub(super) use containers::fitted;
-pub(super) use containers::undo::undo_left;
-use keyspace::{KEYSPACE, serves};
-pub(super) use left::end_all;
-use load::{Load, stores};
-use site::Site;
+use crate::processes::converge::{check_zone, wait_for_convergence};
+use crate::processes::ends::ShutdownSignals;
+use crate::processes::ledger::WriteLedger;
+pub(super) use containers::adapt_to_containers;
+pub(super) use containers::undo::restore_containers;
+use keyspace::{KEYSPACE, wait_until_serving};
+pub(super) use left::kill_all;
+use load::{RunningLoad, zones_by_store};
+use site::Backend;
 use timeline::Step;
-use verdicts::{End, verdicts};
-use world::World;
+use verdicts::{FinalState, build_verdicts};
+use world::LiveCluster;
 
 /// Timeout of a client operation.
-const CALL_TIME_MAX: Duration = Duration::from_secs(3);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the calls that verify the final state.
-const JUDGE_TIME_MAX: Duration = Duration::from_secs(30);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for every zone to serve a new keyspace, or to serve it again after the faults
 /// end.
-const SERVES_WITHIN: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(100);
-const PROGRESS: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-fn text(error: impl ToString) -> String {
+fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
@@ -78,69 +78,70 @@ fn until_interrupted<T>(run: impl Future<Output = Result<T, String>>) -> Result<
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    runtime.map_err(text)?.block_on(async {
-        let mut ends = Ends::new().map_err(text)?;
+    runtime.map_err(error_text)?.block_on(async {
+        let mut signals = ShutdownSignals::new().map_err(error_text)?;
         tokio::select! {
             run = run => run,
-            () = ends.any() => Err("interrupted".to_owned()),
+            () = signals.recv() => Err("interrupted".to_owned()),
         }
     })
 }
 
 impl Trial<'_> {
-    fn say(&self, what: &str) {
-        eprintln!("{}: {what}", self.keyspace.label);
+    fn print_status(&self, message: &str) {
+        eprintln!("{}: {message}", self.keyspace.label);
     }
 
     /// Runs the trial on the nodes of `backend`, which must already be serving requests.
-    async fn run_on(&self, site: impl Site, steps: Vec<(u64, Step)>) -> Result<Run, String> {
-        let mut world = World::new(self.experiment, site).await?;
-        let clients = world.clients(CALL_TIME_MAX).await?;
+    async fn run_on(&self, backend: impl Backend, steps: Vec<(u64, Step)>) -> Result<Run, String> {
+        let mut cluster = LiveCluster::new(self.experiment, backend).await?;
+        let clients = cluster.clients(OPERATION_TIMEOUT).await?;
         Box::pin(keyspace::create(
             self.keyspace,
-            world.site.zones(),
+            cluster.backend.zones(),
             &clients,
         ))
         .await?;
-        let load = Load::begin(self.experiment, self.keyspace, self.seed, &clients)?;
+        let load = RunningLoad::start(self.experiment, self.keyspace, self.seed, &clients)?;
         let begin_ns = load.now_ns();
-        let lags = tokio::spawn(watch_lag(clients.clone(), self.experiment.length_ms));
-        let mut during = During::of(self.experiment, begin_ns);
-        let disturbed = Box::pin(self.disturb(&mut world, steps, &load, &mut during)).await;
-        let ended = world.site.ended()?;
-        let told = load.end().await?;
-        world.heal().await?;
-        let mut end = self.judge(&world, &told.ledger).await?;
-        end.gone.extend(disturbed.err());
-        end.gone.extend(told.unread.iter().cloned());
-        end.gone.extend(
-            ended
+        let lags = tokio::spawn(sample_lag(clients.clone(), self.experiment.length_ms));
+        let mut period = FaultPeriod::new(self.experiment, begin_ns);
+        let injected = Box::pin(self.inject_faults(&mut cluster, steps, &load, &mut period)).await;
+        let exited = cluster.backend.exited_nodes()?;
+        let history = load.finish().await?;
+        cluster.heal().await?;
+        let mut state = self.verify_final_state(&cluster, &history.ledger).await?;
+        state.failures.extend(injected.err());
+        state.failures.extend(history.read_errors.iter().cloned());
+        state.failures.extend(
+            exited
                 .iter()
                 .map(|name| format!("node {name} exited unexpectedly")),
         );
-        let place = &self.experiment.place;
+        let topology = &self.experiment.topology;
         let length_ms = self.experiment.length_ms;
-        let mut zones = series::zones(&place.zones, &told.tried, begin_ns, length_ms);
-        let lags = lags.await.map_err(text)?;
-        for (name, series) in world.site.zones().iter().zip(&mut zones) {
-            let own = lags.iter().map(|lags| lags.get(name).copied());
-            series.lag_ms = own.take(series.lag_ms.len()).collect();
+        let mut zones = series::by_zone(&topology.zones, &history.operations, begin_ns, length_ms);
+        let lags = lags.await.map_err(error_text)?;
+        for (name, series) in cluster.backend.zones().iter().zip(&mut zones) {
+            let zone_lags = lags.iter().map(|lags| lags.get(name).copied());
+            series.lag_ms = zone_lags.take(series.lag_ms.len()).collect();
         }
         // Conflicts are counted only in `async` mode. In the other modes all zones write to one
         // store, so a conflict comes from a stale context and not from a partition between zones.
-        let is_apart = self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
-        let in_conflict = u64::try_from(told.in_conflict.len()).ok();
+        let can_diverge =
+            self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
+        let in_conflict = u64::try_from(history.in_conflict.len()).ok();
         Ok(Run {
-            one_zone_only_ms: Some(one_zone::longest_ms(
+            one_zone_only_ms: Some(one_zone::longest_period_ms(
                 self.experiment,
                 self.keyspace,
-                &told.tried,
+                &history.operations,
                 begin_ns,
             )),
-            keys_in_conflict: in_conflict.filter(|_| is_apart),
+            keys_in_conflict: in_conflict.filter(|_| can_diverge),
             zones,
-            verdicts: verdicts(self, &told, &end, begin_ns, during),
-            ..super::run_of(self.experiment, self.keyspace)
+            verdicts: build_verdicts(self, &history, &state, begin_ns, period),
+            ..super::new_run(self.experiment, self.keyspace)
         })
     }
 
@@ -149,23 +150,23 @@ impl Trial<'_> {
     ///
     /// Moves the start of `period` to the moment at which the first fault has taken effect, so that
     /// earlier operations do not count as evidence.
-    async fn disturb(
+    async fn inject_faults(
         &self,
-        world: &mut World<impl Site>,
+        cluster: &mut LiveCluster<impl Backend>,
         steps: Vec<(u64, Step)>,
-        load: &Load,
-        during: &mut During,
+        load: &RunningLoad,
+        period: &mut FaultPeriod,
     ) -> Result<(), String> {
-        let mut is_calm = true;
-        let begun = tokio::time::Instant::now();
-        let end = begun + Duration::from_millis(self.experiment.length_ms);
+        let mut is_first_step = true;
+        let start = tokio::time::Instant::now();
+        let end = start + Duration::from_millis(self.experiment.length_ms);
         let mut steps = steps.into_iter().peekable();
         loop {
-            let now_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
             if let Some((_, step)) = steps.next_if(|(at, _)| *at <= now_ms) {
-                Box::pin(world.step(step)).await?;
-                if std::mem::take(&mut is_calm) {
-                    during.from_ns = load.now_ns();
+                Box::pin(cluster.apply_step(step)).await?;
+                if std::mem::take(&mut is_first_step) {
+                    period.from_ns = load.now_ns();
                 }
                 continue;
             }
@@ -174,75 +175,84 @@ impl Trial<'_> {
             }
             let next = steps
                 .peek()
-                .map_or(end, |(at, _)| begun + Duration::from_millis(*at));
-            let tick = tokio::time::Instant::now() + PROGRESS;
+                .map_or(end, |(at, _)| start + Duration::from_millis(*at));
+            let tick = tokio::time::Instant::now() + PROGRESS_INTERVAL;
             tokio::time::sleep_until(next.min(tick).min(end)).await;
-            self.progress(now_ms, load);
+            self.print_progress(now_ms, load);
         }
     }
 
-    fn progress(&self, now_ms: u64, load: &Load) {
-        let (ended, failed) = load.session.ended_so_far();
+    fn print_progress(&self, now_ms: u64, load: &RunningLoad) {
+        let (completed, failed) = load.session.completed_and_failed();
         let faults = self.experiment.faults.iter();
-        let present = faults.filter(|one| (one.at_ms..one.at_ms + one.for_ms).contains(&now_ms));
-        let present = present.map(|one| one.told(&self.experiment.place));
+        let active =
+            faults.filter(|fault| (fault.at_ms..fault.at_ms + fault.for_ms).contains(&now_ms));
+        let active = active.map(|fault| fault.describe(&self.experiment.topology));
         eprintln!(
-            "{:3} s  {ended} operations, {failed} failed  {}",
+            "{:3} s  {completed} operations, {failed} failed  {}",
             now_ms / 1_000,
-            present.collect::<Vec<_>>().join("; ")
+            active.collect::<Vec<_>>().join("; ")
         );
     }
 
     /// Verifies the cluster after the faults have ended: every zone serves requests, all zones
     /// converge, and they store every acknowledged write.
-    async fn judge(&self, world: &World<impl Site>, ledger: &Ledger) -> Result<End, String> {
-        let mut end = End::default();
-        let clients = world.clients(JUDGE_TIME_MAX).await?;
-        let stores = stores(self.keyspace, clients.len());
+    async fn verify_final_state(
+        &self,
+        cluster: &LiveCluster<impl Backend>,
+        ledger: &WriteLedger,
+    ) -> Result<FinalState, String> {
+        let mut state = FinalState::default();
+        let clients = cluster.clients(VERIFY_TIMEOUT).await?;
+        let stores = zones_by_store(self.keyspace, clients.len());
         for zone in stores.iter().flatten() {
             if let Some(client) = clients.get(*zone) {
-                end.gone
-                    .extend(serves(client, ReadLevel::Linearizable).await.err());
+                state.failures.extend(
+                    wait_until_serving(client, ReadLevel::Linearizable)
+                        .await
+                        .err(),
+                );
                 let written = client
                     .put("probe-0", "healed", &WriteOptions::default())
                     .await;
-                end.gone.extend(written.err().map(text));
+                state.failures.extend(written.err().map(error_text));
             }
         }
         if self.keyspace.policy.mode != Mode::Snapshot {
             let client = clients.first().ok_or("the cluster has no zones")?;
-            end.apart = converged(&client.admin(), KEYSPACE).await.err();
+            state.divergence = wait_for_convergence(&client.admin(), KEYSPACE).await.err();
         }
         for zone in stores.iter().flatten() {
             let name = self
                 .experiment
-                .place
+                .topology
                 .zones
                 .get(*zone)
                 .cloned()
                 .unwrap_or_default();
             if let Some(client) = clients.get(*zone) {
-                for wrong in check_zone(&name, client, ledger).await? {
-                    if wrong.contains("is neither readable nor replaced") {
-                        end.lost.push(wrong);
+                for problem in check_zone(&name, client, ledger).await? {
+                    if problem.contains("is neither readable nor replaced") {
+                        state.lost.push(problem);
                     } else {
-                        end.unlike.push(wrong);
+                        state.mismatched.push(problem);
                     }
                 }
             }
         }
-        for node in world.site.nodes() {
-            let log = world.site.log(&node);
+        for node in cluster.backend.nodes() {
+            let log = cluster.backend.log(&node);
             let panics = log.lines().filter(|line| line.contains("panicked at"));
-            end.gone
+            state
+                .failures
                 .extend(panics.map(|line| format!("node {node}: {line}")));
         }
-        Ok(end)
+        Ok(state)
     }
 }
 
 /// Samples how far each zone lags behind the others, once per step of the report.
-async fn watch_lag(
+async fn sample_lag(
     clients: Vec<Client>,
     length_ms: u64,
 ) -> Vec<std::collections::BTreeMap<String, u64>> {
@@ -258,16 +268,21 @@ async fn watch_lag(
             keyspace: KEYSPACE.to_owned(),
         };
         let admin = client.admin();
-        let asked = admin.each_zone(|node| {
+        let responses = admin.each_zone(|node| {
             let request = request.clone();
             async move { node.lag(request).await }
         });
-        let mut behind = std::collections::BTreeMap::new();
-        for row in asked.await.into_iter().flatten().flat_map(|told| told.rows) {
-            let lag = behind.entry(row.to).or_insert(0);
+        let mut lag_by_zone = std::collections::BTreeMap::new();
+        for row in responses
+            .await
+            .into_iter()
+            .flatten()
+            .flat_map(|response| response.rows)
+        {
+            let lag = lag_by_zone.entry(row.to).or_insert(0);
             *lag = row.lag_ms.max(*lag);
         }
-        lags.push(behind);
+        lags.push(lag_by_zone);
     }
     lags
 }

@@ -6,38 +6,42 @@ use std::time::Duration;
 
 use meridian_client::Client;
 
-use super::site::Site;
-use super::timeline::steps;
-use super::{Trial, left, text, until_interrupted};
-use crate::lab::experiment::Place;
+use super::site::Backend;
+use super::timeline::schedule_steps;
+use super::{Trial, error_text, left, until_interrupted};
+use crate::lab::experiment::ClusterTopology;
 use crate::lab::outcome::Run;
-use crate::processes::cluster::{Cluster, Setting};
-use crate::processes::plan::{Node, Shape};
+use crate::processes::cluster::{Cluster, ClusterConfig};
+use crate::processes::plan::{ClusterShape, Node};
 
 impl Trial<'_> {
     /// Runs the trial on local processes, which stop when the trial ends. `program` is the path of
     /// `kv-node`.
-    pub(in crate::lab) fn on_processes(&self, program: Option<PathBuf>) -> Result<Run, String> {
-        left::end_all()?;
-        let steps = steps(&self.experiment.faults)?;
-        let folder = left::folder()?;
+    pub(in crate::lab) fn run_on_processes(&self, program: Option<PathBuf>) -> Result<Run, String> {
+        left::kill_all()?;
+        let steps = schedule_steps(&self.experiment.faults)?;
+        let dir = left::create_owned_dir()?;
         until_interrupted(async {
-            self.say("starting the nodes");
-            let cluster = start(&self.experiment.place, folder.path(), program).await?;
+            self.print_status("starting the nodes");
+            let cluster = start_cluster(&self.experiment.topology, dir.path(), program).await?;
             self.run_on(cluster, steps).await
         })
     }
 }
 
-async fn start(place: &Place, folder: &Path, program: Option<PathBuf>) -> Result<Cluster, String> {
-    let shape = Shape {
-        zones: u8::try_from(place.zones.len()).map_err(text)?,
-        nodes_per_zone: u8::try_from(place.nodes).map_err(text)?,
+async fn start_cluster(
+    topology: &ClusterTopology,
+    dir: &Path,
+    program: Option<PathBuf>,
+) -> Result<Cluster, String> {
+    let shape = ClusterShape {
+        zones: u8::try_from(topology.zones.len()).map_err(error_text)?,
+        nodes_per_zone: u8::try_from(topology.nodes_per_zone).map_err(error_text)?,
     };
-    let cluster = Cluster::create(&Setting {
+    let cluster = Cluster::create(&ClusterConfig {
         shape,
         program,
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         core_threads: 1,
         first_subnet: std::process::id().to_le_bytes()[0],
     })?;
@@ -46,24 +50,24 @@ async fn start(place: &Place, folder: &Path, program: Option<PathBuf>) -> Result
     Ok(cluster)
 }
 
-impl Site for Cluster {
+impl Backend for Cluster {
     fn zones(&self) -> Vec<String> {
-        self.plan.zones()
+        self.topology.zones()
     }
 
     fn nodes(&self) -> Vec<String> {
-        let nodes = self.plan.nodes().into_iter();
+        let nodes = self.topology.nodes().into_iter();
         nodes.map(|node| node.name).collect()
     }
 
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String> {
-        Self::client(self, zone, timeout).await.map_err(text)
+        Self::client(self, zone, timeout).await.map_err(error_text)
     }
 
     fn cut(
         &mut self,
         links: &[(usize, usize)],
-        _begins: bool,
+        _is_start: bool,
     ) -> Result<Vec<(usize, usize)>, String> {
         Ok(links.to_vec())
     }
@@ -72,27 +76,27 @@ impl Site for Cluster {
         nodes.iter().try_for_each(|node| Self::kill(self, node))
     }
 
-    async fn start(&mut self, nodes: &[String], empty: bool) -> Result<(), String> {
-        let mut again: Vec<Node> = self.plan.nodes();
-        again.retain(|node| nodes.contains(&node.name));
-        for node in again.iter().filter(|_| empty) {
-            let data = self.data(&node.name);
-            std::fs::remove_dir_all(&data).map_err(text)?;
-            std::fs::create_dir_all(&data).map_err(text)?;
+    async fn start(&mut self, nodes: &[String], wipe_disks: bool) -> Result<(), String> {
+        let mut restarted: Vec<Node> = self.topology.nodes();
+        restarted.retain(|node| nodes.contains(&node.name));
+        for node in restarted.iter().filter(|_| wipe_disks) {
+            let data = self.data_dir(&node.name);
+            std::fs::remove_dir_all(&data).map_err(error_text)?;
+            std::fs::create_dir_all(&data).map_err(error_text)?;
         }
-        self.start_several(&again).await
+        self.start_several(&restarted).await
     }
 
-    fn pause(&mut self, nodes: &[String], still: bool) -> Result<(), String> {
+    fn pause(&mut self, nodes: &[String], paused: bool) -> Result<(), String> {
         let mut nodes = nodes.iter();
-        nodes.try_for_each(|node| Self::pause(self, node, still))
+        nodes.try_for_each(|node| Self::pause(self, node, paused))
     }
 
-    fn ended(&mut self) -> Result<Vec<String>, String> {
-        Ok(Self::ended(self))
+    fn exited_nodes(&mut self) -> Result<Vec<String>, String> {
+        Ok(Self::exited_nodes(self))
     }
 
     fn log(&self, node: &str) -> String {
-        std::fs::read_to_string(Self::log(self, node)).unwrap_or_default()
+        std::fs::read_to_string(Self::log_path(self, node)).unwrap_or_default()
     }
 }

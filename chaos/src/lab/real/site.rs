@@ -7,7 +7,7 @@ use meridian_client::Client;
 
 /// An environment that runs nodes and can inject faults into them. Zones and nodes are identified
 /// by name.
-pub(super) trait Site {
+pub(super) trait Backend {
     /// Returns the names of the zones, in the order of the experiment.
     fn zones(&self) -> Vec<String>;
 
@@ -22,7 +22,7 @@ pub(super) trait Site {
     fn cut(
         &mut self,
         links: &[(usize, usize)],
-        begins: bool,
+        is_start: bool,
     ) -> Result<Vec<(usize, usize)>, String>;
 
     /// Kills `nodes` without a graceful shutdown.
@@ -30,13 +30,13 @@ pub(super) trait Site {
 
     /// Restarts killed nodes and waits until they respond. If `wipe_disks` is true, they start with
     /// empty disks.
-    async fn start(&mut self, nodes: &[String], empty: bool) -> Result<(), String>;
+    async fn start(&mut self, nodes: &[String], wipe_disks: bool) -> Result<(), String>;
 
     /// Pauses `nodes` if `paused` is true, and resumes them otherwise.
-    fn pause(&mut self, nodes: &[String], still: bool) -> Result<(), String>;
+    fn pause(&mut self, nodes: &[String], paused: bool) -> Result<(), String>;
 
     /// Returns the nodes that exited unexpectedly.
-    fn ended(&mut self) -> Result<Vec<String>, String>;
+    fn exited_nodes(&mut self) -> Result<Vec<String>, String>;
 
     /// Returns the log output of `node` since the start of the experiment.
     fn log(&self, node: &str) -> String;

@@ -6,83 +6,96 @@
 use meridian_core::catalog::Mode;
 
 use super::Trial;
-use super::load::Told;
+use super::load::ClientHistory;
 use crate::histories::money;
-use crate::histories::registers::{self, Ended, Record, Verb};
-use crate::lab::evidence::{During, Said, Shown};
-use crate::lab::experiment::Reads;
+use crate::histories::registers::{self, Record, RecordStatus, RegisterOp};
+use crate::lab::evidence::{Assessment, Coverage, FaultPeriod};
+use crate::lab::experiment::ReadConsistency;
 use crate::lab::outcome::Verdict;
-use crate::lab::promise::Promise;
-use crate::lab::proof::proof;
+use crate::lab::promise::Guarantee;
+use crate::lab::proof::format_counterexample;
 use crate::serial;
 use crate::serial::Status;
 use crate::serial::finding::Finding;
 
 /// Maximum number of counterexample lines that are kept.
-const PROOF_MAX: usize = 50;
+const COUNTEREXAMPLE_LINES_MAX: usize = 50;
 
 /// The report's description of the write-chain operations that are checked.
-const READ_AGAIN: &str = "acknowledged writes (verified after recovery)";
+const VERIFIED_WRITES: &str = "acknowledged writes (verified after recovery)";
 
 /// The problems found by verifying the cluster after a run, in addition to the clients'
 /// observations.
 #[derive(Default)]
-pub(super) struct End {
+pub(super) struct FinalState {
     /// Acknowledged writes that a zone has lost. `mismatched` lists the other discrepancies, such
     /// as replaced versions that a zone still stores.
     pub(super) lost: Vec<String>,
-    pub(super) unlike: Vec<String>,
+    pub(super) mismatched: Vec<String>,
     /// The error if the zones did not converge.
-    pub(super) apart: Option<String>,
+    pub(super) divergence: Option<String>,
     /// Messages about nodes that exited unexpectedly, panicked or did not recover.
-    pub(super) gone: Vec<String>,
+    pub(super) failures: Vec<String>,
 }
 
 /// The violations of one guarantee, and the number of operations that could have revealed one.
-struct Judged {
-    shown: Shown,
-    wrong: Vec<String>,
+struct GuaranteeCheck {
+    coverage: Coverage,
+    violations: Vec<String>,
 }
 
 /// Returns the verdict for each guarantee of the trial's keyspace. Times in counterexamples are
 /// relative to `begin_ns`.
-pub(super) fn verdicts(
+pub(super) fn build_verdicts(
     trial: &Trial<'_>,
-    told: &Told,
-    end: &End,
+    history: &ClientHistory,
+    state: &FinalState,
     begin_ns: u64,
-    during: During,
+    period: FaultPeriod,
 ) -> Vec<Verdict> {
     let (keyspace, load) = (trial.keyspace, trial.experiment.load);
-    let seen = Seen {
+    let observed = Observations {
         mode: keyspace.policy.mode,
         reads: load.reads,
-        told,
-        end,
-        during,
+        history,
+        state,
+        period,
     };
-    let verdict = |promise: &Promise| {
-        let judged = seen.judged(*promise);
+    let verdict = |guarantee: &Guarantee| {
+        let result = observed.check(*guarantee);
         // A guarantee that cannot be checked on real nodes is required only if the file lists it.
-        let asked = keyspace.is_named || (judged.is_some() && keyspace.asks(*promise, load));
-        let said = match judged {
-            None => Said::untried(elsewhere(*promise).to_owned()),
-            Some(Judged { shown, wrong }) if wrong.is_empty() => Said::held(during, &shown),
-            Some(Judged { shown, wrong }) => {
-                let why = format!(
+        let is_required =
+            keyspace.has_hold_list || (result.is_some() && keyspace.requires(*guarantee, load));
+        let assessment = match result {
+            None => Assessment::not_tried(unsupported_reason(*guarantee).to_owned()),
+            Some(GuaranteeCheck {
+                coverage,
+                violations,
+            }) if violations.is_empty() => Assessment::from_coverage(period, &coverage),
+            Some(GuaranteeCheck {
+                coverage,
+                violations,
+            }) => {
+                let reason = format!(
                     "the guarantee was violated (checked: {} {})",
-                    shown.count, shown.what
+                    coverage.count, coverage.description
                 );
-                Said::broken(why, proof(wrong.iter().take(PROOF_MAX), begin_ns))
+                Assessment::broken(
+                    reason,
+                    format_counterexample(
+                        violations.iter().take(COUNTEREXAMPLE_LINES_MAX),
+                        begin_ns,
+                    ),
+                )
             }
         };
-        said.of(*promise, keyspace, asked)
+        assessment.into_verdict(*guarantee, keyspace, is_required)
     };
-    keyspace.promises.iter().map(verdict).collect()
+    keyspace.guarantees.iter().map(verdict).collect()
 }
 
-const fn elsewhere(promise: Promise) -> &'static str {
-    if matches!(promise, Promise::Mirrors) {
+const fn unsupported_reason(guarantee: Guarantee) -> &'static str {
+    if matches!(guarantee, Guarantee::Mirrors) {
         "this guarantee can be checked only in the simulator (--on sim) or with `kv-chaos mirrors`"
     } else {
         "this guarantee can be checked only in the simulator; use --on sim"
@@ -90,113 +103,131 @@ const fn elsewhere(promise: Promise) -> &'static str {
 }
 
 /// The observations from a finished run.
-struct Seen<'a> {
+struct Observations<'a> {
     mode: Mode,
-    reads: Reads,
-    told: &'a Told,
-    end: &'a End,
-    during: During,
+    reads: ReadConsistency,
+    history: &'a ClientHistory,
+    state: &'a FinalState,
+    period: FaultPeriod,
 }
 
-impl Seen<'_> {
-    fn judged(&self, promise: Promise) -> Option<Judged> {
-        let Self { told, end, .. } = self;
-        let (count, what, wrong) = match promise {
-            Promise::Durable => (self.chained(), READ_AGAIN, end.lost.clone()),
-            Promise::Siblings => {
-                let wrong = [told.strange.as_slice(), end.unlike.as_slice()].concat();
-                (self.chained(), READ_AGAIN, wrong)
-            }
-            Promise::Linearizable => {
-                let (reads, wrong) = self.registers();
-                (reads, "checked linearizable reads", wrong)
-            }
-            Promise::Serializable => (
-                self.transactions(),
-                "committed transactions",
-                self.anomalies(),
+impl Observations<'_> {
+    fn check(&self, guarantee: Guarantee) -> Option<GuaranteeCheck> {
+        let Self { history, state, .. } = self;
+        let (count, description, violations) = match guarantee {
+            Guarantee::Durable => (
+                self.count_verified_writes(),
+                VERIFIED_WRITES,
+                state.lost.clone(),
             ),
-            Promise::Equal if self.mode == Mode::Snapshot => return None,
-            Promise::Equal => {
-                let wrong = end.apart.iter().cloned().collect();
-                (self.ended(true), "acknowledged writes", wrong)
+            Guarantee::Siblings => {
+                let violations =
+                    [history.unexpected.as_slice(), state.mismatched.as_slice()].concat();
+                (self.count_verified_writes(), VERIFIED_WRITES, violations)
             }
-            Promise::Recovers => {
-                let answered = self.ended(true) + self.ended(false);
-                (answered, "successful operations", end.gone.clone())
+            Guarantee::Linearizable => {
+                let (reads, violations) = self.check_registers();
+                (reads, "checked linearizable reads", violations)
             }
-            Promise::Sessions
-            | Promise::Staleness
-            | Promise::Mirrors
-            | Promise::Once
-            | Promise::Receipts
-            | Promise::Deleted
-            | Promise::Moves => return None,
+            Guarantee::Serializable => (
+                self.count_transactions(),
+                "committed transactions",
+                self.find_anomalies(),
+            ),
+            Guarantee::Equal if self.mode == Mode::Snapshot => return None,
+            Guarantee::Equal => {
+                let violations = state.divergence.iter().cloned().collect();
+                (
+                    self.count_successes(true),
+                    "acknowledged writes",
+                    violations,
+                )
+            }
+            Guarantee::Recovers => {
+                let successes = self.count_successes(true) + self.count_successes(false);
+                (successes, "successful operations", state.failures.clone())
+            }
+            Guarantee::Sessions
+            | Guarantee::Staleness
+            | Guarantee::Mirrors
+            | Guarantee::Once
+            | Guarantee::Receipts
+            | Guarantee::Deleted
+            | Guarantee::Moves => return None,
         };
-        let shown = Shown { count, what };
-        Some(Judged { shown, wrong })
+        let coverage = Coverage { count, description };
+        Some(GuaranteeCheck {
+            coverage,
+            violations,
+        })
     }
 
     /// Counts the writes that were acknowledged during the fault period and read back after
     /// recovery.
-    fn chained(&self) -> usize {
-        let covers = |call, told| self.during.covers(call, Some(told));
-        self.told.ledger.acknowledged_when(covers)
+    fn count_verified_writes(&self) -> usize {
+        let covers = |call, ack| self.period.covers(call, Some(ack));
+        self.history.ledger.count_acknowledged(covers)
     }
 
     /// Checks the register histories, and returns the number of reads that count as evidence,
     /// together with the violations. Eventual reads can disprove linearizability, but never count
     /// as evidence for it.
-    fn registers(&self) -> (usize, Vec<String>) {
-        let stores = self.told.registers.iter();
-        let judged: Vec<Registers> = stores.map(|records| judge(records, self.during)).collect();
-        let wrong = lines(judged.iter().flat_map(|one| &one.findings));
+    fn check_registers(&self) -> (usize, Vec<String>) {
+        let stores = self.history.registers.iter();
+        let results: Vec<RegisterCheck> = stores
+            .map(|records| check_store(records, self.period))
+            .collect();
+        let violations = finding_lines(results.iter().flat_map(|result| &result.findings));
         match self.reads {
-            Reads::Linearizable => (judged.iter().map(|one| one.reads).sum(), wrong),
-            Reads::Eventual => (0, wrong),
+            ReadConsistency::Linearizable => {
+                (results.iter().map(|result| result.reads).sum(), violations)
+            }
+            ReadConsistency::Eventual => (0, violations),
         }
     }
 
-    fn transactions(&self) -> usize {
-        let txns = self.told.txns.iter().flatten();
-        let txns = txns.map(|one| (one.status, one.invoke_ns, one.complete_ns));
-        let banks = self.told.banks.iter().flatten();
-        let banks = banks.map(|one| (one.status, one.invoke_ns, one.complete_ns));
-        let counts = txns
+    fn count_transactions(&self) -> usize {
+        let txns = self.history.txns.iter().flatten();
+        let txns = txns.map(|txn| (txn.status, txn.invoke_ns, txn.complete_ns));
+        let banks = self.history.banks.iter().flatten();
+        let banks = banks.map(|txn| (txn.status, txn.invoke_ns, txn.complete_ns));
+        let committed = txns
             .chain(banks)
             .filter(|(status, invoke_ns, complete_ns)| {
-                *status == Status::Ok && self.during.covers(*invoke_ns, *complete_ns)
+                *status == Status::Ok && self.period.covers(*invoke_ns, *complete_ns)
             });
-        counts.count()
+        committed.count()
     }
 
-    fn anomalies(&self) -> Vec<String> {
+    fn find_anomalies(&self) -> Vec<String> {
         let txns = self
-            .told
+            .history
             .txns
             .iter()
-            .flat_map(|txns| serial::findings(txns));
+            .flat_map(|txns| serial::find_anomalies(txns));
         let banks = self
-            .told
+            .history
             .banks
             .iter()
             .flat_map(|entries| money::check(entries));
-        lines(&txns.chain(banks).collect::<Vec<Finding>>())
+        finding_lines(&txns.chain(banks).collect::<Vec<Finding>>())
     }
 
-    fn ended(&self, is_write: bool) -> usize {
-        self.during.succeeded(&self.told.tried, is_write)
+    fn count_successes(&self, is_write: bool) -> usize {
+        self.period
+            .count_successes(&self.history.operations, is_write)
     }
 }
 
-fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
+fn finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
     let findings = findings.into_iter();
-    let told = findings.flat_map(|one| std::iter::once(&one.message).chain(&one.details));
-    told.cloned().collect()
+    let lines =
+        findings.flat_map(|finding| std::iter::once(&finding.message).chain(&finding.details));
+    lines.cloned().collect()
 }
 
 /// The result of the linearizability check of one store's registers.
-struct Registers {
+struct RegisterCheck {
     /// The number of reads that returned a written value, on keys for which the check was
     /// conclusive.
     reads: usize,
@@ -204,15 +235,19 @@ struct Registers {
 }
 
 /// Checks the registers of one store for linearizability.
-fn judge(records: &[Record], during: During) -> Registers {
-    let judged = registers::check(records);
-    let shows = |one: &&Record| {
-        let is_read = one.op == Verb::Get && one.status == Ended::Ok && one.found == Some(true);
-        is_read && during.covers(one.call, one.returned) && !judged.undecided.contains(&one.key)
+fn check_store(records: &[Record], period: FaultPeriod) -> RegisterCheck {
+    let result = registers::check(records);
+    let is_evidence = |record: &&Record| {
+        let is_read = record.op == RegisterOp::Get
+            && record.status == RecordStatus::Ok
+            && record.found == Some(true);
+        is_read
+            && period.covers(record.call, record.returned)
+            && !result.undecided.contains(&record.key)
     };
-    Registers {
-        reads: records.iter().filter(shows).count(),
-        findings: judged.findings,
+    RegisterCheck {
+        reads: records.iter().filter(is_evidence).count(),
+        findings: result.findings,
     }
 }
 
@@ -222,22 +257,22 @@ mod tests {
     use crate::lab::file;
 
     #[test]
-    fn a_read_that_found_nothing_shows_nothing_of_what_was_written() {
+    fn read_that_finds_no_value_is_not_evidence() {
         let read = |found| Record {
             client: 0,
-            op: Verb::Get,
+            op: RegisterOp::Get,
             key: "r".to_owned(),
             value: None,
             expected: None,
             call: 6_000_000_000,
             returned: Some(6_000_000_001),
-            status: Ended::Ok,
+            status: RecordStatus::Ok,
             output: None,
             found: Some(found),
         };
         let text = "about = \"\"\nlength = \"30s\"";
-        let during = During::of(&file::read("", text).unwrap(), 0);
-        let reads = [true, false].map(|found| judge(&[read(found)], during).reads);
+        let period = FaultPeriod::new(&file::parse("", text).unwrap(), 0);
+        let reads = [true, false].map(|found| check_store(&[read(found)], period).reads);
         assert_eq!(reads, [1, 0]);
     }
 }

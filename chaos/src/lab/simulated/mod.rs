@@ -10,67 +10,71 @@ mod verdicts;
 
 use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{Bounds, PlantedBugs};
+use meridian_core::config::{Bounds, InjectedBugs};
 
-use super::experiment::{Experiment, Keyspace, Load, Place, Reads};
+use super::experiment::{ClusterTopology, Experiment, Keyspace, Load, ReadConsistency};
 use super::outcome::Run;
 use super::{one_zone, series};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
-use crate::sim::run::play;
+use crate::sim::run::run_scenario;
 use crate::sim::scenario::{
-    Alters, DiskProfile, FaultProfile, NetworkProfile, Options, Scenario, Topology, Wanted,
-    WorkloadProfile,
+    DiskProfile, FaultProfile, NetworkProfile, Occurrence, OperationMix, Options, Scenario,
+    Topology, WorkloadProfile,
 };
-use crate::sim::script::{Stroke, alters};
+use crate::sim::script::{ScriptedFault, count_alters};
 use crate::sim::trace::Trace;
-use samples::{keys_in_conflict, samples};
-use strokes::strokes;
-use verdicts::verdicts;
+use samples::{collect_operations, count_keys_in_conflict};
+use strokes::script_fault;
+use verdicts::build_verdicts;
 
 /// The time reserved for bootstrap, which needs all nodes of the cluster. Faults and reported
 /// measurements start after this time.
-const FOUNDED_NS: u64 = 3 * SEC;
+const BOOTSTRAP_NS: u64 = 3 * SEC;
 
 /// The time after which a client gives up on an operation.
-const OPERATION_NS: u64 = 3 * SEC;
+const OPERATION_TIMEOUT_NS: u64 = 3 * SEC;
 
 /// One simulated run of an experiment, for one keyspace and one seed.
 pub(super) struct Trial<'a> {
     pub(super) experiment: &'a Experiment,
     pub(super) keyspace: &'a Keyspace,
     pub(super) seed: u64,
-    pub(super) planted: PlantedBugs,
+    pub(super) injected_bugs: InjectedBugs,
 }
 
 impl Trial<'_> {
     /// Runs the simulation and returns its results.
     pub(super) fn run(&self, trace: Trace) -> Run {
         let Experiment {
-            place, length_ms, ..
+            topology: cluster,
+            length_ms,
+            ..
         } = self.experiment;
         let options = Options {
             seed: self.seed,
-            seconds: length_ms.div_ceil(1_000) + FOUNDED_NS / SEC,
-            topology: Some(topology(place)),
+            seconds: length_ms.div_ceil(1_000) + BOOTSTRAP_NS / SEC,
+            topology: Some(to_sim_topology(cluster)),
             mode: self.keyspace.policy.mode,
-            alters: Alters::Never,
-            members: Alters::Never,
-            backups: Alters::Never,
-            retires: Alters::Never,
-            caches: Alters::Never,
-            corruption: Alters::Never,
-            planted: self.planted,
+            alters: Occurrence::Never,
+            members: Occurrence::Never,
+            backups: Occurrence::Never,
+            retires: Occurrence::Never,
+            caches: Occurrence::Never,
+            corruption: Occurrence::Never,
+            injected_bugs: self.injected_bugs,
         };
-        let report = play(options, self.scenario(&options), trace);
-        let samples = samples(&report, self.keyspace.policy.mode);
-        let mut zones = series::zones(&place.zones, &samples, FOUNDED_NS, *length_ms);
+        let report = run_scenario(options, self.build_scenario(&options), trace);
+        let samples = collect_operations(&report, self.keyspace.policy.mode);
+        let mut zones = series::by_zone(&cluster.zones, &samples, BOOTSTRAP_NS, *length_ms);
         if let Some(arrivals) = &report.arrivals {
             let step_ns = series::step_ms(*length_ms) * MS;
             for (zone, series) in zones.iter_mut().enumerate() {
                 let steps = (1..).take(series.lag_ms.len());
-                let times: Vec<u64> = steps.map(|step: u64| FOUNDED_NS + step * step_ns).collect();
+                let times: Vec<u64> = steps
+                    .map(|step: u64| BOOTSTRAP_NS + step * step_ns)
+                    .collect();
                 let is_mirror = self.keyspace.policy.mode == Mode::Snapshot
                     && self.keyspace.policy.home != Some(zone_id(zone));
                 if !is_mirror {
@@ -81,59 +85,60 @@ impl Trial<'_> {
         }
         Run {
             zones,
-            verdicts: verdicts(self, &report, &samples),
-            one_zone_only_ms: Some(one_zone::longest_ms(
+            verdicts: build_verdicts(self, &report, &samples),
+            one_zone_only_ms: Some(one_zone::longest_period_ms(
                 self.experiment,
                 self.keyspace,
                 &samples,
-                FOUNDED_NS,
+                BOOTSTRAP_NS,
             )),
-            keys_in_conflict: keys_in_conflict(&report),
-            ..super::run_of(self.experiment, self.keyspace)
+            keys_in_conflict: count_keys_in_conflict(&report),
+            ..super::new_run(self.experiment, self.keyspace)
         }
     }
 
-    fn scenario(&self, options: &Options) -> Scenario {
-        let place = &self.experiment.place;
+    fn build_scenario(&self, options: &Options) -> Scenario {
+        let topology = &self.experiment.topology;
         let drawn = Scenario::draw(options);
         let faults = self.experiment.faults.iter();
-        let mut script: Vec<(u64, Stroke)> =
-            faults.flat_map(|fault| strokes(fault, place)).collect();
+        let mut script: Vec<(u64, ScriptedFault)> = faults
+            .flat_map(|fault| script_fault(fault, topology))
+            .collect();
         script.sort_by_key(|(at, _)| *at);
-        let (alters, promotions) = alters(&script);
-        let delays = place.delays_ms.iter();
+        let (alters, promotions) = count_alters(&script);
+        let delays = topology.delays_ms.iter();
         Scenario {
             cores: 1,
-            duration_ns: FOUNDED_NS + self.experiment.length_ms * MS,
+            duration_ns: BOOTSTRAP_NS + self.experiment.length_ms * MS,
             network: NetworkProfile {
                 jitter_permille: 50,
-                ..NetworkProfile::CALM
+                ..NetworkProfile::RELIABLE
             },
             disk: DiskProfile {
                 sync_ns_min: 100_000,
                 sync_ns_max: 700_000,
-                stall: 0.0,
+                stall_rate: 0.0,
                 stall_ns_max: 0,
             },
             faults: FaultProfile {
                 weights: [0; FaultKind::ALL.len()],
                 skew_ms_max: 10,
-                stage_crash: 0.0,
+                stage_crash_rate: 0.0,
                 ..drawn.faults
             },
             bounds: Bounds {
                 watch_bytes: 0,
                 ..Bounds::default()
             },
-            workload: workload(drawn.workload, self.experiment.load),
+            workload: build_workload(drawn.workload, self.experiment.load),
             policy: self.keyspace.policy.clone(),
             alters,
             promotions,
-            mixed_releases: false,
-            disk_looks_ns: None,
-            ends_cut_off: false,
-            loses_only_disk: None,
-            hours_pass: false,
+            mixed_versions: false,
+            disk_poll_ns: None,
+            ends_partitioned: false,
+            sole_disk_loss: None,
+            skips_hours_at_end: false,
             delays_ns: delays
                 .map(|row| row.iter().map(|ms| ms * MS).collect())
                 .collect(),
@@ -145,39 +150,39 @@ impl Trial<'_> {
 
 /// Builds the simulator's workload from `load`. Parameters that the experiment does not specify
 /// keep the random values in `drawn`.
-fn workload(drawn: WorkloadProfile, load: Load) -> WorkloadProfile {
+fn build_workload(drawn: WorkloadProfile, load: Load) -> WorkloadProfile {
     let think_ns = SEC / load.rate.max(1);
     WorkloadProfile {
         clients_per_zone: usize::from(load.clients),
-        transactors_per_zone: usize::from(load.transactors),
+        txn_clients_per_zone: usize::from(load.txn_clients),
         think_ns,
-        transact_think_ns: think_ns,
-        attempt_ns: SEC,
-        operation_ns: OPERATION_NS,
+        txn_think_ns: think_ns,
+        attempt_timeout_ns: SEC,
+        retry_budget_ns: OPERATION_TIMEOUT_NS,
         hot_keys: usize::from(load.keys),
-        wide_keys: 50,
+        cold_keys: 50,
         ttl_keys: 0,
         value_bytes: 0,
-        wanted: Some(Wanted {
+        mix: Some(OperationMix {
             writes_percent: u64::from(load.writes_percent),
-            reads: level(load.reads),
+            read_level: to_read_level(load.reads),
             is_bank: load.is_bank,
         }),
         ..drawn
     }
 }
 
-const fn level(reads: Reads) -> ReadLevel {
+const fn to_read_level(reads: ReadConsistency) -> ReadLevel {
     match reads {
-        Reads::Linearizable => ReadLevel::Linearizable,
-        Reads::Eventual => ReadLevel::Eventual,
+        ReadConsistency::Linearizable => ReadLevel::Linearizable,
+        ReadConsistency::Eventual => ReadLevel::Eventual,
     }
 }
 
-fn topology(place: &Place) -> Topology {
+fn to_sim_topology(topology: &ClusterTopology) -> Topology {
     Topology {
-        zones: place.zone_count(),
-        nodes_per_zone: place.nodes,
+        zones: topology.zone_count(),
+        nodes_per_zone: topology.nodes_per_zone,
     }
 }
 
@@ -186,16 +191,16 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::lab::file::read;
-    use crate::lab::outcome::Held;
+    use crate::lab::file::parse;
+    use crate::lab::outcome::GuaranteeStatus;
 
     fn run(text: &str, seed: u64) -> Run {
-        let experiment = read("test", text).unwrap();
+        let experiment = parse("test", text).unwrap();
         let trial = Trial {
             experiment: &experiment,
             keyspace: &experiment.keyspaces[0],
             seed,
-            planted: PlantedBugs::default(),
+            injected_bugs: InjectedBugs::default(),
         };
         trial.run(Trace::default())
     }
@@ -208,11 +213,16 @@ mod tests {
     "#;
 
     #[test]
-    fn a_seed_is_the_same_run_twice_and_a_cut_zone_of_a_sync_keyspace_cannot_write() {
+    fn run_is_deterministic_and_a_partitioned_sync_zone_cannot_write() {
         let text = format!("about = \"x\"\n[[keyspace]]\nmode = \"sync\"\n{CUT}");
         let first = run(&text, 3);
         assert_eq!(first, run(&text, 3));
-        assert_eq!(first.verdict(), Held::Held, "{:?}", first.verdicts);
+        assert_eq!(
+            first.verdict(),
+            GuaranteeStatus::Held,
+            "{:?}",
+            first.verdicts
+        );
         let gaps: Vec<_> = first
             .zones
             .iter()
@@ -227,12 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn zones_of_an_async_keyspace_have_no_outage_in_a_cut_and_writes_of_their_own() {
+    fn partitioned_async_zones_stay_available_and_have_unreplicated_writes() {
         let text = format!("about = \"x\"\n[[keyspace]]\nmode = \"async\"\n{CUT}");
         for seed in 1..=3 {
             let run = run(&text, seed);
             let outages = run.zones.iter().flat_map(|zone| &zone.outages);
-            let times: Vec<_> = outages.flat_map(|one| &one.times).collect();
+            let times: Vec<_> = outages.flat_map(|item| &item.times).collect();
             assert!(times.is_empty(), "seed {seed}: {times:?}");
             assert!(run.one_zone_only_ms > Some(4_000));
             assert!(run.keys_in_conflict > Some(0));
@@ -241,73 +251,86 @@ mod tests {
 
     /// Runs the experiment whose load, keyspace and faults are defined in `definition`. Returns the
     /// verdicts by guarantee name, and the overall verdict.
-    fn verdicts_of(rest: &str) -> (BTreeMap<String, Held>, Held) {
-        let run = run(&format!("about = \"x\"\n{rest}"), 1);
+    fn run_verdicts(definition: &str) -> (BTreeMap<String, GuaranteeStatus>, GuaranteeStatus) {
+        let run = run(&format!("about = \"x\"\n{definition}"), 1);
         let verdicts = run.verdicts.iter();
-        let by_name = verdicts.map(|one| (one.promise.clone(), one.verdict));
+        let by_name = verdicts.map(|item| (item.promise.clone(), item.verdict));
         (by_name.collect(), run.verdict())
     }
 
     #[test]
-    fn where_nothing_succeeds_nothing_is_said_to_hold() {
+    fn no_guarantee_holds_if_no_operation_succeeds() {
         for mode in ["async", "sync", "snapshot"] {
-            let dark = "[[fault]]\nat = \"0s\"\nkill = \"all\"\nfor = \"20s\"";
-            let (verdicts, whole) = verdicts_of(&format!(
-                "length = \"20s\"\n[[keyspace]]\nmode = \"{mode}\"\n{dark}"
+            let kill_all = "[[fault]]\nat = \"0s\"\nkill = \"all\"\nfor = \"20s\"";
+            let (verdicts, overall) = run_verdicts(&format!(
+                "length = \"20s\"\n[[keyspace]]\nmode = \"{mode}\"\n{kill_all}"
             ));
             assert!(
-                verdicts.values().all(|one| *one == Held::NotTried),
+                verdicts
+                    .values()
+                    .all(|item| *item == GuaranteeStatus::NotTried),
                 "{verdicts:?}"
             );
-            assert_eq!(whole, Held::NotTried);
+            assert_eq!(overall, GuaranteeStatus::NotTried);
         }
     }
 
     #[test]
-    fn a_bank_tries_transactions_and_nothing_of_single_keys() {
-        let (verdicts, whole) = verdicts_of(&format!("[load]\nof = \"bank\"\n{CUT}"));
-        assert_eq!(verdicts["serializable"], Held::Held);
+    fn bank_workload_exercises_transactions_but_no_single_key_guarantees() {
+        let (verdicts, overall) = run_verdicts(&format!("[load]\nof = \"bank\"\n{CUT}"));
+        assert_eq!(verdicts["serializable"], GuaranteeStatus::Held);
         assert_eq!(
             (verdicts["sessions"], verdicts["durable"]),
-            (Held::NotTried, Held::NotTried)
+            (GuaranteeStatus::NotTried, GuaranteeStatus::NotTried)
         );
-        assert_eq!(whole, Held::Held, "the file asks for nothing else");
-        let named =
+        assert_eq!(
+            overall,
+            GuaranteeStatus::Held,
+            "the file asks for nothing else"
+        );
+        let hold_list =
             "[[keyspace]]\nmode = \"async\"\nhold = [\"serializable\", \"durable\", \"moves\"]";
-        let (verdicts, whole) = verdicts_of(&format!("[load]\nof = \"bank\"\n{named}\n{CUT}"));
-        assert_eq!((verdicts["moves"], whole), (Held::NotTried, Held::NotTried));
+        let (verdicts, overall) =
+            run_verdicts(&format!("[load]\nof = \"bank\"\n{hold_list}\n{CUT}"));
+        assert_eq!(
+            (verdicts["moves"], overall),
+            (GuaranteeStatus::NotTried, GuaranteeStatus::NotTried)
+        );
     }
 
     #[test]
-    fn clients_that_only_write_do_not_show_what_is_read() {
-        let (verdicts, whole) = verdicts_of(&format!("[load]\nwrites = 100\n{CUT}"));
+    fn write_only_load_does_not_exercise_read_guarantees() {
+        let (verdicts, overall) = run_verdicts(&format!("[load]\nwrites = 100\n{CUT}"));
         assert_eq!(
             (verdicts["durable"], verdicts["linearizable"]),
-            (Held::Held, Held::NotTried)
+            (GuaranteeStatus::Held, GuaranteeStatus::NotTried)
         );
-        assert_eq!(whole, Held::NotTried);
+        assert_eq!(overall, GuaranteeStatus::NotTried);
     }
 
     #[test]
-    fn without_any_fault_all_of_the_load_counts() {
-        let (verdicts, whole) = verdicts_of("length = \"10s\"");
-        assert_eq!((verdicts["linearizable"], whole), (Held::Held, Held::Held));
-    }
-
-    #[test]
-    fn eventual_reads_do_not_show_that_reads_are_linearizable() {
-        // With a single node, even eventual reads return the latest value.
-        let one = "zones = [\"a\"]\nlength = \"10s\"\n[load]\nreads = \"eventual\"";
-        let hold = "[[keyspace]]\nmode = \"async\"\nhold = [\"linearizable\"]";
-        let (verdicts, whole) = verdicts_of(&format!("{one}\n{hold}"));
+    fn entire_run_counts_as_evidence_without_faults() {
+        let (verdicts, overall) = run_verdicts("length = \"10s\"");
         assert_eq!(
-            (verdicts["linearizable"], whole),
-            (Held::NotTried, Held::NotTried)
+            (verdicts["linearizable"], overall),
+            (GuaranteeStatus::Held, GuaranteeStatus::Held)
         );
     }
 
     #[test]
-    fn who_asks_too_much_is_shown_the_operations_that_prove_it() {
+    fn eventual_reads_are_no_evidence_of_linearizability() {
+        // With a single node, even eventual reads return the latest value.
+        let single_zone = "zones = [\"a\"]\nlength = \"10s\"\n[load]\nreads = \"eventual\"";
+        let hold = "[[keyspace]]\nmode = \"async\"\nhold = [\"linearizable\"]";
+        let (verdicts, overall) = run_verdicts(&format!("{single_zone}\n{hold}"));
+        assert_eq!(
+            (verdicts["linearizable"], overall),
+            (GuaranteeStatus::NotTried, GuaranteeStatus::NotTried)
+        );
+    }
+
+    #[test]
+    fn requiring_linearizable_eventual_reads_yields_a_counterexample() {
         let text = format!(
             "about = \"x\"\n[load]\nreads = \"eventual\"\n[[keyspace]]\nmode = \"sync\"\nhold = [\"linearizable\"]\n{CUT}"
         );
@@ -315,7 +338,7 @@ mod tests {
         let [verdict] = run.verdicts.as_slice() else {
             panic!("one promise is asked for");
         };
-        assert_eq!(verdict.verdict, Held::Broken, "{verdict:?}");
+        assert_eq!(verdict.verdict, GuaranteeStatus::Broken, "{verdict:?}");
         assert!(verdict.proof[0].contains("get of"), "{:?}", verdict.proof);
     }
 }

@@ -27,14 +27,14 @@ use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
 use super::experiment::Experiment;
-use super::zones::{Start, Zones, text, three};
-use load::Load;
+use super::zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
+use load::CacheLoad;
 use report::Report;
 
 const KEYSPACE: &str = "cached";
 const SHARDS: u32 = 8;
 /// The index of the zone in which the cache runs.
-const HERE: usize = 2;
+const CACHE_ZONE: usize = 2;
 const CACHE_BYTES: usize = 16 << 20;
 /// The timeout of the reader's calls. It is short, so that the reader keeps querying the cache
 /// often while the store does not respond.
@@ -67,7 +67,7 @@ pub struct CacheArgs {
 }
 
 impl CacheArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let delays: Vec<String> = self.delays_ms.iter().map(u64::to_string).collect();
         format!(
             "kv-chaos cache --mode {} --max-age-ms {} --keys {} --seconds {} --delays-ms {}",
@@ -85,14 +85,14 @@ impl CacheArgs {
 pub fn main(args: &CacheArgs) -> ExitCode {
     let experiment = Experiment {
         name: "cache",
-        command: args.line(),
+        command: args.command_line(),
         time_max: Duration::from_secs(180 + 5 * args.seconds),
         json: args.json,
     };
-    experiment.run(async |folder| Box::pin(measure(args, folder)).await)
+    experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
+async fn measure(args: &CacheArgs, dir: &Path) -> Result<Report, String> {
     let (max_age, time) = (
         Duration::from_millis(args.max_age_ms),
         Duration::from_secs(args.seconds),
@@ -103,59 +103,62 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
                 .to_owned(),
         );
     }
-    let (mut zones, writer) = Box::pin(start(args, folder)).await?;
+    let (mut zones, writer) = Box::pin(start_cluster(args, dir)).await?;
     let reader = zones
         .cluster
-        .client(&zones.name(HERE)?, READ_TIME_MAX)
+        .client(&zones.name(CACHE_ZONE)?, READ_TIME_MAX)
         .await
-        .map_err(text)?;
+        .map_err(error_text)?;
     let cache = reader
         .open(KEYSPACE)
         .cached(CACHE_BYTES, max_age)
         .await
-        .map_err(text)?;
-    let mut load = Load::begin(writer.open(KEYSPACE), cache, args.keys).await?;
+        .map_err(error_text)?;
+    let mut load = CacheLoad::start(writer.open(KEYSPACE), cache, args.keys).await?;
     let node = zones
         .cluster
-        .plan
+        .topology
         .nodes()
         .into_iter()
-        .nth(HERE)
+        .nth(CACHE_ZONE)
         .ok_or("the cluster has fewer than three nodes")?;
-    let mut phases = vec![load.phase("quiet", time).await];
-    zones.block(HERE).await?;
-    phases.push(load.phase("cache's zone partitioned", time).await);
-    zones.heal(HERE).await?;
-    phases.push(load.phase("healed", time).await);
+    let mut phases = vec![load.run_phase("quiet", time).await];
+    zones.partition(CACHE_ZONE).await?;
+    phases.push(load.run_phase("cache's zone partitioned", time).await);
+    zones.heal(CACHE_ZONE).await?;
+    phases.push(load.run_phase("healed", time).await);
     zones.cluster.kill(&node.name)?;
-    phases.push(load.phase("cache's node killed", time).await);
+    phases.push(load.run_phase("cache's node killed", time).await);
     zones.cluster.start(&node).await?;
-    zones.move_apart().await?;
-    phases.push(load.phase("node restarted", time).await);
-    Ok(Report::of(phases, max_age))
+    zones.apply_delays().await?;
+    phases.push(load.run_phase("node restarted", time).await);
+    Ok(Report::new(phases, max_age))
 }
 
 /// Starts the cluster and creates the keyspace. Returns the cluster and a client in the writers'
 /// zone.
-async fn start(args: &CacheArgs, folder: &Path) -> Result<(Zones, Client), String> {
-    let zones = Zones::start(Start {
-        folder,
+async fn start_cluster(args: &CacheArgs, dir: &Path) -> Result<(ThreeZoneCluster, Client), String> {
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: 1,
-        delays_ms: three(&args.delays_ms)?,
+        delays_ms: three_delays(&args.delays_ms)?,
     });
     let (zones, is_sync) = (zones.await?, args.mode == "sync");
-    let writes = zones.name(if is_sync { 0 } else { HERE })?;
+    let writer_zone = zones.name(if is_sync { 0 } else { CACHE_ZONE })?;
     let policy = admin::Policy {
         mode: args.mode.clone(),
         home: if is_sync {
-            writes.clone()
+            writer_zone.clone()
         } else {
             String::new()
         },
         ..admin::Policy::default()
     };
-    Box::pin(zones.create(KEYSPACE, SHARDS, policy)).await?;
-    let writer = zones.cluster.client(&writes, Duration::from_secs(20)).await;
-    Ok((zones, writer.map_err(text)?))
+    Box::pin(zones.create_keyspace(KEYSPACE, SHARDS, policy)).await?;
+    let writer = zones
+        .cluster
+        .client(&writer_zone, Duration::from_secs(20))
+        .await;
+    Ok((zones, writer.map_err(error_text)?))
 }

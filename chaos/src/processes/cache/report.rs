@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::processes::experiment::{Findings, Wrong};
+use crate::processes::experiment::{ExperimentReport, Failures};
 use crate::processes::table;
 
 /// The read and write statistics of one phase.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Phase {
+pub(super) struct PhaseStats {
     name: &'static str,
     seconds: u64,
     pub(super) writes: usize,
@@ -20,7 +20,7 @@ pub(super) struct Phase {
     oldest: Duration,
 }
 
-impl Phase {
+impl PhaseStats {
     pub(super) fn new(name: &'static str, time: Duration) -> Self {
         Self {
             name,
@@ -29,14 +29,14 @@ impl Phase {
         }
     }
 
-    pub(super) fn answered(&mut self, age: Duration) {
+    pub(super) fn record_hit(&mut self, age: Duration) {
         self.from_memory += 1;
         self.oldest = self.oldest.max(age);
     }
 
     /// Records a read that missed the cache. `age` is the staleness of the value that the store
     /// returned, or `None` if the read failed.
-    pub(super) fn asked_store(&mut self, age: Option<Duration>) {
+    pub(super) fn record_miss(&mut self, age: Option<Duration>) {
         self.from_store += u64::from(age.is_some());
         self.failed += u64::from(age.is_none());
         self.oldest = self.oldest.max(age.unwrap_or_default());
@@ -46,41 +46,45 @@ impl Phase {
 /// The statistics of all phases, and the failures found in them.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
-    phases: Vec<Phase>,
+    phases: Vec<PhaseStats>,
     #[serde(flatten)]
-    wrong: Wrong,
+    wrong: Failures,
 }
 
 impl Report {
-    pub(super) fn of(phases: Vec<Phase>, max_age: Duration) -> Self {
-        let mut wrong = Wrong::default();
+    pub(super) fn new(phases: Vec<PhaseStats>, max_age: Duration) -> Self {
+        let mut failures = Failures::default();
         for phase in phases.iter().filter(|phase| phase.oldest > max_age) {
             let (oldest, bound) = (table::ms(phase.oldest), table::ms(max_age));
-            wrong.broken.push(format!(
+            failures.broken.push(format!(
                 "{}: a cached value was out of date by {oldest}, more than the cache's maximum age of {bound}",
                 phase.name
             ));
         }
         for phase in [phases.first(), phases.last()].into_iter().flatten() {
-            let is_tried = phase.writes > 0 && phase.from_memory > phase.from_store + phase.failed;
-            wrong.expect(is_tried, || {
+            let was_exercised =
+                phase.writes > 0 && phase.from_memory > phase.from_store + phase.failed;
+            failures.check_target(was_exercised, || {
                 format!(
                     "{}: the cache was not exercised, because no write succeeded or most reads missed the cache",
                     phase.name
                 )
             });
         }
-        Self { phases, wrong }
+        Self {
+            phases,
+            wrong: failures,
+        }
     }
 }
 
-impl Findings for Report {
-    fn wrong(&self) -> &Wrong {
+impl ExperimentReport for Report {
+    fn failures(&self) -> &Failures {
         &self.wrong
     }
 
-    fn show(&self) {
-        let row = |phase: &Phase| {
+    fn print_text(&self) {
+        let row = |phase: &PhaseStats| {
             [
                 phase.name.to_owned(),
                 phase.writes.to_string(),
@@ -94,7 +98,7 @@ impl Findings for Report {
                 table::ms(phase.oldest),
             ]
         };
-        let head = [
+        let header = [
             "phase",
             "writes",
             "cache hits",
@@ -102,7 +106,7 @@ impl Findings for Report {
             "failed",
             "max staleness",
         ];
-        table::print(head, &self.phases.iter().map(row).collect::<Vec<_>>());
+        table::print(header, &self.phases.iter().map(row).collect::<Vec<_>>());
     }
 }
 
@@ -112,20 +116,20 @@ mod tests {
 
     const BOUND: Duration = Duration::from_secs(1);
 
-    fn wrong(age: Duration, writes: usize) -> (usize, bool) {
-        let mut phase = Phase {
+    fn count_failures(age: Duration, writes: usize) -> (usize, bool) {
+        let mut phase = PhaseStats {
             writes,
-            ..Phase::new("quiet", BOUND)
+            ..PhaseStats::new("quiet", BOUND)
         };
-        phase.answered(age);
-        let Wrong { broken, missed } = Report::of(vec![phase], BOUND).wrong;
+        phase.record_hit(age);
+        let Failures { broken, missed } = Report::new(vec![phase], BOUND).wrong;
         (broken.len(), !missed.is_empty())
     }
 
     #[test]
-    fn an_answer_past_the_bound_breaks_the_promise_and_a_run_without_writes_shows_nothing() {
-        assert_eq!(wrong(BOUND, 1), (0, false));
-        assert_eq!(wrong(BOUND * 2, 1), (1, false));
-        assert_eq!(wrong(Duration::ZERO, 0), (0, true));
+    fn stale_read_is_a_violation_and_run_without_writes_is_a_missed_target() {
+        assert_eq!(count_failures(BOUND, 1), (0, false));
+        assert_eq!(count_failures(BOUND * 2, 1), (1, false));
+        assert_eq!(count_failures(Duration::ZERO, 0), (0, true));
     }
 }

@@ -29,27 +29,27 @@ use clap::Args;
 use meridian_client::DEFAULT_KEYSPACE;
 
 use super::backlog;
-use super::experiment::{Experiment, go_first};
-use super::puts::Puts;
-use super::rate::{MaximalRate, maximal_rate};
-use super::steal::{Ticks, stolen_percent};
-use super::zones::{Start, Zones, three};
+use super::experiment::{Experiment, raise_cpu_priority};
+use super::puts::PutLoad;
+use super::rate::{MaxRate, measure_max_rate};
+use super::steal::{CpuTicks, stolen_percent};
+use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
 use report::Report;
-use run::{Run, Stolen, Times};
+use run::{CpuSteal, PhaseTimes, RunResult};
 
 /// The load, as a fraction of the maximum rate.
-const SHARE: f64 = 0.25;
+const LOAD_FRACTION: f64 = 0.25;
 /// The index of the zone that is partitioned.
-const BLOCKED: usize = 2;
+const PARTITIONED_ZONE: usize = 2;
 /// The initial period of each run that is excluded from the measurements.
 const WARM_UP: Duration = Duration::from_secs(2);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
 /// The time that the experiment may take in addition to the requested durations, for startup,
 /// measuring the maximum rate and the final check.
-const TIME_BESIDE: Duration = Duration::from_mins(6);
+const EXTRA_TIME: Duration = Duration::from_mins(6);
 /// The time that each run may take in addition to the requested durations, for draining the
 /// backlog.
-const TIME_OF_RUN_BESIDE: Duration = Duration::from_mins(2);
+const EXTRA_TIME_PER_RUN: Duration = Duration::from_mins(2);
 
 /// Blocks a zone under load, heals it, and measures how the backlog drains.
 #[derive(Clone, Debug, Args)]
@@ -96,7 +96,7 @@ pub struct DrainArgs {
 }
 
 impl DrainArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let Self {
             delays_ms,
             seconds,
@@ -123,8 +123,8 @@ impl DrainArgs {
     }
 
     fn time_max(&self) -> Duration {
-        let run = Duration::from_secs(self.quiet_seconds + self.seconds) + TIME_OF_RUN_BESIDE;
-        run * self.runs.max(1) + Duration::from_secs(self.rate_seconds) + TIME_BESIDE
+        let run = Duration::from_secs(self.quiet_seconds + self.seconds) + EXTRA_TIME_PER_RUN;
+        run * self.runs.max(1) + Duration::from_secs(self.rate_seconds) + EXTRA_TIME
     }
 }
 
@@ -133,81 +133,86 @@ impl DrainArgs {
 pub fn main(args: &DrainArgs) -> ExitCode {
     let experiment = Experiment {
         name: "drain",
-        command: args.line(),
+        command: args.command_line(),
         time_max: args.time_max(),
         json: args.json,
     };
-    experiment.run(async |folder| measure(args, folder).await)
+    experiment.run(async |dir| measure(args, dir).await)
 }
 
-async fn measure(args: &DrainArgs, folder: &Path) -> Result<Report, String> {
-    let zones = Zones::start(Start {
-        folder,
+async fn measure(args: &DrainArgs, dir: &Path) -> Result<Report, String> {
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
-        delays_ms: three(&args.delays_ms)?,
+        delays_ms: three_delays(&args.delays_ms)?,
     });
     let zones = zones.await?;
-    let puts = Puts {
+    let puts = PutLoad {
         clients: zones.clients(DEFAULT_KEYSPACE).await?,
         keys: args.keys,
         value: Bytes::from(vec![b'v'; args.value_bytes]),
         seed: args.seed,
     };
-    go_first();
-    let maximal = match args.rate {
-        Some(rate) => MaximalRate {
-            taken: rate,
-            carried: rate,
+    raise_cpu_priority();
+    let max_rate = match args.rate {
+        Some(rate) => MaxRate {
+            acknowledged: rate,
+            replicated: rate,
         },
-        None => maximal_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
+        None => measure_max_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
-    backlog::drained(&zones, DRAIN_TIME_MAX).await?;
+    backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for _ in 0..args.runs.max(1) {
-        runs.push(one(args, &zones, &puts, maximal.carried * SHARE).await?);
-        backlog::drained(&zones, DRAIN_TIME_MAX).await?;
+        runs.push(run_once(args, &zones, &puts, max_rate.replicated * LOAD_FRACTION).await?);
+        backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
-    let same = backlog::converged(&zones, DRAIN_TIME_MAX).await;
-    Ok(Report::of(maximal, runs, same.err()))
+    let convergence = backlog::wait_for_convergence(&zones, DRAIN_TIME_MAX).await;
+    Ok(Report::new(max_rate, runs, convergence.err()))
 }
 
 /// Makes one run, with a load of `per_second` puts per second.
-async fn one(args: &DrainArgs, zones: &Zones, puts: &Puts, per_second: f64) -> Result<Run, String> {
-    let load = puts.open(per_second);
-    let times = disturb(args, zones).await;
-    let outcomes = load.end().await?;
-    Ok(Run::of(&times?, &outcomes))
+async fn run_once(
+    args: &DrainArgs,
+    zones: &ThreeZoneCluster,
+    puts: &PutLoad,
+    per_second: f64,
+) -> Result<RunResult, String> {
+    let load = puts.start_open_loop(per_second);
+    let times = run_phases(args, zones).await;
+    let results = load.finish().await?;
+    Ok(RunResult::new(&times?, &results))
 }
 
 /// Runs the baseline, partition and drain phases while the caller keeps the load running.
-async fn disturb(args: &DrainArgs, zones: &Zones) -> Result<Times, String> {
+async fn run_phases(args: &DrainArgs, zones: &ThreeZoneCluster) -> Result<PhaseTimes, String> {
     tokio::time::sleep(WARM_UP).await;
-    let (quiet_from, quiet_ticks) = (Instant::now(), Ticks::now());
-    let mut quiet_backlog = 0;
-    while quiet_from.elapsed() < Duration::from_secs(args.quiet_seconds.max(1)) {
-        quiet_backlog = quiet_backlog.max(backlog::entries(zones).await.unwrap_or(0));
-        tokio::time::sleep(backlog::POLL).await;
+    let (baseline_start, baseline_ticks) = (Instant::now(), CpuTicks::now());
+    let mut baseline_backlog = 0;
+    while baseline_start.elapsed() < Duration::from_secs(args.quiet_seconds.max(1)) {
+        baseline_backlog = baseline_backlog.max(backlog::total_entries(zones).await.unwrap_or(0));
+        tokio::time::sleep(backlog::POLL_INTERVAL).await;
     }
-    let (blocked, blocked_ticks) = (Instant::now(), Ticks::now());
-    zones.block(BLOCKED).await?;
+    let (partitioned, partitioned_ticks) = (Instant::now(), CpuTicks::now());
+    zones.partition(PARTITIONED_ZONE).await?;
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
-    let backlog = backlog::entries(zones)
+    let backlog = backlog::total_entries(zones)
         .await
         .ok_or("a zone did not report its replication backlog")?;
-    let (healed, healed_ticks) = (Instant::now(), Ticks::now());
-    zones.heal(BLOCKED).await?;
-    backlog::shrinks_to(zones, quiet_backlog, DRAIN_TIME_MAX).await?;
-    Ok(Times {
-        quiet_from,
-        blocked,
+    let (healed, healed_ticks) = (Instant::now(), CpuTicks::now());
+    zones.heal(PARTITIONED_ZONE).await?;
+    backlog::wait_until_at_most(zones, baseline_backlog, DRAIN_TIME_MAX).await?;
+    Ok(PhaseTimes {
+        baseline_start,
+        partitioned,
         healed,
         drained: Instant::now(),
-        quiet_backlog,
+        baseline_backlog,
         backlog,
-        stolen: Stolen {
-            quiet_percent: stolen_percent(quiet_ticks, blocked_ticks),
-            draining_percent: stolen_percent(healed_ticks, Ticks::now()),
+        stolen: CpuSteal {
+            quiet_percent: stolen_percent(baseline_ticks, partitioned_ticks),
+            draining_percent: stolen_percent(healed_ticks, CpuTicks::now()),
         },
     })
 }

@@ -3,10 +3,10 @@
 
 use serde::Serialize;
 
-use super::run::Run;
-use crate::processes::experiment::{Findings, Wrong};
-use crate::processes::over::Over;
-use crate::processes::rate::MaximalRate;
+use super::run::RunResult;
+use crate::processes::experiment::{ExperimentReport, Failures};
+use crate::processes::over::RunSummary;
+use crate::processes::rate::MaxRate;
 use crate::processes::table::print;
 
 /// The results of all runs of the catch-up experiment.
@@ -20,46 +20,49 @@ pub(super) struct Report {
     taken_puts_per_second: f64,
     /// This field and the next two summarize the [`RunResult`] fields of the same names over all
     /// runs.
-    faster: Over,
-    median_times: Over,
-    p99_times: Over,
-    runs: Vec<Run>,
-    wrong: Wrong,
+    faster: RunSummary,
+    median_times: RunSummary,
+    p99_times: RunSummary,
+    runs: Vec<RunResult>,
+    wrong: Failures,
 }
 
 impl Report {
     /// Builds the report and checks the runs. `divergence` is an error message if the zones did not
     /// have the same data afterwards.
-    pub(super) fn of(maximal: MaximalRate, runs: Vec<Run>, differs: Option<String>) -> Self {
-        let over = |figure: fn(&Run) -> f64| Over::of(runs.iter().map(figure).collect());
+    pub(super) fn new(max_rate: MaxRate, runs: Vec<RunResult>, divergence: Option<String>) -> Self {
+        let summarize = |metric: fn(&RunResult) -> f64| {
+            RunSummary::from_runs(runs.iter().map(metric).collect())
+        };
         let mut report = Self {
             processors: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-            maximal_puts_per_second: maximal.carried,
-            taken_puts_per_second: maximal.taken,
-            faster: over(|run| run.faster),
-            median_times: over(|run| run.median_times),
-            p99_times: over(|run| run.p99_times),
+            maximal_puts_per_second: max_rate.replicated,
+            taken_puts_per_second: max_rate.acknowledged,
+            faster: summarize(|run| run.faster),
+            median_times: summarize(|run| run.median_times),
+            p99_times: summarize(|run| run.p99_times),
             runs,
-            wrong: Wrong::default(),
+            wrong: Failures::default(),
         };
-        report.judge(differs);
+        report.check(divergence);
         report
     }
 
-    fn judge(&mut self, differs: Option<String>) {
-        let silent = self.runs.iter().filter(|run| run.all.draining.puts == 0);
-        let silent = silent.map(|_| "no put was acknowledged while the backlog drained".to_owned());
-        self.wrong.broken.extend(silent.chain(differs));
+    fn check(&mut self, divergence: Option<String>) {
+        let stalled = self.runs.iter().filter(|run| run.all.draining.puts == 0);
+        let stalled =
+            stalled.map(|_| "no put was acknowledged while the backlog drained".to_owned());
+        self.wrong.broken.extend(stalled.chain(divergence));
     }
 }
 
-impl Findings for Report {
-    fn wrong(&self) -> &Wrong {
+impl ExperimentReport for Report {
+    fn failures(&self) -> &Failures {
         &self.wrong
     }
 
-    fn show(&self) {
-        let rows = self.runs.iter().map(row);
+    fn print_text(&self) {
+        let rows = self.runs.iter().map(format_row);
         print(
             [
                 "max backlog before partition",
@@ -85,24 +88,24 @@ impl Findings for Report {
             &[[
                 format!("{:.0}", self.maximal_puts_per_second),
                 format!("{:.0}", self.taken_puts_per_second),
-                self.faster.told(2, ""),
-                self.median_times.told(2, ""),
-                self.p99_times.told(2, ""),
+                self.faster.format(2, ""),
+                self.median_times.format(2, ""),
+                self.p99_times.format(2, ""),
             ]],
         );
     }
 }
 
-fn row(run: &Run) -> [String; 9] {
+fn format_row(run: &RunResult) -> [String; 9] {
     [
         run.quiet_backlog.to_string(),
         format!("{} in {:.0} s", run.backlog, run.blocked_s),
         format!("{:.1} s", run.drained_s),
         format!("{:.2}", run.faster),
-        run.all.quiet.told(),
-        run.all.blocked.told(),
-        run.all.draining.told(),
-        run.stolen.told(),
+        run.all.quiet.format(),
+        run.all.blocked.format(),
+        run.all.draining.format(),
+        run.stolen.format(),
         format!("{:?}", run.errors),
     ]
 }
@@ -111,73 +114,83 @@ fn row(run: &Run) -> [String; 9] {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::super::run::{Stolen, Times};
+    use super::super::run::{CpuSteal, PhaseTimes};
     use super::*;
-    use crate::processes::puts::{Answered, Outcomes};
+    use crate::processes::puts::{AckedPut, LoadResults};
 
     const S: Duration = Duration::from_secs(1);
 
     /// Builds a run with a baseline of one second, a partition of six seconds and a drain of two
     /// seconds. Each phase has one put, with the given latency.
-    fn run(latencies_ms: [u64; 3]) -> Run {
-        let quiet_from = Instant::now();
-        let (blocked, healed) = (quiet_from + S, quiet_from + 7 * S);
-        let times = Times {
-            quiet_from,
-            blocked,
+    fn run(latencies_ms: [u64; 3]) -> RunResult {
+        let baseline_start = Instant::now();
+        let (partitioned, healed) = (baseline_start + S, baseline_start + 7 * S);
+        let times = PhaseTimes {
+            baseline_start,
+            partitioned,
             healed,
             drained: healed + 2 * S,
-            quiet_backlog: 1,
+            baseline_backlog: 1,
             backlog: 600,
-            stolen: Stolen {
+            stolen: CpuSteal {
                 quiet_percent: 0.0,
                 draining_percent: 0.0,
             },
         };
-        let answered = [quiet_from, blocked, healed].into_iter().zip(latencies_ms);
-        let answered = answered.map(|(at, ms)| Answered {
+        let acked = [baseline_start, partitioned, healed]
+            .into_iter()
+            .zip(latencies_ms);
+        let acked = acked.map(|(acked_at, ms)| AckedPut {
             zone: 0,
-            at,
+            acked_at,
             latency: Duration::from_millis(ms),
         });
-        let outcomes = Outcomes {
-            answered: answered.collect(),
-            ..Outcomes::default()
+        let results = LoadResults {
+            acked: acked.collect(),
+            ..LoadResults::default()
         };
-        Run::of(&times, &outcomes)
+        RunResult::new(&times, &results)
     }
 
-    fn judged(runs: &[[u64; 3]], differs: Option<String>) -> Wrong {
-        let maximal = MaximalRate {
-            taken: 1200.0,
-            carried: 1000.0,
+    fn failures_for(runs: &[[u64; 3]], divergence: Option<String>) -> Failures {
+        let max_rate = MaxRate {
+            acknowledged: 1200.0,
+            replicated: 1000.0,
         };
-        Report::of(maximal, runs.iter().copied().map(run).collect(), differs).wrong
+        Report::new(
+            max_rate,
+            runs.iter().copied().map(run).collect(),
+            divergence,
+        )
+        .wrong
     }
 
     #[test]
-    fn latencies_while_it_drains_are_told_and_judge_nothing() {
+    fn latencies_during_the_drain_are_reported_but_not_checked() {
         assert_eq!(
-            judged(&[[10, 90, 15], [10, 10, 300]], None),
-            Wrong::default()
+            failures_for(&[[10, 90, 15], [10, 10, 300]], None),
+            Failures::default()
         );
         assert!((run([10, 90, 15]).median_times - 1.5).abs() < 0.01);
     }
 
     #[test]
-    fn a_run_whose_puts_wait_for_the_backlog_has_broken_a_promise() {
+    fn run_without_acknowledged_puts_during_the_drain_is_a_violation() {
         let mut stuck = run([10, 10, 10]);
         stuck.all.draining.puts = 0;
-        let maximal = MaximalRate {
-            taken: 1200.0,
-            carried: 1000.0,
+        let max_rate = MaxRate {
+            acknowledged: 1200.0,
+            replicated: 1000.0,
         };
-        assert_eq!(Report::of(maximal, vec![stuck], None).wrong.broken.len(), 1);
+        assert_eq!(
+            Report::new(max_rate, vec![stuck], None).wrong.broken.len(),
+            1
+        );
     }
 
     #[test]
-    fn zones_that_differ_have_broken_a_promise() {
-        let differs = Some("differ".to_owned());
-        assert_eq!(judged(&[[10, 10, 10]], differs).broken.len(), 1);
+    fn diverged_zones_are_a_violation() {
+        let divergence = Some("differ".to_owned());
+        assert_eq!(failures_for(&[[10, 10, 10]], divergence).broken.len(), 1);
     }
 }

@@ -31,22 +31,22 @@ use clap::Args;
 use meridian_client::DEFAULT_KEYSPACE;
 
 use super::backlog;
-use super::experiment::{Experiment, go_first};
-use super::puts::Puts;
-use super::rate::{MaximalRate, maximal_rate};
-use super::steal::{Ticks, stolen_percent};
-use super::zones::{Start, Zones, three};
-use report::{Report, Run};
+use super::experiment::{Experiment, raise_cpu_priority};
+use super::puts::PutLoad;
+use super::rate::{MaxRate, measure_max_rate};
+use super::steal::{CpuTicks, stolen_percent};
+use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
+use report::{Report, RunResult};
 use samples::Sampler;
 
 /// The load, as a fraction of the maximum rate.
-const SHARE: f64 = 0.5;
+const LOAD_FRACTION: f64 = 0.5;
 /// The initial period of each run, during which no samples are taken.
 const WARM_UP: Duration = Duration::from_secs(1);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(2);
 /// The time that the experiment may take in addition to the requested durations, for startup,
 /// measuring the maximum rate and draining the backlog.
-const TIME_BESIDE: Duration = Duration::from_mins(4);
+const EXTRA_TIME: Duration = Duration::from_mins(4);
 
 /// Measures how long writes take between zones under half of the maximal load.
 #[derive(Clone, Debug, Args)]
@@ -93,7 +93,7 @@ pub struct LagArgs {
 }
 
 impl LagArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let Self {
             delays_ms,
             runs,
@@ -121,7 +121,7 @@ impl LagArgs {
 
     fn time_max(&self) -> Duration {
         let runs = u64::from(self.runs) * (self.seconds + DRAIN_TIME_MAX.as_secs() / 4);
-        Duration::from_secs(runs + self.rate_seconds) + TIME_BESIDE
+        Duration::from_secs(runs + self.rate_seconds) + EXTRA_TIME
     }
 }
 
@@ -130,58 +130,71 @@ impl LagArgs {
 pub fn main(args: &LagArgs) -> ExitCode {
     let experiment = Experiment {
         name: "lag",
-        command: args.line(),
+        command: args.command_line(),
         time_max: args.time_max(),
         json: args.json,
     };
-    experiment.run(async |folder| measure(args, folder).await)
+    experiment.run(async |dir| measure(args, dir).await)
 }
 
-async fn measure(args: &LagArgs, folder: &Path) -> Result<Report, String> {
-    let zones = Zones::start(Start {
-        folder,
+async fn measure(args: &LagArgs, dir: &Path) -> Result<Report, String> {
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
-        delays_ms: three(&args.delays_ms)?,
+        delays_ms: three_delays(&args.delays_ms)?,
     });
     let zones = zones.await?;
-    let puts = Puts {
+    let puts = PutLoad {
         clients: zones.clients(DEFAULT_KEYSPACE).await?,
         keys: args.keys,
         value: Bytes::from(vec![b'v'; args.value_bytes]),
         seed: args.seed,
     };
-    go_first();
-    let maximal = match args.rate {
-        Some(rate) => MaximalRate {
-            taken: rate,
-            carried: rate,
+    raise_cpu_priority();
+    let max_rate = match args.rate {
+        Some(rate) => MaxRate {
+            acknowledged: rate,
+            replicated: rate,
         },
-        None => maximal_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
+        None => measure_max_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
-    backlog::drained(&zones, DRAIN_TIME_MAX).await?;
+    backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for run in 0..args.runs.max(1) {
-        runs.push(one(args, &zones, &puts, run, maximal.carried * SHARE).await?);
-        backlog::drained(&zones, DRAIN_TIME_MAX).await?;
+        runs.push(
+            run_once(
+                args,
+                &zones,
+                &puts,
+                run,
+                max_rate.replicated * LOAD_FRACTION,
+            )
+            .await?,
+        );
+        backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
-    Ok(Report::of(&zones, maximal, runs))
+    Ok(Report::new(&zones, max_rate, runs))
 }
 
 /// Makes one run: starts a load of `per_second` puts per second, and takes samples concurrently.
-async fn one(
+async fn run_once(
     args: &LagArgs,
-    zones: &Zones,
-    puts: &Puts,
+    zones: &ThreeZoneCluster,
+    puts: &PutLoad,
     run: u32,
     per_second: f64,
-) -> Result<Run, String> {
-    let load = puts.open(per_second);
+) -> Result<RunResult, String> {
+    let load = puts.start_open_loop(per_second);
     tokio::time::sleep(WARM_UP).await;
-    let began = Ticks::now();
+    let start_ticks = CpuTicks::now();
     let sampler = Sampler::new(zones, &puts.clients, run);
-    let samples = sampler.take(args.samples.max(1), Duration::from_secs(args.seconds));
+    let samples = sampler.take_samples(args.samples.max(1), Duration::from_secs(args.seconds));
     let samples = samples.await?;
-    let stolen_percent = stolen_percent(began, Ticks::now());
-    Ok(Run::of(samples, &load.end().await?, stolen_percent))
+    let stolen_percent = stolen_percent(start_ticks, CpuTicks::now());
+    Ok(RunResult::new(
+        samples,
+        &load.finish().await?,
+        stolen_percent,
+    ))
 }

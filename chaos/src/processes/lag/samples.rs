@@ -12,38 +12,38 @@ use wire::outcome::Outcome;
 
 use crate::processes::ask::level;
 use crate::processes::puts::put;
-use crate::processes::zones::Zones;
+use crate::processes::zones::ThreeZoneCluster;
 
 /// The pause between two polls. On average it adds half of this time to the measured lag. It is not
 /// shorter because polling uses the same CPUs as the nodes.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long before the earliest possible arrival the first poll is sent. Polling starts early
 /// because a key that the first poll finds may have been visible for an unknown time.
-const EARLY: Duration = Duration::from_millis(3);
+const FIRST_POLL_LEAD: Duration = Duration::from_millis(3);
 /// A key that is not visible within this time counts as lost.
-const COMES_WITHIN: Duration = Duration::from_secs(20);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The replication lag of one put to one other zone.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct LagSample {
     pub(super) from: usize,
     pub(super) to: usize,
     /// The time from the put's acknowledgment until it was visible, or `None` if it never became
     /// visible.
     pub(super) lag: Option<Duration>,
     /// The time from the start of the put until it was visible.
-    pub(super) since_asked: Option<Duration>,
+    pub(super) since_request: Option<Duration>,
 }
 
 /// Takes lag samples from every zone to every other zone.
 pub(super) struct Sampler<'a> {
-    zones: &'a Zones,
+    zones: &'a ThreeZoneCluster,
     clients: &'a [Client],
     run: u32,
 }
 
 impl<'a> Sampler<'a> {
-    pub(super) const fn new(zones: &'a Zones, clients: &'a [Client], run: u32) -> Self {
+    pub(super) const fn new(zones: &'a ThreeZoneCluster, clients: &'a [Client], run: u32) -> Self {
         Self {
             zones,
             clients,
@@ -53,27 +53,27 @@ impl<'a> Sampler<'a> {
 
     /// Starts `per_second` samples per second in each zone for the duration `time`, and waits until
     /// all of them have completed.
-    pub(super) async fn take(
+    pub(super) async fn take_samples(
         &self,
         per_second: u32,
         time: Duration,
-    ) -> Result<Vec<Sample>, String> {
-        let begun = Instant::now();
-        let mut under_way = Vec::new();
+    ) -> Result<Vec<LagSample>, String> {
+        let start = Instant::now();
+        let mut tasks = Vec::new();
         for number in 0_u32.. {
             // Samples have their own schedule, independent of the load. Each round starts one
             // sample in each zone.
-            let due = begun + Duration::from_secs(1) * number / per_second;
-            if due >= begun + time {
+            let due = start + Duration::from_secs(1) * number / per_second;
+            if due >= start + time {
                 break;
             }
             tokio::time::sleep_until(due.into()).await;
             for from in 0..self.clients.len() {
-                under_way.extend(self.begin(from, number));
+                tasks.extend(self.spawn_sample(from, number));
             }
         }
         let mut samples = Vec::new();
-        for sample in under_way {
+        for sample in tasks {
             samples.extend(sample.await.map_err(|error| error.to_string())?);
         }
         Ok(samples)
@@ -81,15 +81,15 @@ impl<'a> Sampler<'a> {
 
     /// Spawns a task that puts a new key in zone `from`, and then polls for the key in the other
     /// zones.
-    fn begin(&self, from: usize, number: u32) -> Option<JoinHandle<Vec<Sample>>> {
+    fn spawn_sample(&self, from: usize, number: u32) -> Option<JoinHandle<Vec<LagSample>>> {
         let key = Bytes::from(format!("lag-{}-{from}-{number}", self.run));
         let client = self.clients.get(from)?.clone();
-        let others: Vec<Seeker> = self
+        let pollers: Vec<KeyPoller> = self
             .clients
             .iter()
             .enumerate()
             .filter(|(to, _)| *to != from)
-            .map(|(to, client)| Seeker {
+            .map(|(to, client)| KeyPoller {
                 client: client.clone(),
                 key: key.clone(),
                 from,
@@ -98,7 +98,7 @@ impl<'a> Sampler<'a> {
             })
             .collect();
         Some(tokio::spawn(async move {
-            let asked = Instant::now();
+            let requested = Instant::now();
             if put(&client, key, Bytes::from_static(b"sample"))
                 .await
                 .is_err()
@@ -107,27 +107,27 @@ impl<'a> Sampler<'a> {
                 return Vec::new();
             }
             let acknowledged = Instant::now();
-            let seen = others
+            let polls = pollers
                 .into_iter()
-                .map(|seeker| seeker.seek(asked, acknowledged));
-            futures_of(seen).await
+                .map(|poller| poller.poll_until_visible(requested, acknowledged));
+            spawn_and_join(polls).await
         }))
     }
 }
 
-async fn futures_of(
-    seekers: impl Iterator<Item = impl Future<Output = Sample> + Send + 'static>,
-) -> Vec<Sample> {
-    let under_way: Vec<_> = seekers.map(tokio::spawn).collect();
+async fn spawn_and_join(
+    polls: impl Iterator<Item = impl Future<Output = LagSample> + Send + 'static>,
+) -> Vec<LagSample> {
+    let tasks: Vec<_> = polls.map(tokio::spawn).collect();
     let mut samples = Vec::new();
-    for sample in under_way {
+    for sample in tasks {
         samples.extend(sample.await.ok());
     }
     samples
 }
 
 /// Polls one zone until a key is visible there.
-struct Seeker {
+struct KeyPoller {
     client: Client,
     key: Bytes,
     from: usize,
@@ -135,33 +135,34 @@ struct Seeker {
     delay: Duration,
 }
 
-impl Seeker {
-    async fn seek(self, asked: Instant, acknowledged: Instant) -> Sample {
-        let earliest = (acknowledged + self.delay).checked_sub(EARLY);
+impl KeyPoller {
+    async fn poll_until_visible(self, requested: Instant, acknowledged: Instant) -> LagSample {
+        let earliest = (acknowledged + self.delay).checked_sub(FIRST_POLL_LEAD);
         tokio::time::sleep_until(earliest.unwrap_or(acknowledged).into()).await;
-        let mut seen = None;
-        while seen.is_none() && acknowledged.elapsed() < COMES_WITHIN {
-            if self.is_there().await {
-                seen = Some(Instant::now());
+        let mut visible_at = None;
+        while visible_at.is_none() && acknowledged.elapsed() < VISIBILITY_TIMEOUT {
+            if self.is_visible().await {
+                visible_at = Some(Instant::now());
             } else {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Sample {
+        LagSample {
             from: self.from,
             to: self.to,
-            lag: seen.map(|seen| seen.saturating_duration_since(acknowledged)),
-            since_asked: seen.map(|seen| seen.saturating_duration_since(asked)),
+            lag: visible_at.map(|visible_at| visible_at.saturating_duration_since(acknowledged)),
+            since_request: visible_at
+                .map(|visible_at| visible_at.saturating_duration_since(requested)),
         }
     }
 
-    async fn is_there(&self) -> bool {
+    async fn is_visible(&self) -> bool {
         let get = wire::Get {
             key: self.key.clone(),
             level: Some(level(wire::read_level::Kind::Eventual)),
             ..wire::Get::default()
         };
-        let answer = self.client.operate(Operation::Get(get)).await;
-        matches!(answer, Ok(Outcome::Get(get)) if get.found)
+        let response = self.client.operate(Operation::Get(get)).await;
+        matches!(response, Ok(Outcome::Get(get)) if get.found)
     }
 }

@@ -8,85 +8,90 @@ use tokio::sync::mpsc;
 use tokio::time::{interval, timeout_at};
 
 use super::{HOME, KEYSPACE};
-use crate::processes::ask::{Asker, level};
-use crate::processes::zones::Zones;
+use crate::processes::ask::{Probe, level};
+use crate::processes::zones::ThreeZoneCluster;
 
 /// The interval between two puts to the same shard from the same zone.
-const EVERY: Duration = Duration::from_millis(20);
+const PUT_INTERVAL: Duration = Duration::from_millis(20);
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The probes for the two zones that are not partitioned.
-pub(super) struct Majority {
-    askers: Vec<Asker>,
+pub(super) struct MajoritySide {
+    probes: Vec<Probe>,
 }
 
 /// The failover result of one shard.
 #[derive(Clone, Debug)]
-pub(super) struct WentOn {
+pub(super) struct ShardRecovery {
     /// The time from the start of the partition until the shard acknowledged a put, or `None` if it
     /// did not do so in time.
-    pub(super) after: Option<Duration>,
+    pub(super) failover_time: Option<Duration>,
     /// The key whose put was acknowledged, if there was one.
-    pub(super) acknowledged: Option<String>,
+    pub(super) acked_key: Option<String>,
 }
 
-impl Majority {
-    pub(super) fn new(zones: &Zones) -> Self {
-        let askers = zones.askers.iter().enumerate();
-        let askers = askers.filter(|(zone, _)| *zone != HOME);
+impl MajoritySide {
+    pub(super) fn new(zones: &ThreeZoneCluster) -> Self {
+        let probes = zones.probes.iter().enumerate();
+        let probes = probes.filter(|(zone, _)| *zone != HOME);
         Self {
-            askers: askers.map(|(_, asker)| asker.clone()).collect(),
+            probes: probes.map(|(_, probe)| probe.clone()).collect(),
         }
     }
 
     /// Puts each key repeatedly until one of its puts is acknowledged or `timeout` has passed since
     /// `start`. All keys are written concurrently, one per shard.
-    pub(super) async fn go_on(
+    pub(super) async fn wait_for_recovery(
         &self,
         keys: Vec<String>,
-        begun: Instant,
-        within: Duration,
-    ) -> Result<Vec<WentOn>, String> {
-        let until = begun + within;
+        start: Instant,
+        timeout: Duration,
+    ) -> Result<Vec<ShardRecovery>, String> {
+        let deadline = start + timeout;
         let shards: Vec<_> = keys
             .into_iter()
-            .map(|key| tokio::spawn(go_on(self.askers.clone(), key, begun, until)))
+            .map(|key| tokio::spawn(wait_for_recovery(self.probes.clone(), key, start, deadline)))
             .collect();
-        let mut told = Vec::new();
+        let mut recoveries = Vec::new();
         for shard in shards {
-            told.push(shard.await.map_err(|error| error.to_string())?);
+            recoveries.push(shard.await.map_err(|error| error.to_string())?);
         }
-        Ok(told)
+        Ok(recoveries)
     }
 }
 
 /// Starts a put of `key` in each zone at a fixed interval, without waiting for earlier puts, until
 /// one is acknowledged or the deadline passes.
-async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) -> WentOn {
-    let (done, mut first) = mpsc::channel(1);
-    let mut beat = interval(EVERY);
+async fn wait_for_recovery(
+    probes: Vec<Probe>,
+    key: String,
+    start: Instant,
+    deadline: Instant,
+) -> ShardRecovery {
+    let (ack_sender, mut first_ack) = mpsc::channel(1);
+    let mut ticker = interval(PUT_INTERVAL);
     loop {
         tokio::select! {
             biased;
-            Some(at) = first.recv() => {
+            Some(at) = first_ack.recv() => {
                 let at: Instant = at;
-                return WentOn {
-                    after: Some(at.saturating_duration_since(begun)),
-                    acknowledged: Some(key),
+                return ShardRecovery {
+                    failover_time: Some(at.saturating_duration_since(start)),
+                    acked_key: Some(key),
                 };
             }
-            due = timeout_at(until.into(), beat.tick()) => {
+            due = timeout_at(deadline.into(), ticker.tick()) => {
                 if due.is_err() {
-                    return WentOn { after: None, acknowledged: None };
+                    return ShardRecovery { failover_time: None, acked_key: None };
                 }
-                for asker in &askers {
-                    let (asker, key, done) = (asker.clone(), key.clone(), done.clone());
+                for probe in &probes {
+                    let (probe, key, ack_sender) = (probe.clone(), key.clone(), ack_sender.clone());
                     tokio::spawn(async move {
-                        if asker.put(KEYSPACE, &key, "majority").await.1.is_ok() {
+                        if probe.put(KEYSPACE, &key, "majority").await.1.is_ok() {
                             // Only the first acknowledgment matters, so ignore a full or closed
                             // channel.
-                            done.try_send(Instant::now()).ok();
+                            ack_sender.try_send(Instant::now()).ok();
                         }
                     });
                 }
@@ -96,11 +101,11 @@ async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) 
 }
 
 /// Returns a description of each acknowledged key that is missing in some zone.
-pub(super) async fn missing(zones: &Zones, keys: &[String]) -> Vec<String> {
+pub(super) async fn find_missing_keys(zones: &ThreeZoneCluster, keys: &[String]) -> Vec<String> {
     let mut lost = Vec::new();
-    for (zone, asker) in zones.askers.iter().enumerate() {
+    for (zone, probe) in zones.probes.iter().enumerate() {
         for key in keys {
-            if !is_there(asker, key).await {
+            if !key_exists(probe, key).await {
                 lost.push(format!("{key} in zone {}", zone + 1));
             }
         }
@@ -110,14 +115,14 @@ pub(super) async fn missing(zones: &Zones, keys: &[String]) -> Vec<String> {
 
 /// Returns whether `key` exists, according to the first linearizable read that succeeds. Returns
 /// `false` if no read succeeds in time.
-async fn is_there(asker: &Asker, key: &str) -> bool {
-    let until = Instant::now() + READ_TIME_MAX;
-    while Instant::now() < until {
-        let get = asker.get(KEYSPACE, key, level(Kind::Linearizable)).await;
+async fn key_exists(probe: &Probe, key: &str) -> bool {
+    let deadline = Instant::now() + READ_TIME_MAX;
+    while Instant::now() < deadline {
+        let get = probe.get(KEYSPACE, key, level(Kind::Linearizable)).await;
         if let (_, Ok(get)) = get {
             return get.found;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     false
 }

@@ -8,107 +8,118 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::KEYSPACE;
-use crate::processes::ask::{Asker, Told, level};
+use crate::processes::ask::{Probe, TimedResult, level};
 
 /// The pause between two requests of the same kind.
-const EVERY: Duration = Duration::from_millis(50);
+const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The results of the requests that were sent to the minority side.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct MinorityResults {
     /// The latency and the error reason of each strong operation (put or linearizable get) that was
     /// rejected.
-    pub(super) refused: Vec<(Duration, String)>,
+    pub(super) rejected: Vec<(Duration, String)>,
     /// The name of each strong operation that succeeded.
-    pub(super) done: Vec<String>,
+    pub(super) succeeded: Vec<String>,
     /// The latency of each eventual get that succeeded.
     pub(super) eventual: Vec<Duration>,
     /// The error of each eventual get that failed.
-    pub(super) unanswered: Vec<String>,
+    pub(super) eventual_errors: Vec<String>,
 }
 
-impl Asked {
-    fn strong<T>(&mut self, what: &str, told: Told<T>) {
-        match told {
-            (_, Ok(_)) => self.done.push(what.to_owned()),
-            (time, Err(error)) => self.refused.push((time, error.reason().to_owned())),
+impl MinorityResults {
+    fn record_strong<T>(&mut self, name: &str, result: TimedResult<T>) {
+        match result {
+            (_, Ok(_)) => self.succeeded.push(name.to_owned()),
+            (latency, Err(error)) => self.rejected.push((latency, error.reason().to_owned())),
         }
     }
 
-    fn eventual<T>(&mut self, told: Told<T>) {
-        match told {
-            (time, Ok(_)) => self.eventual.push(time),
-            (_, Err(error)) => self.unanswered.push(error.to_string()),
+    fn record_eventual<T>(&mut self, result: TimedResult<T>) {
+        match result {
+            (latency, Ok(_)) => self.eventual.push(latency),
+            (_, Err(error)) => self.eventual_errors.push(error.to_string()),
         }
     }
 }
 
 /// The running tasks that send requests to the minority side.
-pub(super) struct Minority {
+pub(super) struct MinoritySide {
     stop: watch::Sender<bool>,
-    kinds: Vec<JoinHandle<Asked>>,
+    tasks: Vec<JoinHandle<MinorityResults>>,
 }
 
 /// The kind of request that one task sends.
 #[derive(Clone, Copy, Debug)]
-enum Question {
+enum RequestKind {
     Put,
     Linearizable,
     Eventual,
 }
 
-impl Minority {
+impl MinoritySide {
     /// Starts sending requests. Each kind of request has its own task, because a rejection may take
     /// a long time.
-    pub(super) fn begin(asker: &Asker, keys: &[String]) -> Self {
+    pub(super) fn start(probe: &Probe, keys: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let questions = [Question::Put, Question::Linearizable, Question::Eventual];
-        let kinds = questions.map(|question| {
-            tokio::spawn(ask(asker.clone(), keys.to_vec(), question, stopped.clone()))
+        let request_kinds = [
+            RequestKind::Put,
+            RequestKind::Linearizable,
+            RequestKind::Eventual,
+        ];
+        let tasks = request_kinds.map(|kind| {
+            tokio::spawn(send_requests(
+                probe.clone(),
+                keys.to_vec(),
+                kind,
+                stopped.clone(),
+            ))
         });
         Self {
             stop,
-            kinds: kinds.into(),
+            tasks: tasks.into(),
         }
     }
 
     /// Stops the tasks, and returns their combined results.
-    pub(super) async fn end(self) -> Result<Asked, String> {
+    pub(super) async fn finish(self) -> Result<MinorityResults, String> {
         self.stop.send_replace(true);
-        let mut all = Asked::default();
-        for kind in self.kinds {
-            let asked = kind.await.map_err(|error| error.to_string())?;
-            all.refused.extend(asked.refused);
-            all.done.extend(asked.done);
-            all.eventual.extend(asked.eventual);
-            all.unanswered.extend(asked.unanswered);
+        let mut all = MinorityResults::default();
+        for task in self.tasks {
+            let results = task.await.map_err(|error| error.to_string())?;
+            all.rejected.extend(results.rejected);
+            all.succeeded.extend(results.succeeded);
+            all.eventual.extend(results.eventual);
+            all.eventual_errors.extend(results.eventual_errors);
         }
         Ok(all)
     }
 }
 
-async fn ask(
-    asker: Asker,
+async fn send_requests(
+    probe: Probe,
     keys: Vec<String>,
-    question: Question,
+    kind: RequestKind,
     stopped: watch::Receiver<bool>,
-) -> Asked {
-    let mut asked = Asked::default();
+) -> MinorityResults {
+    let mut results = MinorityResults::default();
     for key in keys.iter().cycle() {
         if *stopped.borrow() {
             break;
         }
-        match question {
-            Question::Put => asked.strong("put", asker.put(KEYSPACE, key, "minority").await),
-            Question::Linearizable => {
-                let get = asker.get(KEYSPACE, key, level(Kind::Linearizable)).await;
-                asked.strong("linearizable get", get);
+        match kind {
+            RequestKind::Put => {
+                results.record_strong("put", probe.put(KEYSPACE, key, "minority").await)
             }
-            Question::Eventual => {
-                asked.eventual(asker.get(KEYSPACE, key, level(Kind::Eventual)).await);
+            RequestKind::Linearizable => {
+                let get = probe.get(KEYSPACE, key, level(Kind::Linearizable)).await;
+                results.record_strong("linearizable get", get);
+            }
+            RequestKind::Eventual => {
+                results.record_eventual(probe.get(KEYSPACE, key, level(Kind::Eventual)).await);
             }
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(REQUEST_PAUSE).await;
     }
-    asked
+    results
 }

@@ -38,10 +38,10 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::experiment::Experiment;
-use super::zones::{Start, Zones, three};
-use majority::Majority;
-use minority::Minority;
-use report::{Cut, Report};
+use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
+use majority::MajoritySide;
+use minority::MinoritySide;
+use report::{PartitionResult, Report};
 
 pub(super) const KEYSPACE: &str = "sync";
 /// The index of the home zone, which has the leaders and is partitioned.
@@ -49,16 +49,16 @@ pub(super) const HOME: usize = 0;
 /// The default election timeout of a node: ten ticks of 50 ms.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum time to wait for a shard to accept writes again.
-const GOES_ON_WITHIN: Duration = Duration::from_secs(15);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a partition continues after the majority side has recovered. The minority side keeps
 /// receiving requests during this time.
-const LASTS: Duration = Duration::from_secs(2);
+const PARTITION_HOLD_TIME: Duration = Duration::from_secs(2);
 /// The maximum time to wait for the leaders to return to the home zone.
-const HOME_WITHIN: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(100);
+const LEADER_RETURN_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The range of the random pause before each partition, in milliseconds. It makes partitions start
 /// at any point in the heartbeat interval.
-const REST_MS: std::ops::RangeInclusive<u64> = 500..=1500;
+const PAUSE_MS: std::ops::RangeInclusive<u64> = 500..=1500;
 
 /// Cuts the leaders' zone of a sync keyspace off, and measures when the others go on.
 #[derive(Clone, Debug, Args)]
@@ -87,7 +87,7 @@ pub struct LeaderArgs {
 }
 
 impl LeaderArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let Self {
             delays_ms,
             cuts,
@@ -105,8 +105,8 @@ impl LeaderArgs {
     }
 
     fn time_max(&self) -> Duration {
-        let cut = GOES_ON_WITHIN + LASTS + HOME_WITHIN;
-        Duration::from_mins(2) + cut * self.cuts
+        let per_partition = FAILOVER_TIMEOUT + PARTITION_HOLD_TIME + LEADER_RETURN_TIMEOUT;
+        Duration::from_mins(2) + per_partition * self.cuts
     }
 }
 
@@ -115,19 +115,19 @@ impl LeaderArgs {
 pub fn main(args: &LeaderArgs) -> ExitCode {
     let experiment = Experiment {
         name: "leader",
-        command: args.line(),
+        command: args.command_line(),
         time_max: args.time_max(),
         json: args.json,
     };
-    experiment.run(async |folder| Box::pin(measure(args, folder)).await)
+    experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &LeaderArgs, folder: &Path) -> Result<Report, String> {
-    let zones = Zones::start(Start {
-        folder,
+async fn measure(args: &LeaderArgs, dir: &Path) -> Result<Report, String> {
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
-        delays_ms: three(&args.delays_ms)?,
+        delays_ms: three_delays(&args.delays_ms)?,
     });
     let zones = zones.await?;
     let shards = args.shards.max(1);
@@ -136,74 +136,80 @@ async fn measure(args: &LeaderArgs, folder: &Path) -> Result<Report, String> {
         home: zones.name(HOME)?,
         ..admin::Policy::default()
     };
-    Box::pin(zones.create(KEYSPACE, shards, policy)).await?;
+    Box::pin(zones.create_keyspace(KEYSPACE, shards, policy)).await?;
     let mut rng = SmallRng::seed_from_u64(args.seed);
-    let mut cuts = Vec::new();
+    let mut partitions = Vec::new();
     for number in 0..args.cuts.max(1) {
-        leaders_home(&zones, shards).await?;
-        tokio::time::sleep(Duration::from_millis(rng.random_range(REST_MS))).await;
-        cuts.push(cut_off(&zones, number, shards).await?);
+        wait_for_home_leaders(&zones, shards).await?;
+        tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
+        partitions.push(run_partition(&zones, number, shards).await?);
     }
-    Ok(Report::of(ELECTION_TIMEOUT, &cuts))
+    Ok(Report::new(ELECTION_TIMEOUT, &partitions))
 }
 
 /// Partitions the home zone once and sends requests to both sides. Then heals the partition, and
 /// checks that the acknowledged puts are readable.
-async fn cut_off(zones: &Zones, number: u32, shards: u32) -> Result<Cut, String> {
-    let begun = Instant::now();
-    zones.block(HOME).await?;
-    let keys = (0..shards).map(|shard| key_of(shard, shards, &format!("cut-{number}")));
+async fn run_partition(
+    zones: &ThreeZoneCluster,
+    number: u32,
+    shards: u32,
+) -> Result<PartitionResult, String> {
+    let start = Instant::now();
+    zones.partition(HOME).await?;
+    let keys = (0..shards).map(|shard| key_in_shard(shard, shards, &format!("cut-{number}")));
     let keys: Vec<String> = keys.collect();
-    let minority = Minority::begin(zones.asker(HOME)?, &keys);
-    let majority = Majority::new(zones);
-    let went_on = majority.go_on(keys, begun, GOES_ON_WITHIN).await?;
-    tokio::time::sleep(LASTS).await;
-    let asked = minority.end().await?;
+    let minority = MinoritySide::start(zones.probe(HOME)?, &keys);
+    let majority = MajoritySide::new(zones);
+    let recoveries = majority
+        .wait_for_recovery(keys, start, FAILOVER_TIMEOUT)
+        .await?;
+    tokio::time::sleep(PARTITION_HOLD_TIME).await;
+    let minority_results = minority.finish().await?;
     zones.heal(HOME).await?;
-    leaders_home(zones, shards).await?;
-    let acknowledged: Vec<String> = went_on
+    wait_for_home_leaders(zones, shards).await?;
+    let acknowledged: Vec<String> = recoveries
         .iter()
-        .filter_map(|shard| shard.acknowledged.clone())
+        .filter_map(|shard| shard.acked_key.clone())
         .collect();
-    Ok(Cut {
-        went_on: went_on.iter().map(|shard| shard.after).collect(),
-        asked,
-        lost: majority::missing(zones, &acknowledged).await,
+    Ok(PartitionResult {
+        failover_times: recoveries.iter().map(|shard| shard.failover_time).collect(),
+        minority: minority_results,
+        lost: majority::find_missing_keys(zones, &acknowledged).await,
     })
 }
 
 /// Returns a key that starts with `name` and belongs to `shard`.
-fn key_of(shard: u32, shards: u32, name: &str) -> String {
+fn key_in_shard(shard: u32, shards: u32, name: &str) -> String {
     let mut keys = (0_u32..).map(|n| format!("{name}-{n}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
         .unwrap_or_default()
 }
 
 /// Waits until every node reports that the leaders of all shards are in the home zone.
-async fn leaders_home(zones: &Zones, shards: u32) -> Result<(), String> {
-    let until = Instant::now() + HOME_WITHIN;
+async fn wait_for_home_leaders(zones: &ThreeZoneCluster, shards: u32) -> Result<(), String> {
+    let deadline = Instant::now() + LEADER_RETURN_TIMEOUT;
     let home = zones.name(HOME)?;
-    let nodes = zones.cluster.plan.nodes();
+    let nodes = zones.cluster.topology.nodes();
     let home: Vec<_> = nodes.into_iter().filter(|node| node.zone == home).collect();
     loop {
         let admin = zones.admin();
-        let told =
+        let responses =
             admin.each_node(|node| async move { node.topology(admin::TopologyRequest {}).await });
-        let told = told.await;
-        let at_home = told.iter().all(|(_, topology)| {
+        let responses = responses.await;
+        let at_home = responses.iter().all(|(_, topology)| {
             let leaders = topology.iter().flat_map(|topology| &topology.leaders);
-            let of_keyspace = leaders.filter(|leader| leader.keyspace == KEYSPACE);
+            let keyspace_leaders = leaders.filter(|leader| leader.keyspace == KEYSPACE);
             let at_home =
-                of_keyspace.filter(|leader| home.iter().any(|node| node.name == leader.node));
+                keyspace_leaders.filter(|leader| home.iter().any(|node| node.name == leader.node));
             at_home.count() == usize::try_from(shards).unwrap_or(usize::MAX)
         });
         if at_home {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return Err("timed out waiting for the leaders to return to the home zone".to_owned());
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -212,9 +218,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_shard_has_a_key() {
+    fn key_in_shard_finds_a_key_for_every_shard() {
         for shard in 0..8 {
-            assert_eq!(shard_of(key_of(shard, 8, "cut-1").as_bytes(), 8), shard);
+            assert_eq!(
+                shard_of(key_in_shard(shard, 8, "cut-1").as_bytes(), 8),
+                shard
+            );
         }
     }
 }

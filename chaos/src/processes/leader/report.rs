@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::minority::Asked;
-use crate::processes::experiment::{Findings, Wrong};
+use super::minority::MinorityResults;
+use crate::processes::experiment::{ExperimentReport, Failures};
 use crate::processes::puts::percentile;
-use crate::processes::table::{median_and_most, print};
+use crate::processes::table::{median_and_max, print};
 
 /// The target for the median failover time, in election timeouts. `WORST_TIMEOUTS_MAX` is the limit
 /// for the slowest shard.
-const WANTED: f64 = 3.0;
-const AT_MOST: f64 = 5.0;
+const MEDIAN_TIMEOUTS_MAX: f64 = 3.0;
+const WORST_TIMEOUTS_MAX: f64 = 5.0;
 /// The minority side must reject a put or a linearizable get within this time.
-const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+const REJECTION_TIME_MAX: Duration = Duration::from_secs(1);
 /// The error reasons with which the minority side may reject a put or a linearizable get.
-const REASONS: [&str; 2] = ["NO_QUORUM", "OUTCOME_UNKNOWN"];
+const ALLOWED_REASONS: [&str; 2] = ["NO_QUORUM", "OUTCOME_UNKNOWN"];
 
 /// The results of one partition.
-pub(super) struct Cut {
+pub(super) struct PartitionResult {
     /// For each shard, the time from the start of the partition until it accepted a write, or
     /// `None` if it never did.
-    pub(super) went_on: Vec<Option<Duration>>,
-    pub(super) asked: Asked,
+    pub(super) failover_times: Vec<Option<Duration>>,
+    pub(super) minority: MinorityResults,
     /// The acknowledged keys that are missing after the partition was healed.
     pub(super) lost: Vec<String>,
 }
 
 /// The number and the latencies of the rejections with one error reason.
 #[derive(Debug, Default, Serialize)]
-struct Refusals {
+struct RejectionStats {
     count: usize,
     #[serde(skip)]
     times: Vec<Duration>,
@@ -54,12 +54,12 @@ pub(super) struct Report {
     most_timeouts: f64,
     /// The failover time of the slowest shard in each partition, in milliseconds.
     last_shard_ms: Vec<f64>,
-    refused: BTreeMap<String, Refusals>,
+    refused: BTreeMap<String, RejectionStats>,
     eventual_gets: usize,
     eventual_most_ms: f64,
     #[serde(skip)]
     eventual: Vec<Duration>,
-    wrong: Wrong,
+    wrong: Failures,
 }
 
 fn ms(time: Duration) -> f64 {
@@ -67,108 +67,121 @@ fn ms(time: Duration) -> f64 {
 }
 
 impl Report {
-    pub(super) fn of(election_timeout: Duration, cuts: &[Cut]) -> Self {
-        let all = cuts.iter().flat_map(|cut| cut.went_on.iter().flatten());
+    pub(super) fn new(election_timeout: Duration, partitions: &[PartitionResult]) -> Self {
+        let all = partitions
+            .iter()
+            .flat_map(|partition| partition.failover_times.iter().flatten());
         let mut all: Vec<Duration> = all.copied().collect();
-        let mut at = |share| percentile(&mut all, share).map_or(f64::NAN, ms);
+        let mut at = |thousandths| percentile(&mut all, thousandths).map_or(f64::NAN, ms);
         let (median_ms, most_ms) = (at(500), at(1000));
-        let asked = || cuts.iter().map(|cut| &cut.asked);
-        let mut refused: BTreeMap<String, Refusals> = BTreeMap::new();
-        for (time, reason) in asked().flat_map(|asked| &asked.refused) {
-            let refusals = refused.entry(reason.clone()).or_default();
-            refusals.count += 1;
-            refusals.times.push(*time);
-            refusals.most_ms = refusals.most_ms.max(ms(*time));
+        let minority = || partitions.iter().map(|partition| &partition.minority);
+        let mut rejections: BTreeMap<String, RejectionStats> = BTreeMap::new();
+        for (time, reason) in minority().flat_map(|minority| &minority.rejected) {
+            let stats = rejections.entry(reason.clone()).or_default();
+            stats.count += 1;
+            stats.times.push(*time);
+            stats.most_ms = stats.most_ms.max(ms(*time));
         }
-        let eventual: Vec<Duration> = asked().flat_map(|asked| asked.eventual.clone()).collect();
-        let last = |cut: &Cut| cut.went_on.iter().flatten().max().copied();
+        let eventual: Vec<Duration> = minority()
+            .flat_map(|minority| minority.eventual.clone())
+            .collect();
+        let slowest =
+            |partition: &PartitionResult| partition.failover_times.iter().flatten().max().copied();
         let timeout_ms = ms(election_timeout);
         let mut report = Self {
             processors: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             election_timeout_ms: timeout_ms,
-            cuts: cuts.len(),
+            cuts: partitions.len(),
             shards: all.len(),
             median_ms,
             most_ms,
             median_timeouts: median_ms / timeout_ms,
             most_timeouts: most_ms / timeout_ms,
-            last_shard_ms: cuts.iter().filter_map(last).map(ms).collect(),
-            refused,
+            last_shard_ms: partitions.iter().filter_map(slowest).map(ms).collect(),
+            refused: rejections,
             eventual_gets: eventual.len(),
             eventual_most_ms: eventual.iter().max().copied().map_or(f64::NAN, ms),
             eventual,
-            wrong: Wrong::default(),
+            wrong: Failures::default(),
         };
-        report.judge(cuts);
+        report.check(partitions);
         report
     }
 
-    fn judge(&mut self, cuts: &[Cut]) {
-        let mut wrong = Wrong::default();
-        for (number, cut) in (1..).zip(cuts) {
-            judge_cut(number, cut, &mut wrong);
+    fn check(&mut self, partitions: &[PartitionResult]) {
+        let mut failures = Failures::default();
+        for (number, partition) in (1..).zip(partitions) {
+            check_partition(number, partition, &mut failures);
         }
-        let (median, most) = (self.median_timeouts, self.most_timeouts);
-        wrong.expect(median <= WANTED, || {
-            format!("shards took a median of {median:.2} election timeouts to accept writes again, but the target is at most {WANTED}")
+        let (median, worst) = (self.median_timeouts, self.most_timeouts);
+        failures.check_target(median <= MEDIAN_TIMEOUTS_MAX, || {
+            format!("shards took a median of {median:.2} election timeouts to accept writes again, but the target is at most {MEDIAN_TIMEOUTS_MAX}")
         });
-        wrong.expect(most <= AT_MOST, || {
-            format!("the slowest shard accepted writes again after {most:.2} election timeouts, but the limit is {AT_MOST}")
+        failures.check_target(worst <= WORST_TIMEOUTS_MAX, || {
+            format!("the slowest shard accepted writes again after {worst:.2} election timeouts, but the limit is {WORST_TIMEOUTS_MAX}")
         });
-        for (reason, refusals) in &self.refused {
-            wrong.expect(refusals.most_ms <= ms(REFUSED_WITHIN), || {
+        for (reason, stats) in &self.refused {
+            failures.check_target(stats.most_ms <= ms(REJECTION_TIME_MAX), || {
                 format!(
                     "the minority side of the partition took too long to return the error {reason}: {:.0} ms",
-                    refusals.most_ms
+                    stats.most_ms
                 )
             });
         }
-        self.wrong = wrong;
+        self.wrong = failures;
     }
 }
 
-fn judge_cut(number: usize, cut: &Cut, wrong: &mut Wrong) {
-    let mut broken = |what: String| wrong.broken.push(format!("partition {number}: {what}"));
-    let not = cut.went_on.iter().filter(|shard| shard.is_none()).count();
-    if not > 0 {
+fn check_partition(number: usize, partition: &PartitionResult, failures: &mut Failures) {
+    let mut broken = |message: String| {
+        failures
+            .broken
+            .push(format!("partition {number}: {message}"))
+    };
+    let unrecovered = partition
+        .failover_times
+        .iter()
+        .filter(|shard| shard.is_none())
+        .count();
+    if unrecovered > 0 {
         broken(format!(
-            "{not} shards accepted no writes on the majority side of the partition"
+            "{unrecovered} shards accepted no writes on the majority side of the partition"
         ));
     }
-    for done in &cut.asked.done {
+    for operation in &partition.minority.succeeded {
         broken(format!(
-            "a {done} succeeded on the minority side of the partition"
+            "a {operation} succeeded on the minority side of the partition"
         ));
     }
-    let reasons = cut.asked.refused.iter().map(|(_, reason)| reason);
-    for reason in reasons.filter(|reason| !REASONS.contains(&reason.as_str())) {
+    let reasons = partition.minority.rejected.iter().map(|(_, reason)| reason);
+    for reason in reasons.filter(|reason| !ALLOWED_REASONS.contains(&reason.as_str())) {
         broken(format!(
             "the minority side of the partition returned the unexpected error {reason}"
         ));
     }
-    for why in &cut.asked.unanswered {
+    for error in &partition.minority.eventual_errors {
         broken(format!(
-            "an eventually consistent get failed on the minority side of the partition: {why}"
+            "an eventually consistent get failed on the minority side of the partition: {error}"
         ));
     }
-    if cut.asked.eventual.is_empty() || cut.asked.refused.is_empty() {
+    if partition.minority.eventual.is_empty() || partition.minority.rejected.is_empty() {
         broken(
             "incomplete test: expected at least one rejected request and one successful eventually consistent get on the minority \
              side of the partition".to_owned(),
         );
     }
-    for lost in &cut.lost {
+    for lost in &partition.lost {
         broken(format!("an acknowledged write is missing: {lost}"));
     }
 }
 
-impl Findings for Report {
-    fn wrong(&self) -> &Wrong {
+impl ExperimentReport for Report {
+    fn failures(&self) -> &Failures {
         &self.wrong
     }
 
-    fn show(&self) {
-        let last: Vec<String> = self
+    fn print_text(&self) {
+        let slowest: Vec<String> = self
             .last_shard_ms
             .iter()
             .map(|ms| format!("{ms:.0}"))
@@ -192,21 +205,21 @@ impl Findings for Report {
                     "{:.0} ms, {:.2} election timeouts",
                     self.most_ms, self.most_timeouts
                 ),
-                format!("{} ms", last.join(", ")),
+                format!("{} ms", slowest.join(", ")),
             ]],
         );
         let mut rows: Vec<[String; 3]> = Vec::new();
-        for (reason, refusals) in &self.refused {
+        for (reason, stats) in &self.refused {
             rows.push([
                 format!("puts and linearizable gets: {reason}"),
-                refusals.count.to_string(),
-                median_and_most(refusals.times.clone()),
+                stats.count.to_string(),
+                median_and_max(stats.times.clone()),
             ]);
         }
         rows.push([
             "eventual gets: succeeded".to_owned(),
             self.eventual_gets.to_string(),
-            median_and_most(self.eventual.clone()),
+            median_and_max(self.eventual.clone()),
         ]);
         print(["minority side", "count", "p50 (max)"], &rows);
     }
@@ -218,53 +231,76 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(500);
 
-    fn good() -> Cut {
-        Cut {
-            went_on: vec![Some(2 * TIMEOUT), Some(3 * TIMEOUT)],
-            asked: Asked {
-                refused: vec![(TIMEOUT, "NO_QUORUM".to_owned())],
+    fn passing_result() -> PartitionResult {
+        PartitionResult {
+            failover_times: vec![Some(2 * TIMEOUT), Some(3 * TIMEOUT)],
+            minority: MinorityResults {
+                rejected: vec![(TIMEOUT, "NO_QUORUM".to_owned())],
                 eventual: vec![Duration::from_millis(1)],
-                ..Asked::default()
+                ..MinorityResults::default()
             },
             lost: Vec::new(),
         }
     }
 
-    fn judged(spoil: impl FnOnce(&mut Cut)) -> Wrong {
-        let mut cut = good();
-        spoil(&mut cut);
-        Report::of(TIMEOUT, &[cut]).wrong
+    fn failures_after(modify: impl FnOnce(&mut PartitionResult)) -> Failures {
+        let mut partition = passing_result();
+        modify(&mut partition);
+        Report::new(TIMEOUT, &[partition]).wrong
     }
 
     #[test]
-    fn a_cut_after_which_all_goes_on_and_the_minority_refuses_is_right() {
-        assert_eq!(judged(|_| {}), Wrong::default());
+    fn partition_passes_if_the_majority_recovers_and_the_minority_rejects() {
+        assert_eq!(failures_after(|_| {}), Failures::default());
     }
 
     #[test]
-    fn what_the_minority_must_not_do_is_found() {
-        let broken = |spoil: fn(&mut Cut)| judged(spoil).broken.len();
-        assert_eq!(broken(|cut| cut.asked.done.push("put".to_owned())), 1);
-        let other = (TIMEOUT, "NOT_LEADER".to_owned());
-        assert_eq!(judged(|cut| cut.asked.refused.push(other)).broken.len(), 1);
+    fn violations_on_the_minority_side_are_detected() {
+        let broken = |modify: fn(&mut PartitionResult)| failures_after(modify).broken.len();
         assert_eq!(
-            broken(|cut| cut.asked.unanswered.push("gone".to_owned())),
+            broken(|partition| partition.minority.succeeded.push("put".to_owned())),
             1
         );
-        assert_eq!(broken(|cut| cut.asked.eventual.clear()), 1);
+        let other = (TIMEOUT, "NOT_LEADER".to_owned());
+        assert_eq!(
+            failures_after(|partition| partition.minority.rejected.push(other))
+                .broken
+                .len(),
+            1
+        );
+        assert_eq!(
+            broken(|partition| partition.minority.eventual_errors.push("gone".to_owned())),
+            1
+        );
+        assert_eq!(broken(|partition| partition.minority.eventual.clear()), 1);
     }
 
     #[test]
-    fn what_the_majority_must_do_is_missed_or_lost() {
-        assert_eq!(judged(|cut| cut.went_on = vec![None]).broken.len(), 1);
-        assert_eq!(judged(|cut| cut.lost.push("k".to_owned())).broken.len(), 1);
-        let late = judged(|cut| cut.went_on = vec![Some(6 * TIMEOUT)]);
+    fn missing_or_slow_failover_and_lost_writes_are_detected() {
+        assert_eq!(
+            failures_after(|partition| partition.failover_times = vec![None])
+                .broken
+                .len(),
+            1
+        );
+        assert_eq!(
+            failures_after(|partition| partition.lost.push("k".to_owned()))
+                .broken
+                .len(),
+            1
+        );
+        let late = failures_after(|partition| partition.failover_times = vec![Some(6 * TIMEOUT)]);
         assert_eq!((late.missed.len(), late.broken.len()), (2, 0));
     }
 
     #[test]
-    fn a_refusal_that_takes_longer_than_a_second_is_missed() {
+    fn rejection_slower_than_one_second_misses_the_target() {
         let slow = (Duration::from_millis(1001), "OUTCOME_UNKNOWN".to_owned());
-        assert_eq!(judged(|cut| cut.asked.refused.push(slow)).missed.len(), 1);
+        assert_eq!(
+            failures_after(|partition| partition.minority.rejected.push(slow))
+                .missed
+                .len(),
+            1
+        );
     }
 }

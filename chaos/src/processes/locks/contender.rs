@@ -15,14 +15,14 @@ use tokio::net::UnixStream;
 use super::ContendArgs;
 
 /// The name of the lease for which all contenders compete.
-const NAME: &str = "the lock";
+const LEASE_NAME: &str = "the lock";
 /// How long a contender waits for the lease before it checks again whether to continue.
-const WAIT: Duration = Duration::from_secs(20);
+const ACQUIRE_WAIT: Duration = Duration::from_secs(20);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 /// The number of actions that a holder sends per acquisition.
-const ACTS: u32 = 3;
+const ACTIONS_PER_LEASE: u32 = 3;
 /// The pause after a failed acquisition.
-const PAUSE: Duration = Duration::from_millis(100);
+const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs one contender until the register signals that the experiment is over.
 #[expect(
@@ -34,18 +34,18 @@ pub fn contend(args: &ContendArgs) -> ExitCode {
         .enable_all()
         .build()
         .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(contend_on(args)));
+        .and_then(|runtime| runtime.block_on(run_contender(args)));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("contender {}: {why}", args.number);
+        Err(message) => {
+            eprintln!("contender {}: {message}", args.number);
             ExitCode::FAILURE
         }
     }
 }
 
-async fn contend_on(args: &ContendArgs) -> Result<(), String> {
-    let mut register = Line::to(args).await?;
+async fn run_contender(args: &ContendArgs) -> Result<(), String> {
+    let mut register = RegisterConnection::connect(args).await?;
     let client = Client::builder()
         .endpoints(args.endpoints.clone())
         .stay_in_zone()
@@ -55,58 +55,60 @@ async fn contend_on(args: &ContendArgs) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let options = LeaseOptions {
         ttl: Duration::from_millis(args.ttl_ms),
-        wait: WAIT,
+        wait: ACQUIRE_WAIT,
         op_id: None,
     };
-    while register.ask("ask").await? == "go" {
-        match client.lease(NAME, &options).await {
-            Ok(lease) => act(&mut register, lease).await?,
-            Err(_another_holds_it_or_nobody_knows) => tokio::time::sleep(PAUSE).await,
+    while register.call("ask").await? == "go" {
+        match client.lease(LEASE_NAME, &options).await {
+            Ok(lease) => use_lease(&mut register, lease).await?,
+            Err(_held_or_outcome_unknown) => tokio::time::sleep(FAILURE_PAUSE).await,
         }
     }
     Ok(())
 }
 
-async fn act(register: &mut Line, lease: Lease) -> Result<(), String> {
+async fn use_lease(register: &mut RegisterConnection, lease: Lease) -> Result<(), String> {
     let token = lease.token();
-    register.ask(&format!("held {token}")).await?;
-    for _ in 0..ACTS {
+    register.call(&format!("held {token}")).await?;
+    for _ in 0..ACTIONS_PER_LEASE {
         // The register may pause this process before or after it responds.
-        register.ask(&format!("act {token}")).await?;
+        register.call(&format!("act {token}")).await?;
     }
-    let how = if lease.is_lost() { "lost" } else { "kept" };
-    register.ask(&format!("done {token} {how}")).await?;
+    let status = if lease.is_lost() { "lost" } else { "kept" };
+    register.call(&format!("done {token} {status}")).await?;
     // Ignore the error: a lease that cannot be released expires.
     drop(lease.end().await);
     Ok(())
 }
 
 /// The connection to the register. Each request and each response is one line of text.
-struct Line {
+struct RegisterConnection {
     stream: BufReader<UnixStream>,
 }
 
-impl Line {
-    async fn to(args: &ContendArgs) -> Result<Self, String> {
+impl RegisterConnection {
+    async fn connect(args: &ContendArgs) -> Result<Self, String> {
         let stream = UnixStream::connect(&args.register)
             .await
             .map_err(|error| error.to_string())?;
-        let mut line = Self {
+        let mut connection = Self {
             stream: BufReader::new(stream),
         };
         let pid = std::process::id();
-        line.ask(&format!("hello {} {pid}", args.number)).await?;
-        Ok(line)
+        connection
+            .call(&format!("hello {} {pid}", args.number))
+            .await?;
+        Ok(connection)
     }
 
-    async fn ask(&mut self, question: &str) -> Result<String, String> {
-        let question = format!("{question}\n");
-        let mut answer = String::new();
-        let asked = async {
-            self.stream.write_all(question.as_bytes()).await?;
-            self.stream.read_line(&mut answer).await
+    async fn call(&mut self, request: &str) -> Result<String, String> {
+        let request = format!("{request}\n");
+        let mut response = String::new();
+        let exchange = async {
+            self.stream.write_all(request.as_bytes()).await?;
+            self.stream.read_line(&mut response).await
         };
-        asked.await.map_err(|error| error.to_string())?;
-        Ok(answer.trim_end().to_owned())
+        exchange.await.map_err(|error| error.to_string())?;
+        Ok(response.trim_end().to_owned())
     }
 }

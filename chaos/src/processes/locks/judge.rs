@@ -11,17 +11,17 @@
 
 use std::collections::BTreeMap;
 
-use super::register::{Event, What};
+use super::register::{Event, EventKind};
 
 /// The violations found in an event log, and statistics about its events.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     /// One message for each violated guarantee.
     pub(super) findings: Vec<String>,
-    taken: usize,
+    acquisitions: usize,
     paused: usize,
     accepted: usize,
-    refused: usize,
+    rejected: usize,
     lost: usize,
 }
 
@@ -30,105 +30,105 @@ impl Verdict {
     pub(super) fn summary(&self) -> String {
         let Self {
             findings: _,
-            taken,
+            acquisitions,
             paused,
             accepted,
-            refused,
+            rejected,
             lost,
         } = self;
         format!(
-            "acquisitions={taken} paused={paused} accepted={accepted} refused-as-stale={refused} lost={lost}"
+            "acquisitions={acquisitions} paused={paused} accepted={accepted} refused-as-stale={rejected} lost={lost}"
         )
     }
 
-    fn find(&mut self, finding: String) {
+    fn add_finding(&mut self, finding: String) {
         self.findings.push(finding);
     }
 }
 
 #[derive(Default)]
-struct Judge {
+struct LockChecker {
     verdict: Verdict,
     /// The contender to which each token was issued.
     holders: BTreeMap<u64, u32>,
     /// For each contender, the greatest token that had been reported before its latest request for
     /// the lease.
-    announced_before: BTreeMap<u32, u64>,
-    announced: u64,
+    max_token_at_request: BTreeMap<u32, u64>,
+    max_token: u64,
     newest_accepted: u64,
     /// The token of each holder that is not done yet, with the other tokens that have been reported
     /// since its acquisition.
-    current: BTreeMap<u64, Vec<u64>>,
+    active_holders: BTreeMap<u64, Vec<u64>>,
 }
 
 /// Checks `events`, which must be in the order in which the register recorded them.
-pub(super) fn judge(events: &[Event]) -> Verdict {
-    let mut judge = Judge::default();
+pub(super) fn check_events(events: &[Event]) -> Verdict {
+    let mut checker = LockChecker::default();
     for event in events {
-        judge.event(*event);
+        checker.on_event(*event);
     }
-    judge.verdict
+    checker.verdict
 }
 
-impl Judge {
-    fn event(&mut self, Event { holder, what }: Event) {
-        match what {
-            What::Asked => {
-                self.announced_before.insert(holder, self.announced);
+impl LockChecker {
+    fn on_event(&mut self, Event { holder, kind }: Event) {
+        match kind {
+            EventKind::Requested => {
+                self.max_token_at_request.insert(holder, self.max_token);
             }
-            What::Held { token } => self.held(holder, token),
-            What::Paused { .. } => self.verdict.paused += 1,
-            What::Acted { token, accepted } => self.acted(holder, token, accepted),
-            What::Done { token, kept } => self.done(holder, token, kept),
+            EventKind::Acquired { token } => self.on_acquired(holder, token),
+            EventKind::Paused { .. } => self.verdict.paused += 1,
+            EventKind::Acted { token, accepted } => self.on_action(holder, token, accepted),
+            EventKind::Done { token, kept } => self.on_done(holder, token, kept),
         }
     }
 
-    fn held(&mut self, holder: u32, token: u64) {
-        self.verdict.taken += 1;
+    fn on_acquired(&mut self, holder: u32, token: u64) {
+        self.verdict.acquisitions += 1;
         if let Some(other) = self.holders.insert(token, holder) {
-            self.verdict.find(format!(
+            self.verdict.add_finding(format!(
                 "fencing token {token} was issued to both contender {other} and contender {holder}"
             ));
         }
-        let before = self.announced_before.get(&holder).copied().unwrap_or(0);
+        let before = self.max_token_at_request.get(&holder).copied().unwrap_or(0);
         if token <= before {
-            self.verdict.find(format!(
+            self.verdict.add_finding(format!(
                 "contender {holder} received fencing token {token}, which is not greater than the earlier token {before}"
             ));
         }
-        self.announced = self.announced.max(token);
-        for others in self.current.values_mut() {
+        self.max_token = self.max_token.max(token);
+        for others in self.active_holders.values_mut() {
             others.push(token);
         }
-        self.current.insert(token, Vec::new());
+        self.active_holders.insert(token, Vec::new());
     }
 
-    fn acted(&mut self, holder: u32, token: u64, accepted: bool) {
+    fn on_action(&mut self, holder: u32, token: u64, accepted: bool) {
         if self.holders.get(&token) != Some(&holder) {
-            self.verdict.find(format!(
+            self.verdict.add_finding(format!(
                 "contender {holder} used fencing token {token}, which was not issued to it"
             ));
         }
         if !accepted {
-            self.verdict.refused += 1;
+            self.verdict.rejected += 1;
             return;
         }
         self.verdict.accepted += 1;
         if token < self.newest_accepted {
             let newest = self.newest_accepted;
-            self.verdict.find(format!(
+            self.verdict.add_finding(format!(
                 "an action with fencing token {token} was accepted after one with the newer token {newest}"
             ));
         }
         self.newest_accepted = self.newest_accepted.max(token);
     }
 
-    fn done(&mut self, holder: u32, token: u64, kept: bool) {
-        let others = self.current.remove(&token).unwrap_or_default();
+    fn on_done(&mut self, holder: u32, token: u64, kept: bool) {
+        let others = self.active_holders.remove(&token).unwrap_or_default();
         if !kept {
             self.verdict.lost += 1;
         } else if let Some(other) = others.first() {
-            self.verdict.find(format!(
+            self.verdict.add_finding(format!(
                 "contender {holder} still held the lease with fencing token {token} when token {other} was issued"
             ));
         }
@@ -139,41 +139,41 @@ impl Judge {
 mod tests {
     use super::*;
 
-    fn events(script: &[(u32, What)]) -> Vec<Event> {
-        let event = |&(holder, what): &(u32, What)| Event { holder, what };
+    fn events(script: &[(u32, EventKind)]) -> Vec<Event> {
+        let event = |&(holder, kind): &(u32, EventKind)| Event { holder, kind };
         script.iter().map(event).collect()
     }
 
-    fn findings(script: &[(u32, What)]) -> Vec<String> {
-        judge(&events(script)).findings
+    fn findings(script: &[(u32, EventKind)]) -> Vec<String> {
+        check_events(&events(script)).findings
     }
 
-    const fn held(token: u64) -> What {
-        What::Held { token }
+    const fn acquired(token: u64) -> EventKind {
+        EventKind::Acquired { token }
     }
 
-    const fn acted(token: u64, accepted: bool) -> What {
-        What::Acted { token, accepted }
+    const fn acted(token: u64, accepted: bool) -> EventKind {
+        EventKind::Acted { token, accepted }
     }
 
-    const fn done(token: u64, kept: bool) -> What {
-        What::Done { token, kept }
+    const fn done(token: u64, kept: bool) -> EventKind {
+        EventKind::Done { token, kept }
     }
 
     #[test]
-    fn holders_one_after_another_and_a_stale_one_that_is_refused_break_nothing() {
+    fn sequential_holders_and_a_rejected_stale_action_pass() {
         let script = [
-            (1, What::Asked),
-            (1, held(1)),
-            (2, What::Asked),
-            (1, What::Paused { token: 1 }),
-            (2, held(2)),
+            (1, EventKind::Requested),
+            (1, acquired(1)),
+            (2, EventKind::Requested),
+            (1, EventKind::Paused { token: 1 }),
+            (2, acquired(2)),
             (2, acted(2, true)),
             (1, acted(1, false)),
             (2, done(2, true)),
             (1, done(1, false)),
         ];
-        let verdict = judge(&events(&script));
+        let verdict = check_events(&events(&script));
         assert_eq!(verdict.findings, Vec::<String>::new());
         assert_eq!(
             verdict.summary(),
@@ -182,35 +182,35 @@ mod tests {
     }
 
     #[test]
-    fn one_token_for_two_holders_is_found() {
+    fn same_token_for_two_holders_is_detected() {
         let script = [
-            (1, What::Asked),
-            (2, What::Asked),
-            (1, held(1)),
-            (2, held(1)),
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(1)),
         ];
         assert_eq!(findings(&script).len(), 1);
     }
 
     #[test]
-    fn a_token_that_does_not_grow_is_found() {
+    fn token_that_does_not_increase_is_detected() {
         let script = [
-            (1, What::Asked),
-            (1, held(5)),
+            (1, EventKind::Requested),
+            (1, acquired(5)),
             (1, done(5, true)),
-            (2, What::Asked),
-            (2, held(4)),
+            (2, EventKind::Requested),
+            (2, acquired(4)),
         ];
         assert_eq!(findings(&script).len(), 1);
     }
 
     #[test]
-    fn an_older_action_accepted_after_a_newer_one_is_found() {
+    fn older_token_accepted_after_a_newer_token_is_detected() {
         let script = [
-            (1, What::Asked),
-            (2, What::Asked),
-            (1, held(1)),
-            (2, held(2)),
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(2)),
             (2, acted(2, true)),
             (1, acted(1, true)),
         ];
@@ -218,12 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn a_second_holder_while_the_first_still_holds_is_found() {
+    fn overlapping_holders_are_detected() {
         let script = [
-            (1, What::Asked),
-            (2, What::Asked),
-            (1, held(1)),
-            (2, held(2)),
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(2)),
             (1, done(1, true)),
         ];
         assert_eq!(findings(&script).len(), 1);
@@ -238,8 +238,12 @@ mod tests {
     }
 
     #[test]
-    fn an_action_under_a_token_of_somebody_else_is_found() {
-        let script = [(1, What::Asked), (1, held(1)), (2, acted(1, true))];
+    fn action_with_the_token_of_another_contender_is_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acted(1, true)),
+        ];
         assert_eq!(findings(&script).len(), 1);
     }
 }

@@ -21,19 +21,19 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tokio::net::UnixListener;
 
-use super::cluster::{Cluster, Setting};
-use super::ends::Ends;
-use super::plan::Shape;
+use super::cluster::{Cluster, ClusterConfig};
+use super::ends::ShutdownSignals;
+use super::plan::ClusterShape;
 pub use contender::contend;
-use register::Register;
+use register::FencedRegister;
 
 /// The average time that an acquisition may take before the experiment is aborted, in milliseconds.
 const ACQUISITION_MS_MAX: u64 = 2_000;
 /// The time that the experiment may take in addition to the time for the acquisitions.
-const TIME_MIN: Duration = Duration::from_mins(2);
+const EXTRA_TIME: Duration = Duration::from_mins(2);
 /// The maximum number of violations that are printed.
-const SHOWN_MAX: usize = 20;
-const POLL: Duration = Duration::from_millis(50);
+const PRINTED_VIOLATIONS_MAX: usize = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets processes contend for a lease, and judges their tokens.
 #[derive(Clone, Debug, Args)]
@@ -48,14 +48,14 @@ pub struct LocksArgs {
     #[arg(long, default_value_t = 16)]
     pub contenders: u32,
     /// TTL of the lease, in milliseconds or with a unit, such as 1s or 500ms.
-    #[arg(long, default_value = "1s", value_parser = millis)]
+    #[arg(long, default_value = "1s", value_parser = parse_millis)]
     pub ttl: u64,
     /// Pause one in this many lease holders for longer than the TTL. 0 disables pauses.
     #[arg(long, default_value_t = 10)]
     pub pause_one_in: u64,
     /// Cluster size as ZONESxNODES, for example 1x3.
     #[arg(long, default_value = "1x3")]
-    pub cluster: Shape,
+    pub cluster: ClusterShape,
     /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
@@ -66,7 +66,7 @@ pub struct LocksArgs {
 
 impl LocksArgs {
     /// Returns the command line that repeats this experiment.
-    pub fn line(&self) -> String {
+    pub fn command_line(&self) -> String {
         let Self {
             seed,
             acquisitions,
@@ -101,7 +101,7 @@ pub struct ContendArgs {
     pub number: u32,
 }
 
-fn millis(text: &str) -> Result<u64, String> {
+fn parse_millis(text: &str) -> Result<u64, String> {
     let (number, unit) = match (text.strip_suffix("ms"), text.strip_suffix('s')) {
         (Some(number), _) => (number, 1),
         (None, Some(number)) => (number, 1000),
@@ -129,72 +129,74 @@ pub fn main(args: &LocksArgs) -> ExitCode {
         .enable_all()
         .build()
         .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(experiment(args)));
+        .and_then(|runtime| runtime.block_on(run_experiment(args)));
     let verdict = match outcome {
         Ok(verdict) => verdict,
-        Err(why) => {
-            println!("error: {why}");
+        Err(message) => {
+            println!("error: {message}");
             return ExitCode::from(2);
         }
     };
     println!("{}", verdict.summary());
-    let broken = !verdict.findings.is_empty();
-    if broken {
+    let has_violations = !verdict.findings.is_empty();
+    if has_violations {
         println!("VIOLATION: {} checks failed", verdict.findings.len());
-        let shown = verdict.findings.iter().take(SHOWN_MAX);
-        shown.for_each(|finding| println!("  {finding}"));
+        let printed = verdict.findings.iter().take(PRINTED_VIOLATIONS_MAX);
+        printed.for_each(|finding| println!("  {finding}"));
     } else {
         println!(
             "no two lease holders used the same fencing token, and no action with an outdated token was accepted"
         );
     }
-    println!("{}", args.line());
-    ExitCode::from(u8::from(broken))
+    println!("{}", args.command_line());
+    ExitCode::from(u8::from(has_violations))
 }
 
-async fn experiment(args: &LocksArgs) -> Result<judge::Verdict, String> {
-    let folder = tempfile::Builder::new()
+async fn run_experiment(args: &LocksArgs) -> Result<judge::Verdict, String> {
+    let dir = tempfile::Builder::new()
         .prefix("kv-chaos-locks-")
         .tempdir()
         .map_err(|error| error.to_string())?;
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
-        verdict = experiment_in(args, folder.path()) => verdict,
-        () = ends.any() => Err("interrupted".to_owned()),
+        verdict = run_in_dir(args, dir.path()) => verdict,
+        () = signals.recv() => Err("interrupted".to_owned()),
     }
 }
 
-async fn experiment_in(
-    args: &LocksArgs,
-    folder: &std::path::Path,
-) -> Result<judge::Verdict, String> {
-    let mut cluster = Cluster::create(&Setting {
+async fn run_in_dir(args: &LocksArgs, dir: &std::path::Path) -> Result<judge::Verdict, String> {
+    let mut cluster = Cluster::create(&ClusterConfig {
         shape: args.cluster,
         program: args.node_bin.clone(),
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         core_threads: args.core_threads,
         first_subnet: 1,
     })?;
     cluster.start_all().await?;
-    let socket = folder.join("register");
+    let socket = dir.join("register");
     let listener = UnixListener::bind(&socket).map_err(|error| error.to_string())?;
-    let register = Arc::new(Register::new(args));
-    let serving = tokio::spawn(Arc::clone(&register).serve(listener));
-    let zone = cluster.plan.zones().into_iter().next().unwrap_or_default();
-    let nodes = cluster.plan.nodes().into_iter();
+    let register = Arc::new(FencedRegister::new(args));
+    let server = tokio::spawn(Arc::clone(&register).serve(listener));
+    let zone = cluster
+        .topology
+        .zones()
+        .into_iter()
+        .next()
+        .unwrap_or_default();
+    let nodes = cluster.topology.nodes().into_iter();
     let endpoints: Vec<String> = nodes
         .filter(|node| node.zone == zone)
         .map(|node| node.addr())
         .collect();
     let mut contenders = Contenders::start(args, &endpoints, &socket)?;
-    let waited = contenders.wait(args, &register).await;
-    serving.abort();
+    let wait_result = contenders.wait(args, &register).await;
+    server.abort();
     drop(contenders);
-    waited?;
-    if let Some(ended) = cluster.ended().first() {
-        return Err(format!("node {ended} exited unexpectedly"));
+    wait_result?;
+    if let Some(exited) = cluster.exited_nodes().first() {
+        return Err(format!("node {exited} exited unexpectedly"));
     }
-    Ok(judge::judge(&register.events()))
+    Ok(judge::check_events(&register.events()))
 }
 
 /// The child processes that compete for the lease. Dropping this value kills them.
@@ -225,10 +227,10 @@ impl Contenders {
     }
 
     /// Waits until all contenders have exited. Fails if one of them fails, or on timeout.
-    async fn wait(&mut self, args: &LocksArgs, register: &Register) -> Result<(), String> {
-        let time =
-            TIME_MIN + Duration::from_millis(ACQUISITION_MS_MAX.saturating_mul(args.acquisitions));
-        let until = Instant::now() + time;
+    async fn wait(&mut self, args: &LocksArgs, register: &FencedRegister) -> Result<(), String> {
+        let timeout = EXTRA_TIME
+            + Duration::from_millis(ACQUISITION_MS_MAX.saturating_mul(args.acquisitions));
+        let deadline = Instant::now() + timeout;
         loop {
             let mut running = false;
             for child in &mut self.0 {
@@ -246,13 +248,13 @@ impl Contenders {
             if !running {
                 return Ok(());
             }
-            if Instant::now() >= until {
-                let taken = register.taken();
+            if Instant::now() >= deadline {
+                let acquired = register.acquisition_count();
                 return Err(format!(
-                    "timed out after {time:?}, with only {taken} of the requested lease acquisitions completed"
+                    "timed out after {timeout:?}, with only {acquired} of the requested lease acquisitions completed"
                 ));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -273,13 +275,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_with_and_without_a_unit() {
+    fn durations_are_parsed_with_and_without_a_unit() {
         assert_eq!(
-            (millis("1s"), millis("250ms"), millis("7")),
+            (parse_millis("1s"), parse_millis("250ms"), parse_millis("7")),
             (Ok(1000), Ok(250), Ok(7))
         );
         for bad in ["", "s", "0", "1m", "-1s"] {
-            assert!(millis(bad).is_err(), "{bad:?}");
+            assert!(parse_millis(bad).is_err(), "{bad:?}");
         }
     }
 }

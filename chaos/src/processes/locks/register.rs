@@ -23,16 +23,16 @@ pub(super) struct Event {
     /// The number of the contender.
     pub(super) holder: u32,
     /// The kind of the event.
-    pub(super) what: What,
+    pub(super) kind: EventKind,
 }
 
 /// The kind of a contender's event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum EventKind {
     /// The contender is about to request the lease.
-    Asked,
+    Requested,
     /// The contender acquired the lease.
-    Held { token: u64 },
+    Acquired { token: u64 },
     /// The contender was paused for longer than the lease's TTL.
     Paused { token: u64 },
     /// The contender sent an action, which the register accepted or rejected.
@@ -43,29 +43,29 @@ pub(super) enum What {
 }
 
 /// A server that checks fencing tokens, logs the contenders' events, and pauses some lease holders.
-pub(super) struct Register {
-    acquisitions: u64,
+pub(super) struct FencedRegister {
+    target_acquisitions: u64,
     ttl_ms: u64,
     pause_one_in: u64,
-    state: Mutex<State>,
+    state: Mutex<RegisterState>,
 }
 
-struct State {
+struct RegisterState {
     rng: SmallRng,
     events: Vec<Event>,
-    taken: u64,
-    newest: u64,
+    acquired: u64,
+    newest_token: u64,
 }
 
 /// The point at which a lease holder is paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Pause {
+enum PausePoint {
     #[default]
     Never,
     /// Before the holder's first action.
     BeforeActing,
     /// After the holder's first action.
-    Between,
+    AfterFirstAction,
 }
 
 /// The state of the contender on one connection.
@@ -73,36 +73,36 @@ enum Pause {
 struct Contender {
     number: u32,
     pid: Option<Pid>,
-    pause: Pause,
+    pause_point: PausePoint,
 }
 
-impl Register {
+impl FencedRegister {
     pub(super) fn new(args: &LocksArgs) -> Self {
         Self {
-            acquisitions: args.acquisitions,
+            target_acquisitions: args.acquisitions,
             ttl_ms: args.ttl,
             pause_one_in: args.pause_one_in,
-            state: Mutex::new(State {
+            state: Mutex::new(RegisterState {
                 rng: SmallRng::seed_from_u64(args.seed),
                 events: Vec::new(),
-                taken: 0,
-                newest: 0,
+                acquired: 0,
+                newest_token: 0,
             }),
         }
     }
 
     /// Returns the events logged so far.
     pub(super) fn events(&self) -> Vec<Event> {
-        self.with(|state| state.events.clone())
+        self.with_state(|state| state.events.clone())
     }
 
     /// Returns the number of times that the lease has been acquired so far.
-    pub(super) fn taken(&self) -> u64 {
-        self.with(|state| state.taken)
+    pub(super) fn acquisition_count(&self) -> u64 {
+        self.with_state(|state| state.acquired)
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_state<T>(&self, access: impl FnOnce(&mut RegisterState) -> T) -> T {
+        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Accepts and serves connections from contenders until the task is aborted.
@@ -111,109 +111,122 @@ impl Register {
             let register = Arc::clone(&self);
             // Ignore connection errors: a contender that has exited needs no response, and its exit
             // status is more informative.
-            tokio::spawn(async move { drop(register.converse(stream).await) });
+            tokio::spawn(async move { drop(register.serve_connection(stream).await) });
         }
     }
 
-    async fn converse(&self, stream: UnixStream) -> io::Result<()> {
+    async fn serve_connection(&self, stream: UnixStream) -> io::Result<()> {
         let mut lines = BufReader::new(stream);
         let mut contender = Contender::default();
-        let mut question = String::new();
-        while lines.read_line(&mut question).await? > 0 {
-            let answer = self.answer(&mut contender, question.trim_end()).await?;
-            lines.write_all(answer.as_bytes()).await?;
-            question.clear();
+        let mut request = String::new();
+        while lines.read_line(&mut request).await? > 0 {
+            let response = self
+                .handle_request(&mut contender, request.trim_end())
+                .await?;
+            lines.write_all(response.as_bytes()).await?;
+            request.clear();
         }
         Ok(())
     }
 
-    async fn answer(&self, contender: &mut Contender, question: &str) -> io::Result<&'static str> {
-        let words: Vec<&str> = question.split(' ').collect();
-        match words.as_slice() {
+    async fn handle_request(
+        &self,
+        contender: &mut Contender,
+        request: &str,
+    ) -> io::Result<&'static str> {
+        let parts: Vec<&str> = request.split(' ').collect();
+        match parts.as_slice() {
             ["hello", number, pid] => {
                 contender.number = number.parse().map_err(io::Error::other)?;
                 let pid = pid.parse().map_err(io::Error::other)?;
                 contender.pid = Pid::from_raw(pid);
                 Ok("ok\n")
             }
-            ["ask"] => Ok(self.asked(contender)),
+            ["ask"] => Ok(self.on_request(contender)),
             ["held", token] => {
                 let token = token.parse().map_err(io::Error::other)?;
-                contender.pause = self.held(contender, token);
-                self.pause(contender, Pause::BeforeActing, token).await?;
+                contender.pause_point = self.on_acquired(contender, token);
+                self.pause_if_chosen(contender, PausePoint::BeforeActing, token)
+                    .await?;
                 Ok("ok\n")
             }
             ["act", token] => {
                 let token = token.parse().map_err(io::Error::other)?;
-                let accepted = self.acted(contender, token);
-                self.pause(contender, Pause::Between, token).await?;
+                let accepted = self.on_action(contender, token);
+                self.pause_if_chosen(contender, PausePoint::AfterFirstAction, token)
+                    .await?;
                 Ok(if accepted { "ok\n" } else { "stale\n" })
             }
-            ["done", token, how] => {
+            ["done", token, status] => {
                 let token = token.parse().map_err(io::Error::other)?;
-                let kept = *how == "kept";
-                self.note(contender, What::Done { token, kept });
+                let kept = *status == "kept";
+                self.log_event(contender, EventKind::Done { token, kept });
                 Ok("ok\n")
             }
             _ => Err(io::Error::other(format!(
-                "invalid request from a client process of the lock test: {question:?}"
+                "invalid request from a client process of the lock test: {request:?}"
             ))),
         }
     }
 
-    fn note(&self, contender: &Contender, what: What) {
+    fn log_event(&self, contender: &Contender, kind: EventKind) {
         let holder = contender.number;
-        self.with(|state| state.events.push(Event { holder, what }));
+        self.with_state(|state| state.events.push(Event { holder, kind }));
     }
 
-    fn asked(&self, contender: &Contender) -> &'static str {
-        if self.taken() >= self.acquisitions {
+    fn on_request(&self, contender: &Contender) -> &'static str {
+        if self.acquisition_count() >= self.target_acquisitions {
             return "stop\n";
         }
-        self.note(contender, What::Asked);
+        self.log_event(contender, EventKind::Requested);
         "go\n"
     }
 
     /// Logs an acquisition, and decides whether and when to pause the new holder.
-    fn held(&self, contender: &Contender, token: u64) -> Pause {
+    fn on_acquired(&self, contender: &Contender, token: u64) -> PausePoint {
         let holder = contender.number;
-        self.with(|state| {
-            let what = What::Held { token };
-            state.events.push(Event { holder, what });
-            state.taken = state.taken.saturating_add(1);
-            let chosen = state.taken.checked_rem(self.pause_one_in) == Some(0);
+        self.with_state(|state| {
+            let kind = EventKind::Acquired { token };
+            state.events.push(Event { holder, kind });
+            state.acquired = state.acquired.saturating_add(1);
+            let chosen = state.acquired.checked_rem(self.pause_one_in) == Some(0);
             match (chosen, state.rng.random_bool(0.5)) {
-                (false, _) => Pause::Never,
-                (true, false) => Pause::BeforeActing,
-                (true, true) => Pause::Between,
+                (false, _) => PausePoint::Never,
+                (true, false) => PausePoint::BeforeActing,
+                (true, true) => PausePoint::AfterFirstAction,
             }
         })
     }
 
     /// Logs an action, and returns whether it passes the fencing check: `token` must not be older
     /// than the newest token seen.
-    fn acted(&self, contender: &Contender, token: u64) -> bool {
+    fn on_action(&self, contender: &Contender, token: u64) -> bool {
         let holder = contender.number;
-        self.with(|state| {
-            let accepted = token >= state.newest;
-            state.newest = state.newest.max(token);
-            let what = What::Acted { token, accepted };
-            state.events.push(Event { holder, what });
+        self.with_state(|state| {
+            let accepted = token >= state.newest_token;
+            state.newest_token = state.newest_token.max(token);
+            let kind = EventKind::Acted { token, accepted };
+            state.events.push(Event { holder, kind });
             accepted
         })
     }
 
     /// Pauses the contender's process for longer than the lease's TTL, if `point` is the point that
     /// was chosen for its pause.
-    async fn pause(&self, contender: &mut Contender, here: Pause, token: u64) -> io::Result<()> {
-        let Some(pid) = contender.pid.filter(|_| contender.pause == here) else {
+    async fn pause_if_chosen(
+        &self,
+        contender: &mut Contender,
+        point: PausePoint,
+        token: u64,
+    ) -> io::Result<()> {
+        let Some(pid) = contender.pid.filter(|_| contender.pause_point == point) else {
             return Ok(());
         };
-        contender.pause = Pause::Never;
-        let extra_ms = self.with(|state| state.rng.random_range(0..=self.ttl_ms));
+        contender.pause_point = PausePoint::Never;
+        let extra_ms = self.with_state(|state| state.rng.random_range(0..=self.ttl_ms));
         let pause_ms = self.ttl_ms.saturating_mul(3) / 2;
         kill_process(pid, Signal::STOP)?;
-        self.note(contender, What::Paused { token });
+        self.log_event(contender, EventKind::Paused { token });
         tokio::time::sleep(Duration::from_millis(pause_ms.saturating_add(extra_ms))).await;
         kill_process(pid, Signal::CONT)?;
         Ok(())

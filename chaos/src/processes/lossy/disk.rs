@@ -29,23 +29,23 @@ pub type Inode = u64;
 /// The inode number of the root directory.
 pub const ROOT: Inode = 1;
 /// The number of bytes that a disk writes atomically.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 /// The maximum size of a file.
 const FILE_SIZE_BYTES_MAX: u64 = 4 << 30;
 
 /// The reason why a disk operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum DiskError {
     /// The file or directory does not exist.
-    Absent,
+    NotFound,
     /// The name already exists.
-    Exists,
+    AlreadyExists,
     /// The directory is not empty.
     NotEmpty,
     /// The operation needs a directory, but found a file.
-    NotFolder,
+    NotDir,
     /// The operation needs a file, but found a directory.
-    IsFolder,
+    IsDir,
     /// The file would exceed the maximum size.
     TooLarge,
 }
@@ -55,23 +55,23 @@ pub enum Refused {
 #[derive(Debug)]
 struct FileUndo {
     size: usize,
-    at: usize,
+    offset: usize,
     bytes: Vec<u8>,
 }
 
 /// The undo record of one change to a directory: the inode, if any, to which each affected name
 /// referred before.
-type FolderUndo = Vec<(OsString, Option<Inode>)>;
+type DirUndo = Vec<(OsString, Option<Inode>)>;
 
 #[derive(Debug)]
-enum Node {
+enum InodeData {
     File {
         bytes: Vec<u8>,
         undo: Vec<FileUndo>,
     },
-    Folder {
+    Dir {
         names: BTreeMap<OsString, Inode>,
-        undo: Vec<FolderUndo>,
+        undo: Vec<DirUndo>,
     },
 }
 
@@ -81,14 +81,14 @@ pub struct Attributes {
     /// The inode number.
     pub inode: Inode,
     /// Whether the inode is a directory.
-    pub folder: bool,
+    pub is_dir: bool,
     /// The length of a file in bytes, or 0 for a directory.
     pub size: u64,
 }
 
 /// The number of unsynced changes that a crash discarded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostChanges {
     /// The number of discarded changes to files.
     pub writes: usize,
     /// The number of discarded changes to directories.
@@ -101,24 +101,24 @@ pub const TOTAL_BYTES: u64 = 64 << 30;
 /// An in-memory file system that tracks which changes have been synced.
 #[derive(Debug)]
 pub struct Disk {
-    nodes: BTreeMap<Inode, Node>,
-    open: BTreeMap<Inode, usize>,
-    last: Inode,
-    deaf: bool,
+    nodes: BTreeMap<Inode, InodeData>,
+    open_handles: BTreeMap<Inode, usize>,
+    last_inode: Inode,
+    ignores_fsync: bool,
     free_bytes: u64,
 }
 
 impl Default for Disk {
     fn default() -> Self {
-        let root = Node::Folder {
+        let root = InodeData::Dir {
             names: BTreeMap::new(),
             undo: Vec::new(),
         };
         Self {
             nodes: BTreeMap::from([(ROOT, root)]),
-            open: BTreeMap::new(),
-            last: ROOT,
-            deaf: false,
+            open_handles: BTreeMap::new(),
+            last_inode: ROOT,
+            ignores_fsync: false,
             free_bytes: TOTAL_BYTES,
         }
     }
@@ -132,65 +132,65 @@ impl Disk {
     }
 
     /// Sets the free space that the disk reports from now on.
-    pub fn leave(&mut self, free_bytes: u64) {
+    pub fn set_free_bytes(&mut self, free_bytes: u64) {
         self.free_bytes = free_bytes.min(TOTAL_BYTES);
     }
 
-    fn names(&self, folder: Inode) -> Result<&BTreeMap<OsString, Inode>, Refused> {
-        match self.nodes.get(&folder) {
-            Some(Node::Folder { names, undo: _ }) => Ok(names),
-            Some(Node::File { .. }) => Err(Refused::NotFolder),
-            None => Err(Refused::Absent),
+    fn names(&self, dir: Inode) -> Result<&BTreeMap<OsString, Inode>, DiskError> {
+        match self.nodes.get(&dir) {
+            Some(InodeData::Dir { names, undo: _ }) => Ok(names),
+            Some(InodeData::File { .. }) => Err(DiskError::NotDir),
+            None => Err(DiskError::NotFound),
         }
     }
 
     /// Returns the metadata of an inode.
-    pub fn attributes(&self, inode: Inode) -> Result<Attributes, Refused> {
+    pub fn attributes(&self, inode: Inode) -> Result<Attributes, DiskError> {
         match self.nodes.get(&inode) {
-            Some(Node::File { bytes, undo: _ }) => Ok(Attributes {
+            Some(InodeData::File { bytes, undo: _ }) => Ok(Attributes {
                 inode,
-                folder: false,
+                is_dir: false,
                 size: bytes.len() as u64,
             }),
-            Some(Node::Folder { .. }) => Ok(Attributes {
+            Some(InodeData::Dir { .. }) => Ok(Attributes {
                 inode,
-                folder: true,
+                is_dir: true,
                 size: 0,
             }),
-            None => Err(Refused::Absent),
+            None => Err(DiskError::NotFound),
         }
     }
 
     /// Returns the metadata of the entry `name` in a directory.
-    pub fn lookup(&self, folder: Inode, name: &OsStr) -> Result<Attributes, Refused> {
+    pub fn lookup(&self, dir: Inode, name: &OsStr) -> Result<Attributes, DiskError> {
         let inode = self
-            .names(folder)?
+            .names(dir)?
             .get(name)
             .copied()
-            .ok_or(Refused::Absent)?;
+            .ok_or(DiskError::NotFound)?;
         self.attributes(inode)
     }
 
     /// Returns the entries of a directory, sorted by name.
-    pub fn list(&self, folder: Inode) -> Result<Vec<(OsString, Attributes)>, Refused> {
-        let entries = self.names(folder)?.iter();
+    pub fn list(&self, dir: Inode) -> Result<Vec<(OsString, Attributes)>, DiskError> {
+        let entries = self.names(dir)?.iter();
         entries
             .map(|(name, inode)| Ok((name.clone(), self.attributes(*inode)?)))
             .collect()
     }
 
     /// Applies `changes` to the entries of a directory as one atomic change.
-    fn rename_to(
+    fn update_entries(
         &mut self,
-        folder: Inode,
+        dir: Inode,
         changes: Vec<(OsString, Option<Inode>)>,
-    ) -> Result<(), Refused> {
-        let Some(Node::Folder { names, undo }) = self.nodes.get_mut(&folder) else {
-            return Err(Refused::NotFolder);
+    ) -> Result<(), DiskError> {
+        let Some(InodeData::Dir { names, undo }) = self.nodes.get_mut(&dir) else {
+            return Err(DiskError::NotDir);
         };
         let mut step = Vec::with_capacity(changes.len());
         for (name, inode) in changes {
-            let before = set(names, name.clone(), inode);
+            let before = set_entry(names, name.clone(), inode);
             step.push((name, before));
         }
         undo.push(step);
@@ -202,41 +202,41 @@ impl Disk {
         &mut self,
         parent: Inode,
         name: &OsStr,
-        folder: bool,
-    ) -> Result<Attributes, Refused> {
+        is_dir: bool,
+    ) -> Result<Attributes, DiskError> {
         if self.names(parent)?.contains_key(name) {
-            return Err(Refused::Exists);
+            return Err(DiskError::AlreadyExists);
         }
-        self.last += 1;
-        let inode = self.last;
-        let node = if folder {
-            Node::Folder {
+        self.last_inode += 1;
+        let inode = self.last_inode;
+        let node = if is_dir {
+            InodeData::Dir {
                 names: BTreeMap::new(),
                 undo: Vec::new(),
             }
         } else {
-            Node::File {
+            InodeData::File {
                 bytes: Vec::new(),
                 undo: Vec::new(),
             }
         };
         self.nodes.insert(inode, node);
-        self.rename_to(parent, vec![(name.to_owned(), Some(inode))])?;
+        self.update_entries(parent, vec![(name.to_owned(), Some(inode))])?;
         self.attributes(inode)
     }
 
     /// Removes a file or an empty directory from its parent directory.
-    pub fn remove(&mut self, parent: Inode, name: &OsStr, folder: bool) -> Result<(), Refused> {
+    pub fn remove(&mut self, parent: Inode, name: &OsStr, is_dir: bool) -> Result<(), DiskError> {
         let found = self.lookup(parent, name)?;
-        self.check_removable(found, folder)?;
-        self.rename_to(parent, vec![(name.to_owned(), None)])
+        self.check_removable(found, is_dir)?;
+        self.update_entries(parent, vec![(name.to_owned(), None)])
     }
 
-    fn check_removable(&self, found: Attributes, folder: bool) -> Result<(), Refused> {
-        match (found.folder, folder) {
-            (true, false) => Err(Refused::IsFolder),
-            (false, true) => Err(Refused::NotFolder),
-            (true, true) if !self.names(found.inode)?.is_empty() => Err(Refused::NotEmpty),
+    fn check_removable(&self, found: Attributes, is_dir: bool) -> Result<(), DiskError> {
+        match (found.is_dir, is_dir) {
+            (true, false) => Err(DiskError::IsDir),
+            (false, true) => Err(DiskError::NotDir),
+            (true, true) if !self.names(found.inode)?.is_empty() => Err(DiskError::NotEmpty),
             (true, true) | (false, false) => Ok(()),
         }
     }
@@ -249,90 +249,92 @@ impl Disk {
         from: (Inode, &OsStr),
         to: (Inode, &OsStr),
         replace: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), DiskError> {
         let moved = self.lookup(from.0, from.1)?;
         match self.lookup(to.0, to.1) {
-            Ok(_) if !replace => return Err(Refused::Exists),
+            Ok(_) if !replace => return Err(DiskError::AlreadyExists),
             Ok(found) if found.inode == moved.inode => return Ok(()),
-            Ok(found) => self.check_removable(found, moved.folder)?,
-            Err(Refused::Absent) => {}
-            Err(refused) => return Err(refused),
+            Ok(found) => self.check_removable(found, moved.is_dir)?,
+            Err(DiskError::NotFound) => {}
+            Err(error) => return Err(error),
         }
-        let (gone, there) = (
+        let (unlink, link) = (
             (from.1.to_owned(), None),
             (to.1.to_owned(), Some(moved.inode)),
         );
         if from.0 == to.0 {
-            return self.rename_to(from.0, vec![gone, there]);
+            return self.update_entries(from.0, vec![unlink, link]);
         }
-        self.rename_to(to.0, vec![there])?;
-        self.rename_to(from.0, vec![gone])
+        self.update_entries(to.0, vec![link])?;
+        self.update_entries(from.0, vec![unlink])
     }
 
     /// Reads up to `len` bytes from a file. Returns fewer bytes at the end of the file.
-    pub fn read(&self, inode: Inode, at: u64, len: usize) -> Result<&[u8], Refused> {
+    pub fn read(&self, inode: Inode, offset: u64, len: usize) -> Result<&[u8], DiskError> {
         match self.nodes.get(&inode) {
-            Some(Node::File { bytes, undo: _ }) => {
-                let begin = usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
+            Some(InodeData::File { bytes, undo: _ }) => {
+                let begin = usize::try_from(offset)
+                    .unwrap_or(usize::MAX)
+                    .min(bytes.len());
                 let end = begin.saturating_add(len).min(bytes.len());
                 Ok(bytes.get(begin..end).unwrap_or_default())
             }
-            Some(Node::Folder { .. }) => Err(Refused::IsFolder),
-            None => Err(Refused::Absent),
+            Some(InodeData::Dir { .. }) => Err(DiskError::IsDir),
+            None => Err(DiskError::NotFound),
         }
     }
 
-    fn file(&mut self, inode: Inode) -> Result<(&mut Vec<u8>, &mut Vec<FileUndo>), Refused> {
+    fn file_mut(&mut self, inode: Inode) -> Result<(&mut Vec<u8>, &mut Vec<FileUndo>), DiskError> {
         match self.nodes.get_mut(&inode) {
-            Some(Node::File { bytes, undo }) => Ok((bytes, undo)),
-            Some(Node::Folder { .. }) => Err(Refused::IsFolder),
-            None => Err(Refused::Absent),
+            Some(InodeData::File { bytes, undo }) => Ok((bytes, undo)),
+            Some(InodeData::Dir { .. }) => Err(DiskError::IsDir),
+            None => Err(DiskError::NotFound),
         }
     }
 
     /// Writes `data` to a file at `offset`. A gap between the end of the file and `offset` is
     /// filled with zeros.
-    pub fn write(&mut self, inode: Inode, at: u64, new: &[u8]) -> Result<(), Refused> {
-        let end = at.saturating_add(new.len() as u64);
+    pub fn write(&mut self, inode: Inode, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        let end = offset.saturating_add(data.len() as u64);
         if end > FILE_SIZE_BYTES_MAX {
-            return Err(Refused::TooLarge);
+            return Err(DiskError::TooLarge);
         }
-        let (at, end) = (to_usize(at), to_usize(end));
-        let (bytes, undo) = self.file(inode)?;
+        let (offset, end) = (to_usize(offset), to_usize(end));
+        let (bytes, undo) = self.file_mut(inode)?;
         let size = bytes.len();
         let overwritten = bytes
-            .get(at.min(size)..end.min(size))
+            .get(offset.min(size)..end.min(size))
             .unwrap_or_default()
             .to_vec();
         undo.push(FileUndo {
             size,
-            at,
+            offset,
             bytes: overwritten,
         });
         if end > size {
             bytes.resize(end, 0);
         }
-        if let Some(place) = bytes.get_mut(at..end) {
-            place.copy_from_slice(new);
+        if let Some(target) = bytes.get_mut(offset..end) {
+            target.copy_from_slice(data);
         }
         Ok(())
     }
 
     /// Truncates a file, or extends it with zeros.
-    pub fn resize(&mut self, inode: Inode, size: u64) -> Result<(), Refused> {
+    pub fn resize(&mut self, inode: Inode, size: u64) -> Result<(), DiskError> {
         if size > FILE_SIZE_BYTES_MAX {
-            return Err(Refused::TooLarge);
+            return Err(DiskError::TooLarge);
         }
         let size = to_usize(size);
-        let (bytes, undo) = self.file(inode)?;
-        let cut = bytes
+        let (bytes, undo) = self.file_mut(inode)?;
+        let truncated = bytes
             .get(size.min(bytes.len())..)
             .unwrap_or_default()
             .to_vec();
         undo.push(FileUndo {
             size: bytes.len(),
-            at: size,
-            bytes: cut,
+            offset: size,
+            bytes: truncated,
         });
         bytes.resize(size, 0);
         Ok(())
@@ -340,55 +342,55 @@ impl Disk {
 
     /// Makes every later fsync of a file report success without doing anything, until the next
     /// crash. An experiment uses this to show that it can detect lost writes.
-    pub fn deafen(&mut self) {
-        self.deaf = true;
+    pub fn ignore_fsync(&mut self) {
+        self.ignores_fsync = true;
     }
 
     /// Makes the changes to a file, or to the entries of a directory, durable.
-    pub fn sync(&mut self, inode: Inode) -> Result<(), Refused> {
+    pub fn sync(&mut self, inode: Inode) -> Result<(), DiskError> {
         match self.nodes.get_mut(&inode) {
-            Some(Node::File { .. }) if self.deaf => {}
-            Some(Node::File { bytes: _, undo }) => undo.clear(),
-            Some(Node::Folder { names: _, undo }) => {
+            Some(InodeData::File { .. }) if self.ignores_fsync => {}
+            Some(InodeData::File { bytes: _, undo }) => undo.clear(),
+            Some(InodeData::Dir { names: _, undo }) => {
                 undo.clear();
-                self.forget_unnamed();
+                self.free_unreferenced();
             }
-            None => return Err(Refused::Absent),
+            None => return Err(DiskError::NotFound),
         }
         Ok(())
     }
 
     /// Records that a handle to `inode` was opened. An open file stays readable after its name is
     /// removed.
-    pub fn opened(&mut self, inode: Inode) {
-        *self.open.entry(inode).or_default() += 1;
+    pub fn open_handle(&mut self, inode: Inode) {
+        *self.open_handles.entry(inode).or_default() += 1;
     }
 
     /// Records that a handle to `inode` was closed.
-    pub fn closed(&mut self, inode: Inode) {
-        if let Some(handles) = self.open.get_mut(&inode) {
+    pub fn close_handle(&mut self, inode: Inode) {
+        if let Some(handles) = self.open_handles.get_mut(&inode) {
             *handles = handles.saturating_sub(1);
             if *handles == 0 {
-                self.open.remove(&inode);
-                self.forget_unnamed();
+                self.open_handles.remove(&inode);
+                self.free_unreferenced();
             }
         }
     }
 
     /// Frees every inode that is not open and to which no name refers, either now or after a
     /// possible crash.
-    fn forget_unnamed(&mut self) {
-        let mut kept: Vec<Inode> = vec![ROOT];
-        kept.extend(self.open.keys());
+    fn free_unreferenced(&mut self) {
+        let mut referenced: Vec<Inode> = vec![ROOT];
+        referenced.extend(self.open_handles.keys());
         for node in self.nodes.values() {
-            if let Node::Folder { names, undo } = node {
-                kept.extend(names.values());
-                kept.extend(undo.iter().flatten().filter_map(|(_, inode)| *inode));
+            if let InodeData::Dir { names, undo } = node {
+                referenced.extend(names.values());
+                referenced.extend(undo.iter().flatten().filter_map(|(_, inode)| *inode));
             }
         }
-        kept.sort_unstable();
+        referenced.sort_unstable();
         self.nodes
-            .retain(|inode, _| kept.binary_search(inode).is_ok());
+            .retain(|inode, _| referenced.binary_search(inode).is_ok());
     }
 
     /// Simulates a power loss. `keep` decides which unsynced changes survive:
@@ -396,26 +398,26 @@ impl Disk {
     ///   survive.
     /// * Of the `n` bytes that those changes append to a file, the first `keep(n)` survive.
     /// * Each sector that those changes modify gets its new contents if `keep(1)` is 1.
-    pub fn crash(&mut self, mut keep: impl FnMut(usize) -> usize) -> Lost {
-        let mut lost = Lost::default();
-        self.open.clear();
-        self.deaf = false;
+    pub fn crash(&mut self, mut keep: impl FnMut(usize) -> usize) -> LostChanges {
+        let mut lost = LostChanges::default();
+        self.open_handles.clear();
+        self.ignores_fsync = false;
         for node in self.nodes.values_mut() {
             match node {
-                Node::File { bytes, undo } => {
+                InodeData::File { bytes, undo } => {
                     let kept = keep(undo.len()).min(undo.len());
                     lost.writes += undo.len() - kept;
-                    take_back(bytes, undo.drain(kept..));
+                    undo_changes(bytes, undo.drain(kept..));
                     if kept > 0 {
                         let newer = bytes.clone();
-                        take_back(bytes, undo.drain(..));
-                        tear(bytes, &newer, &mut keep);
+                        undo_changes(bytes, undo.drain(..));
+                        tear_writes(bytes, &newer, &mut keep);
                     }
                 }
-                Node::Folder { names, undo } => {
+                InodeData::Dir { names, undo } => {
                     for step in undo.drain(keep(undo.len()).min(undo.len())..).rev() {
                         for (name, before) in step.into_iter().rev() {
-                            set(names, name, before);
+                            set_entry(names, name, before);
                         }
                         lost.entries += 1;
                     }
@@ -423,18 +425,18 @@ impl Disk {
                 }
             }
         }
-        self.forget_unnamed();
+        self.free_unreferenced();
         lost
     }
 }
 
 /// Reverts changes to a file, starting with the latest.
-fn take_back(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
+fn undo_changes(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
     for change in changes.rev() {
         bytes.resize(change.size, 0);
-        let end = change.at + change.bytes.len();
-        if let Some(place) = bytes.get_mut(change.at..end) {
-            place.copy_from_slice(&change.bytes);
+        let end = change.offset + change.bytes.len();
+        if let Some(target) = bytes.get_mut(change.offset..end) {
+            target.copy_from_slice(&change.bytes);
         }
     }
 }
@@ -442,14 +444,17 @@ fn take_back(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
 /// Simulates torn writes: copies some of the sectors and some of the added length of `newer` into
 /// `bytes`, the synced contents of the file. If the file was truncated, it gets exactly the
 /// contents `newer`.
-fn tear(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize) {
+fn tear_writes(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize) {
     let Some(added) = newer.len().checked_sub(bytes.len()) else {
         newer.clone_into(bytes);
         return;
     };
     let length = bytes.len() + keep(added).min(added);
     bytes.resize(length, 0);
-    for (sector, newer) in bytes.chunks_mut(SECTOR).zip(newer.chunks(SECTOR)) {
+    for (sector, newer) in bytes
+        .chunks_mut(SECTOR_BYTES)
+        .zip(newer.chunks(SECTOR_BYTES))
+    {
         let newer = newer.get(..sector.len()).unwrap_or(newer);
         if sector != newer && keep(1) == 1 {
             sector.copy_from_slice(newer);
@@ -459,7 +464,7 @@ fn tear(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize
 
 /// Points `name` at `inode`, or removes the name if `inode` is `None`. Returns the inode to which
 /// the name referred before.
-fn set(
+fn set_entry(
     names: &mut BTreeMap<OsString, Inode>,
     name: OsString,
     inode: Option<Inode>,
@@ -498,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_were_not_synced_are_gone_and_synced_ones_stay() {
+    fn crash_discards_unsynced_bytes_and_keeps_synced_bytes() {
         let (mut disk, file) = with_file(b"durable");
         disk.write(file, 7, b" and more").unwrap();
         disk.write(file, 0, b"D").unwrap();
@@ -508,7 +513,7 @@ mod tests {
         let lost = disk.crash(|_| 0);
         assert_eq!(
             lost,
-            Lost {
+            LostChanges {
                 writes: 4,
                 entries: 0
             }
@@ -517,9 +522,9 @@ mod tests {
     }
 
     #[test]
-    fn a_deaf_disk_loses_what_it_said_was_synced() {
+    fn disk_that_ignores_fsync_loses_synced_writes() {
         let (mut disk, file) = with_file(b"durable");
-        disk.deafen();
+        disk.ignore_fsync();
         disk.write(file, 0, b"DURABLE").unwrap();
         disk.sync(file).unwrap();
         disk.crash(|_| 0);
@@ -527,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_of_the_unsynced_writes_may_stay() {
+    fn prefix_of_the_unsynced_writes_may_survive() {
         let (mut disk, file) = with_file(b"");
         for byte in [b"a", b"b", b"c"] {
             let size = disk.attributes(file).unwrap().size;
@@ -544,28 +549,31 @@ mod tests {
     }
 
     #[test]
-    fn of_unsynced_bytes_any_sectors_and_any_length_may_stay() {
+    fn any_sectors_and_any_length_of_an_unsynced_write_may_survive() {
         let (mut disk, file) = with_file(&[1; 100]);
-        disk.write(file, 100, &[2; 4 * SECTOR]).unwrap();
+        disk.write(file, 100, &[2; 4 * SECTOR_BYTES]).unwrap();
         // The write survives, except for its last 100 bytes and every second sector. The first call
         // of the closure is for the directory.
-        let mut asked = 0;
+        let mut calls = 0;
         disk.crash(|all| {
-            asked += 1;
-            match asked {
+            calls += 1;
+            match calls {
                 1 | 2 => all,
                 3 => all - 100,
-                _ => usize::from(asked % 2 == 1),
+                _ => usize::from(calls % 2 == 1),
             }
         });
         let found = content(&disk, "f").unwrap();
-        assert_eq!(found.len(), 4 * SECTOR);
-        let sectors: Vec<(u8, u8)> = found.chunks(SECTOR).map(|all| (all[0], all[200])).collect();
+        assert_eq!(found.len(), 4 * SECTOR_BYTES);
+        let sectors: Vec<(u8, u8)> = found
+            .chunks(SECTOR_BYTES)
+            .map(|all| (all[0], all[200]))
+            .collect();
         assert_eq!(sectors, [(1, 0), (2, 2), (0, 0), (2, 2)]);
     }
 
     #[test]
-    fn a_synced_file_without_a_synced_name_is_gone() {
+    fn synced_file_is_lost_if_its_directory_was_not_synced() {
         let mut disk = Disk::default();
         let file = disk.create(ROOT, name("new"), false).unwrap().inode;
         disk.write(file, 0, b"x").unwrap();
@@ -575,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_that_was_not_synced_is_taken_back_whole() {
+    fn unsynced_rename_is_reverted_completely() {
         let (mut disk, _) = with_file(b"old");
         let fresh = disk.create(ROOT, name("f.tmp"), false).unwrap().inode;
         disk.write(fresh, 0, b"new").unwrap();
@@ -589,12 +597,12 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_taken_back_until_the_folder_is_synced_and_then_the_file_is_forgotten() {
+    fn removal_is_durable_and_frees_the_file_only_after_the_directory_is_synced() {
         let (mut disk, file) = with_file(b"kept");
         disk.remove(ROOT, name("f"), false).unwrap();
         disk.crash(|_| 0);
         assert_eq!(content(&disk, "f").unwrap(), b"kept");
-        disk.opened(file);
+        disk.open_handle(file);
         disk.remove(ROOT, name("f"), false).unwrap();
         disk.sync(ROOT).unwrap();
         assert_eq!(
@@ -602,33 +610,36 @@ mod tests {
             Ok(&b"kept"[..]),
             "open files outlive their names"
         );
-        disk.closed(file);
-        assert_eq!(disk.attributes(file), Err(Refused::Absent));
+        disk.close_handle(file);
+        assert_eq!(disk.attributes(file), Err(DiskError::NotFound));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_operations_are_rejected() {
         let (mut disk, file) = with_file(b"");
-        let folder = disk.create(ROOT, name("d"), true).unwrap().inode;
-        disk.create(folder, name("inside"), false).unwrap();
-        assert_eq!(disk.create(ROOT, name("f"), true), Err(Refused::Exists));
-        assert_eq!(disk.remove(ROOT, name("d"), true), Err(Refused::NotEmpty));
-        assert_eq!(disk.remove(ROOT, name("d"), false), Err(Refused::IsFolder));
-        assert_eq!(disk.remove(ROOT, name("f"), true), Err(Refused::NotFolder));
+        let dir = disk.create(ROOT, name("d"), true).unwrap().inode;
+        disk.create(dir, name("inside"), false).unwrap();
+        assert_eq!(
+            disk.create(ROOT, name("f"), true),
+            Err(DiskError::AlreadyExists)
+        );
+        assert_eq!(disk.remove(ROOT, name("d"), true), Err(DiskError::NotEmpty));
+        assert_eq!(disk.remove(ROOT, name("d"), false), Err(DiskError::IsDir));
+        assert_eq!(disk.remove(ROOT, name("f"), true), Err(DiskError::NotDir));
         assert_eq!(
             disk.rename((ROOT, name("f")), (ROOT, name("d")), true),
-            Err(Refused::IsFolder)
+            Err(DiskError::IsDir)
         );
         assert_eq!(
             disk.rename((ROOT, name("d")), (ROOT, name("f")), false),
-            Err(Refused::Exists)
+            Err(DiskError::AlreadyExists)
         );
-        assert_eq!(disk.write(folder, 0, b"x"), Err(Refused::IsFolder));
+        assert_eq!(disk.write(dir, 0, b"x"), Err(DiskError::IsDir));
         assert_eq!(
             disk.write(file, FILE_SIZE_BYTES_MAX, b"x"),
-            Err(Refused::TooLarge)
+            Err(DiskError::TooLarge)
         );
-        assert_eq!(disk.lookup(file, name("x")), Err(Refused::NotFolder));
-        assert_eq!(disk.sync(999), Err(Refused::Absent));
+        assert_eq!(disk.lookup(file, name("x")), Err(DiskError::NotDir));
+        assert_eq!(disk.sync(999), Err(DiskError::NotFound));
     }
 }

@@ -11,4 +11,4 @@
 pub mod disk;
 mod mount;
 
-pub use mount::{LossyDisk, unavailable};
+pub use mount::{LossyDisk, unavailable_reason};

@@ -17,17 +17,17 @@ use fuser::{
     ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 
-use super::disk::{Attributes, Disk, Inode, Lost, Refused, TOTAL_BYTES};
+use super::disk::{Attributes, Disk, DiskError, Inode, LostChanges, TOTAL_BYTES};
 
 /// How long the kernel may cache entries and attributes. All changes pass through this mount, so
 /// the cache stays valid for as long as the mount exists.
-const REMEMBER: Duration = Duration::from_mins(1);
+const CACHE_TTL: Duration = Duration::from_mins(1);
 const BLOCK_BYTES: u32 = 4096;
 const BLOCKS: u64 = TOTAL_BYTES / BLOCK_BYTES as u64;
 const NAME_BYTES_MAX: u32 = 255;
 
 /// Returns the reason why this machine cannot mount a FUSE file system, or `None` if it can.
-pub fn unavailable() -> Option<String> {
+pub fn unavailable_reason() -> Option<String> {
     let device = OpenOptions::new().read(true).write(true).open("/dev/fuse");
     device
         .err()
@@ -38,16 +38,16 @@ pub fn unavailable() -> Option<String> {
 #[derive(Debug)]
 pub struct LossyDisk {
     disk: Arc<Mutex<Disk>>,
-    folder: PathBuf,
+    dir: PathBuf,
     session: Option<BackgroundSession>,
 }
 
 impl LossyDisk {
     /// Mounts an empty disk on `dir`.
-    pub fn mount(folder: &Path) -> io::Result<Self> {
+    pub fn mount(dir: &Path) -> io::Result<Self> {
         let mut mounted = Self {
             disk: Arc::default(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             session: None,
         };
         mounted.attach()?;
@@ -60,25 +60,25 @@ impl LossyDisk {
             MountOption::FSName("lossy".to_owned()),
             MountOption::NoAtime,
         ];
-        let calls = Calls(Arc::clone(&self.disk));
-        self.session = Some(fuser::spawn_mount(calls, &self.folder, &config)?);
+        let adapter = FuseAdapter(Arc::clone(&self.disk));
+        self.session = Some(fuser::spawn_mount(adapter, &self.dir, &config)?);
         Ok(())
     }
 
     /// Makes the disk ignore fsyncs of files until its next crash.
-    pub fn deafen(&self) {
-        lock(&self.disk).deafen();
+    pub fn ignore_fsync(&self) {
+        lock(&self.disk).ignore_fsync();
     }
 
     /// Sets the free space that the disk reports from now on.
-    pub fn leave(&self, free_bytes: u64) {
-        lock(&self.disk).leave(free_bytes);
+    pub fn set_free_bytes(&self, free_bytes: u64) {
+        lock(&self.disk).set_free_bytes(free_bytes);
     }
 
     /// Simulates a power loss, and mounts the disk again. Call this after the node's process has
     /// exited. Given the number of unsynced changes to a file or directory, `keep` returns how many
     /// of them survive.
-    pub fn crash(&mut self, keep: impl FnMut(usize) -> usize) -> io::Result<Lost> {
+    pub fn crash(&mut self, keep: impl FnMut(usize) -> usize) -> io::Result<LostChanges> {
         if let Some(session) = self.session.take() {
             session.umount_and_join()?;
         }
@@ -93,29 +93,29 @@ fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
 }
 
 #[derive(Debug)]
-struct Calls(Arc<Mutex<Disk>>);
+struct FuseAdapter(Arc<Mutex<Disk>>);
 
-fn errno(refused: Refused) -> Errno {
-    match refused {
-        Refused::Absent => Errno::ENOENT,
-        Refused::Exists => Errno::EEXIST,
-        Refused::NotEmpty => Errno::ENOTEMPTY,
-        Refused::NotFolder => Errno::ENOTDIR,
-        Refused::IsFolder => Errno::EISDIR,
-        Refused::TooLarge => Errno::EFBIG,
+fn errno(error: DiskError) -> Errno {
+    match error {
+        DiskError::NotFound => Errno::ENOENT,
+        DiskError::AlreadyExists => Errno::EEXIST,
+        DiskError::NotEmpty => Errno::ENOTEMPTY,
+        DiskError::NotDir => Errno::ENOTDIR,
+        DiskError::IsDir => Errno::EISDIR,
+        DiskError::TooLarge => Errno::EFBIG,
     }
 }
 
-fn attr(of: Attributes) -> FileAttr {
-    let (kind, perm) = if of.folder {
+fn file_attr(attributes: Attributes) -> FileAttr {
+    let (kind, perm) = if attributes.is_dir {
         (FileType::Directory, 0o755)
     } else {
         (FileType::RegularFile, 0o644)
     };
     FileAttr {
-        ino: INodeNo(of.inode),
-        size: of.size,
-        blocks: of.size.div_ceil(512),
+        ino: INodeNo(attributes.inode),
+        size: attributes.size,
+        blocks: attributes.size.div_ceil(512),
         atime: UNIX_EPOCH,
         mtime: UNIX_EPOCH,
         ctime: UNIX_EPOCH,
@@ -131,39 +131,39 @@ fn attr(of: Attributes) -> FileAttr {
     }
 }
 
-fn done(result: Result<(), Refused>, reply: ReplyEmpty) {
+fn reply_empty(result: Result<(), DiskError>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
-        Err(refused) => reply.error(errno(refused)),
+        Err(error) => reply.error(errno(error)),
     }
 }
 
-fn entry(result: Result<Attributes, Refused>, reply: ReplyEntry) {
+fn reply_entry(result: Result<Attributes, DiskError>, reply: ReplyEntry) {
     match result {
-        Ok(found) => reply.entry(&REMEMBER, &attr(found), Generation(0)),
-        Err(refused) => reply.error(errno(refused)),
+        Ok(found) => reply.entry(&CACHE_TTL, &file_attr(found), Generation(0)),
+        Err(error) => reply.error(errno(error)),
     }
 }
 
-impl Calls {
+impl FuseAdapter {
     fn disk(&self) -> MutexGuard<'_, Disk> {
         lock(&self.0)
     }
 
     fn sync(&self, inode: Inode, reply: ReplyEmpty) {
-        done(self.disk().sync(inode), reply);
+        reply_empty(self.disk().sync(inode), reply);
     }
 }
 
-impl Filesystem for Calls {
+impl Filesystem for FuseAdapter {
     fn lookup(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        entry(self.disk().lookup(parent.0, name), reply);
+        reply_entry(self.disk().lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
         match self.disk().attributes(ino.0) {
-            Ok(found) => reply.attr(&REMEMBER, &attr(found)),
-            Err(refused) => reply.error(errno(refused)),
+            Ok(found) => reply.attr(&CACHE_TTL, &file_attr(found)),
+            Err(error) => reply.error(errno(error)),
         }
     }
 
@@ -188,8 +188,8 @@ impl Filesystem for Calls {
         let mut disk = self.disk();
         let resized = size.map_or(Ok(()), |size| disk.resize(ino.0, size));
         match resized.and_then(|()| disk.attributes(ino.0)) {
-            Ok(found) => reply.attr(&REMEMBER, &attr(found)),
-            Err(refused) => reply.error(errno(refused)),
+            Ok(found) => reply.attr(&CACHE_TTL, &file_attr(found)),
+            Err(error) => reply.error(errno(error)),
         }
     }
 
@@ -202,7 +202,7 @@ impl Filesystem for Calls {
         _umask: u32,
         reply: ReplyEntry,
     ) {
-        entry(self.disk().create(parent.0, name, true), reply);
+        reply_entry(self.disk().create(parent.0, name, true), reply);
     }
 
     fn create(
@@ -217,26 +217,26 @@ impl Filesystem for Calls {
     ) {
         let mut disk = self.disk();
         match disk.create(parent.0, name, false) {
-            Ok(made) => {
-                disk.opened(made.inode);
+            Ok(created) => {
+                disk.open_handle(created.inode);
                 reply.created(
-                    &REMEMBER,
-                    &attr(made),
+                    &CACHE_TTL,
+                    &file_attr(created),
                     Generation(0),
                     FileHandle(0),
                     FopenFlags::empty(),
                 );
             }
-            Err(refused) => reply.error(errno(refused)),
+            Err(error) => reply.error(errno(error)),
         }
     }
 
     fn unlink(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(self.disk().remove(parent.0, name, false), reply);
+        reply_empty(self.disk().remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(self.disk().remove(parent.0, name, true), reply);
+        reply_empty(self.disk().remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -253,7 +253,7 @@ impl Filesystem for Calls {
             return reply.error(Errno::EINVAL);
         }
         let replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
-        done(
+        reply_empty(
             self.disk()
                 .rename((parent.0, name), (newparent.0, newname), replace),
             reply,
@@ -261,7 +261,7 @@ impl Filesystem for Calls {
     }
 
     fn open(&self, _req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        self.disk().opened(ino.0);
+        self.disk().open_handle(ino.0);
         reply.opened(FileHandle(0), FopenFlags::empty());
     }
 
@@ -275,7 +275,7 @@ impl Filesystem for Calls {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.disk().closed(ino.0);
+        self.disk().close_handle(ino.0);
         reply.ok();
     }
 
@@ -295,7 +295,7 @@ impl Filesystem for Calls {
             .read(ino.0, offset, usize::try_from(size).unwrap_or(usize::MAX))
         {
             Ok(bytes) => reply.data(bytes),
-            Err(refused) => reply.error(errno(refused)),
+            Err(error) => reply.error(errno(error)),
         }
     }
 
@@ -313,7 +313,7 @@ impl Filesystem for Calls {
     ) {
         match self.disk().write(ino.0, offset, data) {
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(u32::MAX)),
-            Err(refused) => reply.error(errno(refused)),
+            Err(error) => reply.error(errno(error)),
         }
     }
 
@@ -361,11 +361,11 @@ impl Filesystem for Calls {
     ) {
         let entries = match self.disk().list(ino.0) {
             Ok(entries) => entries,
-            Err(refused) => return reply.error(errno(refused)),
+            Err(error) => return reply.error(errno(error)),
         };
         let skip = usize::try_from(offset).unwrap_or(usize::MAX);
         for (next, (name, found)) in (1..).zip(entries).skip(skip) {
-            let kind = if found.folder {
+            let kind = if found.is_dir {
                 FileType::Directory
             } else {
                 FileType::RegularFile
@@ -420,25 +420,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_on_the_mounted_disk_keeps_its_synced_bytes_and_loses_the_others() {
-        if let Some(why) = unavailable() {
-            println!("skipped: {why}");
+    fn crash_of_a_mounted_disk_keeps_only_synced_bytes() {
+        if let Some(reason) = unavailable_reason() {
+            println!("skipped: {reason}");
             return;
         }
-        let folder = tempfile::tempdir().unwrap();
-        let mut disk = LossyDisk::mount(folder.path()).unwrap();
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = LossyDisk::mount(dir.path()).unwrap();
+        let path = dir.path().join("log");
         let mut file = File::create(&path).unwrap();
         file.write_all(b"synced").unwrap();
         file.sync_data().unwrap();
-        File::open(folder.path()).unwrap().sync_all().unwrap();
+        File::open(dir.path()).unwrap().sync_all().unwrap();
         file.write_all(b", not synced").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"synced, not synced");
         drop(file);
-        fs::write(folder.path().join("nameless"), b"x").unwrap();
+        fs::write(dir.path().join("nameless"), b"x").unwrap();
         let lost = disk.crash(|_| 0).unwrap();
         assert!(lost.writes > 0 && lost.entries == 1, "{lost:?}");
         assert_eq!(fs::read(&path).unwrap(), b"synced");
-        assert!(!folder.path().join("nameless").exists());
+        assert!(!dir.path().join("nameless").exists());
     }
 }

@@ -14,33 +14,33 @@ use std::collections::BTreeMap;
 use meridian_client::proto::routing::shard_of;
 
 /// The number in each key of one chain or batch, by key index.
-pub(super) type Numbers = BTreeMap<usize, u64>;
+pub(super) type NumbersByIndex = BTreeMap<usize, u64>;
 
 /// The numbers of all chains and batches, by name. These are either the contents that a mirror
 /// returned or the last values that were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Contents(pub(super) BTreeMap<String, Numbers>);
+pub(super) struct KeyspaceContents(pub(super) BTreeMap<String, NumbersByIndex>);
 
 /// The name prefix of chains. `BATCH` is the name prefix of batches.
 pub(super) const CHAIN: &str = "chain";
 pub(super) const BATCH: &str = "batch";
 
 /// Returns the key with the given index in the chain `name`.
-pub(super) fn key(name: &str, place: usize) -> String {
-    format!("{name}/{place:04}")
+pub(super) fn indexed_key(name: &str, index: usize) -> String {
+    format!("{name}/{index:04}")
 }
 
 /// Returns the key of the batch `name` that belongs to `shard`. The index of that key is the shard
 /// number.
-pub(super) fn key_in(name: &str, shard: u32, shards: u32) -> String {
+pub(super) fn batch_key(name: &str, shard: u32, shards: u32) -> String {
     let mut keys = (0_u32..).map(|salt| format!("{name}/{shard:04}.{salt}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
         .unwrap_or_default()
 }
 
-impl Contents {
+impl KeyspaceContents {
     /// Parses and records a key and its value. The value is a number followed by padding.
-    pub(super) fn note(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    pub(super) fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let unknown = || {
             format!(
                 "read key {:?} with a value that no client wrote",
@@ -48,64 +48,64 @@ impl Contents {
             )
         };
         let text = std::str::from_utf8(key).map_err(|_other| unknown())?;
-        let (name, place) = text.split_once('/').ok_or_else(unknown)?;
-        let place = place.split('.').next().unwrap_or_default();
-        let place = place.parse().map_err(|_other| unknown())?;
+        let (name, index) = text.split_once('/').ok_or_else(unknown)?;
+        let index = index.split('.').next().unwrap_or_default();
+        let index = index.parse().map_err(|_other| unknown())?;
         let digits = value.iter().take_while(|byte| byte.is_ascii_digit());
         let digits = digits.map(|digit| u64::from(*digit - b'0'));
         let number = digits.fold(0_u64, |sum, digit| {
             sum.saturating_mul(10).saturating_add(digit)
         });
         let numbers = self.0.entry(name.to_owned()).or_default();
-        numbers.insert(place, number);
+        numbers.insert(index, number);
         Ok(())
     }
 
     /// Returns a message for each chain or batch whose values cannot have existed at one point in
     /// time. Every chain has `keys` keys, and every batch has `shards` keys.
-    pub(super) fn mixed(&self, keys: usize, shards: usize) -> Vec<String> {
-        let mut found = Vec::new();
+    pub(super) fn find_inconsistencies(&self, keys: usize, shards: usize) -> Vec<String> {
+        let mut messages = Vec::new();
         for (name, numbers) in &self.0 {
-            let wrong = if name.starts_with(CHAIN) {
-                !is_chain(numbers, keys)
+            let is_invalid = if name.starts_with(CHAIN) {
+                !is_valid_chain(numbers, keys)
             } else {
-                !is_batch(numbers, shards)
+                !is_valid_batch(numbers, shards)
             };
-            if wrong {
-                found.push(format!(
+            if is_invalid {
+                messages.push(format!(
                     "a mirror returned an inconsistent snapshot: the values of the {name} keys never existed at the same time: {:?}",
                     run_lengths(numbers)
                 ));
             }
         }
-        found
+        messages
     }
 }
 
-fn of_place(numbers: &Numbers, keys: usize) -> Vec<u64> {
-    let number = |place| numbers.get(&place).copied().unwrap_or(0);
+fn to_dense(numbers: &NumbersByIndex, keys: usize) -> Vec<u64> {
+    let number = |index| numbers.get(&index).copied().unwrap_or(0);
     (0..keys).map(number).collect()
 }
 
-fn is_chain(numbers: &Numbers, keys: usize) -> bool {
-    let of_place = of_place(numbers, keys);
-    let falls = of_place.is_sorted_by(|before, after| before >= after);
-    let (first, last) = (of_place.first(), of_place.last());
-    falls
+fn is_valid_chain(numbers: &NumbersByIndex, keys: usize) -> bool {
+    let dense = to_dense(numbers, keys);
+    let is_non_increasing = dense.is_sorted_by(|before, after| before >= after);
+    let (first, last) = (dense.first(), dense.last());
+    is_non_increasing
         && first
             .zip(last)
             .is_none_or(|(first, last)| first - last <= 1)
         && numbers.len() <= keys
 }
 
-fn is_batch(numbers: &Numbers, shards: usize) -> bool {
-    let of_place = of_place(numbers, shards);
-    of_place.windows(2).all(|pair| pair.first() == pair.last()) && numbers.len() <= shards
+fn is_valid_batch(numbers: &NumbersByIndex, shards: usize) -> bool {
+    let dense = to_dense(numbers, shards);
+    dense.windows(2).all(|pair| pair.first() == pair.last()) && numbers.len() <= shards
 }
 
 /// Run-length encodes the numbers: returns each number with the count of consecutive keys that have
 /// it.
-fn run_lengths(numbers: &Numbers) -> Vec<(u64, usize)> {
+fn run_lengths(numbers: &NumbersByIndex) -> Vec<(u64, usize)> {
     let mut runs: Vec<(u64, usize)> = Vec::new();
     for number in numbers.values() {
         match runs.last_mut() {
@@ -120,30 +120,30 @@ fn run_lengths(numbers: &Numbers) -> Vec<(u64, usize)> {
 mod tests {
     use super::*;
 
-    fn mixed(name: &str, numbers: &[u64]) -> bool {
-        let mut contents = Contents::default();
-        for (place, number) in numbers
+    fn is_inconsistent(name: &str, numbers: &[u64]) -> bool {
+        let mut contents = KeyspaceContents::default();
+        for (index, number) in numbers
             .iter()
             .enumerate()
             .filter(|(_, number)| **number > 0)
         {
             let value = format!("{number}xxx");
             contents
-                .note(key(name, place).as_bytes(), value.as_bytes())
+                .record(indexed_key(name, index).as_bytes(), value.as_bytes())
                 .unwrap();
         }
-        !contents.mixed(4, 4).is_empty()
+        !contents.find_inconsistencies(4, 4).is_empty()
     }
 
     #[test]
-    fn a_chain_may_be_anywhere_in_a_round() {
+    fn chain_is_consistent_at_any_point_of_a_round() {
         for numbers in [[0, 0, 0, 0], [1, 1, 0, 0], [7, 7, 7, 7], [12, 11, 11, 11]] {
-            assert!(!mixed("chain-1", &numbers), "{numbers:?}");
+            assert!(!is_inconsistent("chain-1", &numbers), "{numbers:?}");
         }
     }
 
     #[test]
-    fn a_chain_whose_keys_are_of_two_points_in_time_is_mixed() {
+    fn chain_with_keys_from_two_points_in_time_is_inconsistent() {
         for numbers in [
             [1, 0, 1, 0],
             [6, 7, 7, 7],
@@ -151,35 +151,35 @@ mod tests {
             [9, 9, 9, 7],
             [2, 2, 0, 2],
         ] {
-            assert!(mixed("chain-1", &numbers), "{numbers:?}");
+            assert!(is_inconsistent("chain-1", &numbers), "{numbers:?}");
         }
     }
 
     #[test]
-    fn a_batch_is_there_whole_or_not_at_all() {
-        assert!(!mixed("batch-1", &[0, 0, 0, 0]));
-        assert!(!mixed("batch-1", &[5, 5, 5, 5]));
+    fn batch_must_be_visible_completely_or_not_at_all() {
+        assert!(!is_inconsistent("batch-1", &[0, 0, 0, 0]));
+        assert!(!is_inconsistent("batch-1", &[5, 5, 5, 5]));
         for numbers in [[5, 5, 4, 5], [5, 0, 5, 5], [1, 0, 0, 0]] {
-            assert!(mixed("batch-1", &numbers), "{numbers:?}");
+            assert!(is_inconsistent("batch-1", &numbers), "{numbers:?}");
         }
     }
 
     #[test]
-    fn a_batch_has_a_key_in_each_shard_whose_place_is_the_shard() {
-        let mut contents = Contents::default();
+    fn batch_has_one_key_per_shard_indexed_by_shard_number() {
+        let mut contents = KeyspaceContents::default();
         for shard in 0..8 {
-            let key = key_in("batch-0", shard, 8);
+            let key = batch_key("batch-0", shard, 8);
             assert_eq!(shard_of(key.as_bytes(), 8), shard);
-            contents.note(key.as_bytes(), b"3").unwrap();
+            contents.record(key.as_bytes(), b"3").unwrap();
         }
-        assert_eq!(contents.mixed(4, 8), Vec::<String>::new());
+        assert_eq!(contents.find_inconsistencies(4, 8), Vec::<String>::new());
     }
 
     #[test]
-    fn a_key_that_nobody_wrote_is_told() {
-        let mut contents = Contents::default();
-        assert!(contents.note(b"probe", b"1").is_err());
-        assert!(contents.note(b"chain-1/x", b"1").is_err());
-        assert!(contents.note(&[0xff], b"1").is_err());
+    fn key_that_no_client_wrote_is_an_error() {
+        let mut contents = KeyspaceContents::default();
+        assert!(contents.record(b"probe", b"1").is_err());
+        assert!(contents.record(b"chain-1/x", b"1").is_err());
+        assert!(contents.record(&[0xff], b"1").is_err());
     }
 }

@@ -34,27 +34,27 @@ use rand::{Rng, SeedableRng};
 
 use super::experiment::Experiment;
 use super::plan::Node;
-use super::process::last_lines;
-use super::zones::{Start, Zones, text, three};
+use super::process::log_tail;
+use super::zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
 use readers::Readers;
 use report::Report;
-use writers::{Writers, Written};
+use writers::{WriteSummary, Writers};
 
 const KEYSPACE: &str = "mirrored";
 const HOME: usize = 0;
 /// The index of the zone whose mirror is killed.
-const KILLED: usize = 1;
+const KILLED_ZONE: usize = 1;
 /// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 300;
 /// The maximum delay from the home zone's report that the mirror is receiving to the kill, in
 /// milliseconds.
-const AIM_MS_MAX: u64 = 80;
+const KILL_DELAY_MS_MAX: u64 = 80;
 /// The interval between two status requests to the home zone.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum time to wait for a mirror to start receiving a generation. After that, it is
 /// considered stuck. `CATCH_UP_TIMEOUT` is the corresponding limit for returning the final writes.
-const RECEIVES_WITHIN: Duration = Duration::from_secs(30);
-const SHOWS_WITHIN: Duration = Duration::from_mins(1);
+const TRANSFER_START_TIMEOUT: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time limit for one kill and restart.
 const KILL_TIME_MAX: Duration = Duration::from_secs(20);
 
@@ -100,7 +100,7 @@ pub struct MirrorsArgs {
 }
 
 impl MirrorsArgs {
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let Self {
             seed,
             kills,
@@ -129,19 +129,19 @@ impl MirrorsArgs {
 pub fn main(args: &MirrorsArgs) -> ExitCode {
     let experiment = Experiment {
         name: "mirrors",
-        command: args.line(),
+        command: args.command_line(),
         time_max: Duration::from_mins(4) + KILL_TIME_MAX * args.kills,
         json: args.json,
     };
-    experiment.run(async |folder| Box::pin(measure(args, folder)).await)
+    experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
-    let zones = Zones::start(Start {
-        folder,
+async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<Report, String> {
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
-        delays_ms: three(&args.delays_ms)?,
+        delays_ms: three_delays(&args.delays_ms)?,
     });
     let mut zones = zones.await?;
     let policy = admin::Policy {
@@ -150,151 +150,163 @@ async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
         interval_ms: args.interval_ms,
         ..admin::Policy::default()
     };
-    let shards = usize::try_from(args.shards.max(1)).map_err(text)?;
-    Box::pin(zones.create(KEYSPACE, args.shards.max(1), policy)).await?;
+    let shards = usize::try_from(args.shards.max(1)).map_err(error_text)?;
+    Box::pin(zones.create_keyspace(KEYSPACE, args.shards.max(1), policy)).await?;
     let clients = zones.clients(KEYSPACE).await?;
-    let writers = Writers::begin(
+    let writers = Writers::start(
         args,
         clients
             .get(HOME)
             .ok_or("internal error: there is no client for the zone that accepts writes")?,
     );
     let sizes = (args.keys.max(1), shards);
-    let readers = Readers::begin(&zones.names, &clients, (HOME, sizes));
-    let begun = Instant::now();
-    let kills = disturb(args, &mut zones).await;
-    let written = writers.end().await?;
+    let readers = Readers::start(&zones.names, &clients, (HOME, sizes));
+    let start = Instant::now();
+    let kills = kill_and_restart(args, &mut zones).await;
+    let written = writers.finish().await?;
     let kills = kills?;
-    let stuck = shows_all(&zones, &readers, &written).await.err();
-    let read = readers.end().await?;
-    let mut report = Report::of(kills, begun.elapsed(), &written, read);
+    let stuck = wait_for_final_writes(&zones, &readers, &written)
+        .await
+        .err();
+    let reader_stats = readers.finish().await?;
+    let mut report = Report::new(kills, start.elapsed(), &written, reader_stats);
     report.wrong.broken.extend(stuck);
-    report.wrong.broken.extend(panics(&zones));
+    report.wrong.broken.extend(find_panics(&zones));
     Ok(report)
 }
 
 /// The number of kills, and how many of them happened while the home zone reported that the mirror
 /// was receiving.
 #[derive(Clone, Copy, Debug, Default)]
-struct Kills {
-    all: u32,
-    receiving: u32,
+struct KillCounts {
+    total: u32,
+    while_receiving: u32,
 }
 
-async fn disturb(args: &MirrorsArgs, zones: &mut Zones) -> Result<Kills, String> {
-    let name = zones.name(KILLED)?;
-    let nodes = zones.cluster.plan.nodes();
+async fn kill_and_restart(
+    args: &MirrorsArgs,
+    zones: &mut ThreeZoneCluster,
+) -> Result<KillCounts, String> {
+    let name = zones.name(KILLED_ZONE)?;
+    let nodes = zones.cluster.topology.nodes();
     let node = nodes.into_iter().find(|node| node.zone == name);
     let node = node.ok_or("cannot kill a node of the read-only mirror: its zone has no nodes")?;
     let mut rng = SmallRng::seed_from_u64(args.seed);
-    let mut kills = Kills::default();
+    let mut kills = KillCounts::default();
     for _ in 0..args.kills {
-        receives(zones, &name).await?;
-        pause(&mut rng, AIM_MS_MAX).await;
+        wait_for_transfer(zones, &name).await?;
+        sleep_random(&mut rng, KILL_DELAY_MS_MAX).await;
         let receiving = is_receiving(zones, &name).await;
         kill(zones, &node)?;
-        kills.all += 1;
-        kills.receiving += u32::from(receiving);
-        pause(&mut rng, DOWN_MS_MAX).await;
+        kills.total += 1;
+        kills.while_receiving += u32::from(receiving);
+        sleep_random(&mut rng, DOWN_MS_MAX).await;
         zones.cluster.start(&node).await?;
-        apart_again(zones).await?;
+        reapply_delays(zones).await?;
     }
     Ok(kills)
 }
 
 /// Applies the network delays again after a restart, because a node loses them when it is killed.
 /// The call is retried, because at first it may still use the killed node's old address.
-async fn apart_again(zones: &Zones) -> Result<(), String> {
-    let until = Instant::now() + KILL_TIME_MAX;
+async fn reapply_delays(zones: &ThreeZoneCluster) -> Result<(), String> {
+    let deadline = Instant::now() + KILL_TIME_MAX;
     loop {
-        match zones.move_apart().await {
-            Err(_) if Instant::now() < until => tokio::time::sleep(POLL).await,
-            told => return told,
+        match zones.apply_delays().await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+            result => return result,
         }
     }
 }
 
-fn kill(zones: &mut Zones, node: &Node) -> Result<(), String> {
+fn kill(zones: &mut ThreeZoneCluster, node: &Node) -> Result<(), String> {
     let killed = zones.cluster.kill(&node.name);
-    killed.map_err(|why| format!("{why}\n{}", last_lines(&zones.cluster.log(&node.name))))
+    killed.map_err(|error| format!("{error}\n{}", log_tail(&zones.cluster.log_path(&node.name))))
 }
 
-async fn pause(rng: &mut SmallRng, most_ms: u64) {
-    tokio::time::sleep(Duration::from_millis(rng.random_range(0..=most_ms))).await;
+async fn sleep_random(rng: &mut SmallRng, max_ms: u64) {
+    tokio::time::sleep(Duration::from_millis(rng.random_range(0..=max_ms))).await;
 }
 
 /// Returns the status of the mirror in `zone`, as reported by the home zone.
-async fn status(zones: &Zones, zone: &str) -> Option<admin::ZoneMirror> {
+async fn mirror_status(zones: &ThreeZoneCluster, zone: &str) -> Option<admin::ZoneMirror> {
     let request = admin::MirrorRequest {
         keyspace: KEYSPACE.to_owned(),
         now: false,
     };
     let admin = zones.admin();
-    let told = admin.any_node(|node| {
+    let response = admin.any_node(|node| {
         let request = request.clone();
         async move { node.mirror(request).await }
     });
-    let mirrors = told.await.ok()?.zones;
+    let mirrors = response.await.ok()?.zones;
     mirrors.into_iter().find(|mirror| mirror.zone == zone)
 }
 
-async fn is_receiving(zones: &Zones, zone: &str) -> bool {
-    let status = status(zones, zone).await;
+async fn is_receiving(zones: &ThreeZoneCluster, zone: &str) -> bool {
+    let status = mirror_status(zones, zone).await;
     status.is_some_and(|mirror| mirror.receiving)
 }
 
 /// Waits until the mirror has switched to a newer generation than it had at the start of this call,
 /// and is receiving another one.
-async fn receives(zones: &Zones, zone: &str) -> Result<(), String> {
-    let until = Instant::now() + RECEIVES_WITHIN;
+async fn wait_for_transfer(zones: &ThreeZoneCluster, zone: &str) -> Result<(), String> {
+    let deadline = Instant::now() + TRANSFER_START_TIMEOUT;
     let mut first = None;
     loop {
-        if let Some(mirror) = status(zones, zone).await.filter(|mirror| mirror.heard) {
+        if let Some(mirror) = mirror_status(zones, zone)
+            .await
+            .filter(|mirror| mirror.heard)
+        {
             let first = *first.get_or_insert(mirror.generation);
             if mirror.generation > first && mirror.receiving {
                 return Ok(());
             }
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return Err(format!(
                 "timed out waiting for a snapshot transfer to {zone} to start"
             ));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Requests an immediate snapshot, and waits until every mirror returns the final writes.
-async fn shows_all(zones: &Zones, readers: &Readers, written: &Written) -> Result<(), String> {
-    let until = Instant::now() + SHOWS_WITHIN;
+async fn wait_for_final_writes(
+    zones: &ThreeZoneCluster,
+    readers: &Readers,
+    written: &WriteSummary,
+) -> Result<(), String> {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let request = admin::MirrorRequest {
         keyspace: KEYSPACE.to_owned(),
         now: true,
     };
     let admin = zones.admin();
-    let now = admin.any_node(|node| {
+    let response = admin.any_node(|node| {
         let request = request.clone();
         async move { node.mirror(request).await }
     });
-    now.await.map_err(text)?;
-    while !readers.show(&written.last) {
-        if Instant::now() >= until {
+    response.await.map_err(error_text)?;
+    while !readers.have_all_read(&written.last) {
+        if Instant::now() >= deadline {
             return Err(
                 "timed out waiting for the read-only mirrors to serve the final writes".to_owned(),
             );
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Returns a message for each line in the node logs that reports a panic.
-fn panics(zones: &Zones) -> Vec<String> {
-    let mut found = Vec::new();
-    for node in zones.cluster.plan.nodes() {
-        let log = std::fs::read_to_string(zones.cluster.log(&node.name)).unwrap_or_default();
+fn find_panics(zones: &ThreeZoneCluster) -> Vec<String> {
+    let mut panics = Vec::new();
+    for node in zones.cluster.topology.nodes() {
+        let log = std::fs::read_to_string(zones.cluster.log_path(&node.name)).unwrap_or_default();
         let lines = log.lines().filter(|line| line.contains("panicked at"));
-        found.extend(lines.map(|line| format!("node {} panicked: {line}", node.name)));
+        panics.extend(lines.map(|line| format!("node {} panicked: {line}", node.name)));
     }
-    found
+    panics
 }

@@ -9,39 +9,45 @@ use meridian_client::{Client, ReadLevel, ReadOptions, ScanQuery};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::cut::Contents;
+use super::cut::KeyspaceContents;
 
 /// The pause after each scan, whether it succeeded or failed.
-const PAUSE: Duration = Duration::from_millis(10);
+const SCAN_PAUSE: Duration = Duration::from_millis(10);
 /// The page size of a scan. It is small, so that one scan needs several requests.
-const PAGE: u32 = 50;
+const PAGE_SIZE: u32 = 50;
 /// The maximum number of violations that one reader keeps.
-const FOUND_MAX: usize = 20;
+const VIOLATIONS_MAX: usize = 20;
 
 /// The statistics, violations and latest result of one reader.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ReaderState {
     pub(super) zone: String,
     pub(super) reads: u64,
     pub(super) generations: u64,
     /// The number of failed scans, by error reason.
-    pub(super) refused: BTreeMap<String, u64>,
+    pub(super) errors: BTreeMap<String, u64>,
     /// One message for each violated guarantee.
-    pub(super) found: Vec<String>,
-    last: Option<(u64, Contents)>,
+    pub(super) violations: Vec<String>,
+    last: Option<(u64, KeyspaceContents)>,
 }
 
-impl Seen {
+impl ReaderState {
     /// Checks and records the contents that the mirror returned for `generation`.
-    fn note(&mut self, generation: u64, contents: Contents, keys: usize, shards: usize) {
+    fn record_scan(
+        &mut self,
+        generation: u64,
+        contents: KeyspaceContents,
+        keys: usize,
+        shards: usize,
+    ) {
         self.reads += 1;
-        let mut found = contents.mixed(keys, shards);
-        if let Some((last, shown)) = &self.last {
+        let mut violations = contents.find_inconsistencies(keys, shards);
+        if let Some((last, last_contents)) = &self.last {
             if generation < *last {
-                found.push(format!("the mirror went back to an older snapshot: it served version {generation} after version {last}"));
+                violations.push(format!("the mirror went back to an older snapshot: it served version {generation} after version {last}"));
             }
-            if generation == *last && contents != *shown {
-                found.push(
+            if generation == *last && contents != *last_contents {
+                violations.push(
                     "two reads of the same snapshot of a mirror returned different data".to_owned(),
                 );
             }
@@ -52,18 +58,18 @@ impl Seen {
                 .is_none_or(|(last, _)| *last != generation),
         );
         let zone = self.zone.clone();
-        let found = found
+        let violations = violations
             .into_iter()
-            .map(|what| format!("{zone}, generation {generation}: {what}"));
-        self.found.extend(found);
-        self.found.truncate(FOUND_MAX);
+            .map(|message| format!("{zone}, generation {generation}: {message}"));
+        self.violations.extend(violations);
+        self.violations.truncate(VIOLATIONS_MAX);
         self.last = Some((generation, contents));
     }
 
     /// Records a response that is invalid in itself as a violation.
-    fn strange(&mut self, what: String) {
-        if self.found.len() < FOUND_MAX {
-            self.found.push(format!("{}: {what}", self.zone));
+    fn record_invalid_response(&mut self, message: String) {
+        if self.violations.len() < VIOLATIONS_MAX {
+            self.violations.push(format!("{}: {message}", self.zone));
         }
     }
 }
@@ -72,28 +78,28 @@ impl Seen {
 pub(super) struct Readers {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
-    seen: Vec<Arc<Mutex<Seen>>>,
+    states: Vec<Arc<Mutex<ReaderState>>>,
 }
 
 impl Readers {
     /// Starts one reader for each zone except the home zone.
-    pub(super) fn begin(
+    pub(super) fn start(
         zones: &[String],
         clients: &[Client],
         (home, sizes): (usize, (usize, usize)),
     ) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let (mut tasks, mut all) = (Vec::new(), Vec::new());
+        let (mut tasks, mut states) = (Vec::new(), Vec::new());
         let mirrors = zones.iter().zip(clients).enumerate();
         for (_, (zone, client)) in mirrors.filter(|(zone, _)| *zone != home) {
-            let seen = Arc::new(Mutex::new(Seen {
+            let state = Arc::new(Mutex::new(ReaderState {
                 zone: zone.clone(),
-                ..Seen::default()
+                ..ReaderState::default()
             }));
-            all.push(Arc::clone(&seen));
-            tasks.push(tokio::spawn(read(
+            states.push(Arc::clone(&state));
+            tasks.push(tokio::spawn(run_reader(
                 client.clone(),
-                seen,
+                state,
                 sizes,
                 stopped.clone(),
             )));
@@ -101,125 +107,131 @@ impl Readers {
         Self {
             stop,
             tasks,
-            seen: all,
+            states,
         }
     }
 
     /// Returns whether the latest scan of every mirror returned exactly `contents`.
-    pub(super) fn show(&self, contents: &Contents) -> bool {
-        self.seen.iter().all(|seen| {
-            let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-            seen.last
+    pub(super) fn have_all_read(&self, contents: &KeyspaceContents) -> bool {
+        self.states.iter().all(|state| {
+            let state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            state
+                .last
                 .as_ref()
-                .is_some_and(|(_, shown)| shown == contents)
+                .is_some_and(|(_, last_contents)| last_contents == contents)
         })
     }
 
     /// Stops the readers, and returns their results.
-    pub(super) async fn end(self) -> Result<Vec<Seen>, String> {
+    pub(super) async fn finish(self) -> Result<Vec<ReaderState>, String> {
         self.stop.send_replace(true);
         for task in self.tasks {
             task.await.map_err(|error| error.to_string())?;
         }
-        let seen = self.seen.iter();
-        let seen = seen
-            .map(|seen| std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner)));
-        Ok(seen.collect())
+        let state = self.states.iter();
+        let state = state.map(|state| {
+            std::mem::take(&mut *state.lock().unwrap_or_else(PoisonError::into_inner))
+        });
+        Ok(state.collect())
     }
 }
 
-async fn read(
+async fn run_reader(
     client: Client,
-    seen: Arc<Mutex<Seen>>,
+    state: Arc<Mutex<ReaderState>>,
     sizes: (usize, usize),
     stopped: watch::Receiver<bool>,
 ) {
     let (keys, shards) = sizes;
     while !*stopped.borrow() {
-        let shown = shown(&client).await;
+        let result = scan_mirror(&client).await;
         {
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-            match shown {
-                Ok(Some((generation, contents))) => seen.note(generation, contents, keys, shards),
+            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            match result {
+                Ok(Some((generation, contents))) => {
+                    state.record_scan(generation, contents, keys, shards)
+                }
                 Ok(None) => {}
-                Err(Unread::Refused(reason)) => *seen.refused.entry(reason).or_default() += 1,
-                Err(Unread::Strange(what)) => seen.strange(what),
+                Err(ScanError::Rejected(reason)) => *state.errors.entry(reason).or_default() += 1,
+                Err(ScanError::InvalidResponse(message)) => state.record_invalid_response(message),
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(SCAN_PAUSE).await;
     }
 }
 
 /// The reason why a scan produced no contents to check.
-enum Unread {
-    Refused(String),
-    Strange(String),
+enum ScanError {
+    Rejected(String),
+    InvalidResponse(String),
 }
 
 /// Scans a mirror completely, and returns its generation and contents. Returns `None` if the mirror
 /// is empty.
-async fn shown(client: &Client) -> Result<Option<(u64, Contents)>, Unread> {
+async fn scan_mirror(client: &Client) -> Result<Option<(u64, KeyspaceContents)>, ScanError> {
     let mut scan = client.scan(ScanQuery {
-        page_size: PAGE,
+        page_size: PAGE_SIZE,
         read: ReadOptions::level(ReadLevel::Eventual),
         ..ScanQuery::default()
     });
-    let mut contents = Contents::default();
-    let mut of = None;
+    let mut contents = KeyspaceContents::default();
+    let mut scan_generation = None;
     loop {
         let page = scan.next_page().await;
-        let page = page.map_err(|error| Unread::Refused(error.reason().to_owned()))?;
+        let page = page.map_err(|error| ScanError::Rejected(error.reason().to_owned()))?;
         let Some(page) = page else {
-            return Ok(of.map(|generation| (generation, contents)));
+            return Ok(scan_generation.map(|generation| (generation, contents)));
         };
         for entry in page.entries {
             let generation = entry.mirror.as_ref().map(|stamp| stamp.generation);
             let generation = generation.ok_or_else(|| {
-                Unread::Strange(
+                ScanError::InvalidResponse(
                     "a response from a mirror does not include the version of its snapshot"
                         .to_owned(),
                 )
             })?;
-            if *of.get_or_insert(generation) != generation {
-                return Err(Unread::Strange(
+            if *scan_generation.get_or_insert(generation) != generation {
+                return Err(ScanError::InvalidResponse(
                     "the pages of one scan came from two different snapshots of the mirror"
                         .to_owned(),
                 ));
             }
             let value = entry.value().cloned().unwrap_or_default();
-            contents.note(&entry.key, &value).map_err(Unread::Strange)?;
+            contents
+                .record(&entry.key, &value)
+                .map_err(ScanError::InvalidResponse)?;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::cut::key;
+    use super::super::cut::indexed_key;
     use super::*;
 
-    fn contents(number: u64) -> Contents {
-        let mut contents = Contents::default();
-        for place in 0..2 {
+    fn contents(number: u64) -> KeyspaceContents {
+        let mut contents = KeyspaceContents::default();
+        for index in 0..2 {
             let value = number.to_string();
             contents
-                .note(key("batch-0", place).as_bytes(), value.as_bytes())
+                .record(indexed_key("batch-0", index).as_bytes(), value.as_bytes())
                 .unwrap();
         }
         contents
     }
 
-    fn found(shown: &[(u64, u64)]) -> usize {
-        let mut seen = Seen::default();
-        for (generation, number) in shown {
-            seen.note(*generation, contents(*number), 2, 2);
+    fn count_violations(scans: &[(u64, u64)]) -> usize {
+        let mut state = ReaderState::default();
+        for (generation, number) in scans {
+            state.record_scan(*generation, contents(*number), 2, 2);
         }
-        seen.found.len()
+        state.violations.len()
     }
 
     #[test]
-    fn generations_follow_one_another_and_each_has_one_content() {
-        assert_eq!(found(&[(1, 1), (1, 1), (3, 2)]), 0);
-        assert_eq!(found(&[(2, 2), (1, 1)]), 1);
-        assert_eq!(found(&[(2, 2), (2, 1)]), 1);
+    fn generations_must_not_go_back_or_change_their_contents() {
+        assert_eq!(count_violations(&[(1, 1), (1, 1), (3, 2)]), 0);
+        assert_eq!(count_violations(&[(2, 2), (1, 1)]), 1);
+        assert_eq!(count_violations(&[(2, 2), (2, 1)]), 1);
     }
 }

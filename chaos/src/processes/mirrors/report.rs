@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::Kills;
-use super::readers::Seen;
-use super::writers::Written;
-use crate::processes::experiment::{Findings, Wrong};
+use super::KillCounts;
+use super::readers::ReaderState;
+use super::writers::WriteSummary;
+use crate::processes::experiment::{ExperimentReport, Failures};
 use crate::processes::table::print;
 
 /// The read statistics of one mirror.
 #[derive(Debug, Serialize)]
-struct Mirror {
+struct MirrorStats {
     zone: String,
     reads: u64,
     generations: u64,
@@ -31,47 +31,52 @@ pub(super) struct Report {
     seconds: f64,
     puts: u64,
     transactions: u64,
-    mirrors: Vec<Mirror>,
-    pub(super) wrong: Wrong,
+    mirrors: Vec<MirrorStats>,
+    pub(super) wrong: Failures,
 }
 
 impl Report {
-    pub(super) fn of(kills: Kills, time: Duration, written: &Written, read: Vec<Seen>) -> Self {
-        let mut wrong = Wrong::default();
+    pub(super) fn new(
+        kills: KillCounts,
+        time: Duration,
+        written: &WriteSummary,
+        readers: Vec<ReaderState>,
+    ) -> Self {
+        let mut failures = Failures::default();
         let mut mirrors = Vec::new();
-        for seen in read {
-            if seen.reads == 0 {
-                wrong.broken.push(format!(
+        for reader in readers {
+            if reader.reads == 0 {
+                failures.broken.push(format!(
                     "no read from the read-only mirror in zone {} succeeded",
-                    seen.zone
+                    reader.zone
                 ));
             }
-            wrong.broken.extend(seen.found);
-            mirrors.push(Mirror {
-                zone: seen.zone,
-                reads: seen.reads,
-                generations: seen.generations,
-                refused: seen.refused,
+            failures.broken.extend(reader.violations);
+            mirrors.push(MirrorStats {
+                zone: reader.zone,
+                reads: reader.reads,
+                generations: reader.generations,
+                refused: reader.errors,
             });
         }
         Self {
-            kills: kills.all,
-            while_receiving: kills.receiving,
+            kills: kills.total,
+            while_receiving: kills.while_receiving,
             seconds: time.as_secs_f64(),
             puts: written.puts,
             transactions: written.transactions,
             mirrors,
-            wrong,
+            wrong: failures,
         }
     }
 }
 
-impl Findings for Report {
-    fn wrong(&self) -> &Wrong {
+impl ExperimentReport for Report {
+    fn failures(&self) -> &Failures {
         &self.wrong
     }
 
-    fn show(&self) {
+    fn print_text(&self) {
         print(
             [
                 "kills of zone-2",
@@ -88,7 +93,7 @@ impl Findings for Report {
                 self.transactions.to_string(),
             ]],
         );
-        let rows: Vec<[String; 4]> = self.mirrors.iter().map(row).collect();
+        let rows: Vec<[String; 4]> = self.mirrors.iter().map(format_row).collect();
         print(
             [
                 "mirror",
@@ -101,7 +106,7 @@ impl Findings for Report {
     }
 }
 
-fn row(mirror: &Mirror) -> [String; 4] {
+fn format_row(mirror: &MirrorStats) -> [String; 4] {
     [
         mirror.zone.clone(),
         mirror.reads.to_string(),

@@ -9,17 +9,17 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::MirrorsArgs;
-use super::cut::{BATCH, CHAIN, Contents, key, key_in};
+use super::cut::{BATCH, CHAIN, KeyspaceContents, batch_key, indexed_key};
 
 /// The pause before a failed write is retried, for example a transaction that conflicted with a
 /// cut.
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The combined results of all writers.
 #[derive(Debug, Default)]
-pub(super) struct Written {
+pub(super) struct WriteSummary {
     /// The last number that was written to each key.
-    pub(super) last: Contents,
+    pub(super) last: KeyspaceContents,
     /// The number of acknowledged puts. `transactions` is the number of acknowledged transactions.
     pub(super) puts: u64,
     pub(super) transactions: u64,
@@ -33,7 +33,7 @@ pub(super) struct Writers {
 }
 
 impl Writers {
-    pub(super) fn begin(args: &MirrorsArgs, home: &Client) -> Self {
+    pub(super) fn start(args: &MirrorsArgs, home: &Client) -> Self {
         let (stop, stopped) = watch::channel(false);
         let shards = args.shards.max(1);
         let writer = |kind: &str, number: usize| Writer {
@@ -41,14 +41,15 @@ impl Writers {
             client: home.clone(),
             padding: vec![b'x'; args.value_bytes],
             stopped: stopped.clone(),
-            last: Contents::default(),
+            last: KeyspaceContents::default(),
             acknowledged: 0,
         };
         let keys = args.keys.max(1);
-        let chains = (0..args.chains).map(|number| tokio::spawn(writer(CHAIN, number).chain(keys)));
+        let chains =
+            (0..args.chains).map(|number| tokio::spawn(writer(CHAIN, number).run_chain(keys)));
         let chains = chains.collect();
         let batches =
-            (0..args.batches).map(|number| tokio::spawn(writer(BATCH, number).batch(shards)));
+            (0..args.batches).map(|number| tokio::spawn(writer(BATCH, number).run_batch(shards)));
         Self {
             batches: batches.collect(),
             chains,
@@ -57,9 +58,9 @@ impl Writers {
     }
 
     /// Stops the writers, and returns their combined results.
-    pub(super) async fn end(self) -> Result<Written, String> {
+    pub(super) async fn finish(self) -> Result<WriteSummary, String> {
         self.stop.send_replace(true);
-        let mut written = Written::default();
+        let mut written = WriteSummary::default();
         for writer in self.chains {
             let writer = writer.await.map_err(|error| error.to_string())?;
             written.puts += writer.acknowledged;
@@ -79,7 +80,7 @@ struct Writer {
     client: Client,
     padding: Vec<u8>,
     stopped: watch::Receiver<bool>,
-    last: Contents,
+    last: KeyspaceContents,
     acknowledged: u64,
 }
 
@@ -94,21 +95,21 @@ impl Writer {
         value.into()
     }
 
-    fn note(&mut self, place: usize, number: u64) {
+    fn record(&mut self, index: usize, number: u64) {
         let numbers = self.last.0.entry(self.name.clone()).or_default();
-        numbers.insert(place, number);
+        numbers.insert(index, number);
     }
 
     /// Writes a chain of `keys` keys until it is stopped. It stops only between two rounds, so that
     /// the final contents are known.
-    async fn chain(mut self, keys: usize) -> Self {
+    async fn run_chain(mut self, keys: usize) -> Self {
         for number in 1.. {
             if self.is_stopped() {
                 break;
             }
-            for place in 0..keys {
-                self.put(place, number).await;
-                self.note(place, number);
+            for index in 0..keys {
+                self.put(index, number).await;
+                self.record(index, number);
             }
         }
         self
@@ -116,18 +117,18 @@ impl Writer {
 
     /// Retries a put until it is acknowledged, because the next key of the chain must not be
     /// written before then.
-    async fn put(&mut self, place: usize, number: u64) {
-        let (key, value) = (key(&self.name, place), self.value(number));
+    async fn put(&mut self, index: usize, number: u64) {
+        let (key, value) = (indexed_key(&self.name, index), self.value(number));
         let options = WriteOptions::default();
-        while let Err(_refusal) = self.client.put(key.clone(), value.clone(), &options).await {
-            tokio::time::sleep(PAUSE).await;
+        while let Err(_error) = self.client.put(key.clone(), value.clone(), &options).await {
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.acknowledged += 1;
     }
 
-    async fn batch(mut self, shards: u32) -> Self {
+    async fn run_batch(mut self, shards: u32) -> Self {
         let keys: Vec<String> = (0..shards)
-            .map(|shard| key_in(&self.name, shard, shards))
+            .map(|shard| batch_key(&self.name, shard, shards))
             .collect();
         for number in 1.. {
             if self.is_stopped() {
@@ -137,11 +138,11 @@ impl Writer {
             let puts = puts.map(|key| Action::put(key, self.value(number)));
             let transaction = puts.fold(Transaction::new(), Transaction::then);
             while self.client.transact(transaction.clone()).await.is_err() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
             self.acknowledged += 1;
-            for place in 0..keys.len() {
-                self.note(place, number);
+            for index in 0..keys.len() {
+                self.record(index, number);
             }
         }
         self

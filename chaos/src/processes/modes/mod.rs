@@ -25,9 +25,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::ends::Ends;
-use super::zones::{Start, Zones, three};
-use phases::Bench;
+use super::ends::ShutdownSignals;
+use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
+use phases::ModesBenchmark;
 
 /// Measures the modes on real processes with slow links.
 #[derive(Clone, Debug, Args)]
@@ -54,46 +54,48 @@ pub fn main(args: &ModesArgs) -> ExitCode {
         .build();
     let outcome = runtime
         .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(experiment(args)));
+        .and_then(|runtime| runtime.block_on(run_experiment(args)));
     match outcome {
-        Ok(broken) if broken.is_empty() => ExitCode::SUCCESS,
-        Ok(broken) => {
-            for what in broken {
-                println!("FAIL {what}");
+        Ok(violations) if violations.is_empty() => ExitCode::SUCCESS,
+        Ok(violations) => {
+            for violation in violations {
+                println!("FAIL {violation}");
             }
             ExitCode::from(1)
         }
-        Err(why) => {
-            println!("error: {why}");
+        Err(message) => {
+            println!("error: {message}");
             ExitCode::from(2)
         }
     }
 }
 
-async fn experiment(args: &ModesArgs) -> Result<Vec<String>, String> {
-    let folder = tempfile::Builder::new().prefix("kv-chaos-modes-").tempdir();
-    let folder = folder.map_err(|error| error.to_string())?;
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+async fn run_experiment(args: &ModesArgs) -> Result<Vec<String>, String> {
+    let dir = tempfile::Builder::new().prefix("kv-chaos-modes-").tempdir();
+    let dir = dir.map_err(|error| error.to_string())?;
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
-        outcome = experiment_in(args, folder.path()) => outcome,
-        () = ends.any() => Err("interrupted".to_owned()),
+        outcome = run_in_dir(args, dir.path()) => outcome,
+        () = signals.recv() => Err("interrupted".to_owned()),
     }
 }
 
-async fn experiment_in(args: &ModesArgs, folder: &Path) -> Result<Vec<String>, String> {
-    let delays_ms = three(&args.delays_ms)?;
-    let zones = Zones::start(Start {
-        folder,
+async fn run_in_dir(args: &ModesArgs, dir: &Path) -> Result<Vec<String>, String> {
+    let delays_ms = three_delays(&args.delays_ms)?;
+    let zones = ThreeZoneCluster::start(StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: 1,
         delays_ms,
     });
-    let mut bench = Bench::new(zones.await?);
+    let mut bench = ModesBenchmark::new(zones.await?);
     Box::pin(bench.create_keyspaces()).await?;
     let [near, middle, far] = delays_ms;
     println!("one-way delays: zones 1-2 {near} ms, 2-3 {middle} ms, 1-3 {far} ms\n");
-    bench.quiet(args.operations).await?;
-    bench.cut_off().await?;
-    bench.lose(Duration::from_secs(args.seconds)).await?;
-    Ok(bench.broken)
+    bench.measure_idle(args.operations).await?;
+    bench.measure_partition().await?;
+    bench
+        .measure_zone_loss(Duration::from_secs(args.seconds))
+        .await?;
+    Ok(bench.violations)
 }

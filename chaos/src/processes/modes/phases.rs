@@ -8,45 +8,45 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1 as wire;
 use wire::read_level::Kind;
 
-use crate::processes::ask::{Asker, Told, level, told};
-use crate::processes::table::{median_and_most, ms, print};
-use crate::processes::zones::{Zones, text};
+use crate::processes::ask::{Probe, TimedResult, format_result, level};
+use crate::processes::table::{median_and_max, ms, print};
+use crate::processes::zones::{ThreeZoneCluster, error_text};
 
 /// The time within which a put or linearizable get that cannot succeed must be rejected. The
 /// guarantee is an immediate rejection, bounded by one second; the rest is a margin for a slow
 /// machine.
-const REFUSED_WITHIN: Duration = Duration::from_millis(1_500);
+const REJECTION_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// The maximum time to wait for the majority side to accept writes again. A failover takes at most
 /// five election timeouts of one second.
-const GOES_ON_WITHIN: Duration = Duration::from_secs(10);
-const SETTLE: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(50);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The snapshot interval, which is how much a mirror ages between two cuts.
-const INTERVAL_MS: u64 = 1_000;
+const SNAPSHOT_INTERVAL_MS: u64 = 1_000;
 
 /// The names of the keyspaces.
 const KEYSPACES: [&str; 4] = ["sync", "sync-all", "async", "snapshot"];
 /// The index of the zone that is partitioned and then lost. It is also the home zone of the
 /// `snapshot` keyspace.
-const LOST: usize = 2;
+const LOST_ZONE: usize = 2;
 
 /// The cluster that the modes experiment measures, and the violations found so far.
-pub(super) struct Bench {
-    zones: Zones,
+pub(super) struct ModesBenchmark {
+    zones: ThreeZoneCluster,
     /// One message for each violated guarantee.
-    pub(super) broken: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
-impl Bench {
-    pub(super) const fn new(zones: Zones) -> Self {
+impl ModesBenchmark {
+    pub(super) const fn new(zones: ThreeZoneCluster) -> Self {
         Self {
             zones,
-            broken: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
-    fn asker(&self, zone: usize) -> Result<&Asker, String> {
-        self.zones.asker(zone)
+    fn probe(&self, zone: usize) -> Result<&Probe, String> {
+        self.zones.probe(zone)
     }
 
     /// Creates a keyspace of each mode, and waits until every node serves it.
@@ -67,8 +67,8 @@ impl Bench {
                 },
                 "snapshot" => admin::Policy {
                     mode: "snapshot".to_owned(),
-                    home: self.zones.name(LOST)?,
-                    interval_ms: INTERVAL_MS,
+                    home: self.zones.name(LOST_ZONE)?,
+                    interval_ms: SNAPSHOT_INTERVAL_MS,
                     ..admin::Policy::default()
                 },
                 mode => admin::Policy {
@@ -76,137 +76,138 @@ impl Bench {
                     ..admin::Policy::default()
                 },
             };
-            Box::pin(self.zones.create(name, 0, policy)).await?;
+            Box::pin(self.zones.create_keyspace(name, 0, policy)).await?;
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         Ok(())
     }
 
     /// Measures the latency of sequential operations in every zone of the idle cluster.
-    pub(super) async fn quiet(&self, operations: usize) -> Result<(), String> {
+    pub(super) async fn measure_idle(&self, operations: usize) -> Result<(), String> {
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
             for zone in 0..self.zones.count() {
-                let asker = self.asker(zone)?;
+                let probe = self.probe(zone)?;
                 let (mut puts, mut gets, mut eventual) = (Vec::new(), Vec::new(), Vec::new());
                 for n in 0..operations {
                     let key = format!("quiet-{zone}-{n}");
-                    puts.push(asker.put(keyspace, &key, "v").await);
-                    gets.push(asker.get(keyspace, &key, level(Kind::Linearizable)).await);
-                    eventual.push(asker.get(keyspace, &key, level(Kind::Eventual)).await);
+                    puts.push(probe.put(keyspace, &key, "v").await);
+                    gets.push(probe.get(keyspace, &key, level(Kind::Linearizable)).await);
+                    eventual.push(probe.get(keyspace, &key, level(Kind::Eventual)).await);
                 }
                 rows.push([
                     keyspace.to_owned(),
                     format!("{}", zone + 1),
-                    times(puts),
-                    times(gets),
-                    times(eventual),
+                    format_latencies(puts),
+                    format_latencies(gets),
+                    format_latencies(eventual),
                 ]);
             }
         }
-        let head = [
+        let header = [
             "keyspace",
             "client zone",
             "put p50 (max)",
             "linearizable get",
             "eventual get",
         ];
-        print(head, &rows);
+        print(header, &rows);
         Ok(())
     }
 
     /// Partitions one zone, sends requests to both sides, and heals the partition.
-    pub(super) async fn cut_off(&mut self) -> Result<(), String> {
-        self.zones.block(LOST).await?;
+    pub(super) async fn measure_partition(&mut self) -> Result<(), String> {
+        self.zones.partition(LOST_ZONE).await?;
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
-            let asker = self.asker(LOST)?.clone();
+            let probe = self.probe(LOST_ZONE)?.clone();
             // The first request is sent immediately after the partition starts. The others are sent
             // after the node has detected it.
             let minority = async {
-                let put = asker.put(keyspace, "cut", "minority").await;
-                let get = asker
+                let put = probe.put(keyspace, "cut", "minority").await;
+                let get = probe
                     .get(keyspace, "quiet-0-0", level(Kind::Linearizable))
                     .await;
-                let eventual = asker
+                let eventual = probe
                     .get(keyspace, "quiet-0-0", level(Kind::Eventual))
                     .await;
                 (put, get, eventual)
             };
-            let majority = self.goes_on(keyspace);
-            let ((put, get, eventual), goes_on) = tokio::join!(minority, majority);
-            self.judge_cut(keyspace, &put, &get, &eventual);
+            let majority = self.put_on_majority(keyspace);
+            let ((put, get, eventual), majority_put) = tokio::join!(minority, majority);
+            self.check_partition(keyspace, &put, &get, &eventual);
             rows.push([
                 keyspace.to_owned(),
-                goes_on?,
-                told(&put),
-                told(&get),
-                told(&eventual),
+                majority_put?,
+                format_result(&put),
+                format_result(&get),
+                format_result(&eventual),
             ]);
         }
-        let head = [
+        let header = [
             "keyspace",
             "majority side: put",
             "partitioned zone: put",
             "linearizable get",
             "eventual get",
         ];
-        print(head, &rows);
-        self.zones.heal(LOST).await?;
-        tokio::time::sleep(SETTLE).await;
+        print(header, &rows);
+        self.zones.heal(LOST_ZONE).await?;
+        tokio::time::sleep(SETTLE_TIME).await;
         Ok(())
     }
 
     /// Retries a put on the majority side until it succeeds, fails permanently or times out.
     /// Returns a description of the result.
-    async fn goes_on(&self, keyspace: &str) -> Result<String, String> {
-        let asker = self.asker(0)?;
-        let begun = Instant::now();
+    async fn put_on_majority(&self, keyspace: &str) -> Result<String, String> {
+        let probe = self.probe(0)?;
+        let start = Instant::now();
         loop {
-            let put = asker.put(keyspace, "cut", "majority").await;
+            let put = probe.put(keyspace, "cut", "majority").await;
             match &put.1 {
                 Ok(_) => {
                     return Ok(format!(
                         "{}; the put succeeded {} after the first attempt",
-                        told(&put),
-                        ms(begun.elapsed())
+                        format_result(&put),
+                        ms(start.elapsed())
                     ));
                 }
-                Err(error) if !error.is_retryable() => return Ok(told(&put)),
-                Err(_) if begun.elapsed() >= GOES_ON_WITHIN => return Ok(told(&put)),
-                Err(_) => tokio::time::sleep(POLL).await,
+                Err(error) if !error.is_retryable() => return Ok(format_result(&put)),
+                Err(_) if start.elapsed() >= FAILOVER_TIMEOUT => return Ok(format_result(&put)),
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    fn judge_cut(
+    fn check_partition(
         &mut self,
         keyspace: &str,
-        put: &Told<wire::Receipt>,
-        get: &Told<wire::GetResponse>,
-        eventual: &Told<wire::GetResponse>,
+        put: &TimedResult<wire::Receipt>,
+        get: &TimedResult<wire::GetResponse>,
+        eventual: &TimedResult<wire::GetResponse>,
     ) {
-        let mut broken = |what: String| self.broken.push(format!("{keyspace}: {what}"));
+        let mut report =
+            |description: String| self.violations.push(format!("{keyspace}: {description}"));
         if eventual.1.is_err() {
-            broken(format!(
+            report(format!(
                 "an eventual get failed in the partitioned zone: {}",
-                told(eventual)
+                format_result(eventual)
             ));
         }
-        let goes_on = matches!(keyspace, "async" | "snapshot");
-        if goes_on && put.1.is_err() {
-            broken(format!(
+        let stays_writable = matches!(keyspace, "async" | "snapshot");
+        if stays_writable && put.1.is_err() {
+            report(format!(
                 "a put failed in the partitioned zone: {}",
-                told(put)
+                format_result(put)
             ));
         }
-        if !goes_on && put.1.is_ok() {
-            broken("a put was acknowledged on the minority side of the partition".to_owned());
+        if !stays_writable && put.1.is_ok() {
+            report("a put was acknowledged on the minority side of the partition".to_owned());
         }
-        for (what, time) in [("put", put.0), ("linearizable get", get.0)] {
-            if time > REFUSED_WITHIN {
-                broken(format!(
-                    "a {what} in the partitioned zone took too long: {}",
+        for (description, time) in [("put", put.0), ("linearizable get", get.0)] {
+            if time > REJECTION_TIME_MAX {
+                report(format!(
+                    "a {description} in the partitioned zone took too long: {}",
                     ms(time)
                 ));
             }
@@ -215,25 +216,26 @@ impl Bench {
 
     /// Writes to one zone for the duration `time`, kills that zone, and counts the acknowledged
     /// writes that the other zones are missing.
-    pub(super) async fn lose(&mut self, time: Duration) -> Result<(), String> {
-        let asker = self.asker(LOST)?.clone();
-        let writers = KEYSPACES.map(|keyspace| tokio::spawn(write(asker.clone(), keyspace)));
+    pub(super) async fn measure_zone_loss(&mut self, time: Duration) -> Result<(), String> {
+        let probe = self.probe(LOST_ZONE)?.clone();
+        let writers =
+            KEYSPACES.map(|keyspace| tokio::spawn(write_until_failure(probe.clone(), keyspace)));
         tokio::time::sleep(time).await;
-        for node in self.zones.cluster.plan.nodes() {
-            if node.zone == self.zones.name(LOST)? {
+        for node in self.zones.cluster.topology.nodes() {
+            if node.zone == self.zones.name(LOST_ZONE)? {
                 self.zones.cluster.kill(&node.name)?;
             }
         }
         let mut acknowledged = Vec::new();
         for writer in writers {
-            acknowledged.push(writer.await.map_err(text)?);
+            acknowledged.push(writer.await.map_err(error_text)?);
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         let mut rows = Vec::new();
         for (keyspace, count) in KEYSPACES.into_iter().zip(acknowledged) {
-            let (missing, note) = self.missing(keyspace, count).await?;
+            let (missing, note) = self.count_missing(keyspace, count).await?;
             if keyspace.starts_with("sync") && missing > 0 {
-                self.broken.push(format!(
+                self.violations.push(format!(
                     "{keyspace}: {missing} acknowledged writes were lost"
                 ));
             }
@@ -244,18 +246,18 @@ impl Bench {
                 note,
             ]);
         }
-        let head = [
+        let header = [
             "keyspace",
             "writes that the zone acknowledged before it failed",
             "writes lost with that zone",
             "missing writes",
         ];
-        print(head, &rows);
+        print(header, &rows);
         Ok(())
     }
 
-    async fn missing(&self, keyspace: &str, count: u64) -> Result<(u64, String), String> {
-        let asker = self.asker(0)?;
+    async fn count_missing(&self, keyspace: &str, count: u64) -> Result<(u64, String), String> {
+        let probe = self.probe(0)?;
         let kind = if keyspace == "snapshot" {
             Kind::Eventual
         } else {
@@ -263,7 +265,7 @@ impl Bench {
         };
         let (mut missing, mut first, mut errors) = (0, None, String::new());
         for n in 0..count {
-            match asker.get(keyspace, &lost_key(n), level(kind)).await.1 {
+            match probe.get(keyspace, &lost_key(n), level(kind)).await.1 {
                 Ok(get) if get.found => {}
                 Ok(_) => {
                     missing += 1;
@@ -289,21 +291,21 @@ fn lost_key(n: u64) -> String {
 
 /// Writes one key after another until a put is not acknowledged. Returns the number of acknowledged
 /// puts.
-async fn write(asker: Asker, keyspace: &'static str) -> u64 {
+async fn write_until_failure(probe: Probe, keyspace: &'static str) -> u64 {
     let mut count = 0;
-    while asker.put(keyspace, &lost_key(count), "v").await.1.is_ok() {
+    while probe.put(keyspace, &lost_key(count), "v").await.1.is_ok() {
         count += 1;
     }
     count
 }
 
-fn times<T>(asked: Vec<Told<T>>) -> String {
-    let failed: Vec<&Error> = asked
+fn format_latencies<T>(results: Vec<TimedResult<T>>) -> String {
+    let failed: Vec<&Error> = results
         .iter()
-        .filter_map(|(_, answer)| answer.as_ref().err())
+        .filter_map(|(_, result)| result.as_ref().err())
         .collect();
     if let Some(error) = failed.first() {
-        return format!("{} ({} of {})", error.reason(), failed.len(), asked.len());
+        return format!("{} ({} of {})", error.reason(), failed.len(), results.len());
     }
-    median_and_most(asked.into_iter().map(|(time, _)| time).collect())
+    median_and_max(results.into_iter().map(|(time, _)| time).collect())
 }

@@ -23,10 +23,10 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
                 "operation {id} ({kind:?}) took effect {times} times, which contradicts its reply {reply:?}"
             ));
         }
-        let taken = operation.source().map_or(times, |source| -value(&source));
-        if taken != times {
+        let decrease = operation.source().map_or(times, |source| -value(&source));
+        if decrease != times {
             violations.push(format!(
-                "operation {id} ({kind:?}) was not atomic: the source key decreased by {taken}, but the target key increased by {times}"
+                "operation {id} ({kind:?}) was not atomic: the source key decreased by {decrease}, but the target key increased by {times}"
             ));
         }
         shared += if *kind == Kind::SharedScript {
@@ -48,7 +48,7 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
 mod tests {
     use super::*;
 
-    fn violations(kind: Kind, reply: Option<&str>, values: &[(&str, i64)]) -> usize {
+    fn count_violations(kind: Kind, reply: Option<&str>, values: &[(&str, i64)]) -> usize {
         let (id, reply) = ("1".to_owned(), reply.map(str::to_owned));
         let values = values
             .iter()
@@ -59,14 +59,23 @@ mod tests {
     #[test]
     fn replies_that_match_their_effects_pass() {
         let moved = [("from/1", -1), ("to/1", 1)];
-        assert_eq!(violations(Kind::ScriptTransfer, Some(":1"), &moved), 0);
-        assert_eq!(violations(Kind::MultiTransfer, None, &moved), 0);
-        assert_eq!(violations(Kind::Increment, Some("-UNKNOWN x"), &[]), 0);
-        assert_eq!(violations(Kind::SharedScript, Some("-CONTENDED x"), &[]), 0);
+        assert_eq!(
+            count_violations(Kind::ScriptTransfer, Some(":1"), &moved),
+            0
+        );
+        assert_eq!(count_violations(Kind::MultiTransfer, None, &moved), 0);
+        assert_eq!(
+            count_violations(Kind::Increment, Some("-UNKNOWN x"), &[]),
+            0
+        );
+        assert_eq!(
+            count_violations(Kind::SharedScript, Some("-CONTENDED x"), &[]),
+            0
+        );
     }
 
     #[test]
-    fn each_kind_of_wrong_effect_is_found() {
+    fn each_kind_of_wrong_effect_is_detected() {
         for (kind, reply, values) in [
             (Kind::Increment, Some(":1"), &[][..]),
             (Kind::Increment, Some("-UNAVAILABLE x"), &[("to/1", 1)]),
@@ -79,7 +88,11 @@ mod tests {
                 &[("to/1", 1), ("shared", 2)],
             ),
         ] {
-            assert_eq!(violations(kind, reply, values), 1, "{reply:?} {values:?}");
+            assert_eq!(
+                count_violations(kind, reply, values),
+                1,
+                "{reply:?} {values:?}"
+            );
         }
     }
 }

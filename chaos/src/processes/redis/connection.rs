@@ -29,8 +29,8 @@ impl Connection {
         let mut request = String::new();
         for command in commands {
             write!(request, "*{}\r\n", command.len()).map_err(io::Error::other)?;
-            for word in command {
-                write!(request, "${}\r\n{word}\r\n", word.len()).map_err(io::Error::other)?;
+            for arg in command {
+                write!(request, "${}\r\n{arg}\r\n", arg.len()).map_err(io::Error::other)?;
             }
         }
         let exchange = async {

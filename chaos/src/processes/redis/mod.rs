@@ -32,9 +32,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ask::level;
-use super::experiment::{Experiment, Findings, Wrong};
+use super::experiment::{Experiment, ExperimentReport, Failures};
 use super::plan::Node;
-use super::zones::{Start, Zones, text};
+use super::zones::{StartOptions, ThreeZoneCluster, error_text};
 use connection::Connection;
 use workload::{Operation, Outcome, SHARED_KEY};
 
@@ -48,7 +48,7 @@ const DOWNTIME: Duration = Duration::from_millis(1500);
 const PARTITION_TIME: Duration = Duration::from_secs(3);
 
 /// The time without faults before each fault, in milliseconds.
-const REST_MS: std::ops::Range<u64> = 1000..2000;
+const FAULT_PAUSE_MS: std::ops::Range<u64> = 1000..2000;
 
 /// How long the experiment retries one of its own steps, such as finding a leader or reading the
 /// final values.
@@ -95,15 +95,15 @@ struct Report {
     kills: u32,
     partitions: u32,
     operations: BTreeMap<Outcome, usize>,
-    wrong: Wrong,
+    wrong: Failures,
 }
 
-impl Findings for Report {
-    fn wrong(&self) -> &Wrong {
+impl ExperimentReport for Report {
+    fn failures(&self) -> &Failures {
         &self.wrong
     }
 
-    fn show(&self) {
+    fn print_text(&self) {
         let count = |outcome| self.operations.get(&outcome).copied().unwrap_or(0);
         println!(
             "{} leader kills, {} partitions: {} operations acknowledged, {} rejected, {} unknown; {} violations",
@@ -130,12 +130,12 @@ pub fn main(args: &RedisArgs) -> ExitCode {
             .saturating_mul(args.kills.saturating_add(args.partitions).saturating_add(3)),
         json: args.json,
     };
-    experiment.run(async |folder| Box::pin(run(args, folder)).await)
+    experiment.run(async |dir| Box::pin(run(args, dir)).await)
 }
 
-async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
-    let mut zones = Box::pin(start(args, folder)).await?;
-    let nodes = zones.cluster.plan.nodes();
+async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
+    let mut zones = Box::pin(start_cluster(args, dir)).await?;
+    let nodes = zones.cluster.topology.nodes();
     let (mut rng, mut clients) = (SmallRng::seed_from_u64(args.seed), JoinSet::new());
     let stop = Arc::new(AtomicBool::new(false));
     for (client, node) in (0..u64::from(args.clients)).zip(nodes.iter().cycle()) {
@@ -152,15 +152,15 @@ async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
         .collect();
     faults.shuffle(&mut rng);
     for fault in faults {
-        sleep(Duration::from_millis(rng.random_range(REST_MS))).await;
-        Box::pin(inject(
+        sleep(Duration::from_millis(rng.random_range(FAULT_PAUSE_MS))).await;
+        Box::pin(inject_fault(
             &mut zones,
             fault,
             &format!("probe-{}", rng.random::<u8>()),
         ))
         .await?;
     }
-    sleep(Duration::from_millis(REST_MS.end)).await;
+    sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
     stop.store(true, Ordering::Relaxed);
     let operations: Vec<Operation> = clients.join_all().await.into_iter().flatten().collect();
     // An attempt that timed out may still be in flight.
@@ -174,68 +174,73 @@ async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
         kills: args.kills,
         partitions: args.partitions,
         operations: BTreeMap::new(),
-        wrong: Wrong::default(),
+        wrong: Failures::default(),
     };
     report.wrong.broken = checker::check(&operations, &values);
-    let ended = zones.cluster.ended().into_iter();
+    let exited = zones.cluster.exited_nodes().into_iter();
     report
         .wrong
         .broken
-        .extend(ended.map(|node| format!("node {node} exited unexpectedly")));
+        .extend(exited.map(|node| format!("node {node} exited unexpectedly")));
     for operation in &operations {
         *report.operations.entry(operation.outcome()).or_default() += 1;
     }
     let has_progress = report.operations.contains_key(&Outcome::Acknowledged);
     report
         .wrong
-        .expect(has_progress, || "no operation was acknowledged".to_owned());
+        .check_target(has_progress, || "no operation was acknowledged".to_owned());
     Ok(report)
 }
 
-async fn start(args: &RedisArgs, folder: &Path) -> Result<Zones, String> {
-    let start = Start {
-        folder,
+async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster, String> {
+    let start = StartOptions {
+        dir,
         program: args.node_bin.clone(),
         core_threads: 1,
         delays_ms: [args.delay_ms; 3],
     };
-    let zones = Zones::start_configured(start, |cluster| cluster.with_redis(KEYSPACE)).await?;
+    let zones =
+        ThreeZoneCluster::start_configured(start, |cluster| cluster.with_redis(KEYSPACE)).await?;
     let policy = admin::Policy {
         mode: "sync".to_owned(),
         ..admin::Policy::default()
     };
-    Box::pin(zones.create(KEYSPACE, SHARDS, policy)).await?;
+    Box::pin(zones.create_keyspace(KEYSPACE, SHARDS, policy)).await?;
     Ok(zones)
 }
 
 /// Injects a fault at the leader of the shard of `key`, waits, and then restarts the node or heals
 /// the partition.
-async fn inject(zones: &mut Zones, fault: Fault, key: &str) -> Result<(), String> {
-    let (zone, node) = retried(async || leader_of(zones, key).await).await?;
+async fn inject_fault(zones: &mut ThreeZoneCluster, fault: Fault, key: &str) -> Result<(), String> {
+    let (zone, node) = with_retries(async || find_leader(zones, key).await).await?;
     match fault {
         Fault::Kill => {
             zones.cluster.kill(&node.name)?;
             sleep(DOWNTIME).await;
             zones.cluster.start(&node).await?;
-            retried(async || zones.move_apart().await).await
+            with_retries(async || zones.apply_delays().await).await
         }
         Fault::Partition => {
-            zones.block(zone).await?;
+            zones.partition(zone).await?;
             sleep(PARTITION_TIME).await;
             zones.heal(zone).await?;
-            zones.move_apart().await
+            zones.apply_delays().await
         }
     }
 }
 
 /// Returns the zone index and the node of the current leader of the shard of `key`.
-async fn leader_of(zones: &Zones, key: &str) -> Result<(usize, Node), String> {
+async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, Node), String> {
     let (_, response) = zones
-        .asker(0)?
+        .probe(0)?
         .get(KEYSPACE, key, level(Kind::Linearizable))
         .await;
-    let leader = response.map_err(text)?.served_by.unwrap_or_default().node;
-    let mut nodes = zones.cluster.plan.nodes().into_iter().enumerate();
+    let leader = response
+        .map_err(error_text)?
+        .served_by
+        .unwrap_or_default()
+        .node;
+    let mut nodes = zones.cluster.topology.nodes().into_iter().enumerate();
     nodes
         .find(|(_, node)| node.name == leader)
         .ok_or_else(|| format!("the reported leader {leader:?} is not a node of the cluster"))
@@ -246,16 +251,18 @@ async fn read_values(
     node: &Node,
     operations: &[Operation],
 ) -> Result<BTreeMap<String, i64>, String> {
-    let own = operations
+    let operation_keys = operations
         .iter()
         .flat_map(|operation| operation.source().into_iter().chain([operation.target()]));
-    let keys: Vec<String> = own.chain([SHARED_KEY.to_owned()]).collect();
+    let keys: Vec<String> = operation_keys.chain([SHARED_KEY.to_owned()]).collect();
     let mut values = BTreeMap::new();
     for keys in keys.chunks(READ_KEYS_MAX) {
         let command = [[&["MGET".to_owned()], keys].concat()];
-        let elements = retried(async || {
-            let mut connection = Connection::open(&node.redis_addr()).await.map_err(text)?;
-            let elements = connection.call(&command).await.map_err(text)?;
+        let elements = with_retries(async || {
+            let mut connection = Connection::open(&node.redis_addr())
+                .await
+                .map_err(error_text)?;
+            let elements = connection.call(&command).await.map_err(error_text)?;
             let is_valid = |element: &String| element == "$-1" || element.parse::<i64>().is_ok();
             if elements.len() != keys.len() || !elements.iter().all(is_valid) {
                 return Err(format!("unexpected reply to MGET: {elements:?}"));
@@ -268,7 +275,7 @@ async fn read_values(
     Ok(values)
 }
 
-async fn retried<T>(step: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+async fn with_retries<T>(step: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let deadline = Instant::now() + STEP_TIME_MAX;
     loop {
         match step().await {

@@ -17,8 +17,9 @@ use super::connection::Connection;
 /// The key that all operations of [`Kind::SharedScript`] increment.
 pub(super) const SHARED_KEY: &str = "shared";
 
-const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
-const COUNT: &str = "redis.call('INCR', 'shared') return redis.call('INCR', KEYS[1])";
+const TRANSFER_SCRIPT: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+const SHARED_COUNTER_SCRIPT: &str =
+    "redis.call('INCR', 'shared') return redis.call('INCR', KEYS[1])";
 
 /// The range of a client's pause between two operations, in milliseconds.
 const PAUSE_MS: Range<u64> = 0..300;
@@ -85,7 +86,7 @@ impl Operation {
 
     fn commands(&self) -> Vec<Vec<String>> {
         let (source, target) = (self.source().unwrap_or_default(), self.target());
-        let command = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+        let command = |args: &[&str]| args.iter().map(ToString::to_string).collect();
         match self.kind {
             Kind::Increment => vec![command(&["INCR", &target])],
             Kind::MultiTransfer => vec![
@@ -94,8 +95,10 @@ impl Operation {
                 command(&["INCR", &target]),
                 command(&["EXEC"]),
             ],
-            Kind::ScriptTransfer => vec![command(&["EVAL", TRANSFER, "2", &source, &target])],
-            Kind::SharedScript => vec![command(&["EVAL", COUNT, "1", &target])],
+            Kind::ScriptTransfer => {
+                vec![command(&["EVAL", TRANSFER_SCRIPT, "2", &source, &target])]
+            }
+            Kind::SharedScript => vec![command(&["EVAL", SHARED_COUNTER_SCRIPT, "1", &target])],
         }
     }
 }

@@ -23,13 +23,13 @@ use meridian_client::{Client, Revision, Watch, WatchQuery};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::cluster::{Cluster, Setting};
-use super::ends::Ends;
-use super::plan::{Node, Shape};
-use load::{Progress, Written};
-use sequence::Sequence;
+use super::cluster::{Cluster, ClusterConfig};
+use super::ends::ShutdownSignals;
+use super::plan::{ClusterShape, Node};
+use load::{KeyResult, Progress};
+use sequence::SequenceChecker;
 
-const SHAPE: Shape = Shape {
+const SHAPE: ClusterShape = ClusterShape {
     zones: 1,
     nodes_per_zone: 3,
 };
@@ -40,9 +40,9 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The maximum time to wait for the next batch of watch events.
 const STALL_TIME_MAX: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of violations that are printed.
-const SHOWN_MAX: usize = 20;
+const PRINTED_VIOLATIONS_MAX: usize = 20;
 const PREFIX: &str = "watched-";
 
 /// Shows a million changes to a watcher through changes of leaders, and checks their exact sequence.
@@ -76,83 +76,88 @@ pub fn main(args: &WatchArgs) -> ExitCode {
         .enable_all()
         .build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(experiment(args)),
+        Ok(runtime) => runtime.block_on(run_experiment(args)),
         Err(error) => Err(error.to_string()),
     };
     match outcome {
-        Ok(wrong) if wrong.is_empty() => {
+        Ok(violations) if violations.is_empty() => {
             println!("the watch delivered every acknowledged write exactly once and in order");
             ExitCode::SUCCESS
         }
-        Ok(wrong) => {
-            println!("VIOLATION: {} checks failed", wrong.len());
-            let shown = wrong.iter().take(SHOWN_MAX);
-            shown.for_each(|finding| println!("  {finding}"));
+        Ok(violations) => {
+            println!("VIOLATION: {} checks failed", violations.len());
+            let printed = violations.iter().take(PRINTED_VIOLATIONS_MAX);
+            printed.for_each(|finding| println!("  {finding}"));
             ExitCode::FAILURE
         }
-        Err(why) => {
-            println!("error: {why}");
+        Err(message) => {
+            println!("error: {message}");
             ExitCode::from(2)
         }
     }
 }
 
-async fn experiment(args: &WatchArgs) -> Result<Vec<String>, String> {
-    let folder = tempfile::Builder::new()
+async fn run_experiment(args: &WatchArgs) -> Result<Vec<String>, String> {
+    let dir = tempfile::Builder::new()
         .prefix("kv-chaos-watch-")
         .tempdir()
         .map_err(|error| error.to_string())?;
-    let mut ends = Ends::new().map_err(|error| error.to_string())?;
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
-        outcome = experiment_in(args, folder.path()) => outcome,
-        () = ends.any() => Err("interrupted".to_owned()),
+        outcome = run_in_dir(args, dir.path()) => outcome,
+        () = signals.recv() => Err("interrupted".to_owned()),
     }
 }
 
-async fn experiment_in(args: &WatchArgs, folder: &Path) -> Result<Vec<String>, String> {
-    let mut cluster = Cluster::create(&Setting {
+async fn run_in_dir(args: &WatchArgs, dir: &Path) -> Result<Vec<String>, String> {
+    let mut cluster = Cluster::create(&ClusterConfig {
         shape: SHAPE,
         program: args.node_bin.clone(),
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         core_threads: args.core_threads,
         first_subnet: std::process::id().to_le_bytes()[0],
     })?;
     cluster.start_all().await?;
-    let zone = cluster.plan.zones().into_iter().next().unwrap_or_default();
+    let zone = cluster
+        .topology
+        .zones()
+        .into_iter()
+        .next()
+        .unwrap_or_default();
     let client = cluster.client(&zone, WRITE_TIME_MAX).await;
     let client = client.map_err(|error| error.to_string())?;
-    let begun = Instant::now();
-    let (finished, end) = watch::channel(None);
-    let watcher = Watcher::begin(client.clone(), args, end).await?;
+    let start = Instant::now();
+    let (results_sender, key_results) = watch::channel(None);
+    let watcher = Watcher::start(client.clone(), args, key_results).await?;
     let watching = tokio::spawn(watcher.run());
     let progress = Progress::new(args.changes);
     let writers = start_writers(args.writers, &client, &progress);
     let changes = change_leaders(&mut cluster, args, &progress).await?;
-    let written = join(writers).await?;
+    let written = join_writers(writers).await?;
     println!(
         "{} writes acknowledged in {:.0} s, with {changes} leader changes",
         progress.acknowledged(),
-        begun.elapsed().as_secs_f64()
+        start.elapsed().as_secs_f64()
     );
-    finished.send_replace(Some(written));
-    let (wrong, told) = watching.await.map_err(|error| error.to_string())?;
-    println!("{told} after {:.0} s", begun.elapsed().as_secs_f64());
-    Ok(wrong)
+    results_sender.send_replace(Some(written));
+    let (violations, summary) = watching.await.map_err(|error| error.to_string())?;
+    println!("{summary} after {:.0} s", start.elapsed().as_secs_f64());
+    Ok(violations)
 }
 
 fn start_writers(
     count: u32,
     client: &Client,
     progress: &Arc<Progress>,
-) -> Vec<JoinHandle<Vec<Written>>> {
+) -> Vec<JoinHandle<Vec<KeyResult>>> {
     let writer = |number: u32| {
-        let write = load::write(number.to_string(), client.clone(), Arc::clone(progress));
+        let write = load::run_writer(number.to_string(), client.clone(), Arc::clone(progress));
         tokio::spawn(write)
     };
     (1..=count).map(writer).collect()
 }
 
-async fn join(writers: Vec<JoinHandle<Vec<Written>>>) -> Result<Vec<Written>, String> {
+async fn join_writers(writers: Vec<JoinHandle<Vec<KeyResult>>>) -> Result<Vec<KeyResult>, String> {
     let mut written = Vec::new();
     for writer in writers {
         written.extend(writer.await.map_err(|error| error.to_string())?);
@@ -167,7 +172,7 @@ async fn change_leaders(
     args: &WatchArgs,
     progress: &Progress,
 ) -> Result<u64, String> {
-    let nodes = cluster.plan.nodes();
+    let nodes = cluster.topology.nodes();
     let zone = nodes
         .first()
         .map(|node| node.zone.clone())
@@ -175,20 +180,20 @@ async fn change_leaders(
     for number in 1..=args.leader_changes {
         let due = args.changes.saturating_mul(number) / (args.leader_changes + 1);
         while progress.acknowledged() < due {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         // Look up the leader with a new client, because the writers' client has its own cached view
         // of the leaders.
         let client = cluster.client(&zone, CALL_TIME_MAX).await;
         let client = client.map_err(|error| error.to_string())?;
         let shard = u32::try_from(number % 4).unwrap_or(0);
-        let leader = leader(&client, shard, None).await?;
+        let leader = wait_for_leader(&client, shard, None).await?;
         let Some(node) = nodes.iter().find(|node| node.name == leader) else {
             return Err(format!(
                 "the reported leader {leader} is not a node of the cluster"
             ));
         };
-        let next = replace(cluster, &client, shard, node).await?;
+        let next = restart_leader(cluster, &client, shard, node).await?;
         println!(
             "leader change {number} after {} writes: shard {shard} moved from {leader} to {next}",
             progress.acknowledged()
@@ -197,27 +202,31 @@ async fn change_leaders(
     Ok(args.leader_changes)
 }
 
-async fn replace(
+async fn restart_leader(
     cluster: &mut Cluster,
     client: &Client,
     shard: u32,
     node: &Node,
 ) -> Result<String, String> {
     cluster.kill(&node.name)?;
-    let next = leader(client, shard, Some(&node.name)).await?;
+    let next = wait_for_leader(client, shard, Some(&node.name)).await?;
     cluster.start(node).await?;
     Ok(next)
 }
 
 /// Waits until `shard` has a leader other than `former`, and returns the leader's name.
-async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<String, String> {
-    let until = Instant::now() + LEADER_TIME_MAX;
-    while Instant::now() < until {
+async fn wait_for_leader(
+    client: &Client,
+    shard: u32,
+    former: Option<&str>,
+) -> Result<String, String> {
+    let deadline = Instant::now() + LEADER_TIME_MAX;
+    while Instant::now() < deadline {
         let call = |node: meridian_client::NodeAdmin| async move {
             node.topology(wire::TopologyRequest {}).await
         };
-        let answers = client.admin().each_node(call).await;
-        let hints = answers
+        let responses = client.admin().each_node(call).await;
+        let hints = responses
             .into_iter()
             .filter_map(|(_, topology)| topology.ok())
             .flat_map(|topology| topology.leaders);
@@ -229,7 +238,7 @@ async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<Str
         if let Some(hint) = newest.filter(|hint| Some(hint.node.as_str()) != former) {
             return Ok(hint.node);
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(format!(
         "timed out waiting for shard {shard} to elect a leader"
@@ -240,23 +249,23 @@ async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<Str
 struct Watcher {
     client: Client,
     watch: Watch,
-    sequence: Sequence,
+    sequence: SequenceChecker,
     /// Receives the final result of every key after all writers have finished.
-    end: watch::Receiver<Option<Vec<Written>>>,
+    key_results: watch::Receiver<Option<Vec<KeyResult>>>,
     /// The watch is dropped and resumed each time this many changes have been received.
     drop_every: u64,
     drops: u64,
     /// The name of the node that served the last batch.
-    by: String,
-    moves: u64,
+    served_by: String,
+    node_switches: u64,
 }
 
 impl Watcher {
     /// Starts the watch, and waits until it is established.
-    async fn begin(
+    async fn start(
         client: Client,
         args: &WatchArgs,
-        end: watch::Receiver<Option<Vec<Written>>>,
+        key_results: watch::Receiver<Option<Vec<KeyResult>>>,
     ) -> Result<Self, String> {
         let mut watch = client.watch(WatchQuery::prefix(PREFIX));
         let first = watch.next_batch().await;
@@ -264,47 +273,48 @@ impl Watcher {
         Ok(Self {
             client,
             watch,
-            sequence: Sequence::default(),
-            end,
+            sequence: SequenceChecker::default(),
+            key_results,
             drop_every: (args.changes / args.drops.saturating_add(1)).max(1),
             drops: 0,
-            by: first.served_by.node,
-            moves: 0,
+            served_by: first.served_by.node,
+            node_switches: 0,
         })
     }
 
     /// Watches until all acknowledged writes have been received or a violation occurs. Returns the
     /// violations and a one-line summary.
     async fn run(mut self) -> (Vec<String>, String) {
-        let mut wrong = Vec::new();
-        while wrong.is_empty() && !self.is_done() {
+        let mut violations = Vec::new();
+        while violations.is_empty() && !self.is_done() {
             if let Err(finding) = self.step().await {
-                wrong.push(finding);
+                violations.push(finding);
             }
         }
-        wrong.extend(self.sequence.missing());
-        wrong.extend(self.sequence.invented());
-        let (acknowledged, unknown) = self.sequence.written();
-        let told = format!(
+        violations.extend(self.sequence.find_missing());
+        violations.extend(self.sequence.find_unwritten());
+        let (acknowledged, unknown) = self.sequence.write_counts();
+        let summary = format!(
             "the watch delivered {} changes for {acknowledged} acknowledged writes and {unknown} with unknown outcome; it \
              was restarted {} times and switched nodes {} times",
-            self.sequence.seen(),
+            self.sequence.changes_seen(),
             self.drops,
-            self.moves
+            self.node_switches
         );
-        (wrong, told)
+        (violations, summary)
     }
 
     fn is_done(&mut self) -> bool {
-        if self.end.has_changed().unwrap_or(true)
-            && let Some(written) = self.end.borrow_and_update().as_ref()
+        if self.key_results.has_changed().unwrap_or(true)
+            && let Some(written) = self.key_results.borrow_and_update().as_ref()
         {
             for (key, acknowledged, unknown) in written {
-                self.sequence.wrote(key, *acknowledged, *unknown);
+                self.sequence
+                    .record_key_result(key, *acknowledged, *unknown);
             }
         }
-        let all_written = self.end.borrow().is_some();
-        all_written && self.sequence.missing().is_empty()
+        let all_written = self.key_results.borrow().is_some();
+        all_written && self.sequence.find_missing().is_empty()
     }
 
     async fn step(&mut self) -> Result<(), String> {
@@ -312,15 +322,15 @@ impl Watcher {
             batch = self.watch.next_batch() => batch.map_err(|error| format!("the watch failed: {error}"))?,
             // All writers have finished. Return, so that the caller checks whether all their writes
             // have been received.
-            Ok(()) = self.end.changed() => {
-                self.end.mark_changed();
+            Ok(()) = self.key_results.changed() => {
+                self.key_results.mark_changed();
                 return Ok(());
             }
             () = tokio::time::sleep(STALL_TIME_MAX) => return Err("timed out waiting for the next watch event".to_owned()),
         };
-        if batch.served_by.node != self.by {
-            self.by = batch.served_by.node;
-            self.moves += 1;
+        if batch.served_by.node != self.served_by {
+            self.served_by = batch.served_by.node;
+            self.node_switches += 1;
         }
         for event in batch.events {
             let key = String::from_utf8_lossy(&event.key);
@@ -328,9 +338,9 @@ impl Watcher {
             let number = String::from_utf8_lossy(&value).parse::<u64>();
             let number = number
                 .map_err(|error| format!("{key}: value {value:?} is not a number: {error}"))?;
-            self.sequence.see(&key, number)?;
-            if self.sequence.seen().is_multiple_of(self.drop_every) {
-                self.go_on_after(event.revision);
+            self.sequence.record_change(&key, number)?;
+            if self.sequence.changes_seen().is_multiple_of(self.drop_every) {
+                self.resume_after(event.revision);
                 return Ok(());
             }
         }
@@ -339,7 +349,7 @@ impl Watcher {
 
     /// Replaces the watch with a new one that starts after `revision`. The rest of the current
     /// batch is discarded, so the new watch must deliver it again.
-    fn go_on_after(&mut self, revision: Revision) {
+    fn resume_after(&mut self, revision: Revision) {
         self.drops += 1;
         let query = WatchQuery::prefix(PREFIX).after(revision);
         self.watch = self.client.watch(query);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The numbers that were written and received for one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Of {
+struct KeyState {
     /// The last number that the watcher received.
     seen: u64,
     /// The last number that was acknowledged.
@@ -21,54 +21,57 @@ struct Of {
 
 /// Compares the changes that the watcher received with the writes that were made.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sequence {
-    keys: BTreeMap<String, Of>,
+pub(super) struct SequenceChecker {
+    keys: BTreeMap<String, KeyState>,
     seen: u64,
 }
 
-impl Sequence {
+impl SequenceChecker {
     /// Records that the watcher received `number` for `key`. Returns a violation if it is not the
     /// next number of that key.
-    pub(super) fn see(&mut self, key: &str, number: u64) -> Result<(), String> {
-        let of = self.keys.entry(key.to_owned()).or_default();
-        let expected = of.seen.saturating_add(1);
+    pub(super) fn record_change(&mut self, key: &str, number: u64) -> Result<(), String> {
+        let state = self.keys.entry(key.to_owned()).or_default();
+        let expected = state.seen.saturating_add(1);
         if number != expected {
             return Err(format!(
                 "{key}: the watch delivered value {number}, expected {expected}"
             ));
         }
-        of.seen = number;
+        state.seen = number;
         self.seen = self.seen.saturating_add(1);
         Ok(())
     }
 
     /// Records the final result of a key that its writer no longer writes.
-    pub(super) fn wrote(&mut self, key: &str, acknowledged: u64, unknown: bool) {
-        let of = self.keys.entry(key.to_owned()).or_default();
-        of.acknowledged = acknowledged;
-        of.unknown = unknown;
+    pub(super) fn record_key_result(&mut self, key: &str, acknowledged: u64, unknown: bool) {
+        let state = self.keys.entry(key.to_owned()).or_default();
+        state.acknowledged = acknowledged;
+        state.unknown = unknown;
     }
 
     /// Returns the number of changes that the watcher has received.
-    pub(super) const fn seen(&self) -> u64 {
+    pub(super) const fn changes_seen(&self) -> u64 {
         self.seen
     }
 
     /// Returns the number of acknowledged writes, and the number of writes with an unknown outcome.
-    pub(super) fn written(&self) -> (u64, u64) {
-        let acknowledged = self.keys.values().map(|of| of.acknowledged).sum();
-        let unknown = self.keys.values().filter(|of| of.unknown).count();
+    pub(super) fn write_counts(&self) -> (u64, u64) {
+        let acknowledged = self.keys.values().map(|state| state.acknowledged).sum();
+        let unknown = self.keys.values().filter(|state| state.unknown).count();
         (acknowledged, u64::try_from(unknown).unwrap_or(u64::MAX))
     }
 
     /// Returns a message for each key with an acknowledged write that the watcher has not received.
-    pub(super) fn missing(&self) -> Vec<String> {
-        let missing = self.keys.iter().filter(|(_, of)| of.seen < of.acknowledged);
+    pub(super) fn find_missing(&self) -> Vec<String> {
+        let missing = self
+            .keys
+            .iter()
+            .filter(|(_, state)| state.seen < state.acknowledged);
         missing
-            .map(|(key, of)| {
+            .map(|(key, state)| {
                 format!(
                     "{key}: the watch delivered values only up to {}, but values up to {} were acknowledged",
-                    of.seen, of.acknowledged
+                    state.seen, state.acknowledged
                 )
             })
             .collect()
@@ -76,15 +79,19 @@ impl Sequence {
 
     /// Returns a message for each key for which the watcher received a number that was never
     /// written.
-    pub(super) fn invented(&self) -> Vec<String> {
-        let most = |of: &Of| of.acknowledged.saturating_add(u64::from(of.unknown));
-        let invented = self.keys.iter().filter(|(_, of)| of.seen > most(of));
-        invented
-            .map(|(key, of)| {
+    pub(super) fn find_unwritten(&self) -> Vec<String> {
+        let highest_written =
+            |state: &KeyState| state.acknowledged.saturating_add(u64::from(state.unknown));
+        let unwritten = self
+            .keys
+            .iter()
+            .filter(|(_, state)| state.seen > highest_written(state));
+        unwritten
+            .map(|(key, state)| {
                 format!(
                     "{key}: the watch delivered the value {}, but the highest value written was at most {}",
-                    of.seen,
-                    most(of)
+                    state.seen,
+                    highest_written(state)
                 )
             })
             .collect()
@@ -96,26 +103,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_and_a_repetition_are_found_where_they_are_shown() {
-        let mut sequence = Sequence::default();
-        assert_eq!(sequence.see("k", 1), Ok(()));
-        assert!(sequence.see("k", 1).is_err());
-        assert!(sequence.see("k", 3).is_err());
-        assert_eq!(sequence.see("k", 2), Ok(()));
-        assert_eq!(sequence.seen(), 2);
+    fn gap_and_duplicate_are_detected_on_arrival() {
+        let mut sequence = SequenceChecker::default();
+        assert_eq!(sequence.record_change("k", 1), Ok(()));
+        assert!(sequence.record_change("k", 1).is_err());
+        assert!(sequence.record_change("k", 3).is_err());
+        assert_eq!(sequence.record_change("k", 2), Ok(()));
+        assert_eq!(sequence.changes_seen(), 2);
     }
 
     #[test]
-    fn what_was_acknowledged_must_be_seen_and_what_is_unknown_may_be() {
-        let mut sequence = Sequence::default();
-        sequence.see("k", 1).unwrap();
-        sequence.wrote("k", 2, true);
-        assert_eq!(sequence.missing().len(), 1);
-        sequence.see("k", 2).unwrap();
-        sequence.see("k", 3).unwrap();
-        assert!(sequence.missing().is_empty() && sequence.invented().is_empty());
-        sequence.see("k", 4).unwrap();
-        assert_eq!(sequence.invented().len(), 1);
-        assert_eq!(sequence.written(), (2, 1));
+    fn acknowledged_writes_are_required_and_unknown_writes_are_optional() {
+        let mut sequence = SequenceChecker::default();
+        sequence.record_change("k", 1).unwrap();
+        sequence.record_key_result("k", 2, true);
+        assert_eq!(sequence.find_missing().len(), 1);
+        sequence.record_change("k", 2).unwrap();
+        sequence.record_change("k", 3).unwrap();
+        assert!(sequence.find_missing().is_empty() && sequence.find_unwritten().is_empty());
+        sequence.record_change("k", 4).unwrap();
+        assert_eq!(sequence.find_unwritten().len(), 1);
+        assert_eq!(sequence.write_counts(), (2, 1));
     }
 }

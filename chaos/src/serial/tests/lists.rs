@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn transactions_one_after_another_are_clean() {
+fn sequential_transactions_pass() {
     let txns = [
         ok(0..1, &[append(1, 1), append(2, 1)]),
         ok(2..3, &[list(1, &[1]), append(1, 2), list(1, &[1, 2])]),
         ok(4..5, &[list(1, &[1, 2]), list(2, &[1]), list(3, &[])]),
     ];
-    assert!(names(&txns).is_empty());
+    assert!(anomalies(&txns).is_empty());
 }
 
 #[test]
@@ -19,38 +19,38 @@ fn writes_that_interleave_on_two_keys_are_g0() {
         ok(0..9, &[append(1, 2), append(2, 2)]),
         ok(10..11, &[list(1, &[1, 2]), list(2, &[2, 1])]),
     ];
-    assert_eq!(names(&txns), ["G0"]);
+    assert_eq!(anomalies(&txns), ["G0"]);
 }
 
 #[test]
-fn transactions_that_read_one_another_are_g1c() {
+fn transactions_that_read_each_others_writes_are_g1c() {
     let txns = [
         ok(0..9, &[append(1, 1), list(2, &[1])]),
         ok(0..9, &[append(2, 1), list(1, &[1])]),
     ];
-    assert_eq!(names(&txns), ["G1c"]);
+    assert_eq!(anomalies(&txns), ["G1c"]);
 }
 
 #[test]
-fn half_of_a_transaction_seen_is_g_single() {
+fn partially_observed_transaction_is_g_single() {
     let txns = [
         ok(0..9, &[append(1, 1), append(2, 1)]),
         ok(0..9, &[list(1, &[1]), list(2, &[])]),
         ok(10..11, &[list(2, &[1])]),
     ];
-    assert_eq!(names(&txns), ["G-single"]);
+    assert_eq!(anomalies(&txns), ["G-single"]);
 }
 
 #[test]
-fn a_cycle_is_told_with_keys_and_values() {
+fn cycle_is_explained_with_keys_and_values() {
     let txns = [
         ok(0..9, &[append(1, 1), append(2, 1)]),
         ok(0..9, &[list(1, &[1]), list(2, &[])]),
         ok(10..11, &[list(2, &[1])]),
     ];
-    let found = found("G-single", &txns);
+    let finding = finding_named("G-single", &txns);
     assert_eq!(
-        found.details,
+        finding.details,
         [
             "T1 = process 1001 ok [[:r 1 [1]] [:r 2 []]]",
             "T0 = process 1000 ok [[:append 1 1] [:append 2 1]]",
@@ -67,110 +67,110 @@ fn write_skew_is_g2() {
         ok(0..9, &[list(2, &[]), append(1, 1)]),
         ok(10..11, &[list(1, &[1]), list(2, &[1])]),
     ];
-    assert_eq!(names(&txns), ["G2"]);
+    assert_eq!(anomalies(&txns), ["G2"]);
 }
 
 #[test]
-fn write_skew_is_found_when_nobody_read_the_outcome() {
+fn write_skew_is_detected_without_a_final_read() {
     let txns = [
         ok(0..9, &[list(1, &[]), append(2, 1)]),
         ok(0..9, &[list(2, &[]), append(1, 1)]),
     ];
-    assert_eq!(names(&txns), ["G2"]);
+    assert_eq!(anomalies(&txns), ["G2"]);
 }
 
 #[test]
-fn a_long_fork_is_g2() {
+fn long_fork_is_g2() {
     let txns = [
         ok(0..9, &[append(1, 1)]),
         ok(0..9, &[append(2, 1)]),
         ok(0..9, &[list(1, &[1]), list(2, &[])]),
         ok(0..9, &[list(1, &[]), list(2, &[1])]),
     ];
-    assert_eq!(names(&txns), ["G2"]);
+    assert_eq!(anomalies(&txns), ["G2"]);
 }
 
 #[test]
-fn a_read_that_misses_what_was_over_is_found_by_real_time_only() {
+fn read_that_misses_a_completed_append_is_detected_only_by_real_time() {
     let append_1 = ok(0..1, &[append(1, 1)]);
     assert_eq!(
-        names(&[append_1.clone(), ok(2..3, &[list(1, &[])])]),
+        anomalies(&[append_1.clone(), ok(2..3, &[list(1, &[])])]),
         ["G-single-realtime"]
     );
-    assert!(names(&[append_1, ok(1..3, &[list(1, &[])])]).is_empty());
+    assert!(anomalies(&[append_1, ok(1..3, &[list(1, &[])])]).is_empty());
 }
 
 #[test]
-fn a_process_that_misses_its_own_write_is_told_apart() {
+fn process_that_misses_its_own_write_is_g_single_process() {
     let txns = [
-        by(1, ok(0..1, &[append(1, 1)])),
-        by(1, ok(1..3, &[list(1, &[])])),
+        with_process(1, ok(0..1, &[append(1, 1)])),
+        with_process(1, ok(1..3, &[list(1, &[])])),
     ];
-    assert_eq!(names(&txns), ["G-single-process"]);
+    assert_eq!(anomalies(&txns), ["G-single-process"]);
 }
 
 #[test]
-fn writes_against_real_time_are_g0_realtime() {
+fn writes_that_contradict_real_time_are_g0_realtime() {
     let txns = [
         ok(0..1, &[append(1, 1)]),
         ok(2..3, &[append(1, 2)]),
         ok(2..9, &[list(1, &[2, 1])]),
     ];
-    assert_eq!(names(&txns), ["G0-realtime"]);
+    assert_eq!(anomalies(&txns), ["G0-realtime"]);
 }
 
 #[test]
-fn an_acknowledged_append_that_is_gone_is_found() {
+fn lost_acknowledged_append_is_detected() {
     let txns = [
         ok(0..1, &[append(1, 1)]),
         ok(2..3, &[append(1, 2)]),
         ok(4..5, &[list(1, &[1])]),
     ];
-    assert_eq!(names(&txns), ["G-single-realtime"]);
+    assert_eq!(anomalies(&txns), ["G-single-realtime"]);
 }
 
 #[test]
-fn a_read_of_a_failed_append_is_g1a_and_one_of_unknown_outcome_is_not() {
+fn read_of_an_append_is_g1a_if_it_failed_but_not_if_its_outcome_is_unknown() {
     let writer = ok(0..1, &[append(1, 1)]);
     let reader = ok(2..3, &[list(1, &[1])]);
-    let failed = ended(Status::Fail, writer.clone());
-    assert_eq!(names(&[failed, reader.clone()]), ["G1a"]);
-    let unknown = ended(Status::Info, writer);
-    assert!(names(&[unknown.clone(), reader]).is_empty());
-    assert!(names(&[unknown, ok(2..3, &[list(1, &[])])]).is_empty());
+    let failed = with_status(Status::Fail, writer.clone());
+    assert_eq!(anomalies(&[failed, reader.clone()]), ["G1a"]);
+    let unknown = with_status(Status::Info, writer);
+    assert!(anomalies(&[unknown.clone(), reader]).is_empty());
+    assert!(anomalies(&[unknown, ok(2..3, &[list(1, &[])])]).is_empty());
 }
 
 #[test]
-fn an_append_of_unknown_outcome_seen_once_is_seen_whole_and_stays() {
-    let unknown = ended(Status::Info, ok(0..1, &[append(1, 1), append(2, 1)]));
+fn observed_transaction_with_unknown_outcome_must_be_atomic_and_permanent() {
+    let unknown = with_status(Status::Info, ok(0..1, &[append(1, 1), append(2, 1)]));
     let half = ok(2..3, &[list(1, &[1]), list(2, &[])]);
-    assert_eq!(names(&[unknown.clone(), half]), ["G-single"]);
-    let gone = [
+    assert_eq!(anomalies(&[unknown.clone(), half]), ["G-single"]);
+    let lost = [
         unknown,
         ok(2..3, &[list(1, &[1])]),
         ok(4..5, &[list(1, &[])]),
     ];
-    assert_eq!(names(&gone), ["G-single-realtime"]);
+    assert_eq!(anomalies(&lost), ["G-single-realtime"]);
 }
 
 #[test]
-fn an_effective_append_after_a_failed_one_is_a_dirty_update() {
+fn successful_append_after_a_failed_one_is_a_dirty_update() {
     let txns = [
-        ended(Status::Fail, ok(0..1, &[append(1, 1)])),
+        with_status(Status::Fail, ok(0..1, &[append(1, 1)])),
         ok(2..3, &[append(1, 2)]),
         ok(4..5, &[list(1, &[1, 2])]),
     ];
-    assert_eq!(names(&txns), ["G1a", "dirty-update"]);
+    assert_eq!(anomalies(&txns), ["G1a", "dirty-update"]);
 }
 
 #[test]
-fn a_read_between_two_appends_of_one_transaction_is_g1b() {
+fn read_between_two_appends_of_one_transaction_is_g1b() {
     let txns = [
         ok(0..9, &[append(1, 1), append(1, 2)]),
         ok(0..9, &[list(1, &[1])]),
         ok(10..11, &[list(1, &[1, 2])]),
     ];
-    assert!(names(&txns).contains(&"G1b"));
+    assert!(anomalies(&txns).contains(&"G1b"));
 }
 
 #[test]
@@ -181,42 +181,42 @@ fn reads_that_disagree_on_the_order_are_incompatible() {
         ok(0..9, &[list(1, &[1, 2])]),
         ok(0..9, &[list(1, &[2])]),
     ];
-    assert_eq!(names(&txns), ["incompatible-order"]);
+    assert_eq!(anomalies(&txns), ["incompatible-order"]);
 }
 
 #[test]
-fn values_twice_values_from_nowhere_and_values_given_twice_are_found() {
+fn duplicate_unwritten_and_reused_values_are_detected() {
     let writer = ok(0..1, &[append(1, 1)]);
     assert_eq!(
-        names(&[writer.clone(), ok(2..3, &[list(1, &[1, 1])])]),
+        anomalies(&[writer.clone(), ok(2..3, &[list(1, &[1, 1])])]),
         ["duplicate-element"]
     );
     assert_eq!(
-        names(&[writer.clone(), ok(2..3, &[list(1, &[1, 7])])]),
+        anomalies(&[writer.clone(), ok(2..3, &[list(1, &[1, 7])])]),
         ["garbage-read"]
     );
-    assert_eq!(names(&[writer.clone(), writer]), ["reused-value"]);
+    assert_eq!(anomalies(&[writer.clone(), writer]), ["reused-value"]);
 }
 
 #[test]
-fn a_transaction_must_see_its_own_appends_and_the_same_list_twice() {
+fn transaction_must_see_its_own_appends_and_have_repeatable_reads() {
     let unseen = ok(0..1, &[append(1, 1), list(1, &[])]);
-    assert!(names(&[unseen]).contains(&"internal"));
+    assert!(anomalies(&[unseen]).contains(&"internal"));
     let twice = [
         ok(0..9, &[append(1, 1)]),
         ok(0..9, &[list(1, &[]), list(1, &[1])]),
     ];
-    assert!(names(&twice).contains(&"internal"));
+    assert!(anomalies(&twice).contains(&"internal"));
 }
 
 #[test]
-fn two_appends_upon_the_same_list_are_a_lost_update() {
+fn two_appends_after_reading_the_same_list_are_a_lost_update() {
     let txns = [
         ok(0..9, &[list(1, &[]), append(1, 1)]),
         ok(0..9, &[list(1, &[]), append(1, 2)]),
         ok(10..11, &[list(1, &[1])]),
     ];
-    let names = names(&txns);
+    let names = anomalies(&txns);
     assert!(names.contains(&"lost-update"), "{names:?}");
     assert!(names.iter().any(|name| name.starts_with('G')), "{names:?}");
 }

@@ -27,51 +27,53 @@ fn read(key: u64, value: impl Into<Option<u64>>) -> MicroOp {
 }
 
 /// A placeholder for a process that runs no other transaction.
-const ANY: u64 = u64::MAX;
+const OWN_PROCESS: u64 = u64::MAX;
 
 /// Returns an acknowledged transaction that runs in its own process during `interval`.
-fn ok(moments: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
+fn ok(interval: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
     Txn {
-        process: ANY,
-        invoke_ns: moments.start,
-        complete_ns: Some(moments.end),
+        process: OWN_PROCESS,
+        invoke_ns: interval.start,
+        complete_ns: Some(interval.end),
         status: Status::Ok,
         ops: ops.to_vec(),
     }
 }
 
 /// Returns `txn` with the outcome `status`.
-fn ended(status: Status, txn: Txn) -> Txn {
+fn with_status(status: Status, txn: Txn) -> Txn {
     Txn { status, ..txn }
 }
 
 /// Returns `txn` assigned to `process`.
-fn by(process: u64, txn: Txn) -> Txn {
+fn with_process(process: u64, txn: Txn) -> Txn {
     Txn { process, ..txn }
 }
 
 /// Assigns a distinct process to each placeholder and returns the findings for the history.
-fn judged(txns: &[Txn]) -> Vec<Finding> {
+fn check_history(txns: &[Txn]) -> Vec<Finding> {
     let numbered = (1000..).zip(txns).map(|(number, txn)| match txn.process {
-        ANY => by(number, txn.clone()),
-        process => by(process, txn.clone()),
+        OWN_PROCESS => with_process(number, txn.clone()),
+        process => with_process(process, txn.clone()),
     });
-    super::findings(&numbered.collect::<Vec<Txn>>())
+    super::find_anomalies(&numbered.collect::<Vec<Txn>>())
 }
 
 /// Returns the names of the anomalies in `txns`, in the order of the findings.
-fn names(txns: &[Txn]) -> Vec<&'static str> {
-    judged(txns)
+fn anomalies(txns: &[Txn]) -> Vec<&'static str> {
+    check_history(txns)
         .iter()
         .map(|finding| finding.anomaly.name())
         .collect()
 }
 
 /// Returns the finding with the anomaly name `name`. Panics if there is none.
-fn found(name: &str, txns: &[Txn]) -> Finding {
-    let found = judged(txns);
-    let named = found.iter().find(|finding| finding.anomaly.name() == name);
+fn finding_named(name: &str, txns: &[Txn]) -> Finding {
+    let findings = check_history(txns);
+    let named = findings
+        .iter()
+        .find(|finding| finding.anomaly.name() == name);
     named
-        .unwrap_or_else(|| panic!("no {name} in {found:?}"))
+        .unwrap_or_else(|| panic!("no {name} in {findings:?}"))
         .clone()
 }

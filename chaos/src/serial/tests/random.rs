@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use rand::rngs::SmallRng;
 
 use super::*;
-use crate::serial::findings;
-use crate::sim::rng::{Draw, Streams};
+use crate::serial::find_anomalies;
+use crate::sim::rng::{Draw, RngStreams};
 
 /// The model store, with lists and with registers under separate keys.
 #[derive(Default)]
@@ -36,14 +36,14 @@ impl Store {
 
 /// The type of the keys in a generated history.
 #[derive(Clone, Copy, PartialEq)]
-enum Kinds {
+enum KeyType {
     Lists,
     Registers,
 }
 
-struct Execution {
+struct HistoryGenerator {
     rng: SmallRng,
-    kinds: Kinds,
+    key_type: KeyType,
     keys: u64,
     store: Store,
     now: u64,
@@ -52,11 +52,11 @@ struct Execution {
     txns: Vec<Txn>,
 }
 
-impl Execution {
-    fn new(seed: u64, kinds: Kinds, keys: u64) -> Self {
+impl HistoryGenerator {
+    fn new(seed: u64, key_type: KeyType, keys: u64) -> Self {
         Self {
-            rng: Streams::new(seed).stream("serial", 0),
-            kinds,
+            rng: RngStreams::new(seed).stream("serial", 0),
+            key_type,
             keys,
             store: Store::default(),
             now: 0,
@@ -66,15 +66,15 @@ impl Execution {
         }
     }
 
-    fn op(&mut self) -> MicroOp {
+    fn random_op(&mut self) -> MicroOp {
         let is_read = self.rng.chance(0.5);
         self.value += 1;
         let (key, value) = (self.rng.between(0, self.keys), self.value);
-        match (self.kinds, is_read) {
-            (Kinds::Lists, false) => MicroOp::Append { key, value },
-            (Kinds::Lists, true) => MicroOp::ReadList { key, list: None },
-            (Kinds::Registers, false) => MicroOp::Write { key, value },
-            (Kinds::Registers, true) => MicroOp::ReadRegister { key, value: None },
+        match (self.key_type, is_read) {
+            (KeyType::Lists, false) => MicroOp::Append { key, value },
+            (KeyType::Lists, true) => MicroOp::ReadList { key, list: None },
+            (KeyType::Registers, false) => MicroOp::Write { key, value },
+            (KeyType::Registers, true) => MicroOp::ReadRegister { key, value: None },
         }
     }
 
@@ -85,17 +85,17 @@ impl Execution {
             invoke_ns: self.now,
             complete_ns: None,
             status: Status::Info,
-            ops: (0..ops).map(|_| self.op()).collect(),
+            ops: (0..ops).map(|_| self.random_op()).collect(),
         }
     }
 
     /// Decides at random whether the transaction takes effect and which outcome its client
     /// receives, and executes it if it takes effect.
-    fn decide(&mut self, txn: &mut Txn) {
+    fn decide_outcome(&mut self, txn: &mut Txn) {
         let is_failed = self.rng.chance(0.05);
         let is_unknown = self.rng.chance(0.05);
         let is_effective = !is_failed && (!is_unknown || self.rng.chance(0.5));
-        let asked = txn.ops.clone();
+        let requested = txn.ops.clone();
         if is_effective {
             txn.ops.iter_mut().for_each(|op| self.store.execute(op));
         }
@@ -105,7 +105,7 @@ impl Execution {
             (false, false) => Status::Ok,
         };
         if txn.status != Status::Ok {
-            txn.ops = asked;
+            txn.ops = requested;
         }
     }
 
@@ -118,12 +118,12 @@ impl Execution {
         self.next_process = processes as u64;
         while self.txns.len() < txns {
             self.now += self.rng.between(0, 3);
-            let place = self.rng.index(running.len());
-            let (process, state) = &mut running[place];
+            let position = self.rng.index(running.len());
+            let (process, state) = &mut running[position];
             *state = match state.take() {
                 None => Some((self.begin(*process), false)),
                 Some((mut txn, false)) => {
-                    self.decide(&mut txn);
+                    self.decide_outcome(&mut txn);
                     Some((txn, true))
                 }
                 Some((mut txn, true)) => {
@@ -139,23 +139,23 @@ impl Execution {
         }
         let open = running.into_iter().filter_map(|(_, state)| state);
         let open = open.map(|(txn, _)| Txn {
-            ops: txn.ops.iter().map(MicroOp::asked).collect(),
-            ..ended(Status::Info, txn)
+            ops: txn.ops.iter().map(MicroOp::without_result).collect(),
+            ..with_status(Status::Info, txn)
         });
         self.txns.extend(open);
         self.txns
     }
 }
 
-fn history(seed: u64, kinds: Kinds, txns: usize) -> Vec<Txn> {
-    Execution::new(seed, kinds, 3 + seed % 8).run(8, txns)
+fn history(seed: u64, key_type: KeyType, txns: usize) -> Vec<Txn> {
+    HistoryGenerator::new(seed, key_type, 3 + seed % 8).run(8, txns)
 }
 
 #[test]
-fn histories_of_serial_executions_are_clean() {
-    for kinds in [Kinds::Lists, Kinds::Registers] {
+fn histories_of_serial_executions_pass() {
+    for key_type in [KeyType::Lists, KeyType::Registers] {
         for seed in 0..150 {
-            let found = findings(&history(seed, kinds, 200));
+            let found = find_anomalies(&history(seed, key_type, 200));
             assert!(found.is_empty(), "seed {seed}: {}", found[0]);
         }
     }
@@ -164,23 +164,23 @@ fn histories_of_serial_executions_are_clean() {
 /// Makes a read of one transaction stale by replacing its result with that of an earlier read of
 /// the same key. Returns whether the history changed.
 fn make_stale(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
-    let ends: Vec<usize> = (0..txns.len())
+    let acked: Vec<usize> = (0..txns.len())
         .filter(|at| txns[*at].status == Status::Ok)
         .collect();
-    let target = *rng.pick(&ends).unwrap();
+    let target = *rng.pick(&acked).unwrap();
     for op in 0..txns[target].ops.len() {
-        let now = txns[target].ops[op].clone();
-        let fresh = !txns[target].ops[..op]
+        let current = txns[target].ops[op].clone();
+        let is_first_access = !txns[target].ops[..op]
             .iter()
-            .any(|earlier| earlier.key() == now.key());
-        if fresh && now.written().is_none() {
+            .any(|earlier| earlier.key() == current.key());
+        if is_first_access && current.written().is_none() {
             let begin = txns[target].invoke_ns;
             let earlier = txns
                 .iter()
                 .filter(|txn| txn.status == Status::Ok && txn.complete_ns < Some(begin));
-            let other = earlier
-                .flat_map(|txn| txn.ops.iter())
-                .find(|old| old.written().is_none() && old.key() == now.key() && **old != now);
+            let other = earlier.flat_map(|txn| txn.ops.iter()).find(|old| {
+                old.written().is_none() && old.key() == current.key() && **old != current
+            });
             if let Some(old) = other.cloned() {
                 txns[target].ops[op] = old;
                 return true;
@@ -226,9 +226,9 @@ fn swap_values(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let reads = txns.iter_mut().flat_map(|txn| &mut txn.ops);
     let lists = reads.filter_map(|op| match op {
         MicroOp::ReadList {
-            key: of,
+            key: read_key,
             list: Some(list),
-        } if *of == key && list.len() > 2 => Some(list),
+        } if *read_key == key && list.len() > 2 => Some(list),
         MicroOp::ReadList { .. }
         | MicroOp::Append { .. }
         | MicroOp::Write { .. }
@@ -237,34 +237,34 @@ fn swap_values(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let Some(longest) = lists.max_by_key(|list| list.len()) else {
         return false;
     };
-    let place = rng.index(longest.len() - 1);
-    longest.swap(place, place + 1);
+    let position = rng.index(longest.len() - 1);
+    longest.swap(position, position + 1);
     true
 }
 
 /// Returns the percentage of histories changed by `mutate` in which the checker finds an anomaly.
-fn found_of_hundred(kinds: Kinds, change: fn(&mut [Txn], &mut SmallRng) -> bool) -> usize {
+fn detection_percent(key_type: KeyType, mutate: fn(&mut [Txn], &mut SmallRng) -> bool) -> usize {
     let mut changed = 0;
-    let mut found = 0;
+    let mut detected = 0;
     for seed in 0..100 {
-        let mut txns = history(seed, kinds, 150);
-        let mut rng = Streams::new(seed).stream("change", 0);
-        if change(&mut txns, &mut rng) {
+        let mut txns = history(seed, key_type, 150);
+        let mut rng = RngStreams::new(seed).stream("change", 0);
+        if mutate(&mut txns, &mut rng) {
             changed += 1;
-            found += usize::from(!findings(&txns).is_empty());
+            detected += usize::from(!find_anomalies(&txns).is_empty());
         }
     }
     assert!(changed > 50, "{changed} histories could be changed");
-    found * 100 / changed
+    detected * 100 / changed
 }
 
 #[test]
-fn most_changes_to_clean_histories_are_found() {
+fn most_mutations_of_valid_histories_are_detected() {
     let rates = [
-        found_of_hundred(Kinds::Lists, make_stale),
-        found_of_hundred(Kinds::Registers, make_stale),
-        found_of_hundred(Kinds::Lists, drop_write),
-        found_of_hundred(Kinds::Lists, swap_values),
+        detection_percent(KeyType::Lists, make_stale),
+        detection_percent(KeyType::Registers, make_stale),
+        detection_percent(KeyType::Lists, drop_write),
+        detection_percent(KeyType::Lists, swap_values),
     ];
     assert!(
         rates.iter().all(|rate| *rate >= 80),
@@ -273,17 +273,17 @@ fn most_changes_to_clean_histories_are_found() {
 }
 
 #[test]
-fn many_transactions_are_judged() {
-    for kinds in [Kinds::Lists, Kinds::Registers] {
-        let txns = Execution::new(1, kinds, 1_000).run(32, 20_000);
-        assert!(findings(&txns).is_empty());
+fn large_valid_histories_pass() {
+    for key_type in [KeyType::Lists, KeyType::Registers] {
+        let txns = HistoryGenerator::new(1, key_type, 1_000).run(32, 20_000);
+        assert!(find_anomalies(&txns).is_empty());
     }
 }
 
 #[test]
-fn one_wrong_read_among_many_transactions_is_found() {
-    let mut txns = Execution::new(2, Kinds::Registers, 20).run(16, 5_000);
-    let mut rng = Streams::new(2).stream("change", 0);
+fn one_stale_read_in_a_large_history_is_detected() {
+    let mut txns = HistoryGenerator::new(2, KeyType::Registers, 20).run(16, 5_000);
+    let mut rng = RngStreams::new(2).stream("change", 0);
     while !make_stale(&mut txns, &mut rng) {}
-    assert!(!findings(&txns).is_empty());
+    assert!(!find_anomalies(&txns).is_empty());
 }

@@ -19,18 +19,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::Error;
-use meridian_core::api::backup::{BackupAsk, Changed, ChangedKey, ChangedPage, Want};
-use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response};
+use meridian_core::api::backup::{
+    BackupPage, BackupQuery, BackupRequest, BackupSelection, ChangedKey,
+};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::api::transaction::OpenView;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use rand::rngs::SmallRng;
 
-use super::{BackupCounts, Part, Whole};
-use crate::sim::client::may_be_tried_again;
+use super::{BackupCounts, CompletedBackup, ShardBackup};
+use crate::sim::client::should_retry;
 use crate::sim::rng::{Draw, MS, SEC};
 
 /// Maximum number of attempts for one request.
-const TRIES_MAX: u32 = 6;
+const ATTEMPTS_MAX: u32 = 6;
 
 /// Maximum number of views that a backup opens before it is abandoned.
 const VIEWS_MAX: u32 = 4;
@@ -45,7 +47,7 @@ enum Step {
     Open,
     Read {
         shard: ShardId,
-        want: Want,
+        selection: BackupSelection,
         from: Bytes,
     },
     Close,
@@ -58,28 +60,28 @@ pub struct BackupClient {
     /// Number of requests sent so far.
     pub sent: u64,
     /// The sequence number of the request in flight, or 0 between requests.
-    pub awaited: u64,
+    pub pending: u64,
     /// Statistics about this client's backups.
     pub counts: BackupCounts,
     rng: SmallRng,
     shards: u16,
-    pause_ns: u64,
+    max_pause_ns: u64,
     zone: usize,
     is_slow: bool,
     /// The remaining requests, in the order in which they will be sent.
     steps: VecDeque<Step>,
     /// Number of failed attempts of the first request in `steps`.
-    failed: u32,
+    failures: u32,
     /// Number of views that the current backup has lost.
-    lost: u32,
+    views_lost: u32,
     view: Option<OpenView>,
     opened_ns: (u64, u64),
     /// The most recent contents of each shard, from any view. Incremental reads start from these.
-    newest: BTreeMap<ShardId, Arc<Part>>,
+    base_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
     /// The shards that have been read completely from the current view.
-    parts: BTreeMap<ShardId, Arc<Part>>,
+    view_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
     /// The changes received so far for the shard that is being read.
-    told: Vec<ChangedKey>,
+    changes: Vec<ChangedKey>,
 }
 
 impl BackupClient {
@@ -88,26 +90,26 @@ impl BackupClient {
     pub fn new(shards: u16, pause_ns: u64, rng: SmallRng) -> Self {
         Self {
             sent: 0,
-            awaited: 0,
+            pending: 0,
             counts: BackupCounts::default(),
             rng,
             shards,
-            pause_ns,
+            max_pause_ns: pause_ns,
             zone: 0,
             is_slow: false,
             steps: VecDeque::new(),
-            failed: 0,
-            lost: 0,
+            failures: 0,
+            views_lost: 0,
             view: None,
             opened_ns: (0, 0),
-            newest: BTreeMap::new(),
-            parts: BTreeMap::new(),
-            told: Vec::new(),
+            base_shards: BTreeMap::new(),
+            view_shards: BTreeMap::new(),
+            changes: Vec::new(),
         }
     }
 
     /// Formats the remaining requests, to explain why a backup has not completed.
-    pub fn to_ask(&self) -> String {
+    pub fn describe_pending(&self) -> String {
         format!("{:?}", self.steps)
     }
 
@@ -125,7 +127,7 @@ impl BackupClient {
             self.zone = self.rng.pick(zones).copied().unwrap_or(0);
         }
         self.is_slow = self.rng.chance(SLOW_SHARE);
-        (self.failed, self.lost) = (0, 0);
+        (self.failures, self.views_lost) = (0, 0);
         self.steps = self.all_shards().map(Step::Begin).collect();
         self.steps.push_back(Step::Open);
     }
@@ -136,10 +138,10 @@ impl BackupClient {
 
     /// Returns the next request, the zone to send it to, and a random number that selects a node of
     /// that zone.
-    pub fn request(&mut self, now: u64) -> Option<(Request, usize, usize)> {
+    pub fn next_request(&mut self, now: u64) -> Option<(Request, usize, usize)> {
         let keyspace = KeyspaceId::DEFAULT;
         let request = match self.steps.front()? {
-            Step::Begin(shard) => Request::Backup(BackupAsk::Begins {
+            Step::Begin(shard) => Request::Backup(BackupRequest::Started {
                 keyspace,
                 shard: *shard,
             }),
@@ -147,31 +149,43 @@ impl BackupClient {
                 self.opened_ns.0 = now;
                 Request::ViewOpen { keyspace }
             }
-            Step::Read { shard, want, from } => self.read(*shard, *want, from.clone())?,
+            Step::Read {
+                shard,
+                selection,
+                from,
+            } => self.read_request(*shard, *selection, from.clone())?,
             Step::Close => Request::ViewClose {
                 view: self.view.clone()?,
             },
-            Step::End(shard) => Request::Backup(BackupAsk::Whole {
+            Step::End(shard) => Request::Backup(BackupRequest::Completed {
                 keyspace,
                 shard: *shard,
-                place: self.parts.get(shard)?.place,
+                position: self.view_shards.get(shard)?.position,
                 cut_ms: self.opened_ns.1 / MS,
             }),
         };
         Some((request, self.zone, self.rng.index(usize::from(u16::MAX))))
     }
 
-    fn read(&self, shard: ShardId, want: Want, from: Bytes) -> Option<Request> {
+    fn read_request(
+        &self,
+        shard: ShardId,
+        selection: BackupSelection,
+        from: Bytes,
+    ) -> Option<Request> {
         let view = self.view.as_ref()?;
         let node = *view.pins.get(usize::from(shard.0))?;
         Some(Request::Read(Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::View { id: view.id, node },
-            query: Query::Changed(Changed {
+            query: Query::BackupDelta(BackupQuery {
                 shard,
-                since: self.newest.get(&shard).map(|part| part.place),
+                since: self
+                    .base_shards
+                    .get(&shard)
+                    .map(|contents| contents.position),
                 from,
-                want,
+                selection,
             }),
             session: None,
         }))
@@ -179,30 +193,34 @@ impl BackupClient {
 
     /// Handles the result of the request in flight; `None` means a timeout. Returns the backup if
     /// this response completes it.
-    pub fn take(&mut self, now: u64, result: Option<Result<Response, Error>>) -> Option<Whole> {
+    pub fn on_result(
+        &mut self,
+        now: u64,
+        result: Option<Result<Response, Error>>,
+    ) -> Option<CompletedBackup> {
         match result {
             Some(Ok(response)) => {
-                self.failed = 0;
-                return self.answered(now, response);
+                self.failures = 0;
+                return self.on_response(now, response);
             }
-            Some(Err(error)) if !may_be_tried_again(&error) => self.failed = TRIES_MAX,
-            Some(Err(_)) | None => self.failed += 1,
+            Some(Err(error)) if !should_retry(&error) => self.failures = ATTEMPTS_MAX,
+            Some(Err(_)) | None => self.failures += 1,
         }
-        if self.failed >= TRIES_MAX {
-            self.failed = 0;
-            self.go_on_without();
+        if self.failures >= ATTEMPTS_MAX {
+            self.failures = 0;
+            self.abandon_step();
         }
         None
     }
 
     /// Gives up on the next request after it has failed permanently or too often.
-    fn go_on_without(&mut self) {
+    fn abandon_step(&mut self) {
         match self.steps.pop_front() {
             Some(Step::Read { .. }) => {
                 self.counts.views_lost += 1;
-                self.lost += 1;
+                self.views_lost += 1;
                 self.steps.clear();
-                if self.lost < VIEWS_MAX {
+                if self.views_lost < VIEWS_MAX {
                     self.steps.push_back(Step::Open);
                 }
             }
@@ -212,21 +230,27 @@ impl BackupClient {
         }
     }
 
-    fn answered(&mut self, now: u64, response: Response) -> Option<Whole> {
+    fn on_response(&mut self, now: u64, response: Response) -> Option<CompletedBackup> {
         match (self.steps.pop_front()?, response) {
             (Step::Begin(_) | Step::End(_), Response::Backup(_))
             | (Step::Close, Response::ViewClosed) => None,
             (Step::Open, Response::ViewOpened(view)) => {
                 self.opened_ns.1 = now;
                 self.view = Some(view);
-                self.parts.clear();
-                self.told.clear();
-                self.steps = self.all_shards().flat_map(|of| self.reads(of)).collect();
+                self.view_shards.clear();
+                self.changes.clear();
+                self.steps = self
+                    .all_shards()
+                    .flat_map(|shard_id| self.read_steps(shard_id))
+                    .collect();
                 None
             }
-            (Step::Read { shard, want, .. }, Response::Read(Answer::Changed(page))) => {
-                self.take_page(shard, want, *page)
-            }
+            (
+                Step::Read {
+                    shard, selection, ..
+                },
+                Response::Read(ReadResult::BackupDelta(page)),
+            ) => self.on_page(shard, selection, *page),
             // A client that receives unexpected responses never completes a backup, so the liveness
             // check fails.
             (_, _) => {
@@ -238,85 +262,103 @@ impl BackupClient {
 
     /// Returns the requests that read `shard`. A slow backup first sends a keep-alive read to every
     /// shard, so that the view stays open.
-    fn reads(&self, shard: ShardId) -> Vec<Step> {
-        let read = |shard, want| Step::Read {
+    fn read_steps(&self, shard: ShardId) -> Vec<Step> {
+        let read = |shard, selection| Step::Read {
             shard,
-            want,
+            selection,
             from: Bytes::new(),
         };
-        let kept = self.all_shards().filter(|_| self.is_slow);
-        let mut steps: Vec<Step> = kept.map(|other| read(other, Want::Nothing)).collect();
-        steps.extend([Want::Gone, Want::Entries].map(|want| read(shard, want)));
+        let keep_alive = self.all_shards().filter(|_| self.is_slow);
+        let mut steps: Vec<Step> = keep_alive
+            .map(|other| read(other, BackupSelection::KeepAlive))
+            .collect();
+        steps.extend(
+            [BackupSelection::RemovedKeys, BackupSelection::Entries]
+                .map(|selection| read(shard, selection)),
+        );
         steps
     }
 
-    fn take_page(&mut self, shard: ShardId, want: Want, page: ChangedPage) -> Option<Whole> {
-        self.told.extend(page.keys);
+    fn on_page(
+        &mut self,
+        shard: ShardId,
+        selection: BackupSelection,
+        page: BackupPage,
+    ) -> Option<CompletedBackup> {
+        self.changes.extend(page.keys);
         if let Some(from) = page.next {
-            self.steps.push_front(Step::Read { shard, want, from });
+            self.steps.push_front(Step::Read {
+                shard,
+                selection,
+                from,
+            });
             return None;
         }
-        if want != Want::Entries {
+        if selection != BackupSelection::Entries {
             return None;
         }
-        let before = self.newest.get(&shard).filter(|_| !page.full);
-        let counted = if page.full {
-            &mut self.counts.full
+        let base = self.base_shards.get(&shard).filter(|_| !page.full);
+        let counter = if page.full {
+            &mut self.counts.full_reads
         } else {
-            &mut self.counts.increments
+            &mut self.counts.incremental_reads
         };
-        *counted += 1;
-        let told = std::mem::take(&mut self.told);
-        let part = Arc::new(Part::built(before.map(Arc::as_ref), page.place, told));
-        self.newest.insert(shard, Arc::clone(&part));
-        self.parts.insert(shard, part);
-        self.whole()
+        *counter += 1;
+        let changes = std::mem::take(&mut self.changes);
+        let contents = Arc::new(ShardBackup::from_changes(
+            base.map(Arc::as_ref),
+            page.position,
+            changes,
+        ));
+        self.base_shards.insert(shard, Arc::clone(&contents));
+        self.view_shards.insert(shard, contents);
+        self.try_complete()
     }
 
-    fn whole(&mut self) -> Option<Whole> {
+    fn try_complete(&mut self) -> Option<CompletedBackup> {
         let view = self.view.as_ref()?;
-        if self.parts.len() < usize::from(self.shards) {
+        if self.view_shards.len() < usize::from(self.shards) {
             return None;
         }
-        let whole = Whole {
+        let backup = CompletedBackup {
             keyspace: view.keyspace,
             view: view.id,
             zone: self.zone,
             opened_ns: self.opened_ns,
-            parts: self.parts.clone(),
+            shards: self.view_shards.clone(),
         };
-        self.counts.whole += 1;
+        self.counts.completed += 1;
         self.steps.push_back(Step::Close);
         self.steps.extend(self.all_shards().map(Step::End));
-        Some(whole)
+        Some(backup)
     }
 
     /// Returns a random delay before the next request. The long delays are skipped if `is_awaited`,
     /// that is, if the run is waiting for the backup to complete.
-    pub fn pause_ns(&mut self, is_awaited: bool) -> u64 {
+    pub fn next_delay_ns(&mut self, is_awaited: bool) -> u64 {
         let next = self.steps.front();
-        let begins_shard = matches!(next, Some(Step::Read { want, .. }) if *want == Want::Gone);
-        let (least, most) = match next {
-            None if !is_awaited => (SEC, self.pause_ns),
+        let begins_shard = matches!(next, Some(Step::Read { selection, .. }) if *selection == BackupSelection::RemovedKeys);
+        let (min_ns, max_ns) = match next {
+            None if !is_awaited => (SEC, self.max_pause_ns),
             Some(_) if self.is_slow && begins_shard && !is_awaited => (2 * SEC, 15 * SEC),
-            Some(_) if self.failed == 0 => (MS, 40 * MS),
+            Some(_) if self.failures == 0 => (MS, 40 * MS),
             Some(_) | None => (50 * MS, 250 * MS),
         };
-        self.rng.between(least, most)
+        self.rng.between(min_ns, max_ns)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Streams;
+    use crate::sim::rng::RngStreams;
     use meridian_causal::Incarnation;
-    use meridian_core::api::backup::{LogPlace, Received};
+    use meridian_core::api::backup::{LogPosition, RestoreProgress};
     use meridian_core::ids::NodeId;
 
     /// Returns the response of nodes whose keyspace has had no writes since index 7, for a view at
     /// `index`.
-    fn answer(request: &Request, index: u64) -> Response {
+    fn respond(request: &Request, index: u64) -> Response {
         if let Request::ViewOpen { keyspace } = request {
             return Response::ViewOpened(OpenView {
                 id: index,
@@ -325,16 +367,16 @@ mod tests {
             });
         }
         let Request::Read(Read {
-            query: Query::Changed(asked),
+            query: Query::BackupDelta(query),
             ..
         }) = request
         else {
-            return Response::Backup(Received::default());
+            return Response::Backup(RestoreProgress::default());
         };
         let log = Incarnation::from_raw(5);
-        Response::Read(Answer::Changed(Box::new(ChangedPage {
-            place: LogPlace { log, index },
-            full: asked.since.is_none(),
+        Response::Read(ReadResult::BackupDelta(Box::new(BackupPage {
+            position: LogPosition { log, index },
+            full: query.since.is_none(),
             keys: Vec::new(),
             digest: (0, 0),
             next: None,
@@ -343,45 +385,52 @@ mod tests {
 
     /// Drives the client until a backup completes or, if `stop_early` is set, until the client is
     /// about to read the second shard.
-    fn go_on(client: &mut BackupClient, index: u64, stops: bool) -> Option<Whole> {
+    fn drive(client: &mut BackupClient, index: u64, stop_early: bool) -> Option<CompletedBackup> {
         loop {
-            let (request, ..) = client.request(0)?;
-            let is_second = matches!(client.steps.front(), Some(Step::Read { shard, want, .. })
-                if *shard == ShardId(1) && *want == Want::Gone);
-            if stops && is_second {
+            let (request, ..) = client.next_request(0)?;
+            let is_second = matches!(client.steps.front(), Some(Step::Read { shard, selection, .. })
+                if *shard == ShardId(1) && *selection == BackupSelection::RemovedKeys);
+            if stop_early && is_second {
                 return None;
             }
-            let whole = client.take(0, Some(Ok(answer(&request, index))));
-            if whole.is_some() {
-                return whole;
+            let backup = client.on_result(0, Some(Ok(respond(&request, index))));
+            if backup.is_some() {
+                return backup;
             }
         }
     }
 
     #[test]
-    fn what_came_whole_of_a_lost_view_is_read_on_from_and_is_no_part_of_the_next() {
-        let mut client = BackupClient::new(2, SEC, Streams::new(1).stream("test", 0));
+    fn shard_from_a_lost_view_is_only_a_base_for_the_next_view() {
+        let mut client = BackupClient::new(2, SEC, RngStreams::new(1).stream("test", 0));
         client.begin(&[0]);
-        assert_eq!(go_on(&mut client, 8, true), None);
-        assert_eq!(client.take(0, Some(Err(Error::ViewLost))), None);
-        let whole = go_on(&mut client, 9, false).unwrap();
-        let places = whole.parts.values().map(|part| part.place.index);
-        assert_eq!((whole.view, places.collect::<Vec<_>>()), (9, vec![9, 9]));
+        assert_eq!(drive(&mut client, 8, true), None);
+        assert_eq!(client.on_result(0, Some(Err(Error::ViewLost))), None);
+        let backup = drive(&mut client, 9, false).unwrap();
+        let indexes = backup
+            .shards
+            .values()
+            .map(|contents| contents.position.index);
+        assert_eq!((backup.view, indexes.collect::<Vec<_>>()), (9, vec![9, 9]));
         let counts = client.counts;
         assert_eq!(
-            (counts.full, counts.increments, counts.views_lost),
+            (
+                counts.full_reads,
+                counts.incremental_reads,
+                counts.views_lost
+            ),
             (2, 1, 1)
         );
     }
 
     #[test]
-    fn a_backup_of_which_every_view_is_lost_is_given_up() {
-        let mut client = BackupClient::new(2, SEC, Streams::new(1).stream("test", 0));
+    fn backup_is_abandoned_when_all_its_views_are_lost() {
+        let mut client = BackupClient::new(2, SEC, RngStreams::new(1).stream("test", 0));
         client.begin(&[0]);
         for lost in 1..=VIEWS_MAX {
             assert!(!client.is_idle());
-            assert_eq!(go_on(&mut client, u64::from(lost), true), None);
-            assert_eq!(client.take(0, Some(Err(Error::ViewLost))), None);
+            assert_eq!(drive(&mut client, u64::from(lost), true), None);
+            assert_eq!(client.on_result(0, Some(Err(Error::ViewLost))), None);
         }
         assert!(client.is_idle());
     }

@@ -14,22 +14,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
-use meridian_core::api::backup::{ChangedKey, LogPlace};
+use meridian_core::api::backup::{ChangedKey, LogPosition};
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 /// The backed-up contents of one shard.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Part {
+pub struct ShardBackup {
     /// The shard's log position in the view that was read.
-    pub place: LogPlace,
+    pub position: LogPosition,
     /// The keys that have a live version, sorted.
     pub keys: Vec<(Bytes, SiblingSet)>,
 }
 
 /// A backup in which every shard has been read completely.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Whole {
+pub struct CompletedBackup {
     /// The keyspace that was backed up.
     pub keyspace: KeyspaceId,
     /// The id of the view that the backup was read from.
@@ -39,33 +39,33 @@ pub struct Whole {
     /// The times at which the view was requested and at which the client received it.
     pub opened_ns: (u64, u64),
     /// The contents of each shard.
-    pub parts: BTreeMap<ShardId, Arc<Part>>,
+    pub shards: BTreeMap<ShardId, Arc<ShardBackup>>,
 }
 
 /// Statistics about the backups of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackupCounts {
     /// Number of backups that completed.
-    pub whole: u64,
+    pub completed: u64,
     /// Number of times that a shard was read in full.
-    pub full: u64,
+    pub full_reads: u64,
     /// Number of times that only the changes of a shard were read.
-    pub increments: u64,
+    pub incremental_reads: u64,
     /// Number of views that were lost while a backup was reading them.
     pub views_lost: u64,
     /// Number of backups that were restored.
     pub restored: u64,
 }
 
-impl Part {
+impl ShardBackup {
     /// Builds the contents of a shard at `position` by applying `changes` to the earlier contents
     /// in `base`.
     ///
     /// `changes` lists the deleted keys first, followed by the changed keys.
-    fn built(before: Option<&Self>, place: LogPlace, told: Vec<ChangedKey>) -> Self {
-        let before = before.map(|part| part.keys.as_slice()).unwrap_or_default();
-        let mut keys: BTreeMap<Bytes, SiblingSet> = before.iter().cloned().collect();
-        for ChangedKey { key, set, .. } in told {
+    fn from_changes(base: Option<&Self>, position: LogPosition, changes: Vec<ChangedKey>) -> Self {
+        let base = base.map(|shard| shard.keys.as_slice()).unwrap_or_default();
+        let mut keys: BTreeMap<Bytes, SiblingSet> = base.iter().cloned().collect();
+        for ChangedKey { key, set, .. } in changes {
             if set.has_live() {
                 keys.insert(key, set);
             } else {
@@ -73,21 +73,24 @@ impl Part {
             }
         }
         Self {
-            place,
+            position,
             keys: keys.into_iter().collect(),
         }
     }
 }
 
-impl Whole {
+impl CompletedBackup {
     /// Returns the backed-up versions of `key`, or an empty set if the backup does not contain the
     /// key.
     pub fn get(&self, key: &Bytes) -> SiblingSet {
-        let shards = u16::try_from(self.parts.len()).unwrap_or(u16::MAX);
-        let part = self.parts.get(&shard_of(key, shards));
-        let found = part.and_then(|part| {
-            let place = part.keys.binary_search_by(|(one, _)| one.cmp(key)).ok()?;
-            part.keys.get(place)
+        let shard_count = u16::try_from(self.shards.len()).unwrap_or(u16::MAX);
+        let shard = self.shards.get(&shard_of(key, shard_count));
+        let found = shard.and_then(|shard| {
+            let index = shard
+                .keys
+                .binary_search_by(|(stored, _)| stored.cmp(key))
+                .ok()?;
+            shard.keys.get(index)
         });
         found.map(|(_, set)| set.clone()).unwrap_or_default()
     }
@@ -98,7 +101,7 @@ mod tests {
     use super::*;
     use meridian_causal::{CausalContext, Content, Dot, Hlc, Incarnation, Sibling, VersionVector};
 
-    fn told(key: &'static str, value: Option<&'static str>) -> ChangedKey {
+    fn changed_key(key: &'static str, value: Option<&'static str>) -> ChangedKey {
         let mut set = SiblingSet::new();
         if let Some(value) = value {
             let sibling = Sibling {
@@ -118,33 +121,43 @@ mod tests {
         }
     }
 
-    fn built(before: Option<&Part>, told: Vec<ChangedKey>) -> Part {
-        let place = LogPlace {
+    fn from_changes(base: Option<&ShardBackup>, changes: Vec<ChangedKey>) -> ShardBackup {
+        let position = LogPosition {
             log: Incarnation::from_raw(7),
             index: 1,
         };
-        Part::built(before, place, told)
+        ShardBackup::from_changes(base, position, changes)
     }
 
     #[test]
-    fn a_key_that_has_gone_is_not_there_and_one_that_was_written_again_is() {
-        let first = built(None, vec![told("a", Some("1")), told("b", Some("1"))]);
-        let gone = vec![told("a", None), told("b", None), told("b", Some("2"))];
-        let then = built(Some(&first), gone);
-        assert_eq!(then, built(None, vec![told("b", Some("2"))]));
+    fn deleted_key_is_removed_unless_it_was_written_again() {
+        let first = from_changes(
+            None,
+            vec![changed_key("a", Some("1")), changed_key("b", Some("1"))],
+        );
+        let changes = vec![
+            changed_key("a", None),
+            changed_key("b", None),
+            changed_key("b", Some("2")),
+        ];
+        let second = from_changes(Some(&first), changes);
+        assert_eq!(
+            second,
+            from_changes(None, vec![changed_key("b", Some("2"))])
+        );
     }
 
     #[test]
-    fn a_key_is_found_in_its_shard() {
-        let part = Arc::new(built(None, vec![told("a", Some("1"))]));
-        let whole = Whole {
+    fn get_finds_a_key_in_its_shard() {
+        let shard = Arc::new(from_changes(None, vec![changed_key("a", Some("1"))]));
+        let backup = CompletedBackup {
             keyspace: KeyspaceId::DEFAULT,
             view: 1,
             zone: 0,
             opened_ns: (0, 0),
-            parts: BTreeMap::from([(ShardId(0), part)]),
+            shards: BTreeMap::from([(ShardId(0), shard)]),
         };
-        assert!(whole.get(&Bytes::from_static(b"a")).has_live());
-        assert!(whole.get(&Bytes::from_static(b"b")).is_empty());
+        assert!(backup.get(&Bytes::from_static(b"a")).has_live());
+        assert!(backup.get(&Bytes::from_static(b"b")).is_empty());
     }
 }

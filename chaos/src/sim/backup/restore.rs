@@ -9,31 +9,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Hlc, Incarnation, Label, Part, SiblingSet, Version, ZoneId,
+    CausalContext, Content, Hlc, Incarnation, SiblingSet, Subkey, SubkeyKind, Version, ZoneId,
 };
-use meridian_core::api::backup::{BackupAsk, Restored};
+use meridian_core::api::backup::{BackupRequest, RestoreBatch};
 use meridian_core::api::request::{
-    Answer, Filter, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate, Query, Read, ReadLevel,
+    Filter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
     Request, Response,
 };
 use meridian_core::api::write::Effect;
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::SCAN_KEYS_MAX;
 
-use super::Whole;
+use super::CompletedBackup;
 
 /// The name of the keyspace that the restore creates.
 const NAME: &str = "restored";
 
 /// Maximum number of versions in one request. It is small enough that some shards need several
 /// requests.
-const SENT_MAX: usize = 100;
+const BATCH_VERSIONS_MAX: usize = 100;
 
 /// The properties of a version that readers can observe: its content, its expiry time, and the zone
 /// and time of its write.
-pub type Shown = (Content, Option<u64>, ZoneId, Hlc);
+pub type VisibleVersion = (Content, Option<u64>, ZoneId, Hlc);
 
 /// The versions of one shard that were written in one zone. They are numbered from 1.
 #[derive(Clone, Debug)]
@@ -45,48 +45,48 @@ struct Stream {
 
 /// Identifies one request of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Question {
+pub enum RestoreStep {
     /// Creates the keyspace to restore into.
     Begin,
     /// Sends a zone the next batch of the stream with this index.
-    Fill(ZoneId, usize),
+    Load(ZoneId, usize),
     /// Finishes the restore, which gives the keyspace its name.
     End,
     /// Reads the next page of a restored shard from a zone.
-    Show(ZoneId, ShardId),
+    Scan(ZoneId, ShardId),
 }
 
 /// The keys that a scan of one shard in one zone has returned so far.
 #[derive(Debug, Default)]
-struct Pages {
+struct ScanProgress {
     keys: Vec<(Bytes, SiblingSet)>,
-    is_all: bool,
+    is_complete: bool,
 }
 
 /// The state machine of a client that restores one backup and reads it back.
 #[derive(Debug)]
-pub struct Restore {
+pub struct RestoreClient {
     policy: Policy,
-    shows: Conflicts,
+    conflicts: ConflictPolicy,
     shards: u16,
     streams: Vec<Stream>,
     op_floor_ms: u64,
     keyspace: Option<KeyspaceId>,
     /// The number of versions that each zone has received, by zone and stream index.
     received: BTreeMap<(ZoneId, usize), u64>,
-    has_name: bool,
+    is_finished: bool,
     /// The keys read back so far, by zone and shard.
-    shown: BTreeMap<(ZoneId, ShardId), Pages>,
+    scans: BTreeMap<(ZoneId, ShardId), ScanProgress>,
 }
 
 /// Returns the versions in `set` that readers can observe, sorted so that results can be compared.
-pub fn shown(set: &SiblingSet) -> Vec<Shown> {
-    let mut shown: Vec<Shown> = set.versions().iter().map(shown_of).collect();
-    shown.sort();
-    shown
+pub fn visible_versions(set: &SiblingSet) -> Vec<VisibleVersion> {
+    let mut visible: Vec<VisibleVersion> = set.versions().iter().map(visible_version).collect();
+    visible.sort();
+    visible
 }
 
-fn shown_of(version: &Version<'_>) -> Shown {
+fn visible_version(version: &Version<'_>) -> VisibleVersion {
     let newest = version.newest();
     let zone = newest.map_or(ZoneId::GLOBAL, |newest| newest.dot.zone());
     let written_at = newest.map_or(Hlc(0), |newest| newest.written_at);
@@ -96,15 +96,15 @@ fn shown_of(version: &Version<'_>) -> Shown {
 
 /// Returns the versions to restore for `key`, each with the key to write it to. A map is replaced
 /// by the versions of its subkeys.
-fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
+fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVersion)> {
     let mut all = Vec::new();
     for version in set.versions() {
-        let shown @ (_, expires_at_ms, zone, written_at) = &shown_of(&version);
+        let visible @ (_, expires_at_ms, zone, written_at) = &visible_version(&version);
         let Some(map) = version.newest().and_then(|newest| newest.content.map()) else {
-            all.push((key.clone(), shown.clone()));
+            all.push((key.clone(), visible.clone()));
             continue;
         };
-        let end = (
+        let expiry = (
             Content::Value(Bytes::new()),
             *expires_at_ms,
             *zone,
@@ -112,21 +112,21 @@ fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
         );
         all.extend(expires_at_ms.map(|_| {
             (
-                Part {
+                Subkey {
                     key,
-                    label: Label::End,
+                    kind: SubkeyKind::Expiry,
                 }
                 .name(),
-                end,
+                expiry,
             )
         }));
         all.extend(map.versions().map(|field| {
-            let (label, value) = (
-                Label::Field(&field.name),
+            let (kind, value) = (
+                SubkeyKind::Field(&field.name),
                 Content::Value(field.value.clone()),
             );
             (
-                Part { key, label }.name(),
+                Subkey { key, kind }.name(),
                 (value, None, field.dot.zone(), field.written_at),
             )
         }));
@@ -136,11 +136,11 @@ fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
 
 /// Splits a backup into streams. Each version becomes an effect that replaces nothing, under an
 /// incarnation of the zone that wrote the version.
-fn streams(whole: &Whole, nonce: u64) -> Vec<Stream> {
+fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<Stream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
-    for (shard, part) in &whole.parts {
-        for (key, set) in &part.keys {
-            for (key, (content, expires_at_ms, zone, written_at)) in restoring(key, set) {
+    for (shard, contents) in &backup.shards {
+        for (key, set) in &contents.keys {
+            for (key, (content, expires_at_ms, zone, written_at)) in versions_to_restore(key, set) {
                 let effect = Effect {
                     key,
                     content,
@@ -163,28 +163,28 @@ fn streams(whole: &Whole, nonce: u64) -> Vec<Stream> {
     streams.map(stream).collect()
 }
 
-impl Restore {
+impl RestoreClient {
     /// Creates a client that restores `backup` into a keyspace with the given replication and
     /// conflict policies.
     ///
     /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`.
     pub fn new(
-        whole: &Whole,
+        backup: &CompletedBackup,
         policy: Policy,
-        shows: Conflicts,
+        conflicts: ConflictPolicy,
         nonce: u64,
         op_floor_ms: u64,
     ) -> Self {
         Self {
             policy: Policy { epoch: 0, ..policy },
-            shows,
-            shards: u16::try_from(whole.parts.len()).unwrap_or(u16::MAX),
-            streams: streams(whole, nonce),
+            conflicts,
+            shards: u16::try_from(backup.shards.len()).unwrap_or(u16::MAX),
+            streams: split_into_streams(backup, nonce),
             op_floor_ms,
             keyspace: None,
             received: BTreeMap::new(),
-            has_name: false,
-            shown: BTreeMap::new(),
+            is_finished: false,
+            scans: BTreeMap::new(),
         }
     }
 
@@ -194,36 +194,36 @@ impl Restore {
     }
 
     /// Returns the requests that can be sent now.
-    pub fn questions(&self) -> Vec<Question> {
+    pub fn ready_steps(&self) -> Vec<RestoreStep> {
         if self.keyspace.is_none() {
-            return vec![Question::Begin];
+            return vec![RestoreStep::Begin];
         }
-        if self.has_name {
-            return self.unread();
+        if self.is_finished {
+            return self.pending_scans();
         }
-        let unsent = self.unsent();
-        if unsent.is_empty() {
-            vec![Question::End]
+        let loads = self.pending_loads();
+        if loads.is_empty() {
+            vec![RestoreStep::End]
         } else {
-            unsent
+            loads
         }
     }
 
-    fn unsent(&self) -> Vec<Question> {
-        let zones = self.zones_filled().into_iter();
+    fn pending_loads(&self) -> Vec<RestoreStep> {
+        let zones = self.zones_to_load().into_iter();
         let all = zones.flat_map(|zone| (0..self.streams.len()).map(move |stream| (zone, stream)));
-        let lacking = all.filter(|(zone, stream)| !self.has_stream(*zone, *stream));
-        let questions = lacking.map(|(zone, stream)| Question::Fill(zone, stream));
-        questions.collect()
+        let missing = all.filter(|(zone, stream)| !self.has_stream(*zone, *stream));
+        let steps = missing.map(|(zone, stream)| RestoreStep::Load(zone, stream));
+        steps.collect()
     }
 
-    fn unread(&self) -> Vec<Question> {
+    fn pending_scans(&self) -> Vec<RestoreStep> {
         let shards = self.shards;
         let zones = self.policy.zones.iter();
         let all = zones.flat_map(|zone| (0..shards).map(|shard| (*zone, ShardId(shard))));
-        let unread = all.filter(|place| self.shown.get(place).is_none_or(|pages| !pages.is_all));
-        let questions = unread.map(|(zone, shard)| Question::Show(zone, shard));
-        questions.collect()
+        let unread = all.filter(|key| self.scans.get(key).is_none_or(|scan| !scan.is_complete));
+        let steps = unread.map(|(zone, shard)| RestoreStep::Scan(zone, shard));
+        steps.collect()
     }
 
     fn has_stream(&self, zone: ZoneId, stream: usize) -> bool {
@@ -239,7 +239,7 @@ impl Restore {
 
     /// Returns the zones to send the versions to: every zone of an `async` keyspace, or otherwise
     /// one zone that can reach the keyspace's groups.
-    fn zones_filled(&self) -> BTreeSet<ZoneId> {
+    fn zones_to_load(&self) -> BTreeSet<ZoneId> {
         let zones = self.policy.zones.iter().copied();
         match self.policy.mode {
             Mode::Async => zones.collect(),
@@ -252,47 +252,51 @@ impl Restore {
     }
 
     /// Returns the zone that should receive the request for `step`, and the request itself.
-    pub fn request(&self, question: Question) -> Option<(ZoneId, Request)> {
+    pub fn request(&self, step: RestoreStep) -> Option<(ZoneId, Request)> {
         let near = self.first_zone()?;
-        match question {
-            Question::Begin => {
+        match step {
+            RestoreStep::Begin => {
                 let create = KeyspaceCreate {
                     name: NAME.to_owned(),
                     shards: Some(self.shards),
                     policy: self.policy.clone(),
-                    near,
+                    local_zone: near,
                 };
-                if self.shows == Conflicts::default() {
-                    let ask = BackupAsk::RestoreBegin(Box::new(create));
-                    return Some((near, Request::Backup(ask)));
+                if self.conflicts == ConflictPolicy::default() {
+                    let request = BackupRequest::RestoreBegin(Box::new(create));
+                    return Some((near, Request::Backup(request)));
                 }
-                let ask = KeyspaceConflicts {
+                let request = KeyspaceConflicts {
                     name: NAME.to_owned(),
-                    conflicts: self.shows,
-                    with: Some(KeyspaceAsk::Restore(create)),
+                    conflicts: self.conflicts,
+                    combined_with: Some(KeyspaceRequest::Restore(create)),
                 };
-                Some((near, Request::Conflicts(Box::new(ask))))
+                Some((near, Request::SetConflictPolicy(Box::new(request))))
             }
-            Question::Fill(zone, stream) => {
-                let ask = BackupAsk::RestoreWrite(Box::new(self.next_of(zone, stream)?));
-                Some((zone, Request::Backup(ask)))
+            RestoreStep::Load(zone, stream) => {
+                let request = BackupRequest::RestoreWrite(Box::new(self.next_batch(zone, stream)?));
+                Some((zone, Request::Backup(request)))
             }
-            Question::End => {
-                let ask = BackupAsk::RestoreEnd {
+            RestoreStep::End => {
+                let request = BackupRequest::RestoreEnd {
                     keyspace: self.keyspace?,
-                    give_up: false,
+                    abort: false,
                 };
-                Some((near, Request::Backup(ask)))
+                Some((near, Request::Backup(request)))
             }
-            Question::Show(zone, shard) => Some((zone, self.read(zone, shard)?)),
+            RestoreStep::Scan(zone, shard) => Some((zone, self.scan_request(zone, shard)?)),
         }
     }
 
-    fn next_of(&self, zone: ZoneId, stream: usize) -> Option<Restored> {
+    fn next_batch(&self, zone: ZoneId, stream: usize) -> Option<RestoreBatch> {
         let received = self.received_by(zone, stream);
         let stream = self.streams.get(stream)?;
-        let next = stream.effects.iter().skip(received).take(SENT_MAX);
-        Some(Restored {
+        let next = stream
+            .effects
+            .iter()
+            .skip(received)
+            .take(BATCH_VERSIONS_MAX);
+        Some(RestoreBatch {
             keyspace: self.keyspace?,
             shard: stream.shard,
             incarnation: stream.incarnation,
@@ -304,10 +308,10 @@ impl Restore {
         })
     }
 
-    fn read(&self, zone: ZoneId, shard: ShardId) -> Option<Request> {
+    fn scan_request(&self, zone: ZoneId, shard: ShardId) -> Option<Request> {
         let is_mirror = self.policy.mode == Mode::Snapshot && self.policy.home != Some(zone);
-        let before = self.shown.get(&(zone, shard));
-        let last = before.and_then(|pages| pages.keys.last());
+        let progress = self.scans.get(&(zone, shard));
+        let last = progress.and_then(|scan| scan.keys.last());
         let from = last.map_or_else(Bytes::new, |(key, _)| [key.as_ref(), &[0]].concat().into());
         Some(Request::Read(Read {
             keyspace: self.keyspace?,
@@ -330,18 +334,18 @@ impl Restore {
 
     /// Handles the response to `step`. An unexpected response is ignored, so the request is sent
     /// again.
-    pub fn take(&mut self, question: Question, response: Response) {
-        match (question, response) {
-            (Question::Begin, Response::KeyspaceCreated(id)) => self.keyspace = Some(id),
-            (Question::Fill(zone, stream), Response::Backup(received)) => {
+    pub fn on_response(&mut self, step: RestoreStep, response: Response) {
+        match (step, response) {
+            (RestoreStep::Begin, Response::KeyspaceCreated(id)) => self.keyspace = Some(id),
+            (RestoreStep::Load(zone, stream), Response::Backup(received)) => {
                 self.received.insert((zone, stream), received.through);
             }
-            (Question::End, Response::KeyspaceCreated(_)) => self.has_name = true,
-            (Question::Show(zone, shard), Response::Read(answer)) => {
-                if let Answer::Page { keys, more } = answer.unwrapped() {
-                    let pages = self.shown.entry((zone, shard)).or_default();
-                    pages.keys.extend(keys);
-                    pages.is_all = !more;
+            (RestoreStep::End, Response::KeyspaceCreated(_)) => self.is_finished = true,
+            (RestoreStep::Scan(zone, shard), Response::Read(result)) => {
+                if let ReadResult::Page { keys, more } = result.without_mirror_stamp() {
+                    let scan = self.scans.entry((zone, shard)).or_default();
+                    scan.keys.extend(keys);
+                    scan.is_complete = !more;
                 }
             }
             (_, _) => {}
@@ -351,11 +355,11 @@ impl Restore {
     /// Returns the keys read back from each zone, or `None` until every zone has been read
     /// completely.
     pub fn result(&self) -> Option<BTreeMap<ZoneId, Vec<(Bytes, SiblingSet)>>> {
-        let is_done = self.has_name && self.questions().is_empty();
+        let is_done = self.is_finished && self.ready_steps().is_empty();
         let mut zones: BTreeMap<ZoneId, Vec<(Bytes, SiblingSet)>> = BTreeMap::new();
-        for ((zone, _), pages) in self.shown.iter().filter(|_| is_done) {
-            let shown = zones.entry(*zone).or_default();
-            shown.extend(pages.keys.iter().cloned());
+        for ((zone, _), scan) in self.scans.iter().filter(|_| is_done) {
+            let keys = zones.entry(*zone).or_default();
+            keys.extend(scan.keys.iter().cloned());
         }
         is_done.then_some(zones)
     }
@@ -366,14 +370,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::sim::backup::Part;
+    use crate::sim::backup::ShardBackup;
     use meridian_causal::{Dot, Sibling, VersionVector};
-    use meridian_core::api::backup::{LogPlace, Received};
+    use meridian_core::api::backup::{LogPosition, RestoreProgress};
 
     const VERSIONS: u64 = 120;
 
     /// Returns a backup of one shard with `VERSIONS` keys, all written in zone 1.
-    fn whole() -> Whole {
+    fn sample_backup() -> CompletedBackup {
         let log = Incarnation::new(ZoneId(1), 7);
         let key = |number| {
             let sibling = Sibling {
@@ -388,22 +392,22 @@ mod tests {
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
             (Bytes::from(format!("{number:03}")), set)
         };
-        let part = Part {
-            place: LogPlace { log, index: 1 },
+        let contents = ShardBackup {
+            position: LogPosition { log, index: 1 },
             keys: (1..=VERSIONS).map(key).collect(),
         };
-        Whole {
+        CompletedBackup {
             keyspace: KeyspaceId::DEFAULT,
             view: 1,
             zone: 0,
             opened_ns: (0, 0),
-            parts: BTreeMap::from([(ShardId(0), Arc::new(part))]),
+            shards: BTreeMap::from([(ShardId(0), Arc::new(contents))]),
         }
     }
 
-    fn next(restore: &Restore, question: Question) -> (u64, usize) {
-        match restore.request(question) {
-            Some((_, Request::Backup(BackupAsk::RestoreWrite(sent)))) => {
+    fn next_range(restore: &RestoreClient, step: RestoreStep) -> (u64, usize) {
+        match restore.request(step) {
+            Some((_, Request::Backup(BackupRequest::RestoreWrite(sent)))) => {
                 (sent.first, sent.effects.len())
             }
             other => panic!("{other:?} is asked"),
@@ -411,30 +415,31 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_is_sent_what_it_lacks_and_the_name_comes_when_every_zone_has_all() {
+    fn missing_versions_are_sent_and_restore_ends_once_all_zones_have_them() {
         let policy = Policy {
             zones: vec![ZoneId(1), ZoneId(2)],
             ..Policy::default()
         };
-        let mut restore = Restore::new(&whole(), policy, Conflicts::Siblings, 3, 0);
-        assert_eq!(restore.questions(), [Question::Begin]);
+        let mut restore =
+            RestoreClient::new(&sample_backup(), policy, ConflictPolicy::Siblings, 3, 0);
+        assert_eq!(restore.ready_steps(), [RestoreStep::Begin]);
         let id = KeyspaceId(9);
-        restore.take(Question::Begin, Response::KeyspaceCreated(id));
-        let [first, second] = [1, 2].map(|zone| Question::Fill(ZoneId(zone), 0));
-        assert_eq!(restore.questions(), [first, second]);
-        assert_eq!(next(&restore, first), (1, SENT_MAX));
+        restore.on_response(RestoreStep::Begin, Response::KeyspaceCreated(id));
+        let [first, second] = [1, 2].map(|zone| RestoreStep::Load(ZoneId(zone), 0));
+        assert_eq!(restore.ready_steps(), [first, second]);
+        assert_eq!(next_range(&restore, first), (1, BATCH_VERSIONS_MAX));
         let received = |through| {
-            Response::Backup(Received {
+            Response::Backup(RestoreProgress {
                 through,
                 op_floor_ms: 0,
             })
         };
-        restore.take(first, received(115));
-        assert_eq!(next(&restore, first), (116, 5));
-        restore.take(first, received(VERSIONS));
-        assert_eq!(restore.questions(), [second]);
-        restore.take(second, received(VERSIONS));
-        assert_eq!(restore.questions(), [Question::End]);
+        restore.on_response(first, received(115));
+        assert_eq!(next_range(&restore, first), (116, 5));
+        restore.on_response(first, received(VERSIONS));
+        assert_eq!(restore.ready_steps(), [second]);
+        restore.on_response(second, received(VERSIONS));
+        assert_eq!(restore.ready_steps(), [RestoreStep::End]);
         assert!(restore.result().is_none());
     }
 }

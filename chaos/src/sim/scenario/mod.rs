@@ -16,27 +16,27 @@ mod topology;
 use std::collections::BTreeSet;
 
 use meridian_core::catalog::{Mode, Policy};
-use meridian_core::config::{Bounds, PlantedBugs};
+use meridian_core::config::{Bounds, InjectedBugs};
 
-pub use options::{Alters, Options};
-pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, Wanted, WorkloadProfile};
-pub use retires::{Loss, Retires};
+pub use options::{Occurrence, Options};
+pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
+pub use retires::{ZoneFailure, ZoneRetirement};
 pub use topology::Topology;
 
 use crate::sim::nemesis::FaultKind;
-use crate::sim::rng::{Draw, SEC, Streams};
+use crate::sim::rng::{Draw, RngStreams, SEC};
 use crate::sim::script::Script;
 use changes::{
-    draw_absent, draw_alters, draw_disk_looks, draw_expiry, draw_members, draw_old_disks,
-    draw_only_disk, draw_snapshot, draw_sync,
+    draw_absent, draw_alters, draw_disk_poll_ns, draw_expiry, draw_members, draw_snapshot_policy,
+    draw_sole_disk_loss, draw_stale_disks, draw_sync_policy,
 };
 use surroundings::{
-    delays_ns, draw_bounds, draw_cores, draw_disk, draw_faults, draw_network, draw_times,
-    draw_topology, draw_workload,
+    draw_bounds, draw_cores, draw_disk, draw_faults, draw_network, draw_time_faults, draw_topology,
+    draw_workload, zone_delays_ns,
 };
 
 /// The fraction of seeds in which nodes are upgraded from the previous release.
-const MIXED_RELEASES_SHARE: f64 = 0.3;
+const MIXED_VERSIONS_SHARE: f64 = 0.3;
 /// The index of the random stream that decides whether single disks are lost in a run with
 /// membership changes. The value is chosen so that the seeds in `tests/integration/membership.rs`
 /// are unaffected.
@@ -47,7 +47,7 @@ const CACHES_SHARE: f64 = 0.2;
 const CORRUPTION_SHARE: f64 = 0.3;
 /// The minimum size of the effect history for watchers in a run with caches. Without any history,
 /// almost every invalidation would make a cache discard all of its entries.
-const CACHED_WATCH_BYTES: u64 = 4 << 10;
+const CACHE_WATCH_BYTES_MIN: u64 = 4 << 10;
 /// The fraction of seeds in which a client takes backups.
 const BACKUPS_SHARE: f64 = 0.5;
 /// The maximum pause between two backups. It allows several backups in every run, most of them
@@ -55,9 +55,9 @@ const BACKUPS_SHARE: f64 = 0.5;
 const BACKUP_PAUSE_NS: u64 = 8 * SEC;
 /// The fraction of seeds in which single nodes are partitioned from other zones. It is also the
 /// fraction of seeds that end with such a partition.
-const CUT_OFF_SHARE: f64 = 0.4;
+const PARTIAL_PARTITION_SHARE: f64 = 0.4;
 /// The fraction of seeds in which disks fill up.
-const FILLED_SHARE: f64 = 0.3;
+const DISK_FULL_SHARE: f64 = 0.3;
 
 /// The complete configuration of a run, as determined by its seed and options.
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ pub struct Scenario {
     /// The resource limits of the cores.
     pub bounds: Bounds,
     /// The bugs that are injected into every core.
-    pub planted: PlantedBugs,
+    pub injected_bugs: InjectedBugs,
     /// The initial replication policy of the keyspace.
     pub policy: Policy,
     /// The number of times that an operator requests a new policy.
@@ -97,18 +97,18 @@ pub struct Scenario {
     /// The number of times that an operator promotes a mirror.
     pub promotions: u32,
     /// Whether some nodes start on the previous release and are upgraded during the run.
-    pub mixed_releases: bool,
+    pub mixed_versions: bool,
     /// Whether nodes are added, drained and removed.
     pub changes_members: bool,
     /// If set, disks are replaced one after the other, each as soon as the cluster reports that all
     /// replicas are complete. The value is the interval at which that report is polled, in
     /// nanoseconds.
-    pub disk_looks_ns: Option<u64>,
+    pub disk_poll_ns: Option<u64>,
     /// If set, the only node of a zone loses its disk. The values are the index of the node and the
     /// time.
-    pub loses_only_disk: Option<(usize, u64)>,
+    pub sole_disk_loss: Option<(usize, u64)>,
     /// If set, a zone is permanently lost and then retired.
-    pub retires: Option<Retires>,
+    pub retirement: Option<ZoneRetirement>,
     /// The zero-based indexes of the machines that are not initially members of the cluster.
     pub absent: BTreeSet<usize>,
     /// If set, a client takes backups, and the newest one is restored at the end. The value is the
@@ -120,10 +120,10 @@ pub struct Scenario {
     pub has_corruption: bool,
     /// Whether one node stays partitioned from other zones at the end, until the cluster has
     /// converged despite the partition.
-    pub ends_cut_off: bool,
+    pub ends_partitioned: bool,
     /// Whether several hours are skipped after the cluster has converged, followed by another round
     /// of writes.
-    pub hours_pass: bool,
+    pub skips_hours_at_end: bool,
     /// The one-way delay between each pair of zones, in nanoseconds, by zero-based zone index.
     pub delays_ns: Vec<Vec<u64>>,
     /// Scripted faults, in addition to those that the nemesis generates.
@@ -133,69 +133,70 @@ pub struct Scenario {
 impl Scenario {
     /// Returns whether all zones act as one linearizable store for the entire run. If so, all
     /// clients share the keys that would otherwise belong to one zone.
-    pub fn is_one_store(&self) -> bool {
+    pub fn is_globally_consistent(&self) -> bool {
         self.policy.mode == Mode::Sync && self.alters == 0
     }
 
     /// Generates the scenario for `options.seed`.
     #[expect(clippy::too_many_lines, reason = "each part of a world is drawn once")]
     pub fn draw(options: &Options) -> Self {
-        let streams = Streams::new(options.seed);
+        let streams = RngStreams::new(options.seed);
         let mut rng = streams.stream("scenario", 0);
-        let drawn = draw_topology(&mut rng).for_mode(options.mode);
-        let mut members = streams.stream("scenario.members", 0);
-        let topology = options.topology.unwrap_or(drawn);
-        let (changes_members, topology) = draw_members(options, topology, &mut members);
+        let seed_topology = draw_topology(&mut rng).for_mode(options.mode);
+        let mut members_rng = streams.stream("scenario.members", 0);
+        let topology = options.topology.unwrap_or(seed_topology);
+        let (changes_members, topology) = draw_members(options, topology, &mut members_rng);
         let mut bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));
         let by_seed = streams.stream("scenario.caches", 0).chance(CACHES_SHARE);
-        let has_caches = options.caches.or(by_seed);
+        let has_caches = options.caches.resolve(by_seed);
         if has_caches {
-            bounds.watch_bytes = bounds.watch_bytes.max(CACHED_WATCH_BYTES);
+            bounds.watch_bytes = bounds.watch_bytes.max(CACHE_WATCH_BYTES_MIN);
         }
         let mut faults = draw_faults(&mut streams.stream("scenario.faults", 0), topology);
         if changes_members {
             let loses_disks = streams.stream("scenario.members", WIPE_STREAM).chance(0.2);
-            faults.weigh(FaultKind::Wipe, if loses_disks { 4 } else { 0 });
+            faults.set_weight(FaultKind::Wipe, if loses_disks { 4 } else { 0 });
         }
-        if streams.stream("scenario.room", 0).chance(FILLED_SHARE) {
-            faults.weigh(FaultKind::FillDisk, 3);
+        if streams.stream("scenario.room", 0).chance(DISK_FULL_SHARE) {
+            faults.set_weight(FaultKind::FillDisk, 3);
         }
-        let mut cut_off = streams.stream("scenario.cut-off", 0);
-        let ends_cut_off = cut_off.chance(CUT_OFF_SHARE);
-        if cut_off.chance(CUT_OFF_SHARE) {
-            faults.weigh(FaultKind::CutOffNode, 3);
+        let mut partition_rng = streams.stream("scenario.cut-off", 0);
+        let ends_partitioned = partition_rng.chance(PARTIAL_PARTITION_SHARE);
+        if partition_rng.chance(PARTIAL_PARTITION_SHARE) {
+            faults.set_weight(FaultKind::PartialPartition, 3);
         }
-        let disk_looks_ns = draw_disk_looks(&mut streams.stream("scenario.disks", 0), topology);
-        let keeps_disks = !changes_members && disk_looks_ns.is_none();
-        draw_old_disks(streams, keeps_disks, &mut faults);
-        let hours_pass = draw_times(&mut streams.stream("scenario.times", 0), &mut faults);
+        let disk_poll_ns = draw_disk_poll_ns(&mut streams.stream("scenario.disks", 0), topology);
+        let keeps_disks = !changes_members && disk_poll_ns.is_none();
+        draw_stale_disks(streams, keeps_disks, &mut faults);
+        let skips_hours_at_end =
+            draw_time_faults(&mut streams.stream("scenario.times", 0), &mut faults);
         let mut workload = draw_workload(&mut streams.stream("scenario.workload", 0), topology);
         let settle_ns = draw_expiry(streams, changes_members, &mut workload, &mut faults);
         let alters = draw_alters(options.alters, &mut streams.stream("scenario.alters", 0));
-        let stays = alters == 0 && !changes_members && options.mode == Mode::Async;
-        let loses_only_disk = draw_only_disk(
+        let is_static_async = alters == 0 && !changes_members && options.mode == Mode::Async;
+        let sole_disk_loss = draw_sole_disk_loss(
             options,
             topology,
             &mut streams.stream("scenario.only-disk", 0),
         );
-        let mut rng_sync = streams.stream("scenario.sync", 0);
+        let mut sync_rng = streams.stream("scenario.sync", 0);
         let policy = match options.mode {
-            Mode::Sync => draw_sync(&mut rng_sync, topology, &mut faults),
-            Mode::Snapshot => draw_snapshot(&mut streams.stream("scenario.policy", 0)),
+            Mode::Sync => draw_sync_policy(&mut sync_rng, topology, &mut faults),
+            Mode::Snapshot => draw_snapshot_policy(&mut streams.stream("scenario.policy", 0)),
             Mode::Async => Policy::default(),
         };
-        let is_calm = stays && keeps_disks;
-        let retires = Retires::draw(
+        let can_retire = is_static_async && keeps_disks;
+        let retirement = ZoneRetirement::draw(
             options,
             topology,
             &mut streams.stream("scenario.retires", 0),
         );
-        let retires = retires.filter(|_| is_calm);
-        if retires.is_some() {
+        let retirement = retirement.filter(|_| can_retire);
+        if retirement.is_some() {
             // If a disk were lost in addition to a zone, it might hold the only remaining copy of
             // some data.
-            for kind in [FaultKind::Wipe, FaultKind::WipeZone, FaultKind::OldDisk] {
-                faults.weigh(kind, 0);
+            for kind in [FaultKind::Wipe, FaultKind::WipeZone, FaultKind::StaleDisk] {
+                faults.set_weight(kind, 0);
             }
         }
         Self {
@@ -210,7 +211,7 @@ impl Scenario {
             workload,
             faults,
             bounds,
-            planted: options.planted,
+            injected_bugs: options.injected_bugs,
             policy,
             alters,
             promotions: match options.mode {
@@ -220,30 +221,32 @@ impl Scenario {
                 ),
                 Mode::Snapshot | Mode::Sync | Mode::Async => 0,
             },
-            mixed_releases: streams
+            mixed_versions: streams
                 .stream("scenario.releases", 0)
-                .chance(MIXED_RELEASES_SHARE)
-                && retires.is_none(),
-            changes_members: changes_members || retires.is_some(),
+                .chance(MIXED_VERSIONS_SHARE)
+                && retirement.is_none(),
+            changes_members: changes_members || retirement.is_some(),
             absent: if changes_members {
-                draw_absent(topology, &mut members)
+                draw_absent(topology, &mut members_rng)
             } else {
                 BTreeSet::new()
             },
-            disk_looks_ns,
-            loses_only_disk: loses_only_disk.filter(|_| stays && retires.is_none()),
-            retires,
+            disk_poll_ns,
+            sole_disk_loss: sole_disk_loss.filter(|_| is_static_async && retirement.is_none()),
+            retirement,
             backup_pause_ns: options
                 .backups
-                .or(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
+                .resolve(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
                 .then_some(BACKUP_PAUSE_NS),
             has_caches,
-            has_corruption: options.corruption.or(streams
-                .stream("scenario.corruption", 0)
-                .chance(CORRUPTION_SHARE)),
-            ends_cut_off: ends_cut_off && retires.is_none(),
-            hours_pass,
-            delays_ns: delays_ns(topology),
+            has_corruption: options.corruption.resolve(
+                streams
+                    .stream("scenario.corruption", 0)
+                    .chance(CORRUPTION_SHARE),
+            ),
+            ends_partitioned: ends_partitioned && retirement.is_none(),
+            skips_hours_at_end,
+            delays_ns: zone_delays_ns(topology),
             script: Script::new(),
         }
     }
@@ -259,35 +262,35 @@ mod tests {
             seconds: 60,
             topology,
             mode: Mode::Async,
-            alters: Alters::BySeed,
-            members: Alters::Never,
-            backups: Alters::Never,
-            retires: Alters::Never,
-            caches: Alters::Never,
-            corruption: Alters::Never,
-            planted: PlantedBugs::default(),
+            alters: Occurrence::BySeed,
+            members: Occurrence::Never,
+            backups: Occurrence::Never,
+            retires: Occurrence::Never,
+            caches: Occurrence::Never,
+            corruption: Occurrence::Never,
+            injected_bugs: InjectedBugs::default(),
         }
     }
 
     #[test]
-    fn seeds_reach_every_topology() {
-        for wanted in [
+    fn seeds_cover_every_topology() {
+        for expected in [
             Topology::THREE_BY_ONE,
             Topology::THREE_BY_THREE,
             Topology::ONE_BY_THREE,
         ] {
             assert!(
-                (0..100).any(|seed| Scenario::draw(&options(seed, None)).topology == wanted),
-                "{wanted}"
+                (0..100).any(|seed| Scenario::draw(&options(seed, None)).topology == expected),
+                "{expected}"
             );
         }
     }
 
     #[test]
-    fn a_topology_that_is_asked_for_overrides_the_seed_and_leaves_the_bounds() {
+    fn explicit_topology_overrides_the_seed_but_not_the_bounds() {
         let drawn = Scenario::draw(&options(5, None));
-        let asked = Scenario::draw(&options(5, Some(Topology::ONE_BY_THREE)));
-        assert_eq!(asked.topology, Topology::ONE_BY_THREE);
-        assert_eq!(asked.bounds, drawn.bounds);
+        let explicit = Scenario::draw(&options(5, Some(Topology::ONE_BY_THREE)));
+        assert_eq!(explicit.topology, Topology::ONE_BY_THREE);
+        assert_eq!(explicit.bounds, drawn.bounds);
     }
 }

@@ -1,7 +1,7 @@
 //! The options that the caller specifies for a run.
 
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::InjectedBugs;
 
 use super::Topology;
 
@@ -17,19 +17,19 @@ pub struct Options {
     /// The replication mode of the keyspace.
     pub mode: Mode,
     /// Whether the keyspace is altered during the run.
-    pub alters: Alters,
+    pub alters: Occurrence,
     /// Whether nodes are added and removed during the run.
-    pub members: Alters,
+    pub members: Occurrence,
     /// Whether a client takes backups during the run, and the newest one is restored at the end.
-    pub backups: Alters,
+    pub backups: Occurrence,
     /// Whether a zone is permanently lost during the run and then retired.
-    pub retires: Alters,
+    pub retires: Occurrence,
     /// Whether one client in each zone caches its reads until it receives an invalidation.
-    pub caches: Alters,
+    pub caches: Occurrence,
     /// Whether bytes in value files are flipped during the run.
-    pub corruption: Alters,
+    pub corruption: Occurrence,
     /// The bugs that are injected into every core.
-    pub planted: PlantedBugs,
+    pub injected_bugs: InjectedBugs,
 }
 
 /// Whether an optional part of a scenario occurs in a run: always, never, or as the seed decides.
@@ -38,7 +38,7 @@ pub struct Options {
 /// changes, backups, the permanent loss of a zone, client caches, and the corruption of value
 /// files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Alters {
+pub enum Occurrence {
     /// The seed decides.
     #[default]
     BySeed,
@@ -48,9 +48,9 @@ pub enum Alters {
     Never,
 }
 
-impl Alters {
+impl Occurrence {
     /// Returns whether the optional part occurs, given the seed's decision.
-    pub const fn or(self, by_seed: bool) -> bool {
+    pub const fn resolve(self, by_seed: bool) -> bool {
         match self {
             Self::BySeed => by_seed,
             Self::Always => true,
@@ -68,12 +68,12 @@ impl Alters {
     }
 }
 
-impl std::str::FromStr for Alters {
+impl std::str::FromStr for Occurrence {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let all = [Self::BySeed, Self::Always, Self::Never];
-        let found = all.into_iter().find(|one| one.name() == text);
+        let found = all.into_iter().find(|value| value.name() == text);
         found.ok_or_else(|| format!("unknown value {text:?}, expected by-seed, always or never"))
     }
 }

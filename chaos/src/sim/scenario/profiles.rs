@@ -19,7 +19,7 @@ pub struct NetworkProfile {
 
 impl NetworkProfile {
     /// A network that only applies the base delay, without loss, duplication, reordering or jitter.
-    pub const CALM: Self = Self {
+    pub const RELIABLE: Self = Self {
         loss: 0.0,
         duplication: 0.0,
         reordering: 0.0,
@@ -35,7 +35,7 @@ pub struct DiskProfile {
     /// The maximum duration of a synced write.
     pub sync_ns_max: u64,
     /// The probability that a synced write stalls.
-    pub stall: f64,
+    pub stall_rate: f64,
     /// The maximum duration of a stall.
     pub stall_ns_max: u64,
 }
@@ -48,13 +48,13 @@ pub struct WorkloadProfile {
     /// The mean pause between two operations of a client.
     pub think_ns: u64,
     /// The timeout of one attempt.
-    pub attempt_ns: u64,
+    pub attempt_timeout_ns: u64,
     /// How long a client keeps retrying one operation.
-    pub operation_ns: u64,
+    pub retry_budget_ns: u64,
     /// The number of keys that all clients contend for.
     pub hot_keys: usize,
     /// The number of rarely accessed keys.
-    pub wide_keys: usize,
+    pub cold_keys: usize,
     /// The number of registers in each zone.
     pub register_keys: usize,
     /// The number of keys whose versions may expire. It is 0 in most runs.
@@ -62,21 +62,21 @@ pub struct WorkloadProfile {
     /// The length of values, in bytes.
     pub value_bytes: usize,
     /// The number of transaction clients in each zone.
-    pub transactors_per_zone: usize,
+    pub txn_clients_per_zone: usize,
     /// The mean pause between two transactions of a transaction client.
-    pub transact_think_ns: u64,
+    pub txn_think_ns: u64,
     /// The operation mix that an experiment specifies. If `None`, clients use the simulator's
     /// default mix.
-    pub wanted: Option<Wanted>,
+    pub mix: Option<OperationMix>,
 }
 
 /// The mix of client operations that an experiment specifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct OperationMix {
     /// The percentage of key-value operations that are writes.
     pub writes_percent: u64,
     /// The read level of ordinary reads.
-    pub reads: ReadLevel,
+    pub read_level: ReadLevel,
     /// Whether transaction clients run only the bank workload.
     pub is_bank: bool,
 }
@@ -97,22 +97,22 @@ pub struct FaultProfile {
     /// The maximum size of one wall clock jump, in milliseconds.
     pub jump_ms_max: u64,
     /// The probability that a node crashes when it reaches a stage of a transaction.
-    pub stage_crash: f64,
+    pub stage_crash_rate: f64,
 }
 
 impl FaultProfile {
     /// Sets the weight of a kind of fault.
-    pub fn weigh(&mut self, kind: FaultKind, weight: u32) {
-        for (found, of) in self.weights.iter_mut().zip(FaultKind::ALL) {
-            if of == kind {
-                *found = weight;
+    pub fn set_weight(&mut self, kind: FaultKind, weight: u32) {
+        for (slot, candidate) in self.weights.iter_mut().zip(FaultKind::ALL) {
+            if candidate == kind {
+                *slot = weight;
             }
         }
     }
 
     /// Returns whether the nemesis may inject faults of this kind.
-    pub fn knows(&self, kind: FaultKind) -> bool {
-        let mut known = self.weights.iter().zip(FaultKind::ALL);
-        known.any(|(weight, of)| of == kind && *weight > 0)
+    pub fn is_enabled(&self, kind: FaultKind) -> bool {
+        let mut weights = self.weights.iter().zip(FaultKind::ALL);
+        weights.any(|(weight, candidate)| candidate == kind && *weight > 0)
     }
 }

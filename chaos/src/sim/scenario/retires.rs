@@ -7,46 +7,46 @@ use super::{Options, Topology};
 use crate::sim::rng::{Draw, MS};
 
 /// The fraction of seeds in which a zone is lost and retired.
-const SHARE: f64 = 0.15;
+const RETIREMENT_SHARE: f64 = 0.15;
 
 /// Specifies which zone is lost, when, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retires {
+pub struct ZoneRetirement {
     /// The zero-based index of the zone.
     pub zone: usize,
     /// The time at which the zone is lost.
     pub at_ns: u64,
     /// The way in which the zone fails.
-    pub loss: Loss,
+    pub failure: ZoneFailure,
 }
 
 /// The way in which a zone fails before it is retired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum ZoneFailure {
     /// The zone loses power.
-    Power,
+    PowerLoss,
     /// The zone is reachable from only one other zone, given by its zero-based index.
-    HeardBy(usize),
+    ReachableFrom(usize),
     /// The zone is unreachable from all other zones for this many nanoseconds, and then reconnects.
-    ComesBack(u64),
+    TemporaryPartition(u64),
 }
 
-impl Retires {
+impl ZoneRetirement {
     pub(super) fn draw(options: &Options, topology: Topology, rng: &mut SmallRng) -> Option<Self> {
-        let is_wanted = options.retires.or(rng.chance(SHARE));
+        let is_enabled = options.retires.resolve(rng.chance(RETIREMENT_SHARE));
         let zones = usize::from(topology.zones);
         let zone = rng.index(zones);
         let at_ms = options.seconds * rng.between(250, 700);
-        let loss = match rng.index(3) {
-            0 => Loss::Power,
-            1 => Loss::HeardBy((zone + 1 + rng.index(zones.max(2) - 1)) % zones),
-            _ => Loss::ComesBack(rng.between(500, 15_000) * MS),
+        let failure = match rng.index(3) {
+            0 => ZoneFailure::PowerLoss,
+            1 => ZoneFailure::ReachableFrom((zone + 1 + rng.index(zones.max(2) - 1)) % zones),
+            _ => ZoneFailure::TemporaryPartition(rng.between(500, 15_000) * MS),
         };
-        let may = zones > 2 && options.mode == Mode::Async;
-        (is_wanted && may).then_some(Self {
+        let is_possible = zones > 2 && options.mode == Mode::Async;
+        (is_enabled && is_possible).then_some(Self {
             zone,
             at_ns: at_ms * MS,
-            loss,
+            failure,
         })
     }
 }

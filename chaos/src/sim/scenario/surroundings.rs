@@ -12,7 +12,7 @@ use crate::sim::rng::{Draw, MS, SEC};
 const JUMP_MS_MAX: u64 = 3 * 24 * 3_600_000;
 
 /// Returns the one-way delays between zones. With three zones they are 30, 50 and 70 ms.
-pub(super) fn delays_ns(topology: Topology) -> Vec<Vec<u64>> {
+pub(super) fn zone_delays_ns(topology: Topology) -> Vec<Vec<u64>> {
     let zones = usize::from(topology.zones);
     let between = |a: usize, b: usize| match a.abs_diff(b) + a.min(b) {
         1 => 30 * MS,
@@ -25,16 +25,17 @@ pub(super) fn delays_ns(topology: Topology) -> Vec<Vec<u64>> {
 
 /// In some seeds, enables clock jumps of several days, and in some, skips of idle hours. Returns
 /// whether hours are also skipped at the end of the run.
-pub(super) fn draw_times(rng: &mut SmallRng, faults: &mut FaultProfile) -> bool {
-    let (days, hours, weight) = (rng.chance(0.4), rng.chance(0.2), rng.between(1, 4));
-    for (own, kind) in faults.weights.iter_mut().zip(FaultKind::ALL) {
-        let is_known =
-            (days && kind == FaultKind::ClockJump) || (hours && kind == FaultKind::HoursPass);
-        if is_known {
-            *own = u32::try_from(weight).unwrap_or(1);
+pub(super) fn draw_time_faults(rng: &mut SmallRng, faults: &mut FaultProfile) -> bool {
+    let (has_long_jumps, skips_hours, weight) =
+        (rng.chance(0.4), rng.chance(0.2), rng.between(1, 4));
+    for (slot, kind) in faults.weights.iter_mut().zip(FaultKind::ALL) {
+        let is_enabled = (has_long_jumps && kind == FaultKind::ClockJump)
+            || (skips_hours && kind == FaultKind::SkipHours);
+        if is_enabled {
+            *slot = u32::try_from(weight).unwrap_or(1);
         }
     }
-    if days {
+    if has_long_jumps {
         faults.jump_ms_max = JUMP_MS_MAX;
     }
     rng.chance(0.5)
@@ -53,9 +54,9 @@ pub(super) fn draw_cores(rng: &mut SmallRng) -> u32 {
 }
 
 pub(super) fn draw_network(rng: &mut SmallRng) -> NetworkProfile {
-    let bad = rng.chance(0.5);
+    let is_lossy = rng.chance(0.5);
     let share = |rng: &mut SmallRng, permille: u64| {
-        if bad {
+        if is_lossy {
             f64::from(u32::try_from(rng.between(0, permille)).unwrap_or(0)) / 1000.0
         } else {
             0.0
@@ -70,11 +71,11 @@ pub(super) fn draw_network(rng: &mut SmallRng) -> NetworkProfile {
 }
 
 pub(super) fn draw_disk(rng: &mut SmallRng) -> DiskProfile {
-    let slow = rng.chance(0.3);
+    let is_slow = rng.chance(0.3);
     DiskProfile {
         sync_ns_min: 100_000,
-        sync_ns_max: if slow { 5 * MS } else { 700_000 },
-        stall: if rng.chance(0.3) { 0.001 } else { 0.0 },
+        sync_ns_max: if is_slow { 5 * MS } else { 700_000 },
+        stall_rate: if rng.chance(0.3) { 0.001 } else { 0.0 },
         stall_ns_max: 400 * MS,
     }
 }
@@ -88,24 +89,24 @@ pub(super) fn draw_workload(rng: &mut SmallRng, topology: Topology) -> WorkloadP
     WorkloadProfile {
         clients_per_zone,
         think_ns: rng.between(75, 105) * MS,
-        attempt_ns: rng.between(400, 1200) * MS,
-        operation_ns: rng.between(2, 6) * SEC,
+        attempt_timeout_ns: rng.between(400, 1200) * MS,
+        retry_budget_ns: rng.between(2, 6) * SEC,
         hot_keys: rng.index(10) + 4,
-        wide_keys: rng.index(200) + 50,
+        cold_keys: rng.index(200) + 50,
         register_keys: 2,
         ttl_keys: 0,
         value_bytes: if rng.chance(0.2) { 400 } else { 24 },
-        transactors_per_zone: if topology.zones == 1 { 6 } else { 3 },
-        transact_think_ns: rng.between(150, 700) * MS,
-        wanted: None,
+        txn_clients_per_zone: if topology.zones == 1 { 6 } else { 3 },
+        txn_think_ns: rng.between(150, 700) * MS,
+        mix: None,
     }
 }
 
 pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfile {
     let mut weights = [0; FaultKind::ALL.len()];
     for (weight, kind) in weights.iter_mut().zip(FaultKind::ALL) {
-        let wanted = kind.is_struck() && kind.suits(topology) && rng.chance(0.7);
-        *weight = if wanted {
+        let is_enabled = kind.is_always_eligible() && kind.applies_to(topology) && rng.chance(0.7);
+        *weight = if is_enabled {
             u32::try_from(rng.between(1, 5)).unwrap_or(1)
         } else {
             0
@@ -120,7 +121,7 @@ pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfil
         skew_ms_max: if rng.chance(0.2) { 20_000 } else { 300 },
         drift_ppm_max: 200,
         jump_ms_max: if rng.chance(0.3) { 30_000 } else { 800 },
-        stage_crash: if rng.chance(0.5) { 0.01 } else { 0.0 },
+        stage_crash_rate: if rng.chance(0.5) { 0.01 } else { 0.0 },
     }
 }
 

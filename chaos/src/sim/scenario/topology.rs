@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_topology_is_named_in_the_error() {
+    fn parse_error_names_the_unknown_topology() {
         assert!("5x5".parse::<Topology>().unwrap_err().contains("5x5"));
     }
 

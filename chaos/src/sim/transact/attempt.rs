@@ -11,46 +11,46 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::Error;
 use meridian_core::api::request::{
-    Answer, Filter, Query, Read, ReadLevel, Request, Response, Write,
+    Filter, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
 };
 use meridian_core::api::transaction::{
     Action, ActionResult, Compare, OpenView, Stamp, Transaction,
 };
 use meridian_core::api::write::WriteIntent;
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::program::{self, How, Program};
-use super::stamped::{self, HeldSpan, Logs};
+use super::program::{self, Program, ReadMode};
+use super::stamped::{self, ShardLogs, ValidSpan};
 use super::values;
 use crate::serial::Status;
-use crate::sim::client::may_be_tried_again;
+use crate::sim::client::should_retry;
 
 /// The next step that the client must take for a transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Next {
+pub enum NextTxnStep {
     /// Send this request.
     Send(Box<Request>),
     /// Send the same request again after a pause.
-    Again,
+    Retry,
     /// The transaction has finished with this status.
     Done(Status),
 }
 
 /// The result of reading one key in a transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
+pub struct TxnRead {
     /// The key that was read.
     pub key: Bytes,
     /// The versions that the key had.
     pub set: SiblingSet,
     stamp: Stamp,
-    span: Option<HeldSpan>,
+    span: Option<ValidSpan>,
 }
 
-impl Found {
+impl TxnRead {
     /// Creates the result of a read that returned no stamp.
-    pub(crate) fn plain(key: Bytes, set: SiblingSet) -> Self {
+    pub(crate) fn unstamped(key: Bytes, set: SiblingSet) -> Self {
         Self {
             key,
             set,
@@ -61,7 +61,7 @@ impl Found {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Want {
+enum PendingRead {
     Key(Bytes),
     Range(ShardId, Bytes, Bytes),
 }
@@ -70,31 +70,31 @@ enum Want {
 enum Phase {
     Opening,
     Reading,
-    Checking,
+    Validating,
     Committing,
 }
 
 /// The state of one transaction in progress.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub struct TxnExecution {
     /// The program that the transaction runs.
     pub program: Program,
     /// The results of its reads, in order.
-    pub found: Vec<Found>,
+    pub reads: Vec<TxnRead>,
     /// Whether all comparisons held. This is known once the transaction has finished.
     pub succeeded: bool,
     /// Whether the commit was a retry of an attempt that had already taken effect. The results of
     /// reads inside the commit request are then unknown.
     pub repeated: bool,
     ranges: Vec<Compare>,
-    wants: VecDeque<Want>,
-    checks: VecDeque<(ShardId, Vec<Compare>)>,
+    pending_reads: VecDeque<PendingRead>,
+    validations: VecDeque<(ShardId, Vec<Compare>)>,
     phase: Phase,
     request: Option<Request>,
     /// The view that the transaction reads from. It must be closed at the end.
     pub view: Option<OpenView>,
     shards: u16,
-    zone: usize,
+    key_zone: usize,
     op_id: OpId,
     may_have_effect: bool,
     /// The keyspace that the last request was sent to.
@@ -104,49 +104,60 @@ pub struct Attempt {
     /// last attempt.
     oldest_in_doubt: Option<KeyspaceId>,
     /// The logs of the keyspace `sent_to`, according to the node that received the request.
-    logs: Logs,
+    logs: ShardLogs,
     /// The time after which no new attempt is started.
     pub give_up_at: u64,
 }
 
-impl Attempt {
+impl TxnExecution {
     /// Creates a transaction that has not sent any request.
-    pub fn new(program: Program, zone: usize, shards: u16, op_id: OpId, give_up_at: u64) -> Self {
-        let mut wants: VecDeque<Want> = program.reads(zone).into_iter().map(Want::Key).collect();
-        if let Some(prefix) = program.scans(zone) {
+    pub fn new(
+        program: Program,
+        key_zone: usize,
+        shards: u16,
+        op_id: OpId,
+        give_up_at: u64,
+    ) -> Self {
+        let mut pending_reads: VecDeque<PendingRead> = program
+            .read_keys(key_zone)
+            .into_iter()
+            .map(PendingRead::Key)
+            .collect();
+        if let Some(prefix) = program.scan_prefix(key_zone) {
             let mut end = prefix.to_vec();
             if let Some(last) = end.last_mut() {
                 *last += 1;
             }
             let end = Bytes::from(end);
-            wants.extend(
-                (0..shards).map(|shard| Want::Range(ShardId(shard), prefix.clone(), end.clone())),
+            pending_reads.extend(
+                (0..shards)
+                    .map(|shard| PendingRead::Range(ShardId(shard), prefix.clone(), end.clone())),
             );
         }
-        let phase = match program.how() {
-            How::View => Phase::Opening,
-            How::Interactive if !wants.is_empty() => Phase::Reading,
-            How::Interactive | How::OneShot => Phase::Committing,
+        let phase = match program.read_mode() {
+            ReadMode::View => Phase::Opening,
+            ReadMode::Interactive if !pending_reads.is_empty() => Phase::Reading,
+            ReadMode::Interactive | ReadMode::OneShot => Phase::Committing,
         };
         Self {
             program,
-            found: Vec::new(),
+            reads: Vec::new(),
             succeeded: false,
             repeated: false,
             ranges: Vec::new(),
-            wants,
-            checks: VecDeque::new(),
+            pending_reads,
+            validations: VecDeque::new(),
             phase,
             request: None,
             view: None,
             shards,
-            zone,
+            key_zone,
             op_id,
             may_have_effect: false,
             sent_to: None,
             newest: None,
             oldest_in_doubt: None,
-            logs: Logs::default(),
+            logs: ShardLogs::default(),
             give_up_at,
         }
     }
@@ -165,8 +176,8 @@ impl Attempt {
                 keyspace: KeyspaceId::DEFAULT,
             }),
             Phase::Reading => self.read_request(),
-            Phase::Checking => self.checks.front().map(|(shard, compare)| {
-                read(
+            Phase::Validating => self.validations.front().map(|(shard, compare)| {
+                build_read(
                     ReadLevel::Linearizable,
                     Query::Validate {
                         shard: *shard,
@@ -179,7 +190,7 @@ impl Attempt {
     }
 
     fn read_request(&self) -> Option<Request> {
-        let want = self.wants.front()?;
+        let pending = self.pending_reads.front()?;
         let level = |shard: ShardId| match &self.view {
             Some(view) => ReadLevel::View {
                 id: view.id,
@@ -192,20 +203,20 @@ impl Attempt {
             None => ReadLevel::Linearizable,
         };
         let view = self.view.is_some();
-        Some(match want {
-            Want::Key(key) => {
+        Some(match pending {
+            PendingRead::Key(key) => {
                 let level = level(program::shard(key, self.shards));
                 let key = key.clone();
-                read(
+                build_read(
                     level,
                     if view {
                         Query::Get { key }
                     } else {
-                        Query::Examine { key }
+                        Query::StampedGet { key }
                     },
                 )
             }
-            Want::Range(shard, from, to) => {
+            PendingRead::Range(shard, from, to) => {
                 let (from, to) = (from.clone(), Some(to.clone()));
                 let query = if view {
                     Query::Scan {
@@ -224,7 +235,7 @@ impl Attempt {
                         limit: 100,
                     }
                 };
-                read(level(*shard), query)
+                build_read(level(*shard), query)
             }
         })
     }
@@ -238,13 +249,13 @@ impl Attempt {
     /// Returns the keyspace in which the transaction's op id may have committed. A read-only
     /// transaction has no effect, but it also commits.
     pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
-        let is_committing_read = self.phase == Phase::Committing && self.program.is_read();
+        let is_committing_read = self.phase == Phase::Committing && self.program.is_read_only();
         self.sent_to
             .filter(|_| self.may_have_effect || is_committing_read)
     }
 
     /// Records that a request is about to be sent to `keyspace`, whose shards have the given logs.
-    pub fn goes_to(&mut self, keyspace: KeyspaceId, logs: Logs) {
+    pub fn record_target(&mut self, keyspace: KeyspaceId, logs: ShardLogs) {
         self.oldest_in_doubt = self
             .oldest_in_doubt
             .into_iter()
@@ -263,77 +274,77 @@ impl Attempt {
     }
 
     /// Handles the response to the current request.
-    pub fn take(&mut self, now: u64, result: Result<Response, Error>) -> Next {
+    pub fn on_response(&mut self, now: u64, result: Result<Response, Error>) -> NextTxnStep {
         match result {
-            Ok(response) => self.answered(response),
-            Err(error) => self.failed(now, &error),
+            Ok(response) => self.on_success(response),
+            Err(error) => self.on_error(now, &error),
         }
     }
 
     /// Handles a timeout of the current request.
-    pub fn silence(&mut self, now: u64) -> Next {
-        self.may_have_effect |= self.phase == Phase::Committing && !self.program.is_read();
-        if now < self.give_up_at && self.may_ask_again() {
-            Next::Again
+    pub fn on_timeout(&mut self, now: u64) -> NextTxnStep {
+        self.may_have_effect |= self.phase == Phase::Committing && !self.program.is_read_only();
+        if now < self.give_up_at && self.can_retry() {
+            NextTxnStep::Retry
         } else {
-            self.over()
+            self.give_up()
         }
     }
 
     /// Returns whether the current request may be sent again after a timeout. A view may have been
     /// opened although the response was lost. In that case the client simply requests a new view.
-    fn may_ask_again(&self) -> bool {
+    fn can_retry(&self) -> bool {
         match self.phase {
-            Phase::Opening | Phase::Reading | Phase::Checking => true,
+            Phase::Opening | Phase::Reading | Phase::Validating => true,
             Phase::Committing => self.op_id.id != 0,
         }
     }
 
-    fn over(&self) -> Next {
-        Next::Done(if self.may_have_effect {
+    fn give_up(&self) -> NextTxnStep {
+        NextTxnStep::Done(if self.may_have_effect {
             Status::Info
         } else {
             Status::Fail
         })
     }
 
-    fn failed(&mut self, now: u64, error: &Error) -> Next {
-        let committing = self.phase == Phase::Committing && !self.program.is_read();
-        self.may_have_effect |= committing && error.effect() != EffectOf::None;
-        if may_be_tried_again(error) && now < self.give_up_at {
-            return Next::Again;
+    fn on_error(&mut self, now: u64, error: &Error) -> NextTxnStep {
+        let is_committing = self.phase == Phase::Committing && !self.program.is_read_only();
+        self.may_have_effect |= is_committing && error.effect() != EffectStatus::None;
+        if should_retry(error) && now < self.give_up_at {
+            return NextTxnStep::Retry;
         }
-        self.over()
+        self.give_up()
     }
 
-    fn answered(&mut self, response: Response) -> Next {
+    fn on_success(&mut self, response: Response) -> NextTxnStep {
         self.request = None;
         match response {
             Response::ViewOpened(view) => {
                 self.view = Some(view);
                 self.phase = Phase::Reading;
-                self.go_on()
+                self.advance()
             }
-            Response::Read(Answer::Holds(true)) => {
-                self.checks.pop_front();
-                self.go_on()
+            Response::Read(ReadResult::Validated(true)) => {
+                self.validations.pop_front();
+                self.advance()
             }
-            Response::Read(Answer::Holds(false)) => Next::Done(Status::Fail),
-            Response::Read(answer) => self.took(answer),
+            Response::Read(ReadResult::Validated(false)) => NextTxnStep::Done(Status::Fail),
+            Response::Read(read) => self.on_read_result(read),
             Response::Written(_) => {
                 self.succeeded = true;
-                Next::Done(Status::Ok)
+                NextTxnStep::Done(Status::Ok)
             }
             Response::Transacted(transacted) => {
                 self.succeeded = transacted.succeeded;
                 self.repeated = transacted.repeated;
                 let keys = self.result_keys();
                 for (key, result) in keys.into_iter().zip(transacted.results) {
-                    if let ActionResult::Got(set) = result {
-                        self.found.push(Found::plain(key, set));
+                    if let ActionResult::Read(set) = result {
+                        self.reads.push(TxnRead::unstamped(key, set));
                     }
                 }
-                Next::Done(Status::Ok)
+                NextTxnStep::Done(Status::Ok)
             }
             Response::KeyspaceCreated(_)
             | Response::NodeChanged(_)
@@ -344,89 +355,91 @@ impl Attempt {
             | Response::Lag(_)
             | Response::Groups(_)
             | Response::Backup(_)
-            | Response::Copies(_)
+            | Response::ReplicaHealth(_)
             | Response::ViewClosed
             | Response::LeaseHeld(_)
             | Response::LeaseEnded
             | Response::Mirror(_)
-            | Response::MirrorShown(_)
-            | Response::Counted(..)
+            | Response::MirrorGeneration(_)
+            | Response::CounterWritten(..)
             | Response::LeasesFreed(_)
-            | Response::Inner(_) => Next::Done(Status::Info),
+            | Response::Internal(_) => NextTxnStep::Done(Status::Info),
         }
     }
 
-    fn took(&mut self, answer: Answer) -> Next {
-        let plain = self.phase == Phase::Committing;
-        let key = match self.wants.pop_front() {
-            Some(Want::Key(key)) => key,
-            Some(Want::Range(..)) | None => Bytes::new(),
+    fn on_read_result(&mut self, result: ReadResult) -> NextTxnStep {
+        let is_one_shot = self.phase == Phase::Committing;
+        let key = match self.pending_reads.pop_front() {
+            Some(PendingRead::Key(key)) => key,
+            Some(PendingRead::Range(..)) | None => Bytes::new(),
         };
-        let checks = self.checks_of_earlier();
-        match answer {
-            Answer::Key(set) => self.found.push(Found::plain(key, set)),
-            Answer::Examined {
+        let validations = self.build_validations();
+        match result {
+            ReadResult::Key(set) => self.reads.push(TxnRead::unstamped(key, set)),
+            ReadResult::StampedKey {
                 set,
                 stamp,
-                held_through,
+                unchanged_through: held_through,
             } => {
                 let shard = program::shard(&key, self.shards);
-                self.found.push(Found {
+                self.reads.push(TxnRead {
                     key,
                     set,
-                    stamp: self.logs.key(shard, stamp),
+                    stamp: self.logs.mask_key(shard, stamp),
                     span: self.logs.span(shard, stamp, held_through),
                 });
             }
-            Answer::Page { keys, .. } => self.found_all(keys),
-            Answer::Range {
+            ReadResult::Page { keys, .. } => self.record_reads(keys),
+            ReadResult::Range {
                 keys, end, stamp, ..
             } => {
                 let shard = ShardId(u16::try_from(self.ranges.len()).unwrap_or(0));
-                let from = self.program.scans(self.zone).unwrap_or_default();
+                let from = self.program.scan_prefix(self.key_zone).unwrap_or_default();
                 self.ranges.push(Compare::RangeUnchanged {
                     shard,
                     from,
                     to: end,
-                    stamp: self.logs.range(shard, stamp),
+                    stamp: self.logs.mask_range(shard, stamp),
                 });
-                self.found_all(keys);
+                self.record_reads(keys);
             }
-            Answer::Digest(_)
-            | Answer::Count(_)
-            | Answer::Touched(_)
-            | Answer::Holds(_)
-            | Answer::Leases(_)
-            | Answer::Changed(_)
-            | Answer::Returned { .. }
-            | Answer::Shown(_)
-            | Answer::Mirrored(..) => {}
+            ReadResult::Digest(_)
+            | ReadResult::Count(_)
+            | ReadResult::Invalidation(_)
+            | ReadResult::Validated(_)
+            | ReadResult::Leases(_)
+            | ReadResult::BackupDelta(_)
+            | ReadResult::RecoveredWrites { .. }
+            | ReadResult::Annotated(_)
+            | ReadResult::Mirrored(..) => {}
         }
-        if plain {
-            return Next::Done(Status::Ok);
+        if is_one_shot {
+            return NextTxnStep::Done(Status::Ok);
         }
-        if self.view.is_none() && !checks.is_empty() && !self.stood_together() {
-            self.checks = checks;
-            self.phase = Phase::Checking;
+        if self.view.is_none() && !validations.is_empty() && !self.has_consistent_reads() {
+            self.validations = validations;
+            self.phase = Phase::Validating;
         }
-        self.go_on()
+        self.advance()
     }
 
-    fn found_all(&mut self, keys: Vec<(Bytes, SiblingSet)>) {
-        let found = keys.into_iter().map(|(key, set)| Found::plain(key, set));
-        self.found.extend(found);
+    fn record_reads(&mut self, keys: Vec<(Bytes, SiblingSet)>) {
+        let reads = keys
+            .into_iter()
+            .map(|(key, set)| TxnRead::unstamped(key, set));
+        self.reads.extend(reads);
     }
 
     /// Returns whether the responses alone prove that all reads are consistent with one point in
     /// time. This holds if the intervals in which the keys did not change belong to one shard's log
     /// and have an index in common.
-    fn stood_together(&self) -> bool {
-        let spans: Vec<_> = self.found.iter().map(|found| found.span).collect();
-        self.ranges.is_empty() && stamped::overlap(&spans)
+    fn has_consistent_reads(&self) -> bool {
+        let spans: Vec<_> = self.reads.iter().map(|read| read.span).collect();
+        self.ranges.is_empty() && stamped::spans_overlap(&spans)
     }
 
     /// Returns the comparisons that validate the reads so far, grouped by shard.
-    fn checks_of_earlier(&self) -> VecDeque<(ShardId, Vec<Compare>)> {
+    fn build_validations(&self) -> VecDeque<(ShardId, Vec<Compare>)> {
         let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
         for compare in self.compares() {
             let shard = match &compare {
@@ -446,49 +459,49 @@ impl Attempt {
         if !self.ranges.is_empty() {
             return self.ranges.clone();
         }
-        self.found
+        self.reads
             .iter()
-            .map(|found| Compare::Unchanged {
-                key: found.key.clone(),
-                stamp: found.stamp,
+            .map(|read| Compare::Unchanged {
+                key: read.key.clone(),
+                stamp: read.stamp,
             })
             .collect()
     }
 
-    fn go_on(&mut self) -> Next {
-        if self.phase == Phase::Checking && self.checks.is_empty() {
+    fn advance(&mut self) -> NextTxnStep {
+        if self.phase == Phase::Validating && self.validations.is_empty() {
             self.phase = Phase::Reading;
         }
-        if self.phase == Phase::Reading && self.wants.is_empty() {
+        if self.phase == Phase::Reading && self.pending_reads.is_empty() {
             self.succeeded = true;
-            if self.program.is_read() {
-                return Next::Done(Status::Ok);
+            if self.program.is_read_only() {
+                return NextTxnStep::Done(Status::Ok);
             }
             self.phase = Phase::Committing;
         }
         match self.request() {
-            Some(request) => Next::Send(Box::new(request)),
+            Some(request) => NextTxnStep::Send(Box::new(request)),
             // The transaction has nothing to write.
-            None => Next::Done(Status::Ok),
+            None => NextTxnStep::Done(Status::Ok),
         }
     }
 
     fn commit_request(&mut self) -> Option<Request> {
-        match (&self.program, self.program.how()) {
-            (Program::Registers(How::OneShot, steps), _) if steps.len() == 1 => {
+        match (&self.program, self.program.read_mode()) {
+            (Program::Registers(ReadMode::OneShot, steps), _) if steps.len() == 1 => {
                 let step = steps.first()?;
-                let key = program::register(self.zone, step.key);
+                let key = program::register_key(self.key_zone, step.key);
                 return Some(match step.write {
-                    None => read(ReadLevel::Linearizable, Query::Get { key }),
+                    None => build_read(ReadLevel::Linearizable, Query::Get { key }),
                     Some(value) => self.plain_write(key, value),
                 });
             }
             (Program::ForkWrite { group, key }, _) => {
-                return Some(self.plain_write(program::fork(self.zone, *group, *key), 1));
+                return Some(self.plain_write(program::fork_key(self.key_zone, *group, *key), 1));
             }
             (_, _) => {}
         }
-        let (compare, then, otherwise) = self.lists()?;
+        let (compare, then, otherwise) = self.commit_branches()?;
         Some(Request::Transact(Box::new(Transaction {
             keyspace: KeyspaceId::DEFAULT,
             op_id: self.op_id,
@@ -502,14 +515,14 @@ impl Attempt {
         Request::Write(Write {
             keyspace: KeyspaceId::DEFAULT,
             key,
-            content: Content::Value(values::number(value)),
+            content: Content::Value(values::encode_number(value)),
             intent: WriteIntent::Overwrite,
             op_id: self.op_id,
             expires_at_ms: None,
         })
     }
 
-    fn lists(&self) -> Option<(Vec<Compare>, Vec<Action>, Vec<Action>)> {
+    fn commit_branches(&self) -> Option<(Vec<Compare>, Vec<Action>, Vec<Action>)> {
         if let Program::Swap {
             key,
             expected,
@@ -517,48 +530,48 @@ impl Attempt {
             writes: [first, second],
         } = self.program
         {
-            let key = program::register(self.zone, key);
-            let other = program::register(self.zone, other);
+            let key = program::register_key(self.key_zone, key);
+            let other = program::register_key(self.key_zone, other);
             let compare = Compare::Value {
                 key: key.clone(),
-                value: values::number(expected),
+                value: values::encode_number(expected),
             };
             let get = |key: &Bytes| Action::Get { key: key.clone() };
-            let put = |key: &Bytes, value| write(key, values::number(value));
+            let put = |key: &Bytes, value| write_action(key, values::encode_number(value));
             return Some((
                 vec![compare],
                 vec![put(&key, first), put(&other, second)],
                 vec![get(&key), get(&other)],
             ));
         }
-        if let Program::Registers(How::OneShot, steps) = &self.program {
+        if let Program::Registers(ReadMode::OneShot, steps) = &self.program {
             let actions = steps.iter().map(|step| {
-                let key = program::register(self.zone, step.key);
+                let key = program::register_key(self.key_zone, step.key);
                 match step.write {
                     None => Action::Get { key },
-                    Some(value) => write(&key, values::number(value)),
+                    Some(value) => write_action(&key, values::encode_number(value)),
                 }
             });
             return Some((Vec::new(), actions.collect(), Vec::new()));
         }
-        let writes = values::writes(&self.program, self.zone, &self.found)?;
+        let writes = values::build_writes(&self.program, self.key_zone, &self.reads)?;
         Some((self.compares(), writes, Vec::new()))
     }
 
     /// Returns the keys of the actions in the branch that was executed, in the order of their
     /// results.
     fn result_keys(&self) -> Vec<Bytes> {
-        let Some((_, then, otherwise)) = self.lists() else {
+        let Some((_, then, otherwise)) = self.commit_branches() else {
             return Vec::new();
         };
-        let list = if self.succeeded { then } else { otherwise };
-        list.iter().map(|action| action.key().clone()).collect()
+        let branch = if self.succeeded { then } else { otherwise };
+        branch.iter().map(|action| action.key().clone()).collect()
     }
 }
 
 /// Returns a write action for a transaction. It overwrites any existing version, because the
 /// transaction's reads are validated separately.
-pub fn write(key: &Bytes, value: Bytes) -> Action {
+pub fn write_action(key: &Bytes, value: Bytes) -> Action {
     Action::Write {
         key: key.clone(),
         content: Content::Value(value),
@@ -567,7 +580,7 @@ pub fn write(key: &Bytes, value: Bytes) -> Action {
     }
 }
 
-fn read(level: ReadLevel, query: Query) -> Request {
+fn build_read(level: ReadLevel, query: Query) -> Request {
     Request::Read(Read {
         keyspace: KeyspaceId::DEFAULT,
         level,

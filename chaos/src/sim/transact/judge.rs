@@ -10,21 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::SiblingSet;
 use meridian_core::ids::KeyspaceId;
 
-use super::attempt::Found;
-use super::program::{self, ACCOUNTS, OPENING, Program, Step};
+use super::attempt::TxnRead;
+use super::program::{self, ACCOUNTS, OPENING_BALANCE, Program, Step};
 use super::values;
 use crate::serial::{self, MicroOp, Status, Txn, bank, fork, skew};
-use crate::sim::lineage::is_of_first_era;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::lineage::is_in_first_era;
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// The record of a finished transaction.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct TxnRecord {
     /// The zero-based index of the zone whose keys the transaction used. This is the client's zone,
     /// or one zone shared by all clients if the scenario is globally consistent.
-    pub zone: usize,
+    pub key_zone: usize,
     /// The zero-based index of the zone in which the transaction ran.
-    pub ran_in: usize,
+    pub client_zone: usize,
     /// The process id of the client.
     pub process: u64,
     /// The time at which the transaction started.
@@ -36,7 +36,7 @@ pub struct Record {
     /// The program that the transaction ran.
     pub program: Program,
     /// The results of its reads.
-    pub found: Vec<Found>,
+    pub reads: Vec<TxnRead>,
     /// Whether all comparisons held.
     pub succeeded: bool,
     /// Whether the commit was a retry of an attempt that had already taken effect. The results of
@@ -57,33 +57,33 @@ const fn register_number(key: u64) -> u64 {
     key * 2 + 1
 }
 
-impl Record {
-    fn set(&self, key: &[u8]) -> Option<&SiblingSet> {
-        let found = self.found.iter().find(|found| found.key == key);
-        found.map(|found| &found.set).filter(|_| !self.repeated)
+impl TxnRecord {
+    fn sibling_set(&self, key: &[u8]) -> Option<&SiblingSet> {
+        let read = self.reads.iter().find(|read| read.key == key);
+        read.map(|read| &read.set).filter(|_| !self.repeated)
     }
 
-    fn register(&self, key: u64) -> MicroOp {
-        let set = self.set(&program::register(self.zone, key));
+    fn register_read(&self, key: u64) -> MicroOp {
+        let set = self.sibling_set(&program::register_key(self.key_zone, key));
         MicroOp::ReadRegister {
             key: register_number(key),
-            value: set.map(values::register),
+            value: set.map(values::decode_register),
         }
     }
 
-    fn list(&self, key: u64) -> MicroOp {
-        let set = self.set(&program::list(self.zone, key));
+    fn list_read(&self, key: u64) -> MicroOp {
+        let set = self.sibling_set(&program::list_key(self.key_zone, key));
         MicroOp::ReadList {
             key: list_number(key),
-            list: set.map(values::list),
+            list: set.map(values::decode_list),
         }
     }
 
     /// Returns the transaction's operations on lists and registers.
     pub fn ops(&self) -> Vec<MicroOp> {
-        let step = |step: &Step, list: bool| match (step.write, list) {
-            (None, true) => self.list(step.key),
-            (None, false) => self.register(step.key),
+        let step = |step: &Step, is_list: bool| match (step.write, is_list) {
+            (None, true) => self.list_read(step.key),
+            (None, false) => self.register_read(step.key),
             (Some(value), true) => MicroOp::Append {
                 key: list_number(step.key),
                 value,
@@ -103,7 +103,7 @@ impl Record {
                 writes: [first, second],
             } => {
                 if self.status == Status::Ok && !self.succeeded {
-                    return vec![self.register(*key), self.register(*other)];
+                    return vec![self.register_read(*key), self.register_read(*other)];
                 }
                 let read = MicroOp::ReadRegister {
                     key: register_number(*key),
@@ -118,9 +118,9 @@ impl Record {
             Program::Transfer { .. }
             | Program::Audit(_)
             | Program::Withdraw { .. }
-            | Program::Weigh(..)
+            | Program::ReadPair(..)
             | Program::Claim { .. }
-            | Program::Look(_)
+            | Program::ScanGroup(_)
             | Program::ForkWrite { .. }
             | Program::ForkRead(..) => Vec::new(),
         }
@@ -128,7 +128,7 @@ impl Record {
 
     /// Converts the record to a transaction of a history. Returns `None` if it has no operations on
     /// lists or registers.
-    pub fn txn(&self) -> Option<Txn> {
+    pub fn to_txn(&self) -> Option<Txn> {
         let ops = self.ops();
         (!ops.is_empty()).then_some(Txn {
             process: self.process,
@@ -139,7 +139,7 @@ impl Record {
         })
     }
 
-    fn ok_at(&self) -> Option<u64> {
+    fn succeeded_at(&self) -> Option<u64> {
         self.complete_ns.filter(|_| self.status == Status::Ok)
     }
 }
@@ -153,28 +153,34 @@ impl Record {
 ///
 /// The same happens to the writes of a zone that has lost its only disk, until it has recovered all
 /// data from the other zones. Those zones are listed in `wiped_zones` and are skipped.
-pub fn judge(
-    records: &[Record],
-    promoted: Option<KeyspaceId>,
-    emptied: &BTreeSet<usize>,
-) -> Checked {
-    let judged = records.iter().filter_map(|one| in_first_era(one, promoted));
-    let judged: Vec<Cow<'_, Record>> = judged.collect();
-    let judged: Vec<&Record> = judged.iter().map(Cow::as_ref).collect();
-    let zones = judged.iter().map(|record| record.zone).max().unwrap_or(0);
-    for zone in (0..=zones).filter(|zone| !emptied.contains(zone)) {
-        let of_zone: Vec<&Record> = judged
+pub fn check_transactions(
+    records: &[TxnRecord],
+    first_promoted: Option<KeyspaceId>,
+    wiped_zones: &BTreeSet<usize>,
+) -> CheckerResult {
+    let checked = records
+        .iter()
+        .filter_map(|one| in_first_era(one, first_promoted));
+    let checked: Vec<Cow<'_, TxnRecord>> = checked.collect();
+    let checked: Vec<&TxnRecord> = checked.iter().map(Cow::as_ref).collect();
+    let zones = checked
+        .iter()
+        .map(|record| record.key_zone)
+        .max()
+        .unwrap_or(0);
+    for zone in (0..=zones).filter(|zone| !wiped_zones.contains(zone)) {
+        let in_zone: Vec<&TxnRecord> = checked
             .iter()
             .copied()
-            .filter(|one| one.zone == zone)
+            .filter(|one| one.key_zone == zone)
             .collect();
-        single_versions(&of_zone)?;
-        let txns: Vec<Txn> = of_zone.iter().filter_map(|one| one.txn()).collect();
+        check_no_siblings(&in_zone)?;
+        let txns: Vec<Txn> = in_zone.iter().filter_map(|one| one.to_txn()).collect();
         serial::check(&txns)?;
-        banks(&of_zone)?;
-        serial::checked(skew::findings(&pairs(&of_zone)))?;
-        claims(&of_zone)?;
-        serial::checked(fork::findings(&forks(&of_zone)))?;
+        check_bank(&in_zone)?;
+        serial::findings_to_result(skew::find_anomalies(&pair_reads(&in_zone)))?;
+        check_claims(&in_zone)?;
+        serial::findings_to_result(fork::find_anomalies(&fork_reads(&in_zone)))?;
     }
     Ok(())
 }
@@ -184,16 +190,19 @@ pub fn judge(
 ///
 /// A transaction that read from a later keyspace and was then sent to an earlier one may have taken
 /// effect in the earlier one. It is returned with an unknown outcome and without reads.
-pub fn in_first_era(record: &Record, promoted: Option<KeyspaceId>) -> Option<Cow<'_, Record>> {
+pub fn in_first_era(
+    record: &TxnRecord,
+    first_promoted: Option<KeyspaceId>,
+) -> Option<Cow<'_, TxnRecord>> {
     let (oldest, newest) = record.keyspaces;
-    if is_of_first_era(newest, promoted) {
+    if is_in_first_era(newest, first_promoted) {
         return Some(Cow::Borrowed(record));
     }
-    is_of_first_era(oldest, promoted).then(|| {
-        Cow::Owned(Record {
+    is_in_first_era(oldest, first_promoted).then(|| {
+        Cow::Owned(TxnRecord {
             complete_ns: None,
             status: Status::Info,
-            found: Vec::new(),
+            reads: Vec::new(),
             ..record.clone()
         })
     })
@@ -201,15 +210,15 @@ pub fn in_first_era(record: &Record, promoted: Option<KeyspaceId>) -> Option<Cow
 
 /// Checks that no transaction read a key with siblings. Only one zone writes these keys, so they
 /// can never be in conflict.
-fn single_versions(records: &[&Record]) -> Checked {
+fn check_no_siblings(records: &[&TxnRecord]) -> CheckerResult {
     for record in records {
-        for found in &record.found {
-            let versions = found.set.live_versions();
+        for read in &record.reads {
+            let versions = read.set.live_versions();
             if versions > 1 {
                 let at = record.complete_ns.unwrap_or(record.invoke_ns);
                 let message = format!(
                     "a transaction read key {:?} with {versions} conflicting values written in the same zone",
-                    found.key
+                    read.key
                 );
                 return Err(Violation::new("siblings", at, message));
             }
@@ -218,16 +227,18 @@ fn single_versions(records: &[&Record]) -> Checked {
     Ok(())
 }
 
-fn banks(records: &[&Record]) -> Checked {
-    let opening: bank::Opening = (0..ACCOUNTS).map(|number| (number, OPENING)).collect();
-    let read = |record: &&Record| {
-        let complete_ns = record.ok_at()?;
+fn check_bank(records: &[&TxnRecord]) -> CheckerResult {
+    let opening: bank::InitialBalances = (0..ACCOUNTS)
+        .map(|number| (number, OPENING_BALANCE))
+        .collect();
+    let read = |record: &&TxnRecord| {
+        let complete_ns = record.succeeded_at()?;
         let Program::Audit(_) = record.program else {
             return None;
         };
         let balances = (0..ACCOUNTS).filter_map(|number| {
-            let set = record.set(&program::account(record.zone, number))?;
-            Some((number, values::balance(set)))
+            let set = record.sibling_set(&program::account_key(record.key_zone, number))?;
+            Some((number, values::decode_balance(set)))
         });
         Some(bank::BankRead {
             complete_ns,
@@ -235,43 +246,45 @@ fn banks(records: &[&Record]) -> Checked {
         })
     };
     let reads: Vec<bank::BankRead> = records.iter().filter_map(read).collect();
-    serial::checked(bank::check_reads(&opening, &reads))
+    serial::findings_to_result(bank::check_reads(&opening, &reads))
 }
 
 /// Returns the reads of both sides of a pair. Every transaction that read both sides must have
 /// observed a state that existed, even if the transaction then had no effect.
-fn pairs(records: &[&Record]) -> Vec<skew::PairRead> {
-    let read = |record: &&Record| {
-        let (Program::Withdraw { pair, .. } | Program::Weigh(pair, _)) = record.program else {
+fn pair_reads(records: &[&TxnRecord]) -> Vec<skew::PairRead> {
+    let read = |record: &&TxnRecord| {
+        let (Program::Withdraw { pair, .. } | Program::ReadPair(pair, _)) = record.program else {
             return None;
         };
-        let side = |side| record.set(&program::side(record.zone, pair, side));
+        let side = |side| record.sibling_set(&program::pair_key(record.key_zone, pair, side));
         Some(skew::PairRead {
-            complete_ns: record.ok_at()?,
+            complete_ns: record.succeeded_at()?,
             pair,
-            x: values::balance(side(0)?),
-            y: values::balance(side(1)?),
+            x: values::decode_balance(side(0)?),
+            y: values::decode_balance(side(1)?),
         })
     };
     records.iter().filter_map(read).collect()
 }
 
 /// Checks that each group is claimed under at most one name at a time.
-fn claims(records: &[&Record]) -> Checked {
+fn check_claims(records: &[&TxnRecord]) -> CheckerResult {
     for record in records {
-        let (Program::Claim { group, .. } | Program::Look(group)) = record.program else {
+        let (Program::Claim { group, .. } | Program::ScanGroup(group)) = record.program else {
             continue;
         };
-        let Some(at) = record.ok_at() else { continue };
-        if record.found.len() > 1 {
+        let Some(at) = record.succeeded_at() else {
+            continue;
+        };
+        if record.reads.len() > 1 {
             let names: Vec<String> = record
-                .found
+                .reads
                 .iter()
-                .map(|found| String::from_utf8_lossy(&found.key).into_owned())
+                .map(|read| String::from_utf8_lossy(&read.key).into_owned())
                 .collect();
             let message = format!(
                 "phantom read: at most one key of key set {group} may exist at a time, but a read in zone {} found several: {}",
-                record.zone + 1,
+                record.key_zone + 1,
                 names.join(", ")
             );
             return Err(Violation::new("G2-phantom", at, message));
@@ -280,19 +293,19 @@ fn claims(records: &[&Record]) -> Checked {
     Ok(())
 }
 
-fn forks(records: &[&Record]) -> Vec<fork::GroupRead> {
-    let read = |record: &&Record| {
+fn fork_reads(records: &[&TxnRecord]) -> Vec<fork::GroupRead> {
+    let read = |record: &&TxnRecord| {
         let Program::ForkRead(group, _) = record.program else {
             return None;
         };
-        let written = record.program.reads(record.zone);
+        let written = record.program.read_keys(record.key_zone);
         let written = (0..).zip(written).filter(|(_, key)| {
-            let set = record.set(key);
+            let set = record.sibling_set(key);
             set.is_some_and(SiblingSet::has_live)
         });
         Some(fork::GroupRead {
             invoke_ns: record.invoke_ns,
-            complete_ns: record.ok_at()?,
+            complete_ns: record.succeeded_at()?,
             group,
             written: written.map(|(number, _)| number).collect(),
         })
@@ -301,7 +314,7 @@ fn forks(records: &[&Record]) -> Vec<fork::GroupRead> {
 }
 
 /// Returns the number of transactions with each status.
-pub fn counts(records: &[Record]) -> BTreeMap<&'static str, u64> {
+pub fn count_by_status(records: &[TxnRecord]) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::new();
     for record in records {
         let name = match record.status {

@@ -21,23 +21,23 @@ use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, MS};
 use crate::sim::scenario::WorkloadProfile;
-use attempt::Attempt;
+use attempt::TxnExecution;
 use program::Program;
 
 /// A simulated client that runs one transaction after the other.
 #[derive(Debug)]
-pub struct Transactor {
+pub struct TxnClient {
     /// The index of the client among the transaction clients of all zones.
     pub index: usize,
     /// The zero-based index of the client's zone.
     pub zone: usize,
     /// The zone whose keys the client uses. This is its own zone, or one zone shared by all clients
     /// if the scenario is globally consistent.
-    pub domain: usize,
+    pub key_zone: usize,
     /// The client's own random number generator.
     pub rng: SmallRng,
     /// The transaction in progress, if any.
-    pub running: Option<Attempt>,
+    pub running: Option<TxnExecution>,
     /// The time at which the current transaction started.
     pub invoke_ns: u64,
     /// The number of requests sent so far.
@@ -47,31 +47,31 @@ pub struct Transactor {
     /// The client's process id in the history. It changes after each transaction with an unknown
     /// outcome.
     pub process: u64,
-    values: u64,
+    values_written: u64,
     last_seen: u64,
     profile: WorkloadProfile,
 }
 
-impl Transactor {
+impl TxnClient {
     /// Creates a client that has not run any transaction.
     pub fn new(
         index: usize,
         zone: usize,
-        domain: usize,
+        key_zone: usize,
         profile: WorkloadProfile,
         rng: SmallRng,
     ) -> Self {
         Self {
             index,
             zone,
-            domain,
+            key_zone,
             rng,
             running: None,
             invoke_ns: 0,
             sent: 0,
             awaited: 0,
             process: u64::try_from(index).unwrap_or(0),
-            values: 0,
+            values_written: 0,
             last_seen: 0,
             profile,
         }
@@ -80,17 +80,17 @@ impl Transactor {
     /// Starts the next transaction.
     pub fn begin(&mut self, now: u64, stamp_ms: u64, shards: u16, timeout_ns: u64) {
         let index = u64::try_from(self.index).unwrap_or(0);
-        let mut values = self.values;
-        let fresh = || {
-            values += 1;
-            (index + 1) * 1_000_000 + values
+        let mut written = self.values_written;
+        let next_value = || {
+            written += 1;
+            (index + 1) * 1_000_000 + written
         };
-        let mut program = if self.profile.wanted.is_some_and(|wanted| wanted.is_bank) {
-            Program::of_bank(&mut self.rng)
+        let mut program = if self.profile.mix.is_some_and(|mix| mix.is_bank) {
+            Program::draw_bank(&mut self.rng)
         } else {
-            Program::draw(&mut self.rng, now, fresh)
+            Program::draw(&mut self.rng, now, next_value)
         };
-        self.values = values;
+        self.values_written = written;
         if let Program::Swap { expected, .. } = &mut program {
             *expected = self.last_seen;
         }
@@ -99,9 +99,9 @@ impl Transactor {
             id: self.rng.random(),
         };
         self.invoke_ns = now;
-        self.running = Some(Attempt::new(
+        self.running = Some(TxnExecution::new(
             program,
-            self.domain,
+            self.key_zone,
             shards,
             op_id,
             now + timeout_ns,
@@ -110,18 +110,18 @@ impl Transactor {
 
     /// Remembers the last register value that a transaction read. The next `Swap` uses it as its
     /// expected value.
-    pub fn see(&mut self, attempt: &Attempt) {
-        let seen = attempt
-            .found
+    pub fn remember_register(&mut self, txn: &TxnExecution) {
+        let seen = txn
+            .reads
             .iter()
-            .filter_map(|found| values::register(&found.set))
+            .filter_map(|read| values::decode_register(&read.set))
             .next_back();
         self.last_seen = seen.unwrap_or(self.last_seen);
     }
 
     /// Returns a random pause before the next transaction.
     pub fn think_ns(&mut self) -> u64 {
-        self.rng.exponential(self.profile.transact_think_ns)
+        self.rng.exponential(self.profile.txn_think_ns)
     }
 
     /// Returns a random delay before a request is retried.

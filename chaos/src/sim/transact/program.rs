@@ -15,7 +15,7 @@ use crate::sim::rng::{Draw, SEC};
 pub const ACCOUNTS: u64 = 6;
 
 /// The balance of an account, and of each side of a pair, before its first write.
-pub const OPENING: i64 = 100;
+pub const OPENING_BALANCE: i64 = 100;
 
 const LISTS: u64 = 5;
 const REGISTERS: u64 = 5;
@@ -25,7 +25,7 @@ const FORK_KEYS: u64 = 3;
 
 /// The interval after which the list and pair workloads switch to new keys. The fork workload
 /// switches four times as often.
-const GENERATION_NS: u64 = 12 * SEC;
+const KEY_ROTATION_NS: u64 = 12 * SEC;
 
 /// One read or write of a list or register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Step {
 
 /// The way in which a transaction performs its reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum ReadMode {
     /// The keys are read one after the other, and validated when the transaction commits.
     Interactive,
     /// The keys are read from a view.
@@ -52,9 +52,9 @@ pub enum How {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
     /// Appends to lists and reads them.
-    Lists(How, Vec<Step>),
+    Lists(ReadMode, Vec<Step>),
     /// Writes registers and reads them.
-    Registers(How, Vec<Step>),
+    Registers(ReadMode, Vec<Step>),
     /// A compare-and-swap. If a register holds the value that this client last saw, writes that
     /// register and a second one. Otherwise reads both.
     Swap {
@@ -77,7 +77,7 @@ pub enum Program {
         amount: i64,
     },
     /// Reads all accounts.
-    Audit(How),
+    Audit(ReadMode),
     /// Withdraws from one side of a pair of balances, if the sum of both sides covers the amount.
     /// This tests for write skew.
     Withdraw {
@@ -89,7 +89,7 @@ pub enum Program {
         amount: i64,
     },
     /// Reads both sides of a pair.
-    Weigh(u64, How),
+    ReadPair(u64, ReadMode),
     /// Scans a group of keys, and claims the group by inserting a key if it is empty. Otherwise it
     /// may release the group. This tests for phantoms.
     Claim {
@@ -99,7 +99,7 @@ pub enum Program {
         name: u64,
     },
     /// Scans a claimable group from a view.
-    Look(u64),
+    ScanGroup(u64),
     /// Writes one key of a fork group, whose keys other transactions read together. This tests for
     /// long forks.
     ForkWrite {
@@ -109,12 +109,12 @@ pub enum Program {
         key: u64,
     },
     /// Reads all keys of a fork group. These keys are written once.
-    ForkRead(u64, How),
+    ForkRead(u64, ReadMode),
 }
 
 impl Program {
     /// Returns whether the program may write anything.
-    pub fn writes(&self) -> bool {
+    pub fn has_writes(&self) -> bool {
         match self {
             Self::Lists(_, steps) | Self::Registers(_, steps) => {
                 steps.iter().any(|step| step.write.is_some())
@@ -124,96 +124,96 @@ impl Program {
             | Self::Withdraw { .. }
             | Self::Claim { .. }
             | Self::ForkWrite { .. } => true,
-            Self::Audit(_) | Self::Weigh(..) | Self::Look(_) | Self::ForkRead(..) => false,
+            Self::Audit(_) | Self::ReadPair(..) | Self::ScanGroup(_) | Self::ForkRead(..) => false,
         }
     }
 
     /// Generates a random program of the bank workload: a transfer or an audit.
-    pub fn of_bank(rng: &mut SmallRng) -> Self {
+    pub fn draw_bank(rng: &mut SmallRng) -> Self {
         if rng.chance(0.7) {
-            Self::transfer(rng)
+            Self::draw_transfer(rng)
         } else {
-            Self::Audit(pick_how(rng, 0.6))
+            Self::Audit(draw_read_mode(rng, 0.6))
         }
     }
 
-    fn transfer(rng: &mut SmallRng) -> Self {
+    fn draw_transfer(rng: &mut SmallRng) -> Self {
         let from = rng.between(0, ACCOUNTS);
         Self::Transfer {
             from,
             to: (from + 1 + rng.between(0, ACCOUNTS - 1)) % ACCOUNTS,
-            amount: signed(1 + rng.between(0, 40)),
+            amount: to_signed(1 + rng.between(0, 40)),
         }
     }
 
     /// Generates a random program from any of the workloads. `next_value` returns a unique value on
     /// each call.
-    pub fn draw(rng: &mut SmallRng, now: u64, mut fresh: impl FnMut() -> u64) -> Self {
-        let generation = now / GENERATION_NS;
+    pub fn draw(rng: &mut SmallRng, now: u64, mut next_value: impl FnMut() -> u64) -> Self {
+        let rotation = now / KEY_ROTATION_NS;
         match rng.between(0, 100) {
             0..30 => {
-                let how = pick_how(rng, 0.2);
-                let steps = steps(rng, generation * LISTS, LISTS, &mut fresh);
-                Self::Lists(how, reads_only_from(how, steps))
+                let mode = draw_read_mode(rng, 0.2);
+                let steps = draw_steps(rng, rotation * LISTS, LISTS, &mut next_value);
+                Self::Lists(mode, drop_view_writes(mode, steps))
             }
             30..50 => {
-                let how = match rng.between(0, 10) {
-                    0..5 => How::Interactive,
-                    5..7 => How::View,
-                    _ => How::OneShot,
+                let mode = match rng.between(0, 10) {
+                    0..5 => ReadMode::Interactive,
+                    5..7 => ReadMode::View,
+                    _ => ReadMode::OneShot,
                 };
-                let steps = steps(rng, 0, REGISTERS, &mut fresh);
-                Self::Registers(how, reads_only_from(how, steps))
+                let steps = draw_steps(rng, 0, REGISTERS, &mut next_value);
+                Self::Registers(mode, drop_view_writes(mode, steps))
             }
             50..55 => Self::Swap {
                 key: rng.between(0, REGISTERS),
                 expected: 0,
                 other: REGISTERS + rng.between(0, 2),
-                writes: [fresh(), fresh()],
+                writes: [next_value(), next_value()],
             },
-            55..67 => Self::transfer(rng),
-            67..73 => Self::Audit(pick_how(rng, 0.6)),
+            55..67 => Self::draw_transfer(rng),
+            67..73 => Self::Audit(draw_read_mode(rng, 0.6)),
             73..80 => Self::Withdraw {
-                pair: generation * PAIRS + rng.between(0, PAIRS),
+                pair: rotation * PAIRS + rng.between(0, PAIRS),
                 side: rng.between(0, 2),
-                amount: signed(90 + rng.between(0, 60)),
+                amount: to_signed(90 + rng.between(0, 60)),
             },
             80..83 => {
-                let how = pick_how(rng, 0.5);
-                Self::Weigh(generation * PAIRS + rng.between(0, PAIRS), how)
+                let mode = draw_read_mode(rng, 0.5);
+                Self::ReadPair(rotation * PAIRS + rng.between(0, PAIRS), mode)
             }
             83..91 => Self::Claim {
                 group: rng.between(0, GROUPS),
-                name: fresh(),
+                name: next_value(),
             },
-            91..94 => Self::Look(rng.between(0, GROUPS)),
+            91..94 => Self::ScanGroup(rng.between(0, GROUPS)),
             94..97 => Self::ForkWrite {
-                group: now / (GENERATION_NS / 4),
+                group: now / (KEY_ROTATION_NS / 4),
                 key: rng.between(0, FORK_KEYS),
             },
-            _ => Self::ForkRead(now / (GENERATION_NS / 4), pick_how(rng, 0.6)),
+            _ => Self::ForkRead(now / (KEY_ROTATION_NS / 4), draw_read_mode(rng, 0.6)),
         }
     }
 
     /// Returns programs that read all lists, registers and accounts that exist at `now`, from one
     /// view.
-    pub fn of_everything(now: u64) -> [Self; 3] {
+    pub fn read_everything(now: u64) -> [Self; 3] {
         let read = |key| Step { key, write: None };
-        let lists = (now / GENERATION_NS + 1) * LISTS;
+        let lists = (now / KEY_ROTATION_NS + 1) * LISTS;
         [
-            Self::Lists(How::View, (0..lists).map(read).collect()),
-            Self::Registers(How::View, (0..REGISTERS + 2).map(read).collect()),
-            Self::Audit(How::View),
+            Self::Lists(ReadMode::View, (0..lists).map(read).collect()),
+            Self::Registers(ReadMode::View, (0..REGISTERS + 2).map(read).collect()),
+            Self::Audit(ReadMode::View),
         ]
     }
 
     /// Returns whether the program writes nothing.
-    pub fn is_read(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         match self {
             Self::Lists(_, steps) | Self::Registers(_, steps) => {
                 steps.iter().all(|step| step.write.is_none())
             }
-            Self::Audit(_) | Self::Weigh(..) | Self::Look(_) | Self::ForkRead(..) => true,
+            Self::Audit(_) | Self::ReadPair(..) | Self::ScanGroup(_) | Self::ForkRead(..) => true,
             Self::Swap { .. }
             | Self::Transfer { .. }
             | Self::Withdraw { .. }
@@ -223,75 +223,84 @@ impl Program {
     }
 
     /// Returns the way in which the program performs its reads.
-    pub const fn how(&self) -> How {
+    pub const fn read_mode(&self) -> ReadMode {
         match self {
-            Self::Lists(how, _)
-            | Self::Registers(how, _)
-            | Self::Audit(how)
-            | Self::Weigh(_, how)
-            | Self::ForkRead(_, how) => *how,
-            Self::Look(_) => How::View,
-            Self::Swap { .. } | Self::ForkWrite { .. } => How::OneShot,
-            Self::Transfer { .. } | Self::Withdraw { .. } | Self::Claim { .. } => How::Interactive,
+            Self::Lists(mode, _)
+            | Self::Registers(mode, _)
+            | Self::Audit(mode)
+            | Self::ReadPair(_, mode)
+            | Self::ForkRead(_, mode) => *mode,
+            Self::ScanGroup(_) => ReadMode::View,
+            Self::Swap { .. } | Self::ForkWrite { .. } => ReadMode::OneShot,
+            Self::Transfer { .. } | Self::Withdraw { .. } | Self::Claim { .. } => {
+                ReadMode::Interactive
+            }
         }
     }
 
     /// Returns the keys that the program reads individually, without duplicates.
-    pub fn reads(&self, zone: usize) -> Vec<Bytes> {
+    pub fn read_keys(&self, zone: usize) -> Vec<Bytes> {
         let keys: Vec<Bytes> = match self {
-            Self::Lists(_, steps) => steps.iter().map(|step| list(zone, step.key)).collect(),
+            Self::Lists(_, steps) => steps.iter().map(|step| list_key(zone, step.key)).collect(),
             Self::Registers(_, steps) => steps
                 .iter()
                 .filter(|step| step.write.is_none())
-                .map(|step| register(zone, step.key))
+                .map(|step| register_key(zone, step.key))
                 .collect(),
-            Self::Transfer { from, to, .. } => vec![account(zone, *from), account(zone, *to)],
-            Self::Audit(_) => (0..ACCOUNTS).map(|number| account(zone, number)).collect(),
-            Self::Withdraw { pair, .. } | Self::Weigh(pair, _) => {
-                vec![side(zone, *pair, 0), side(zone, *pair, 1)]
+            Self::Transfer { from, to, .. } => {
+                vec![account_key(zone, *from), account_key(zone, *to)]
             }
-            Self::ForkRead(group, _) => (0..FORK_KEYS).map(|key| fork(zone, *group, key)).collect(),
-            Self::Swap { .. } | Self::Claim { .. } | Self::Look(_) | Self::ForkWrite { .. } => {
-                Vec::new()
+            Self::Audit(_) => (0..ACCOUNTS)
+                .map(|number| account_key(zone, number))
+                .collect(),
+            Self::Withdraw { pair, .. } | Self::ReadPair(pair, _) => {
+                vec![pair_key(zone, *pair, 0), pair_key(zone, *pair, 1)]
             }
+            Self::ForkRead(group, _) => (0..FORK_KEYS)
+                .map(|key| fork_key(zone, *group, key))
+                .collect(),
+            Self::Swap { .. }
+            | Self::Claim { .. }
+            | Self::ScanGroup(_)
+            | Self::ForkWrite { .. } => Vec::new(),
         };
-        let mut once = Vec::new();
+        let mut unique = Vec::new();
         for key in keys {
-            if !once.contains(&key) {
-                once.push(key);
+            if !unique.contains(&key) {
+                unique.push(key);
             }
         }
-        once
+        unique
     }
 
     /// Returns the prefix that the program scans, if any.
-    pub fn scans(&self, zone: usize) -> Option<Bytes> {
+    pub fn scan_prefix(&self, zone: usize) -> Option<Bytes> {
         match self {
-            Self::Claim { group, .. } | Self::Look(group) => Some(prefix(zone, *group)),
+            Self::Claim { group, .. } | Self::ScanGroup(group) => Some(group_prefix(zone, *group)),
             Self::Lists(..)
             | Self::Registers(..)
             | Self::Swap { .. }
             | Self::Transfer { .. }
             | Self::Audit(_)
             | Self::Withdraw { .. }
-            | Self::Weigh(..)
+            | Self::ReadPair(..)
             | Self::ForkWrite { .. }
             | Self::ForkRead(..) => None,
         }
     }
 }
 
-fn pick_how(rng: &mut SmallRng, view: f64) -> How {
-    if rng.chance(view) {
-        How::View
+fn draw_read_mode(rng: &mut SmallRng, view_share: f64) -> ReadMode {
+    if rng.chance(view_share) {
+        ReadMode::View
     } else {
-        How::Interactive
+        ReadMode::Interactive
     }
 }
 
 /// Turns all writes in `steps` into reads if the program uses a view, because views are read-only.
-fn reads_only_from(how: How, mut steps: Vec<Step>) -> Vec<Step> {
-    if how == How::View {
+fn drop_view_writes(mode: ReadMode, mut steps: Vec<Step>) -> Vec<Step> {
+    if mode == ReadMode::View {
         for step in &mut steps {
             step.write = None;
         }
@@ -299,53 +308,58 @@ fn reads_only_from(how: How, mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-fn steps(rng: &mut SmallRng, first: u64, keys: u64, fresh: &mut impl FnMut() -> u64) -> Vec<Step> {
+fn draw_steps(
+    rng: &mut SmallRng,
+    first: u64,
+    key_count: u64,
+    next_value: &mut impl FnMut() -> u64,
+) -> Vec<Step> {
     let count = rng.between(1, 5);
     let mut steps: Vec<Step> = Vec::new();
     for _ in 0..count {
-        let key = first + rng.between(0, keys);
-        let write = rng.chance(0.5).then(&mut *fresh);
-        let again = steps
+        let key = first + rng.between(0, key_count);
+        let write = rng.chance(0.5).then(&mut *next_value);
+        let conflicts = steps
             .iter()
             .any(|step| step.key == key && (step.write.is_some() || write.is_some()));
-        if !again {
+        if !conflicts {
             steps.push(Step { key, write });
         }
     }
     steps
 }
 
-fn signed(value: u64) -> i64 {
+fn to_signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 /// Returns the key of a list.
-pub fn list(zone: usize, number: u64) -> Bytes {
+pub fn list_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/l/{number:04}"))
 }
 
 /// Returns the key of a register.
-pub fn register(zone: usize, number: u64) -> Bytes {
+pub fn register_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/r/{number:02}"))
 }
 
 /// Returns the key of an account.
-pub fn account(zone: usize, number: u64) -> Bytes {
+pub fn account_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/a/{number:02}"))
 }
 
 /// Returns the key of one side of a pair.
-pub fn side(zone: usize, pair: u64, side: u64) -> Bytes {
+pub fn pair_key(zone: usize, pair: u64, side: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/w/{pair:04}/{side}"))
 }
 
 /// Returns the common prefix of the keys of a claimable group.
-pub fn prefix(zone: usize, group: u64) -> Bytes {
+pub fn group_prefix(zone: usize, group: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/p/{group}/"))
 }
 
 /// Returns one key of a fork group.
-pub fn fork(zone: usize, group: u64, key: u64) -> Bytes {
+pub fn fork_key(zone: usize, group: u64, key: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/f/{group:04}/{key}"))
 }
 

@@ -17,7 +17,7 @@ use super::program;
 
 /// The range of log indexes during which a key had the value that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HeldSpan {
+pub(super) struct ValidSpan {
     pub(super) log: Incarnation,
     pub(super) from: u64,
     pub(super) through: u64,
@@ -26,41 +26,41 @@ pub(super) struct HeldSpan {
 /// The identities of the Raft logs that serve the shards of a keyspace in one zone, indexed by
 /// shard.
 #[derive(Clone, Debug, Default)]
-pub struct Logs(Vec<Incarnation>);
+pub struct ShardLogs(Vec<Incarnation>);
 
-impl Logs {
+impl ShardLogs {
     /// Looks up the logs in a node's catalog.
-    pub fn of(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Self {
+    pub fn from_catalog(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Self {
         let shards = catalog.keyspaces.get(&keyspace).map_or(0, |one| one.shards);
         let log = |shard| {
-            let group = catalog.serving(keyspace, ShardId(shard), zone);
+            let group = catalog.serving_group(keyspace, ShardId(shard), zone);
             group.map_or(Incarnation::from_raw(0), |group| group.incarnation)
         };
         Self((0..shards).map(log).collect())
     }
 
-    fn of_shard(&self, shard: ShardId) -> Incarnation {
-        let found = self.0.get(usize::from(shard.0)).copied();
-        found.unwrap_or(Incarnation::from_raw(0))
+    fn log_of(&self, shard: ShardId) -> Incarnation {
+        let log = self.0.get(usize::from(shard.0)).copied();
+        log.unwrap_or(Incarnation::from_raw(0))
     }
 
     /// Masks the stamp of a key. Masking is its own inverse, so this also unmasks a stamp that a
     /// client sends back.
-    pub(super) fn key(&self, shard: ShardId, stamp: Stamp) -> Stamp {
-        stamp.map(|index| index ^ self.of_shard(shard).raw())
+    pub(super) fn mask_key(&self, shard: ShardId, stamp: Stamp) -> Stamp {
+        stamp.map(|index| index ^ self.log_of(shard).raw())
     }
 
     /// Masks or unmasks the stamp of a key range.
-    pub(super) fn range(&self, shard: ShardId, stamp: u128) -> u128 {
-        stamp ^ u128::from(self.of_shard(shard).raw())
+    pub(super) fn mask_range(&self, shard: ShardId, stamp: u128) -> u128 {
+        stamp ^ u128::from(self.log_of(shard).raw())
     }
 
     /// Returns the range of log indexes during which a key had the value that was read, or `None`
     /// for a key without a record.
-    pub(super) fn span(&self, shard: ShardId, stamp: Stamp, through: u64) -> Option<HeldSpan> {
-        let log = self.of_shard(shard);
+    pub(super) fn span(&self, shard: ShardId, stamp: Stamp, through: u64) -> Option<ValidSpan> {
+        let log = self.log_of(shard);
         let from = stamp.filter(|from| *from <= through)?;
-        Some(HeldSpan { log, from, through })
+        Some(ValidSpan { log, from, through })
     }
 
     /// Unmasks all stamps in a client's request, which gives the form that a core expects.
@@ -84,9 +84,11 @@ impl Logs {
         let shards = u16::try_from(self.0.len()).unwrap_or(u16::MAX);
         match compare {
             Compare::Unchanged { key, stamp } => {
-                *stamp = self.key(program::shard(key, shards.max(1)), *stamp);
+                *stamp = self.mask_key(program::shard(key, shards.max(1)), *stamp);
             }
-            Compare::RangeUnchanged { shard, stamp, .. } => *stamp = self.range(*shard, *stamp),
+            Compare::RangeUnchanged { shard, stamp, .. } => {
+                *stamp = self.mask_range(*shard, *stamp)
+            }
             Compare::Absent { .. }
             | Compare::Exists { .. }
             | Compare::Value { .. }
@@ -97,16 +99,16 @@ impl Logs {
 
 /// Returns whether all reads were current at one point in time: all spans belong to one log and
 /// have an index in common.
-pub(super) fn overlap(spans: &[Option<HeldSpan>]) -> bool {
+pub(super) fn spans_overlap(spans: &[Option<ValidSpan>]) -> bool {
     let Some(spans) = spans.iter().copied().collect::<Option<Vec<_>>>() else {
         return false;
     };
-    let one_log = spans
+    let is_same_log = spans
         .windows(2)
         .all(|pair| matches!(pair, [one, other] if one.log == other.log));
     let from = spans.iter().map(|span| span.from).max();
     let through = spans.iter().map(|span| span.through).min();
-    one_log && from <= through
+    is_same_log && from <= through
 }
 
 #[cfg(test)]
@@ -116,14 +118,14 @@ mod tests {
 
     use super::*;
 
-    fn logs(raw: u64) -> Logs {
-        Logs(vec![
+    fn logs(raw: u64) -> ShardLogs {
+        ShardLogs(vec![
             Incarnation::from_raw(raw),
             Incarnation::from_raw(raw + 1),
         ])
     }
 
-    fn validate(stamp: Stamp, range: u128) -> Request {
+    fn validate_request(stamp: Stamp, range: u128) -> Request {
         let key = Bytes::from_static(b"x/0/r/0");
         let range = Compare::RangeUnchanged {
             shard: ShardId(1),
@@ -143,24 +145,27 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_comes_back_in_its_own_log_and_in_no_other() {
+    fn stamp_unmasks_correctly_only_in_its_own_log() {
         let (ours, others) = (logs(0x5555), logs(0x7777));
         let shard = program::shard(b"x/0/r/0", 2);
-        let masked = validate(ours.key(shard, Some(8)), ours.range(ShardId(1), 9));
-        let (mut here, mut there) = (masked.clone(), masked);
-        ours.unmask(&mut here);
-        others.unmask(&mut there);
-        assert_eq!(here, validate(Some(8), 9));
-        assert_ne!(there, validate(Some(8), 9));
+        let masked = validate_request(
+            ours.mask_key(shard, Some(8)),
+            ours.mask_range(ShardId(1), 9),
+        );
+        let (mut in_own_log, mut in_other_log) = (masked.clone(), masked);
+        ours.unmask(&mut in_own_log);
+        others.unmask(&mut in_other_log);
+        assert_eq!(in_own_log, validate_request(Some(8), 9));
+        assert_ne!(in_other_log, validate_request(Some(8), 9));
     }
 
     #[test]
-    fn stretches_of_two_logs_have_no_time_in_common() {
+    fn spans_of_different_logs_never_overlap() {
         let (ours, others) = (logs(0x5555), logs(0x7777));
         let one = ours.span(ShardId(0), Some(3), 8);
-        assert!(overlap(&[one, ours.span(ShardId(0), Some(8), 9)]));
-        assert!(!overlap(&[one, ours.span(ShardId(0), Some(9), 9)]));
-        assert!(!overlap(&[one, others.span(ShardId(0), Some(3), 8)]));
-        assert!(!overlap(&[one, ours.span(ShardId(0), None, 9)]));
+        assert!(spans_overlap(&[one, ours.span(ShardId(0), Some(8), 9)]));
+        assert!(!spans_overlap(&[one, ours.span(ShardId(0), Some(9), 9)]));
+        assert!(!spans_overlap(&[one, others.span(ShardId(0), Some(3), 8)]));
+        assert!(!spans_overlap(&[one, ours.span(ShardId(0), None, 9)]));
     }
 }

@@ -6,84 +6,89 @@ use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::transaction::Action;
 use meridian_core::api::write::WriteIntent;
 
-use super::attempt::{Found, write};
-use super::program::{self, OPENING, Program};
+use super::attempt::{TxnRead, write_action};
+use super::program::{self, OPENING_BALANCE, Program};
 
 /// Encodes a number as a value.
-pub fn number(value: u64) -> Bytes {
+pub fn encode_number(value: u64) -> Bytes {
     Bytes::from(value.to_string())
 }
 
-fn amount(value: i64) -> Bytes {
+fn encode_amount(value: i64) -> Bytes {
     Bytes::from(value.to_string())
 }
 
-fn text(set: &SiblingSet) -> Option<String> {
+fn value_text(set: &SiblingSet) -> Option<String> {
     let versions = set.versions();
     let value = versions.iter().find_map(meridian_causal::Version::value);
     value.and_then(|value| String::from_utf8(value.to_vec()).ok())
 }
 
 /// Decodes the value of a register.
-pub fn register(set: &SiblingSet) -> Option<u64> {
-    text(set)?.parse().ok()
+pub fn decode_register(set: &SiblingSet) -> Option<u64> {
+    value_text(set)?.parse().ok()
 }
 
 /// Decodes the elements of a list.
-pub fn list(set: &SiblingSet) -> Vec<u64> {
-    let text = text(set).unwrap_or_default();
+pub fn decode_list(set: &SiblingSet) -> Vec<u64> {
+    let text = value_text(set).unwrap_or_default();
     text.split(',')
         .filter_map(|part| part.parse().ok())
         .collect()
 }
 
 /// Decodes the balance of an account or of one side of a pair.
-pub fn balance(set: &SiblingSet) -> i64 {
-    text(set)
+pub fn decode_balance(set: &SiblingSet) -> i64 {
+    value_text(set)
         .and_then(|text| text.parse().ok())
-        .unwrap_or(OPENING)
+        .unwrap_or(OPENING_BALANCE)
 }
 
-fn of<'f>(found: &'f [Found], key: &Bytes) -> Option<&'f SiblingSet> {
-    found.iter().find(|one| one.key == *key).map(|one| &one.set)
+fn find_read<'f>(reads: &'f [TxnRead], key: &Bytes) -> Option<&'f SiblingSet> {
+    reads
+        .iter()
+        .find(|read| read.key == *key)
+        .map(|read| &read.set)
 }
 
 /// Returns the writes of an interactive program, given its reads. Returns `None` if there is
 /// nothing to write.
-pub fn writes(program: &Program, zone: usize, found: &[Found]) -> Option<Vec<Action>> {
+pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option<Vec<Action>> {
     let writes = match program {
         Program::Lists(_, steps) => steps
             .iter()
             .filter_map(|step| {
                 let value = step.write?;
-                let key = program::list(zone, step.key);
-                let mut held = list(of(found, &key)?);
-                held.push(value);
-                let held: Vec<String> = held.iter().map(u64::to_string).collect();
-                Some(write(&key, Bytes::from(held.join(","))))
+                let key = program::list_key(zone, step.key);
+                let mut current = decode_list(find_read(reads, &key)?);
+                current.push(value);
+                let current: Vec<String> = current.iter().map(u64::to_string).collect();
+                Some(write_action(&key, Bytes::from(current.join(","))))
             })
             .collect(),
         Program::Registers(_, steps) => steps
             .iter()
             .filter_map(|step| {
-                Some(write(
-                    &program::register(zone, step.key),
-                    number(step.write?),
+                Some(write_action(
+                    &program::register_key(zone, step.key),
+                    encode_number(step.write?),
                 ))
             })
             .collect(),
-        Program::Transfer { from, to, amount } => transfer(zone, [*from, *to], *amount, found)?,
-        Program::Withdraw { pair, side, amount } => {
-            vec![withdraw(zone, *pair, *side, *amount, found)?]
+        Program::Transfer { from, to, amount } => {
+            transfer_writes(zone, [*from, *to], *amount, reads)?
         }
-        Program::Claim { group, name } => match found {
+        Program::Withdraw { pair, side, amount } => {
+            vec![withdraw_write(zone, *pair, *side, *amount, reads)?]
+        }
+        Program::Claim { group, name } => match reads {
             [] => {
-                let mut key = program::prefix(zone, *group).to_vec();
+                let mut key = program::group_prefix(zone, *group).to_vec();
                 key.extend_from_slice(name.to_string().as_bytes());
-                vec![write(&Bytes::from(key), number(*name))]
+                vec![write_action(&Bytes::from(key), encode_number(*name))]
             }
-            [held, ..] if name.is_multiple_of(2) => vec![Action::Write {
-                key: held.key.clone(),
+            [current, ..] if name.is_multiple_of(2) => vec![Action::Write {
+                key: current.key.clone(),
                 content: Content::Tombstone,
                 intent: WriteIntent::Overwrite,
                 expires_at_ms: None,
@@ -92,36 +97,56 @@ pub fn writes(program: &Program, zone: usize, found: &[Found]) -> Option<Vec<Act
         },
         Program::Swap { .. }
         | Program::Audit(_)
-        | Program::Weigh(..)
-        | Program::Look(_)
+        | Program::ReadPair(..)
+        | Program::ScanGroup(_)
         | Program::ForkWrite { .. }
         | Program::ForkRead(..) => return None,
     };
     (!writes.is_empty()).then_some(writes)
 }
 
-fn transfer(zone: usize, [from, to]: [u64; 2], moved: i64, found: &[Found]) -> Option<Vec<Action>> {
-    let (from, to) = (program::account(zone, from), program::account(zone, to));
-    let held = balance(of(found, &from)?);
-    let other = balance(of(found, &to)?);
-    (held >= moved).then(|| {
+fn transfer_writes(
+    zone: usize,
+    [from, to]: [u64; 2],
+    quantity: i64,
+    reads: &[TxnRead],
+) -> Option<Vec<Action>> {
+    let (from, to) = (
+        program::account_key(zone, from),
+        program::account_key(zone, to),
+    );
+    let from_balance = decode_balance(find_read(reads, &from)?);
+    let to_balance = decode_balance(find_read(reads, &to)?);
+    (from_balance >= quantity).then(|| {
         vec![
-            write(&from, amount(held - moved)),
-            write(&to, amount(other + moved)),
+            write_action(&from, encode_amount(from_balance - quantity)),
+            write_action(&to, encode_amount(to_balance + quantity)),
         ]
     })
 }
 
-fn withdraw(zone: usize, pair: u64, side: u64, taken: i64, found: &[Found]) -> Option<Action> {
-    let sides = [program::side(zone, pair, 0), program::side(zone, pair, 1)];
-    let held: Vec<i64> = sides
+fn withdraw_write(
+    zone: usize,
+    pair: u64,
+    side: u64,
+    quantity: i64,
+    reads: &[TxnRead],
+) -> Option<Action> {
+    let sides = [
+        program::pair_key(zone, pair, 0),
+        program::pair_key(zone, pair, 1),
+    ];
+    let balances: Vec<i64> = sides
         .iter()
-        .filter_map(|key| of(found, key))
-        .map(balance)
+        .filter_map(|key| find_read(reads, key))
+        .map(decode_balance)
         .collect();
-    if held.iter().sum::<i64>() < taken {
+    if balances.iter().sum::<i64>() < quantity {
         return None;
     }
-    let place = usize::try_from(side).unwrap_or(0);
-    Some(write(sides.get(place)?, amount(held.get(place)? - taken)))
+    let index = usize::try_from(side).unwrap_or(0);
+    Some(write_action(
+        sides.get(index)?,
+        encode_amount(balances.get(index)? - quantity),
+    ))
 }

@@ -4,22 +4,22 @@
 //! been applied since.
 
 use meridian_core::ids::ShardId;
-use meridian_core::store::keys::{Place, ShardMetaKey};
+use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 
 use super::World;
 
 impl World {
     /// Returns the index of the last applied entry for each shard on each node.
-    pub(super) fn applied(&self) -> Vec<Option<u64>> {
+    pub(super) fn applied_indexes(&self) -> Vec<Option<u64>> {
         let keyspace = self.observer.lineage().serving();
         let shards = (0..self.scenario.shards).map(ShardId);
-        let places = shards.map(|shard| Place { keyspace, shard });
-        let of = |place| {
+        let prefixes = shards.map(|shard| ShardPrefix { keyspace, shard });
+        let read_indexes = |prefix| {
             self.nodes.iter().map(move |machine| {
-                let meta = ShardMetaKey::newest(machine.disk.engine().as_ref(), place);
+                let meta = ShardMetaKey::load_latest(machine.disk.engine().as_ref(), prefix);
                 Some(meta.ok()??.applied)
             })
         };
-        places.flat_map(of).collect()
+        prefixes.flat_map(read_indexes).collect()
     }
 }

@@ -8,15 +8,15 @@ pub(super) const OPERATOR: u64 = 0xfffe;
 /// Sender id of the backup client.
 pub(super) const BACKUPS: u64 = 0xfffd;
 /// Sender id of the client that changes users and roles.
-pub(super) const PEOPLE: u64 = 0xfffc;
+pub(super) const USERS: u64 = 0xfffc;
 /// Sender id of the counter clients.
-pub(super) const COUNTING: u64 = 0xfffb;
+pub(super) const COUNTERS: u64 = 0xfffb;
 /// Sender id of the lock clients.
-pub(super) const LOCKING: u64 = 0xfffa;
+pub(super) const LOCKS: u64 = 0xfffa;
 /// Sender id of the caching clients.
-pub(super) const CACHING: u64 = 0xfff9;
+pub(super) const CACHES: u64 = 0xfff9;
 /// Sender id of the first transaction client.
-const FIRST: u64 = 0x4000;
+const FIRST_TXN_CLIENT: u64 = 0x4000;
 
 /// Returns the request id for an attempt of a key-value client.
 pub(super) fn attempt_id(client: usize, attempt: u32) -> u64 {
@@ -24,24 +24,24 @@ pub(super) fn attempt_id(client: usize, attempt: u32) -> u64 {
 }
 
 /// Splits a request id into the client index and the attempt number.
-pub(super) fn client_of(id: u64) -> (usize, u32) {
+pub(super) fn split_attempt_id(id: u64) -> (usize, u32) {
     let client = usize::try_from(id >> 32).unwrap_or(usize::MAX);
     (client, u32::try_from(id & 0xffff_ffff).unwrap_or(0))
 }
 
 /// Returns the id for request number `sent` of the transaction client `index`.
-pub(super) fn request_id(index: usize, sent: u32) -> u64 {
+pub(super) fn txn_request_id(index: usize, sent: u32) -> u64 {
     let index = u64::try_from(index).unwrap_or(0);
-    ((FIRST + index) << 32) | u64::from(sent)
+    ((FIRST_TXN_CLIENT + index) << 32) | u64::from(sent)
 }
 
 /// Splits a request id into the index of a transaction client and its request number. Returns
 /// `None` for the ids of other senders.
-pub(super) fn transactor_of(id: u64) -> Option<(usize, u32)> {
-    let index = (id >> 32).checked_sub(FIRST)?;
+pub(super) fn split_txn_id(id: u64) -> Option<(usize, u32)> {
+    let index = (id >> 32).checked_sub(FIRST_TXN_CLIENT)?;
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);
     usize::try_from(index)
         .ok()
-        .filter(|_| id >> 32 < CACHING)
+        .filter(|_| id >> 32 < CACHES)
         .map(|index| (index, sent))
 }

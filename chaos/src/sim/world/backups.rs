@@ -11,15 +11,15 @@ use super::World;
 use super::askers::BACKUPS;
 use super::queued::Event;
 use crate::serial::Status;
-use crate::sim::backup::Whole;
+use crate::sim::backup::CompletedBackup;
 use crate::sim::backup::client::BackupClient;
-use crate::sim::rng::{MS, SEC, Streams};
-use crate::sim::transact::attempt::Found;
-use crate::sim::transact::judge::Record;
+use crate::sim::rng::{MS, RngStreams, SEC};
+use crate::sim::transact::attempt::TxnRead;
+use crate::sim::transact::judge::TxnRecord;
 use crate::sim::transact::program::Program;
 
 /// No backup starts before this time, so that the cluster can bootstrap first.
-const FIRST_NS: u64 = 4 * SEC;
+const EARLIEST_START_NS: u64 = 4 * SEC;
 
 /// The request timeout. Opening a view across all zones takes four one-way intercontinental trips,
 /// and more if it has to be restarted.
@@ -31,138 +31,138 @@ const FIRST_PROCESS: u64 = 900;
 
 /// The backup client and its progress in this run.
 #[derive(Debug)]
-pub(super) struct Backups {
+pub(super) struct BackupState {
     pub(super) client: BackupClient,
     /// The most recent completed backup.
-    pub(super) newest: Option<Whole>,
+    pub(super) latest: Option<CompletedBackup>,
     /// Whether the current backup started after all faults were healed. The next field records that
     /// such a backup has completed.
-    is_last: bool,
-    has_last: bool,
+    is_final: bool,
+    is_final_done: bool,
 }
 
-impl Backups {
+impl BackupState {
     /// Creates the state for a run without backups so far. `config` is the number of shards and the
     /// maximum pause between two backups, in nanoseconds.
-    pub(super) fn new(shards: u16, pause_ns: u64, streams: Streams) -> Self {
+    pub(super) fn new(shards: u16, pause_ns: u64, streams: RngStreams) -> Self {
         Self {
             client: BackupClient::new(shards, pause_ns, streams.stream("backups", 0)),
-            newest: None,
-            is_last: false,
-            has_last: false,
+            latest: None,
+            is_final: false,
+            is_final_done: false,
         }
     }
 }
 
 impl World {
     /// Schedules the first backup.
-    pub(super) fn plan_backups(&mut self) {
+    pub(super) fn schedule_backups(&mut self) {
         if let Some(backups) = &mut self.backups {
-            let pause = backups.client.pause_ns(false);
-            self.queue.at(FIRST_NS + pause, Event::BackUp);
+            let pause = backups.client.next_delay_ns(false);
+            self.queue.at(EARLIEST_START_NS + pause, Event::WakeBackup);
         }
     }
 
     /// Sends the backup client's next request, starting a new backup if none is in progress.
-    pub(super) fn back_up(&mut self) {
+    pub(super) fn wake_backup_client(&mut self) {
         self.change_users();
-        let (zones, healing, now) = (self.zones_with_views(), self.healing, self.queue.now());
+        let (zones, is_healing, now) = (self.zones_with_views(), self.is_healing, self.queue.now());
         let backups = self.backups.as_mut();
-        let Some(backups) = backups.filter(|one| one.client.awaited == 0) else {
+        let Some(backups) = backups.filter(|state| state.client.pending == 0) else {
             return;
         };
         if backups.client.is_idle() {
-            if backups.has_last {
+            if backups.is_final_done {
                 return;
             }
-            backups.is_last = healing;
+            backups.is_final = is_healing;
             backups.client.begin(&zones);
         }
-        let Some((request, zone, drawn)) = backups.client.request(now) else {
+        let Some((request, zone, choice)) = backups.client.next_request(now) else {
             return;
         };
         backups.client.sent += 1;
-        backups.client.awaited = backups.client.sent;
+        backups.client.pending = backups.client.sent;
         let id = (BACKUPS << 32) | backups.client.sent;
-        let node = self.some_in(zone, drawn);
-        let arrives = Event::Arrive {
+        let node = self.pick_node_in(zone, choice);
+        let event = Event::Request {
             node,
             id,
             timeout_ns: TIMEOUT_NS,
             request: Box::new(request),
         };
-        self.queue.after(MS / 5, arrives);
-        self.queue.after(TIMEOUT_NS, Event::Silence { id });
+        self.queue.after(MS / 5, event);
+        self.queue.after(TIMEOUT_NS, Event::Timeout { id });
     }
 
     /// Returns the zones whose nodes can open views. For a keyspace with mirrors, that is only the
     /// home zone.
     fn zones_with_views(&self) -> Vec<usize> {
-        let zones = self.zones().into_iter();
-        zones.filter(|zone| !self.mirrors(*zone)).collect()
+        let zones = self.keyspace_zones().into_iter();
+        zones.filter(|zone| !self.is_mirror_zone(*zone)).collect()
     }
 
     /// Handles the result of a backup request; `None` means a timeout.
-    pub(super) fn backup_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let (healing, now) = (self.healing, self.queue.now());
-        let awaited = |one: &&mut Backups| (BACKUPS << 32) | one.client.awaited == id;
-        let Some(backups) = self.backups.as_mut().filter(awaited) else {
+    pub(super) fn on_backup_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
+        let (is_healing, now) = (self.is_healing, self.queue.now());
+        let is_pending = |state: &&mut BackupState| (BACKUPS << 32) | state.client.pending == id;
+        let Some(backups) = self.backups.as_mut().filter(is_pending) else {
             return;
         };
-        backups.client.awaited = 0;
-        let whole = backups.client.take(now, result);
-        let pause = backups.client.pause_ns(healing);
-        self.queue.after(pause, Event::BackUp);
-        if let Some(whole) = whole {
-            backups.has_last = backups.is_last;
-            let judged = self.observer.backed_up(now, &whole);
-            self.found_wrong = std::mem::replace(&mut self.found_wrong, Ok(())).and(judged);
-            self.note_reads(&whole);
+        backups.client.pending = 0;
+        let backup = backups.client.on_result(now, result);
+        let pause = backups.client.next_delay_ns(is_healing);
+        self.queue.after(pause, Event::WakeBackup);
+        if let Some(backup) = backup {
+            backups.is_final_done = backups.is_final;
+            let checked = self.observer.check_backup(now, &backup);
+            self.deferred_check = std::mem::replace(&mut self.deferred_check, Ok(())).and(checked);
+            self.record_backup_reads(&backup);
             if let Some(backups) = &mut self.backups {
-                backups.newest = Some(whole);
+                backups.latest = Some(backup);
             }
         }
     }
 
     /// Records the backup in the transaction history, as transactions that read all transactional
     /// keys from the backup's view.
-    fn note_reads(&mut self, whole: &Whole) {
-        let zone = if self.scenario.is_one_store() {
+    fn record_backup_reads(&mut self, backup: &CompletedBackup) {
+        let zone = if self.scenario.is_globally_consistent() {
             0
         } else {
-            whole.zone
+            backup.zone
         };
-        let (invoke_ns, complete_ns) = whole.opened_ns;
-        for (process, program) in (FIRST_PROCESS..).zip(Program::of_everything(complete_ns)) {
-            let keys = program.reads(zone).into_iter();
+        let (invoke_ns, complete_ns) = backup.opened_ns;
+        for (process, program) in (FIRST_PROCESS..).zip(Program::read_everything(complete_ns)) {
+            let keys = program.read_keys(zone).into_iter();
             let found = keys.map(|key| {
-                let set = whole.get(&key);
-                Found::plain(key, set)
+                let set = backup.get(&key);
+                TxnRead::unstamped(key, set)
             });
-            self.records.push(Record {
-                zone,
-                ran_in: whole.zone,
+            self.records.push(TxnRecord {
+                key_zone: zone,
+                client_zone: backup.zone,
                 process,
                 invoke_ns,
                 complete_ns: Some(complete_ns),
                 status: Status::Ok,
-                found: found.collect(),
+                reads: found.collect(),
                 program,
                 succeeded: true,
                 repeated: false,
-                keyspaces: (whole.keyspace, whole.keyspace),
+                keyspaces: (backup.keyspace, backup.keyspace),
             });
         }
     }
 
     /// Describes the pending requests if the final backup has not finished yet.
-    pub(super) fn still_backing_up(&self) -> Option<String> {
+    pub(super) fn pending_backup(&self) -> Option<String> {
         let backups = self.backups.as_ref()?;
-        let is_done = backups.has_last && backups.client.is_idle();
+        let is_done = backups.is_final_done && backups.client.is_idle();
         (!is_done).then(|| {
             format!(
                 "no backup has completed since the faults ended; pending requests: {}",
-                backups.client.to_ask()
+                backups.client.describe_pending()
             )
         })
     }

@@ -3,7 +3,7 @@
 //!
 //! Responses and timeouts for all other senders are also dispatched from here.
 
-use meridian_core::api::request::{Answer, ReadLevel, Response};
+use meridian_core::api::request::{ReadLevel, ReadResult, Response};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Mode;
 use meridian_core::error::Error;
@@ -11,12 +11,12 @@ use meridian_core::ids::KeyspaceId;
 
 use super::World;
 use super::askers::{
-    BACKUPS, CACHING, COUNTING, LOCKING, OPERATOR, PEOPLE, WORLD_CLIENT, attempt_id, client_of,
-    transactor_of,
+    BACKUPS, CACHES, COUNTERS, LOCKS, OPERATOR, USERS, WORLD_CLIENT, attempt_id, split_attempt_id,
+    split_txn_id,
 };
 use super::queued::Event;
 use crate::checkers::MirrorRead;
-use crate::sim::client::{Running, Verdict, request_of};
+use crate::sim::client::{RetryDecision, RunningOp, build_request};
 use crate::sim::history::{Action, Operation, Outcome};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, MS};
@@ -24,47 +24,47 @@ use crate::sim::rng::{Draw, MS};
 impl World {
     /// Sends the next attempt of a client's operation, starting a new operation if none is in
     /// progress.
-    pub(super) fn wake(&mut self, client: usize) {
-        let begins = self
+    pub(super) fn wake_client(&mut self, client: usize) {
+        let is_idle = self
             .clients
             .get(client)
             .is_some_and(|client| client.running.is_none());
-        if begins {
-            if self.healing {
+        if is_idle {
+            if self.is_healing {
                 return;
             }
             self.begin_operation(client);
         }
-        self.attempt(client);
+        self.send_attempt(client);
     }
 
     fn begin_operation(&mut self, index: usize) {
         let now = self.queue.now();
         let zone = self.clients.get(index).map_or(0, |client| client.zone);
-        let mirrors = self.mirrors(zone);
-        let home = self.first_in(zone);
+        let is_mirror = self.is_mirror_zone(zone);
+        let node_index = self.first_node_in(zone);
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
         let stamp_ms = self
             .nodes
-            .get(home)
+            .get(node_index)
             .map_or(0, |node| node.clock.stamp_ms(now));
         let mut action = client.next_action(&self.keys, stamp_ms);
         if self.scenario.policy.mode == Mode::Snapshot && self.scenario.alters == 0 {
-            action = without_visit(action);
+            action = as_local_read(action);
         }
-        if mirrors && client.rng.chance(0.7) {
-            action = at_mirror(action);
+        if is_mirror && client.rng.chance(0.7) {
+            action = as_mirror_read(action);
         }
-        if self.scenario.faults.knows(FaultKind::WrongClocks) {
-            self.observer.begins(now, &action);
+        if self.scenario.faults.is_enabled(FaultKind::WrongClocks) {
+            self.observer.record_op_start(now, &action);
         }
-        client.running = Some(Running {
+        client.running = Some(RunningOp {
             operation: self.history.operations.len(),
             attempt: 0,
             attempts: 0,
-            give_up_at: now + self.scenario.workload.operation_ns,
+            give_up_at: now + self.scenario.workload.retry_budget_ns,
             may_have_effect: false,
             action: action.clone(),
         });
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Sends the next attempt of the client's current operation.
-    fn attempt(&mut self, index: usize) {
+    fn send_attempt(&mut self, index: usize) {
         let now = self.queue.now();
         let topology = self.scenario.topology;
         let Some(client) = self.clients.get_mut(index) else {
@@ -105,71 +105,71 @@ impl World {
                 ..
             }
         );
-        let may_leave = unconditional && self.scenario.workload.wanted.is_none();
-        let elsewhere = running.attempts > 1 && may_leave && client.rng.chance(0.15);
-        let zone = if elsewhere {
+        let may_switch_zone = unconditional && self.scenario.workload.mix.is_none();
+        let switches_zone = running.attempts > 1 && may_switch_zone && client.rng.chance(0.15);
+        let zone = if switches_zone {
             client.rng.index(usize::from(topology.zones))
         } else {
             zone
         };
-        let zone = running.action.zone_of_visit().unwrap_or(zone);
-        let drawn = client.rng.index(usize::from(topology.nodes_per_zone));
-        let request = Box::new(request_of(&running.action));
+        let zone = running.action.visited_zone().unwrap_or(zone);
+        let choice = client.rng.index(usize::from(topology.nodes_per_zone));
+        let request = Box::new(build_request(&running.action));
         if let Some(operation) = self.history.operations.get_mut(running.operation) {
             operation.attempts = running.attempts;
             operation.attempt_ns = now;
         }
         let id = attempt_id(index, number);
-        let timeout_ns = self.scenario.workload.attempt_ns;
-        let travel = client.rng.between(50_000, 300_000);
-        let node = self.some_in(zone, drawn);
+        let timeout_ns = self.scenario.workload.attempt_timeout_ns;
+        let delay_ns = client.rng.between(50_000, 300_000);
+        let node = self.pick_node_in(zone, choice);
         self.queue.after(
-            travel,
-            Event::Arrive {
+            delay_ns,
+            Event::Request {
                 node,
                 id,
                 timeout_ns,
                 request,
             },
         );
-        self.queue.after(timeout_ns, Event::Silence { id });
+        self.queue.after(timeout_ns, Event::Timeout { id });
     }
 
-    pub(super) fn answer(&mut self, id: u64, result: Result<Response, Error>) {
+    pub(super) fn on_response(&mut self, id: u64, result: Result<Response, Error>) {
         let now = self.queue.now();
         if id >> 32 == WORLD_CLIENT {
-            self.settle.answers.insert(id, result);
+            self.liveness.responses.insert(id, result);
             return;
         }
         if id >> 32 == OPERATOR {
-            self.operator_answer(id, Some(result));
+            self.on_operator_result(id, Some(result));
             return;
         }
         if id >> 32 == BACKUPS {
-            self.backup_answer(id, Some(result));
+            self.on_backup_result(id, Some(result));
             return;
         }
-        if id >> 32 == PEOPLE {
-            self.people_answer(id, Some(result));
+        if id >> 32 == USERS {
+            self.on_user_result(id, Some(result));
             return;
         }
-        if id >> 32 == COUNTING {
-            self.count_answer(id, Some(result));
+        if id >> 32 == COUNTERS {
+            self.on_counter_result(id, Some(result));
             return;
         }
-        if id >> 32 == LOCKING {
-            self.lock_answer(id, Some(result));
+        if id >> 32 == LOCKS {
+            self.on_lock_result(id, Some(result));
             return;
         }
-        if id >> 32 == CACHING {
-            self.cache_answer(id, Some(result));
+        if id >> 32 == CACHES {
+            self.on_cache_result(id, Some(result));
             return;
         }
-        if let Some(place) = transactor_of(id) {
-            self.transactor_answer(place, Some(result));
+        if let Some(txn_request) = split_txn_id(id) {
+            self.on_txn_result(txn_request, Some(result));
             return;
         }
-        let (index, attempt) = client_of(id);
+        let (index, attempt) = split_attempt_id(id);
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
@@ -180,60 +180,60 @@ impl World {
         {
             return;
         }
-        let shown = match (&client.running, &result) {
-            (Some(running), Ok(Response::Read(Answer::Mirrored(answer, stamp)))) => {
+        let checked = match (&client.running, &result) {
+            (Some(running), Ok(Response::Read(ReadResult::Mirrored(inner, stamp)))) => {
                 let shards = self.scenario.shards;
                 let operation = self.history.operations.get(running.operation);
-                let keyspace = operation.map_or(KeyspaceId::DEFAULT, |one| one.keyspace);
-                let zone = running.action.zone_of_visit().unwrap_or(client.zone);
+                let keyspace = operation.map_or(KeyspaceId::DEFAULT, |op| op.keyspace);
+                let zone = running.action.visited_zone().unwrap_or(client.zone);
                 let read = MirrorRead {
                     now,
                     zone,
                     keyspace,
                     action: &running.action,
-                    answer,
+                    answer: inner,
                     stamp: *stamp,
                 };
-                self.observer.mirrored(shards, read)
+                self.observer.check_mirror_read(shards, read)
             }
             _ => Ok(()),
         };
-        self.found_wrong = std::mem::replace(&mut self.found_wrong, Ok(())).and(shown);
-        let verdict = client.judge(now, result);
-        self.settle_verdict(index, verdict);
+        self.deferred_check = std::mem::replace(&mut self.deferred_check, Ok(())).and(checked);
+        let verdict = client.on_response(now, result);
+        self.apply_verdict(index, verdict);
     }
 
-    pub(super) fn silence(&mut self, id: u64) {
+    pub(super) fn on_timeout(&mut self, id: u64) {
         let now = self.queue.now();
         if id >> 32 == OPERATOR {
-            self.operator_answer(id, None);
+            self.on_operator_result(id, None);
             return;
         }
-        if id >> 32 == PEOPLE {
-            self.people_answer(id, None);
+        if id >> 32 == USERS {
+            self.on_user_result(id, None);
             return;
         }
-        if id >> 32 == COUNTING {
-            self.count_answer(id, None);
+        if id >> 32 == COUNTERS {
+            self.on_counter_result(id, None);
             return;
         }
-        if id >> 32 == LOCKING {
-            self.lock_answer(id, None);
+        if id >> 32 == LOCKS {
+            self.on_lock_result(id, None);
             return;
         }
-        if id >> 32 == CACHING {
-            self.cache_answer(id, None);
+        if id >> 32 == CACHES {
+            self.on_cache_result(id, None);
             return;
         }
         if id >> 32 == BACKUPS {
-            self.backup_answer(id, None);
+            self.on_backup_result(id, None);
             return;
         }
-        if let Some(place) = transactor_of(id) {
-            self.transactor_answer(place, None);
+        if let Some(txn_request) = split_txn_id(id) {
+            self.on_txn_result(txn_request, None);
             return;
         }
-        let (index, attempt) = client_of(id);
+        let (index, attempt) = split_attempt_id(id);
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
@@ -244,38 +244,38 @@ impl World {
         {
             return;
         }
-        let verdict = client.judge_silence(now);
-        self.settle_verdict(index, verdict);
+        let verdict = client.on_timeout(now);
+        self.apply_verdict(index, verdict);
     }
 
-    fn settle_verdict(&mut self, index: usize, verdict: Verdict) {
+    fn apply_verdict(&mut self, index: usize, verdict: RetryDecision) {
         let now = self.queue.now();
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
         match verdict {
-            Verdict::Retry => {
+            RetryDecision::Retry => {
                 if let Some(running) = &mut client.running {
                     running.attempt = 0;
                 }
                 let pause = client.backoff_ns();
-                self.queue.after(pause, Event::Wake { client: index });
+                self.queue.after(pause, Event::WakeClient { client: index });
             }
-            Verdict::Done(outcome) => {
+            RetryDecision::Done(outcome) => {
                 let Some(running) = client.running.take() else {
                     return;
                 };
-                let pause = if self.healing {
+                let pause = if self.is_healing {
                     100 * MS
                 } else {
                     client.think_ns()
                 };
-                client.session_goes_on(&self.keys, &running, &outcome);
+                client.update_session(&self.keys, &running, &outcome);
                 if let Some(operation) = self.history.operations.get_mut(running.operation) {
                     operation.return_ns = Some(now);
                     operation.outcome = outcome;
                 }
-                self.queue.after(pause, Event::Wake { client: index });
+                self.queue.after(pause, Event::WakeClient { client: index });
             }
         }
     }
@@ -283,7 +283,7 @@ impl World {
 
 /// Replaces a read in another zone with a local linearizable read. Used when only one zone accepts
 /// writes, so a session has no other zone to move to.
-fn without_visit(action: Action) -> Action {
+fn as_local_read(action: Action) -> Action {
     match action {
         Action::Visit { key, .. } => Action::Get {
             key,
@@ -295,7 +295,7 @@ fn without_visit(action: Action) -> Action {
 
 /// Converts a read into an eventual read, which the zone's mirror serves. Other actions are
 /// unchanged.
-fn at_mirror(action: Action) -> Action {
+fn as_mirror_read(action: Action) -> Action {
     let level = ReadLevel::Eventual;
     match action {
         Action::Get { key, .. } => Action::Get { key, level },

@@ -12,15 +12,15 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use meridian_core::catalog::Catalog;
-use meridian_core::store::keys::{Kind, VersionKey};
+use meridian_core::store::keys::{RecordKind, VersionKey};
 use meridian_storage::{Engine, Read, StorageError};
 use rand::rngs::SmallRng;
 
 use super::World;
 use crate::sim::disk::ValueLocation;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, MS, SEC, Streams};
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// Maximum number of records whose values one fault damages.
 const RECORDS_MAX: u64 = 16;
@@ -40,7 +40,7 @@ pub(super) struct Corruption {
 }
 
 impl Corruption {
-    pub(super) fn new(streams: Streams) -> Self {
+    pub(super) fn new(streams: RngStreams) -> Self {
         let mut rng = streams.stream("corruption", 0);
         Self {
             due_ns: rng.between(2 * SEC, 6 * SEC),
@@ -66,12 +66,12 @@ impl Corruption {
 impl World {
     /// Starts or ends a fault if one is due, and polls a node's engine for damage as `kv-node`
     /// does.
-    pub(super) fn tick_corruption(&mut self, node: usize) -> Checked {
+    pub(super) fn tick_corruption(&mut self, node: usize) -> CheckerResult {
         if !self.scenario.has_corruption {
             return Ok(());
         }
         let now = self.queue.now();
-        if now >= self.corruption.due_ns && !self.healing {
+        if now >= self.corruption.due_ns && !self.is_healing {
             if self.restore_value_files() {
                 self.corruption.due_ns = now + self.corruption.rng.between(100 * MS, 3 * SEC);
             } else {
@@ -89,7 +89,7 @@ impl World {
             self.corruption.reporting.remove(&node)
         };
         if has_changed {
-            self.tell_fitness(node, node, self.advertised_fitness(node))?;
+            self.notify_condition(node, node, self.advertised_condition(node))?;
         }
         Ok(())
     }
@@ -102,7 +102,7 @@ impl World {
         self.nodes
             .get(node)
             .inspect(|machine| machine.restore_value_files());
-        self.trace.line(
+        self.trace.record(
             self.queue.now(),
             format_args!("restore value files n{}", node + 1),
         );
@@ -135,7 +135,7 @@ impl World {
             self.corruption.affected.insert(node);
             self.stats.values_damaged += damaged;
             self.trace
-                .line(now, format_args!("corrupt {damaged} values n{}", node + 1));
+                .record(now, format_args!("corrupt {damaged} values n{}", node + 1));
         }
         Ok(())
     }
@@ -156,18 +156,22 @@ struct Targets {
 impl Targets {
     fn find(machine: &SimNode, catalog: &Catalog) -> Result<Self, StorageError> {
         let voters = |stored: &[u8]| {
-            let group = VersionKey::place(stored)
-                .ok()
-                .and_then(|place| catalog.serving(place.keyspace, place.shard, machine.zone));
+            let group = VersionKey::shard_prefix(stored).ok().and_then(|prefix| {
+                catalog.serving_group(prefix.keyspace, prefix.shard, machine.zone)
+            });
             group.map_or(0, |group| group.voters.len())
         };
         let (engine, mut targets) = (machine.disk.engine(), Self::default());
         let mut unreplicated = Vec::new();
-        for kind in [Kind::Version, Kind::MirrorVersion, Kind::RaftEntry] {
+        for kind in [
+            RecordKind::Version,
+            RecordKind::MirrorVersion,
+            RecordKind::RaftEntry,
+        ] {
             let (from, to) = ([kind.number()], [kind.number() + 1]);
             engine.scan(&from, &to, &mut |stored, _| {
                 match (kind, voters(stored)) {
-                    (Kind::MirrorVersion, _) | (Kind::Version, 2..) => {
+                    (RecordKind::MirrorVersion, _) | (RecordKind::Version, 2..) => {
                         targets.records.push(stored.to_vec());
                     }
                     (_, 1) => unreplicated.push(stored.to_vec()),

@@ -7,18 +7,18 @@
 //! Sometimes a node in a second zone is partitioned too. Neither side of a replication pair can
 //! then report which of its nodes the other side can reach.
 
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use rand::rngs::SmallRng;
 
 use super::World;
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, Streams};
+use crate::sim::rng::{Draw, RngStreams};
 
 /// Fraction of partitions that separate the node from only one zone.
 const ONE_ZONE_SHARE: f64 = 0.3;
 /// Fraction of runs in which two nodes are partitioned.
-const TWO_SHARE: f64 = 0.25;
+const TWO_NODES_SHARE: f64 = 0.25;
 
 /// Directed network links, as pairs of sender and receiver.
 type Links = Vec<(usize, usize)>;
@@ -26,30 +26,32 @@ type Links = Vec<(usize, usize)>;
 impl World {
     /// Starts the partial partition, if the scenario has one. Must be called after all other faults
     /// are healed.
-    pub(super) fn cut_off_one(&mut self) {
-        if !self.scenario.ends_cut_off || !self.can_keep_control_quorum() {
+    pub(super) fn start_partial_partition(&mut self) {
+        if !self.scenario.ends_partitioned || !self.can_keep_control_quorum() {
             return;
         }
-        let mut rng = Streams::new(self.scenario.seed).stream("cut-off", 0);
+        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
         let zones = 0..usize::from(self.scenario.topology.zones);
         let mut zones: Vec<usize> = zones
             .filter(|zone| self.nodes_in(*zone).len() > 1)
             .collect();
-        let count = if rng.chance(TWO_SHARE) { 2 } else { 1 };
+        let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
         for _ in 0..count.min(zones.len()) {
             let zone = zones.swap_remove(rng.index(zones.len()));
-            let node = self.some_in(zone, rng.index(self.nodes_in(zone).len()));
-            let links = self.draw_cut(node, &mut rng);
-            if !self.has_a_way_round(node) {
+            let node = self.pick_node_in(zone, rng.index(self.nodes_in(zone).len()));
+            let links = self.choose_links_to_cut(node, &mut rng);
+            if !self.has_relay(node) {
                 continue;
             }
-            self.on_links(&links, Network::cut);
-            self.settle.cut.extend(links);
+            self.for_links(&links, Network::block);
+            self.liveness.cut_links.extend(links);
         }
-        if self.trace.on() {
+        if self.trace.is_enabled() {
             let now = self.queue.now();
-            self.trace
-                .line(now, format_args!("stays cut: {:?}", self.settle.cut));
+            self.trace.record(
+                now,
+                format_args!("stays cut: {:?}", self.liveness.cut_links),
+            );
         }
     }
 
@@ -63,28 +65,28 @@ impl World {
             self.catalog_of(node)
                 .is_some_and(|catalog| catalog.revision > 0)
         };
-        let mut present = (0..self.nodes.len()).filter(|node| self.is_there(*node));
-        self.newest.level >= Level::AGREED_TIME || present.all(is_admitted)
+        let mut present = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_admitted)
     }
 
     /// Returns whether `node` is a member or is joining, and knows another member in its own zone
     /// that can relay for it.
     ///
     /// There is no guarantee for other nodes (`docs/internals/membership.md`).
-    fn has_a_way_round(&self, node: usize) -> bool {
-        let catalog = |node| self.catalog_of(node).filter(|one| one.revision > 0);
+    fn has_relay(&self, node: usize) -> bool {
+        let catalog = |node| self.catalog_of(node).filter(|found| found.revision > 0);
         let knows = |other: usize| match catalog(node) {
-            Some(own) => own.nodes.contains_key(&self.id_of(other)),
-            None => self.nodes.get(node).is_some_and(SimNode::joins),
+            Some(own) => own.nodes.contains_key(&self.node_id_of(other)),
+            None => self.nodes.get(node).is_some_and(SimNode::is_joiner),
         };
-        let beside = self.nodes_in(self.scenario.topology.zone_of(node));
-        let mut beside = beside.into_iter().filter(|other| *other != node);
-        beside.any(|other| catalog(other).is_some() && knows(other))
+        let neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
+        let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
+        neighbors.any(|other| catalog(other).is_some() && knows(other))
     }
 
     /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
     /// both.
-    fn draw_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
+    fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);
         let mut others: Vec<usize> = (0..usize::from(topology.zones))
@@ -97,23 +99,23 @@ impl World {
                 .into_iter()
                 .collect();
         }
-        let far: Vec<usize> = others
+        let remote: Vec<usize> = others
             .into_iter()
             .flat_map(|other| topology.nodes_of(other))
             .collect();
-        let out = far.iter().map(|other| (node, *other));
-        let back = far.iter().map(|other| (*other, node));
+        let outgoing = remote.iter().map(|other| (node, *other));
+        let incoming = remote.iter().map(|other| (*other, node));
         match rng.index(4) {
-            0 => out.collect(),
-            1 => back.collect(),
-            _ => out.chain(back).collect(),
+            0 => outgoing.collect(),
+            1 => incoming.collect(),
+            _ => outgoing.chain(incoming).collect(),
         }
     }
 
     /// Heals the partial partition. Returns whether there was one.
-    pub(super) fn mend_last_cut(&mut self) -> bool {
-        let links = std::mem::take(&mut self.settle.cut);
-        self.on_links(&links, Network::mend);
+    pub(super) fn heal_partial_partition(&mut self) -> bool {
+        let links = std::mem::take(&mut self.liveness.cut_links);
+        self.for_links(&links, Network::unblock);
         !links.is_empty()
     }
 }

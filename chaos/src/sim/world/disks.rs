@@ -7,27 +7,27 @@
 
 use std::collections::BTreeMap;
 
-use meridian_core::api::copies::{Copies, are_all_there};
+use meridian_core::api::copies::{ReplicaHealth, is_fully_replicated};
 use meridian_core::ids::NodeId;
 
 use super::World;
 use super::queued::Event;
 use crate::sim::nemesis::FaultKind;
-use crate::sim::operator::Errand;
+use crate::sim::operator::OperatorAction;
 use crate::sim::rng::{Draw, MS};
 
 impl World {
     /// Replaces the next disk if the cluster reports that this is safe, and schedules the next
     /// check.
     pub(super) fn replace_disk(&mut self) {
-        let Some(looks_ns) = self.scenario.disk_looks_ns else {
+        let Some(interval_ns) = self.scenario.disk_poll_ns else {
             return;
         };
-        let errand = Errand::ReplaceDisk;
+        let action = OperatorAction::ReplaceDisk;
         self.queue
-            .after(looks_ns, Event::Operate { errand, attempt: 0 });
+            .after(interval_ns, Event::Operate { action, attempt: 0 });
         let node = self.next_disk();
-        if !self.copies_are_there() || !self.members_survive_the_loss_of_disk(node) {
+        if !self.is_fully_replicated() || !self.can_members_lose_disk(node) {
             return;
         }
         *self.stats.faults.entry(FaultKind::Wipe).or_default() += 1;
@@ -39,23 +39,23 @@ impl World {
     fn next_disk(&self) -> usize {
         let after = self.wiped.last().map_or(0, |last| last + 1);
         let count = self.nodes.len();
-        let mut turns = (0..count).map(|turn| (after + turn) % count);
-        turns.find(|node| self.is_there(*node)).unwrap_or(0)
+        let mut candidates = (0..count).map(|offset| (after + offset) % count);
+        candidates.find(|node| self.is_member(*node)).unwrap_or(0)
     }
 
     /// Returns whether the health reports of all nodes together show that every replica is
     /// complete.
-    fn copies_are_there(&self) -> bool {
-        let machines = (0..self.nodes.len()).filter(|node| self.is_there(*node));
+    fn is_fully_replicated(&self) -> bool {
+        let machines = (0..self.nodes.len()).filter(|node| self.is_member(*node));
         let machines: Vec<_> = machines.filter_map(|node| self.nodes.get(node)).collect();
         let catalogs = machines.iter().filter_map(|machine| machine.catalog());
         let Some(newest) = catalogs.max_by_key(|catalog| catalog.revision) else {
             return false;
         };
-        let said = machines
+        let reports = machines
             .iter()
-            .filter_map(|machine| Some((machine.id, machine.copies()?)));
-        let said: BTreeMap<NodeId, Copies> = said.collect();
-        newest.revision > 0 && are_all_there(&newest, &said)
+            .filter_map(|machine| Some((machine.id, machine.replica_health()?)));
+        let reports: BTreeMap<NodeId, ReplicaHealth> = reports.collect();
+        newest.revision > 0 && is_fully_replicated(&newest, &reports)
     }
 }

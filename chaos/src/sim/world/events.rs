@@ -9,110 +9,112 @@ use meridian_core::ids::RequestId;
 
 use super::World;
 use super::queued::Event;
-use crate::sim::node::Next;
+use crate::sim::node::NextCoreStep;
 use crate::sim::operator;
-use crate::sim::rng::{Draw, MS, Streams};
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::rng::{Draw, MS, RngStreams};
+use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {
     /// Starts every machine, and schedules the first events of the clients, the operator and the
     /// nemesis.
-    pub(super) fn begin(&mut self) -> Checked {
-        self.plan_releases();
+    pub(super) fn begin(&mut self) -> CheckerResult {
+        self.schedule_upgrades();
         for node in 0..self.nodes.len() {
-            self.start(node)?;
+            self.start_node(node)?;
         }
         for client in 0..self.clients.len() {
             let pause = self.rng.between(0, 1000 * MS);
-            self.queue.after(pause, Event::Wake { client });
+            self.queue.after(pause, Event::WakeClient { client });
         }
         for (number, (at, _)) in self.scenario.script.iter().enumerate() {
-            self.queue.at(*at, Event::Stroke(number));
+            self.queue.at(*at, Event::Scripted(number));
         }
-        for (at, errand) in operator::plan(&self.scenario, Streams::new(self.scenario.seed)) {
-            self.queue.at(at, Event::Operate { errand, attempt: 0 });
+        for (at, action) in
+            operator::plan_actions(&self.scenario, RngStreams::new(self.scenario.seed))
+        {
+            self.queue.at(at, Event::Operate { action, attempt: 0 });
         }
-        for client in 0..self.transactors.len() {
+        for client in 0..self.txn_clients.len() {
             let pause = self.rng.between(0, 1000 * MS);
-            self.queue.after(pause, Event::Transact { client });
+            self.queue.after(pause, Event::WakeTxn { client });
         }
-        self.plan_backups();
-        self.plan_counting();
-        self.plan_locking();
-        self.plan_caching();
-        self.plan_loss_of_only_disk();
-        self.plan_retiring();
-        self.queue.at(self.nemesis.first_at(), Event::Strike);
+        self.schedule_backups();
+        self.schedule_counter_clients();
+        self.schedule_lock_clients();
+        self.schedule_cache_clients();
+        self.schedule_zone_disk_loss();
+        self.schedule_zone_loss();
+        self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
         self.queue.at(self.scenario.duration_ns, Event::Heal);
         Ok(())
     }
 
-    pub(super) fn handle(&mut self, event: Event) -> Checked {
+    pub(super) fn handle(&mut self, event: Event) -> CheckerResult {
         if let Some(until) = self.paused_until(&event) {
             self.queue.at(until, event);
             return Ok(());
         }
-        if self.trace.on() {
+        if self.trace.is_enabled() {
             self.trace_event(&event);
         }
-        self.happen(event)
+        self.dispatch(event)
     }
 
-    fn happen(&mut self, event: Event) -> Checked {
+    fn dispatch(&mut self, event: Event) -> CheckerResult {
         match event {
-            Event::Tick { node, boot } => return self.tick(node, boot),
-            Event::Deliver { from, to, message } => return self.receive(from, to, *message),
-            Event::Arrive {
+            Event::Tick { node, boot } => return self.on_tick(node, boot),
+            Event::Deliver { from, to, message } => return self.on_message(from, to, *message),
+            Event::Request {
                 node,
                 id,
                 timeout_ns,
                 request,
-            } => return self.arrive(node, id, timeout_ns, *request),
-            Event::Written { node, boot, core } => return self.written(node, boot, core),
-            Event::Due { node, boot, core } => return self.due(node, boot, core),
-            Event::Serve { node, boot, read } => {
+            } => return self.on_request(node, id, timeout_ns, *request),
+            Event::WriteDone { node, boot, core } => return self.on_write_done(node, boot, core),
+            Event::WakeCore { node, boot, core } => return self.on_core_wake(node, boot, core),
+            Event::ServeRead { node, boot, read } => {
                 let (core, read) = *read;
-                return self.serve(node, boot, core, read);
+                return self.serve_read(node, boot, core, read);
             }
-            Event::Answer { id, result } => self.answer(id, *result),
-            Event::Wake { client } => self.wake(client),
-            Event::Transact { client } => self.wake_transactor(client),
-            Event::Count { counter } => self.count(counter),
-            Event::Lock { locker } => self.lock(locker),
-            Event::Cache { cache } => self.ask_for_cache(cache),
-            Event::BackUp => self.back_up(),
-            Event::Restore => return self.restore(),
-            Event::Operate { errand, attempt } => self.operate(errand, attempt),
-            Event::Silence { id } => self.silence(id),
-            Event::Release { node } => self.change_release(node),
-            Event::Clocks { node, boot } => self.tell_clocks(node, boot),
-            Event::Heard {
+            Event::Response { id, result } => self.on_response(id, *result),
+            Event::WakeClient { client } => self.wake_client(client),
+            Event::WakeTxn { client } => self.wake_txn_client(client),
+            Event::WakeCounter { client: counter } => self.wake_counter_client(counter),
+            Event::WakeLock { client: locker } => self.wake_lock_client(locker),
+            Event::WakeCache { cache } => self.wake_cache_client(cache),
+            Event::WakeBackup => self.wake_backup_client(),
+            Event::PollRestore => return self.poll_restore(),
+            Event::Operate { action, attempt } => self.run_operator_action(action, attempt),
+            Event::Timeout { id } => self.on_timeout(id),
+            Event::SwitchRelease { node } => self.switch_release(node),
+            Event::SendClocks { node, boot } => self.send_clock_reports(node, boot),
+            Event::ClockReport {
                 from,
                 to,
-                said: (said, passed_ms),
-            } => self.hear_clocks(from, to, said, passed_ms),
-            Event::Retire(step) => self.retire(step),
-            Event::HourPasses => self.pass_an_hour(),
-            Event::Strike => self.strike(),
-            Event::Stroke(number) => self.stroke(number),
-            Event::Undo(undo) => return self.undo(undo),
+                report: (report, passed_ms),
+            } => self.on_clock_report(from, to, report, passed_ms),
+            Event::Retire(step) => self.run_retire_step(step),
+            Event::SkipHour => self.skip_hour(),
+            Event::Nemesis => self.inject_random_fault(),
+            Event::Scripted(number) => self.run_scripted_fault(number),
+            Event::Fault(undo) => return self.apply_fault_step(undo),
             Event::Heal => return self.heal(),
-            Event::Poll => return self.poll(),
+            Event::PollLiveness => return self.poll_liveness(),
         }
         Ok(())
     }
 
     /// Starts a machine, unless it is already up, is not a member or has lost power permanently.
-    pub(super) fn start(&mut self, node: usize) -> Checked {
+    pub(super) fn start_node(&mut self, node: usize) -> CheckerResult {
         let now = self.queue.now();
-        if !self.is_there(node) || self.without_power.contains(&node) {
+        if !self.is_member(node) || self.powered_off.contains(&node) {
             return Ok(());
         }
         let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) else {
             return Ok(());
         };
-        let mut kept = machine.take_kept();
-        self.watch(node, &mut kept)?;
+        let mut unreported = machine.take_recovered();
+        self.record_observations(node, &mut unreported)?;
         let is_damaged = self.has_damaged_files(node);
         let Some(machine) = self.nodes.get_mut(node) else {
             return Ok(());
@@ -135,35 +137,35 @@ impl World {
                 format!("node {} failed to restart: {error}", machine.id),
             )
         })?;
-        let (boot, cores, tick) = (machine.boot, machine.cores(), machine.tick_ns());
-        self.observer.started(node);
-        self.find_witnesses(node);
+        let (boot, cores, tick) = (machine.boot, machine.core_count(), machine.tick_ns());
+        self.observer.record_restart(node);
+        self.find_informed_peers(node);
         let phase = self.rng.between(0, tick);
         self.queue.after(phase, Event::Tick { node, boot });
-        self.queue.after(phase, Event::Clocks { node, boot });
+        self.queue.after(phase, Event::SendClocks { node, boot });
         for core in 0..cores {
-            self.drive(node, core)?;
+            self.drive_core(node, core)?;
         }
-        self.announce(node)?;
-        self.look_at_disk(node)
+        self.connect_peers(node)?;
+        self.report_initial_condition(node)
     }
 
-    fn receive(&mut self, from: usize, to: usize, message: PeerMessage) -> Checked {
-        if self.refuses(from, to) {
+    fn on_message(&mut self, from: usize, to: usize, message: PeerMessage) -> CheckerResult {
+        if self.is_peer_rejected(from, to) {
             return Ok(());
         }
         self.stats.messages += 1;
-        self.hear_fitness(from, to)?;
+        self.receive_condition(from, to)?;
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         let catalog = self.catalog_of(to);
         let catalog = catalog.as_deref().unwrap_or(&self.catalog);
         let (core, message) = address::incoming(message, catalog, cores);
-        let from = self.id_of(from);
-        self.input(to, core, Input::Peer { from, message })
+        let from = self.node_id_of(from);
+        self.push_input(to, core, Input::Peer { from, message })
     }
 
-    fn tick(&mut self, node: usize, boot: u64) -> Checked {
-        let Some(cores) = self.current(node, boot) else {
+    fn on_tick(&mut self, node: usize, boot: u64) -> CheckerResult {
+        let Some(cores) = self.live_cores(node, boot) else {
             return Ok(());
         };
         let tick = self
@@ -171,35 +173,41 @@ impl World {
             .get(node)
             .map_or(MS, crate::sim::node::SimNode::tick_ns);
         self.queue.after(tick, Event::Tick { node, boot });
-        self.follow_witnesses(node);
+        self.prune_informed_peers(node);
         self.tick_corruption(node)?;
         for core in 0..cores {
-            self.input(node, core, Input::Tick)?;
+            self.push_input(node, core, Input::Tick)?;
         }
         Ok(())
     }
 
     /// Returns the number of cores of `node` if it is up and has not restarted since `boot`.
-    pub(super) fn current(&self, node: usize, boot: u64) -> Option<usize> {
+    pub(super) fn live_cores(&self, node: usize, boot: u64) -> Option<usize> {
         self.nodes
             .get(node)
             .filter(|machine| machine.boot == boot && machine.is_up())
-            .map(crate::sim::node::SimNode::cores)
+            .map(crate::sim::node::SimNode::core_count)
     }
 
-    fn arrive(&mut self, node: usize, id: u64, timeout_ns: u64, request: Request) -> Checked {
-        if self.is_shut(node) {
+    fn on_request(
+        &mut self,
+        node: usize,
+        id: u64,
+        timeout_ns: u64,
+        request: Request,
+    ) -> CheckerResult {
+        if self.is_dropping_requests(node) {
             return Ok(());
         }
-        let core = self.core_of(&request);
-        let Some(request) = self.resolved(node, id, request) else {
+        let core = self.core_for_request(&request);
+        let Some(request) = self.resolve_request(node, id, request) else {
             return Ok(());
         };
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };
         let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + timeout_ns;
-        self.input(
+        self.push_input(
             node,
             core,
             Input::Request {
@@ -212,39 +220,39 @@ impl World {
 
     /// Returns the index of the core that serves the request's shard, which is the same on every
     /// node.
-    pub(super) fn core_of(&self, request: &Request) -> usize {
+    pub(super) fn core_for_request(&self, request: &Request) -> usize {
         let shard = request.shard(&self.catalog);
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         usize::from(shard.0).checked_rem(cores).unwrap_or(0)
     }
 
     /// Drives a core until it is idle or waits for its disk.
-    pub(super) fn drive(&mut self, node: usize, core: usize) -> Checked {
+    pub(super) fn drive_core(&mut self, node: usize, core: usize) -> CheckerResult {
         let now = self.queue.now();
         loop {
             let Some(machine) = self.nodes.get_mut(node) else {
                 return Ok(());
             };
             let next = machine.advance(core, now, &mut self.out);
-            self.deliver(node, core)?;
-            if !self.follow(node, core, next) {
+            self.route_outputs(node, core)?;
+            if !self.schedule_next(node, core, next) {
                 return Ok(());
             }
         }
     }
 
-    fn written(&mut self, node: usize, boot: u64, core: usize) -> Checked {
-        if self.current(node, boot).is_none() {
+    fn on_write_done(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
+        if self.live_cores(node, boot).is_none() {
             return Ok(());
         }
         let now = self.queue.now();
         let Some(machine) = self.nodes.get_mut(node) else {
             return Ok(());
         };
-        let next = machine.written(core, now, &mut self.out);
-        self.deliver(node, core)?;
-        if self.follow(node, core, next) {
-            self.drive(node, core)
+        let next = machine.finish_write(core, now, &mut self.out);
+        self.route_outputs(node, core)?;
+        if self.schedule_next(node, core, next) {
+            self.drive_core(node, core)
         } else {
             Ok(())
         }
@@ -252,19 +260,19 @@ impl World {
 
     /// Schedules the action that a core has requested. Returns whether the core should be driven
     /// again immediately.
-    fn follow(&mut self, node: usize, core: usize, next: Next) -> bool {
+    fn schedule_next(&mut self, node: usize, core: usize, next: NextCoreStep) -> bool {
         match next {
-            Next::Again => true,
-            Next::Idle => {
-                self.wake_later(node, core);
+            NextCoreStep::Continue => true,
+            NextCoreStep::Idle => {
+                self.schedule_core_wake(node, core);
                 false
             }
-            Next::Write(ns) => {
+            NextCoreStep::Write(ns) => {
                 let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
-                self.queue.after(ns, Event::Written { node, boot, core });
+                self.queue.after(ns, Event::WriteDone { node, boot, core });
                 false
             }
-            Next::Stop => {
+            NextCoreStep::Stop => {
                 self.crash(node, 500 * MS);
                 false
             }
@@ -272,37 +280,43 @@ impl World {
     }
 
     /// Schedules a wake-up for an idle core that has a timer pending.
-    fn wake_later(&mut self, node: usize, core: usize) {
+    fn schedule_core_wake(&mut self, node: usize, core: usize) {
         let now = self.queue.now();
         let Some(machine) = self.nodes.get_mut(node) else {
             return;
         };
         let boot = machine.boot;
         if let Some(ns) = machine.wake_after_ns(core, now) {
-            self.queue.after(ns, Event::Due { node, boot, core });
+            self.queue.after(ns, Event::WakeCore { node, boot, core });
         }
     }
 
-    fn due(&mut self, node: usize, boot: u64, core: usize) -> Checked {
-        if self.current(node, boot).is_none() {
+    fn on_core_wake(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
+        if self.live_cores(node, boot).is_none() {
             return Ok(());
         }
         if let Some(machine) = self.nodes.get_mut(node) {
-            machine.wakes(core);
+            machine.on_wakeup(core);
         }
-        self.drive(node, core)
+        self.drive_core(node, core)
     }
 
-    fn serve(&mut self, node: usize, boot: u64, core: usize, read: ReleasedRead) -> Checked {
-        let machine = self.current(node, boot).and(self.nodes.get(node));
+    fn serve_read(
+        &mut self,
+        node: usize,
+        boot: u64,
+        core: usize,
+        read: ReleasedRead,
+    ) -> CheckerResult {
+        let machine = self.live_cores(node, boot).and(self.nodes.get(node));
         let Some(machine) = machine else {
             return Ok(());
         };
-        match machine.read_released(core, &read, self.scenario.shards) {
-            Ok(answer) => self.reply(read.id.0, Ok(Response::Read(answer))),
+        match machine.serve_read(core, &read, self.scenario.shards) {
+            Ok(result) => self.send_response(read.id.0, Ok(Response::Read(result))),
             Err(error) => {
                 let read = Box::new(read);
-                return self.input(node, core, Input::ReadFailed { read, error });
+                return self.push_input(node, core, Input::ReadFailed { read, error });
             }
         }
         Ok(())
@@ -312,47 +326,47 @@ impl World {
         let now = self.queue.now();
         match event {
             Event::Deliver { from, to, message } => {
-                let shown = self.trace.show(message);
-                self.trace.line(
+                let text = self.trace.format_message(message);
+                self.trace.record(
                     now,
-                    format_args!("deliver n{}->n{} {shown}", from + 1, to + 1),
+                    format_args!("deliver n{}->n{} {text}", from + 1, to + 1),
                 );
             }
             Event::Tick { node, boot } => self
                 .trace
-                .line(now, format_args!("tick n{} boot {boot}", node + 1)),
-            Event::Written { node, boot, core } => {
-                self.trace.line(
+                .record(now, format_args!("tick n{} boot {boot}", node + 1)),
+            Event::WriteDone { node, boot, core } => {
+                self.trace.record(
                     now,
                     format_args!("written n{} boot {boot} core {core}", node + 1),
                 );
             }
-            Event::Due { node, boot, core } => self.trace.line(
+            Event::WakeCore { node, boot, core } => self.trace.record(
                 now,
                 format_args!("due n{} boot {boot} core {core}", node + 1),
             ),
-            other @ (Event::Arrive { .. }
-            | Event::Serve { .. }
-            | Event::Answer { .. }
-            | Event::Wake { .. }
-            | Event::Transact { .. }
-            | Event::Silence { .. }
-            | Event::BackUp
-            | Event::Count { .. }
-            | Event::Lock { .. }
-            | Event::Cache { .. }
-            | Event::Restore
+            other @ (Event::Request { .. }
+            | Event::ServeRead { .. }
+            | Event::Response { .. }
+            | Event::WakeClient { .. }
+            | Event::WakeTxn { .. }
+            | Event::Timeout { .. }
+            | Event::WakeBackup
+            | Event::WakeCounter { .. }
+            | Event::WakeLock { .. }
+            | Event::WakeCache { .. }
+            | Event::PollRestore
             | Event::Operate { .. }
-            | Event::Release { .. }
-            | Event::Clocks { .. }
-            | Event::Heard { .. }
+            | Event::SwitchRelease { .. }
+            | Event::SendClocks { .. }
+            | Event::ClockReport { .. }
             | Event::Retire(_)
-            | Event::HourPasses
-            | Event::Strike
-            | Event::Stroke(_)
-            | Event::Undo(_)
+            | Event::SkipHour
+            | Event::Nemesis
+            | Event::Scripted(_)
+            | Event::Fault(_)
             | Event::Heal
-            | Event::Poll) => self.trace.line(now, format_args!("{other:?}")),
+            | Event::PollLiveness) => self.trace.record(now, format_args!("{other:?}")),
         }
     }
 }

@@ -1,176 +1,184 @@
 //! Applies the faults that the nemesis chooses, and ends them again.
 
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::catalog::Mode;
 
 use super::World;
 use super::queued::Event;
-use crate::sim::nemesis::Act;
+use crate::sim::nemesis::FaultAction;
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
 use crate::sim::rng::MS;
-use crate::sim::times::Times;
-use crate::sim::violation::Checked;
+use crate::sim::times::SimClusterClock;
+use crate::sim::violation::CheckerResult;
 
 /// The time that is simulated for each skipped hour. It is long enough for nodes to read their
 /// clocks and notice what has expired.
-const HOUR_TAKES_NS: u64 = 400 * MS;
+const SIMULATED_NS_PER_HOUR: u64 = 400 * MS;
 
 /// A scheduled step of a fault. Most steps end the fault.
 #[derive(Clone, Debug)]
-pub(super) enum Undo {
+pub(super) enum FaultStep {
     /// Reconnects these links.
-    Mend(Vec<(usize, usize)>),
+    Reconnect(Vec<(usize, usize)>),
     /// Stops disturbing the messages on these links.
-    Calm(Vec<(usize, usize)>),
+    Stabilize(Vec<(usize, usize)>),
     /// Removes the added delay from these links.
-    Speed(Vec<(usize, usize)>),
+    EndDelay(Vec<(usize, usize)>),
     /// Restarts a crashed node, unless it has been started since.
-    Start {
+    Restart {
         /// The index of the node.
         node: usize,
         /// The node's boot number when it crashed.
         boot: u64,
     },
     /// Returns this node's disk to normal speed.
-    Fast(usize),
+    EndSlowDisk(usize),
     /// Sets the free-space condition of this node's disk, which may be better or worse than before.
-    Fill(usize, Fitness),
+    SetSpace(usize, NodeCondition),
     /// Replaces this node's disk with an empty one.
-    Unplug(usize),
+    RemoveDisk(usize),
     /// Wipes the disk of a zone's only node, provided that other zones receive its data before a
     /// deadline.
     LoseOnlyDisk {
         /// The index of the node.
         node: usize,
         /// The deadline. It is `None` in the first step, before clients are blocked from the node.
-        until: Option<u64>,
+        deadline: Option<u64>,
     },
     /// Installs the original or the newest disk in a node whose disk was replaced.
-    PutBack {
+    SwapDisk {
         /// The index of the node.
         node: usize,
         /// Whether to install the original, now stale, disk.
-        is_old: bool,
+        use_stale: bool,
     },
     /// Shifts this node's wall clock by a number of milliseconds, either to make it wrong or to
     /// correct it.
-    SetClock(usize, i64),
+    ShiftClock(usize, i64),
 }
 
 impl World {
-    pub(super) fn strike(&mut self) {
-        if self.healing {
+    pub(super) fn inject_random_fault(&mut self) {
+        if self.is_healing {
             return;
         }
-        let (strike, pause) = self.nemesis.strike();
-        self.queue.after(pause, Event::Strike);
-        let Some((kind, act)) = strike else {
+        let (chosen, pause) = self.nemesis.next_fault();
+        self.queue.after(pause, Event::Nemesis);
+        let Some((kind, fault)) = chosen else {
             return;
         };
-        if self.trace.on() {
-            self.trace.line(
+        if self.trace.is_enabled() {
+            self.trace.record(
                 self.queue.now(),
-                format_args!("fault {} {act:?}", kind.name()),
+                format_args!("fault {} {fault:?}", kind.name()),
             );
         }
-        let takes_disk = matches!(
-            act,
-            Act::Wipe { .. } | Act::WipeZone { .. } | Act::PutBack { .. }
+        let loses_disk = matches!(
+            fault,
+            FaultAction::Wipe { .. } | FaultAction::WipeZone { .. } | FaultAction::StaleDisk { .. }
         );
-        if takes_disk && !self.wiped.is_empty() {
+        if loses_disk && !self.wiped.is_empty() {
             return;
         }
-        if let Act::WipeZone { nodes } = &act
-            && !self.survives_the_loss_of(nodes.first().map(|(node, _)| *node))
+        if let FaultAction::WipeZone { nodes } = &fault
+            && !self.can_lose_zone_disks(nodes.first().map(|(node, _)| *node))
         {
             return;
         }
-        if let Act::Wipe { node, .. } | Act::PutBack { node, .. } = &act
-            && !self.members_survive_the_loss_of_disk(*node)
+        if let FaultAction::Wipe { node, .. } | FaultAction::StaleDisk { node, .. } = &fault
+            && !self.can_members_lose_disk(*node)
         {
             return;
         }
-        if matches!(act, Act::WrongClocks { .. }) && self.clocks_wrong_until > self.queue.now() {
+        if matches!(fault, FaultAction::WrongClocks { .. })
+            && self.clocks_wrong_until > self.queue.now()
+        {
             // Only one wrong-clock fault may be active at a time.
             return;
         }
-        if let Act::Fill { node, .. } = &act
-            && self.is_any_full_in_zone_of(*node)
+        if let FaultAction::FillDisk { node, .. } = &fault
+            && self.has_full_disk_in_zone(*node)
         {
             return;
         }
         *self.stats.faults.entry(kind).or_default() += 1;
-        self.act(act);
+        self.apply_fault(fault);
     }
 
     /// Applies a fault and schedules its remaining steps.
-    pub(super) fn act(&mut self, act: Act) {
-        match act {
-            Act::Cut { links, for_ns } => {
-                self.on_links(&links, Network::cut);
-                self.queue.after(for_ns, Event::Undo(Undo::Mend(links)));
+    pub(super) fn apply_fault(&mut self, fault: FaultAction) {
+        match fault {
+            FaultAction::Partition { links, for_ns } => {
+                self.for_links(&links, Network::block);
+                self.queue
+                    .after(for_ns, Event::Fault(FaultStep::Reconnect(links)));
             }
-            Act::Disturb { links, for_ns } => {
-                self.on_links(&links, Network::disturb);
-                self.queue.after(for_ns, Event::Undo(Undo::Calm(links)));
+            FaultAction::LossyLinks { links, for_ns } => {
+                self.for_links(&links, Network::start_burst);
+                self.queue
+                    .after(for_ns, Event::Fault(FaultStep::Stabilize(links)));
             }
-            Act::Crash { nodes } => nodes
+            FaultAction::Crash { nodes } => nodes
                 .into_iter()
                 .for_each(|(node, down_ns)| self.crash(node, down_ns)),
-            Act::Jump { node, most_ms } => {
-                self.on_clock(node, |clock, now| clock.jump(now, most_ms));
+            FaultAction::ClockJump { node, max_ms } => {
+                self.with_clock(node, |clock, now| clock.jump(now, max_ms));
             }
-            Act::SetClock { node, by_ms } => {
-                self.on_clock(node, |clock, now| clock.set_by(now, by_ms));
+            FaultAction::ShiftClock { node, by_ms } => {
+                self.with_clock(node, |clock, now| clock.shift_by(now, by_ms));
             }
-            Act::WrongClocks { turns } => self.set_clocks_wrong(turns),
-            Act::Pause { nodes, for_ns } => self.pause(&nodes, for_ns),
-            Act::Delay {
+            FaultAction::WrongClocks { steps: shifts } => self.schedule_clock_shifts(shifts),
+            FaultAction::Pause { nodes, for_ns } => self.pause_nodes(&nodes, for_ns),
+            FaultAction::Delay {
                 links,
                 by_ns,
                 for_ns,
             } => {
-                self.on_links(&links, |network, from, to| {
+                self.for_links(&links, |network, from, to| {
                     network.slow_down(from, to, by_ns);
                 });
-                self.queue.after(for_ns, Event::Undo(Undo::Speed(links)));
+                self.queue
+                    .after(for_ns, Event::Fault(FaultStep::EndDelay(links)));
             }
-            Act::Pass { hours } => {
+            FaultAction::SkipHours { hours } => {
                 for hour in 0..u64::from(hours) {
-                    self.queue.after(hour * HOUR_TAKES_NS, Event::HourPasses);
+                    self.queue
+                        .after(hour * SIMULATED_NS_PER_HOUR, Event::SkipHour);
                 }
             }
-            Act::Slow {
+            FaultAction::SlowDisk {
                 node,
                 factor,
                 for_ns,
             } => {
-                self.on_machine(node, |machine| machine.slow = factor);
-                self.queue.after(for_ns, Event::Undo(Undo::Fast(node)));
+                self.with_machine(node, |machine| machine.disk_slowdown = factor);
+                self.queue
+                    .after(for_ns, Event::Fault(FaultStep::EndSlowDisk(node)));
             }
-            Act::Stall { node, for_ns } => {
-                self.on_machine(node, |machine| machine.stall_ns = for_ns);
+            FaultAction::StallDisk { node, for_ns } => {
+                self.with_machine(node, |machine| machine.stall_ns = for_ns);
             }
-            Act::Fill {
+            FaultAction::FillDisk {
                 node,
-                fitness,
+                condition,
                 for_ns,
             } => {
-                self.queue.after(0, Event::Undo(Undo::Fill(node, fitness)));
-                let empty = Undo::Fill(node, Fitness::Fit);
-                self.queue.after(for_ns, Event::Undo(empty));
+                self.queue
+                    .after(0, Event::Fault(FaultStep::SetSpace(node, condition)));
+                let reset = FaultStep::SetSpace(node, NodeCondition::Healthy);
+                self.queue.after(for_ns, Event::Fault(reset));
             }
-            Act::Wipe { node, down_ns } => self.wipe(node, down_ns),
-            Act::PutBack {
+            FaultAction::Wipe { node, down_ns } => self.wipe(node, down_ns),
+            FaultAction::StaleDisk {
                 node,
                 after_ns,
                 for_ns,
-            } => self.plan_old_disk(node, after_ns, for_ns),
-            Act::WipeZone { nodes } => nodes
+            } => self.schedule_stale_disk(node, after_ns, for_ns),
+            FaultAction::WipeZone { nodes } => nodes
                 .into_iter()
                 .for_each(|(node, down_ns)| self.wipe(node, down_ns)),
-            Act::FailWrite { node } => {
+            FaultAction::FailWrite { node } => {
                 if let Some(machine) = self.nodes.get_mut(node).filter(|machine| machine.is_up()) {
                     machine.fail_next_write();
                 }
@@ -178,36 +186,36 @@ impl World {
         }
     }
 
-    fn set_clocks_wrong(&mut self, turns: Vec<(usize, i64, u64)>) {
+    fn schedule_clock_shifts(&mut self, shifts: Vec<(usize, i64, u64)>) {
         let mut after_ns = 0;
-        for (node, by_ms, for_ns) in turns {
-            let [wrong, right] = [by_ms, -by_ms].map(|by_ms| Undo::SetClock(node, by_ms));
-            self.queue.after(after_ns, Event::Undo(wrong));
+        for (node, by_ms, for_ns) in shifts {
+            let [wrong, right] = [by_ms, -by_ms].map(|by_ms| FaultStep::ShiftClock(node, by_ms));
+            self.queue.after(after_ns, Event::Fault(wrong));
             after_ns += for_ns;
-            self.queue.after(after_ns, Event::Undo(right));
+            self.queue.after(after_ns, Event::Fault(right));
         }
         self.clocks_wrong_until = self.queue.now() + after_ns;
     }
 
-    pub(super) fn on_links(
+    pub(super) fn for_links(
         &mut self,
         links: &[(usize, usize)],
-        act: impl Fn(&mut Network, usize, usize),
+        apply: impl Fn(&mut Network, usize, usize),
     ) {
         for (from, to) in links {
-            act(&mut self.network, *from, *to);
+            apply(&mut self.network, *from, *to);
         }
     }
 
-    fn on_machine(&mut self, node: usize, act: impl FnOnce(&mut SimNode)) {
+    fn with_machine(&mut self, node: usize, apply: impl FnOnce(&mut SimNode)) {
         if let Some(machine) = self.nodes.get_mut(node) {
-            act(machine);
+            apply(machine);
         }
     }
 
-    fn on_clock(&mut self, node: usize, act: impl FnOnce(&mut Times, u64)) {
+    fn with_clock(&mut self, node: usize, apply: impl FnOnce(&mut SimClusterClock, u64)) {
         let now = self.queue.now();
-        self.on_machine(node, |machine| act(&mut machine.clock, now));
+        self.with_machine(node, |machine| apply(&mut machine.clock, now));
     }
 
     /// Cuts the power of a node and schedules its restart after `down_ns`.
@@ -218,15 +226,15 @@ impl World {
         let lost = machine.crash();
         let boot = machine.boot;
         self.stats.batches_lost += u64::try_from(lost).unwrap_or(0);
-        if self.trace.on() {
-            self.trace.line(
+        if self.trace.is_enabled() {
+            self.trace.record(
                 self.queue.now(),
                 format_args!("crash n{} loses {lost} batches", node + 1),
             );
         }
         self.queue
-            .after(down_ns, Event::Undo(Undo::Start { node, boot }));
-        self.hang_up(node);
+            .after(down_ns, Event::Fault(FaultStep::Restart { node, boot }));
+        self.disconnect_peers(node);
     }
 
     /// Returns whether the data survives the loss of all disks in the zone of `node`.
@@ -234,19 +242,19 @@ impl World {
     /// This requires that every write is stored in two zones, and that the zone is not the home
     /// zone to which the keyspace is being moved. The newest catalog is enough to decide this,
     /// because no client writes to the successor keyspace until some node has a newer one.
-    fn survives_the_loss_of(&self, node: Option<usize>) -> bool {
-        let lineage = self.observer.lineage();
+    fn can_lose_zone_disks(&self, node: Option<usize>) -> bool {
+        let keyspaces = self.observer.lineage();
         let zone = node
             .and_then(|node| self.nodes.get(node))
             .map(|machine| machine.zone);
-        let successor = lineage.under_way().map(|alter| alter.successor);
+        let successor = keyspaces.current_alter().map(|alter| alter.successor);
         let home = successor.and_then(|successor| {
-            let policy = lineage.policy(successor)?;
+            let policy = keyspaces.policy(successor)?;
             policy.home.filter(|_| policy.mode == Mode::Snapshot)
         });
-        lineage.serving_policy().mode == Mode::Sync
+        keyspaces.serving_policy().mode == Mode::Sync
             && (home.is_none() || home != zone)
-            && zone.is_none_or(|zone| self.members_survive_the_loss_of(zone))
+            && zone.is_none_or(|zone| self.can_members_lose_zone(zone))
     }
 
     /// Crashes a node and replaces its disk with an empty one.
@@ -257,46 +265,55 @@ impl World {
     pub(super) fn wipe(&mut self, node: usize, down_ns: u64) {
         self.crash(node, down_ns);
         if let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) {
-            machine.lose_disk(&self.newest);
+            machine.lose_disk(&self.latest_catalog);
             self.wiped.push(node);
-            self.observer.wiped(node);
+            self.observer.record_disk_loss(node);
             if self.scenario.topology.nodes_per_zone == 1
                 && self.scenario.policy.mode == Mode::Async
             {
-                self.observer.zone_emptied(node);
+                self.observer.record_zone_wipe(node);
             }
         }
     }
 
-    pub(super) fn undo(&mut self, undo: Undo) -> Checked {
-        match undo {
+    pub(super) fn apply_fault_step(&mut self, step: FaultStep) -> CheckerResult {
+        match step {
             // All links are already healed, except those of the partial partition, which must stay
             // cut.
-            Undo::Mend(_) if self.healing => {}
-            Undo::Mend(links) => self.on_links(&links, Network::mend),
-            Undo::Calm(links) => self.on_links(&links, Network::calm),
-            Undo::Speed(links) => {
-                self.on_links(&links, |network, from, to| network.slow_down(from, to, 0));
+            FaultStep::Reconnect(_) if self.is_healing => {}
+            FaultStep::Reconnect(links) => self.for_links(&links, Network::unblock),
+            FaultStep::Stabilize(links) => self.for_links(&links, Network::end_burst),
+            FaultStep::EndDelay(links) => {
+                self.for_links(&links, |network, from, to| network.slow_down(from, to, 0));
             }
-            Undo::SetClock(node, by_ms) => self.act(Act::SetClock { node, by_ms }),
-            Undo::Fill(_, fitness) if self.healing && fitness != Fitness::Fit => {}
-            Undo::Fill(node, fitness) => return self.fill(node, fitness),
-            Undo::Unplug(node) if self.wiped.is_empty() && !self.healing => self.unplug(node),
-            Undo::PutBack { node, is_old } if !self.healing => self.put_back(node, is_old),
-            Undo::Unplug(_) | Undo::PutBack { .. } => {}
-            Undo::LoseOnlyDisk { node, until } => self.lose_only_disk(node, until),
-            Undo::Fast(node) => {
+            FaultStep::ShiftClock(node, by_ms) => {
+                self.apply_fault(FaultAction::ShiftClock { node, by_ms })
+            }
+            FaultStep::SetSpace(_, condition)
+                if self.is_healing && condition != NodeCondition::Healthy => {}
+            FaultStep::SetSpace(node, condition) => {
+                return self.set_disk_condition(node, condition);
+            }
+            FaultStep::RemoveDisk(node) if self.wiped.is_empty() && !self.is_healing => {
+                self.remove_disk(node)
+            }
+            FaultStep::SwapDisk { node, use_stale } if !self.is_healing => {
+                self.swap_disk(node, use_stale)
+            }
+            FaultStep::RemoveDisk(_) | FaultStep::SwapDisk { .. } => {}
+            FaultStep::LoseOnlyDisk { node, deadline } => self.lose_only_disk(node, deadline),
+            FaultStep::EndSlowDisk(node) => {
                 if let Some(machine) = self.nodes.get_mut(node) {
-                    machine.slow = 1;
+                    machine.disk_slowdown = 1;
                 }
             }
-            Undo::Start { node, boot } => {
+            FaultStep::Restart { node, boot } => {
                 if self
                     .nodes
                     .get(node)
                     .is_some_and(|machine| machine.boot == boot)
                 {
-                    return self.start(node);
+                    return self.start_node(node);
                 }
             }
         }
@@ -305,26 +322,27 @@ impl World {
 
     /// Ends the safety phase: heals the network, returns all disks to normal and starts all
     /// machines.
-    pub(super) fn heal(&mut self) -> Checked {
-        self.healing = true;
-        self.settle.begun_at = self.queue.now();
+    pub(super) fn heal(&mut self) -> CheckerResult {
+        self.is_healing = true;
+        self.liveness.started_at = self.queue.now();
         self.network.heal_all();
         self.restore_value_files();
         for machine in &mut self.nodes {
-            machine.slow = 1;
+            machine.disk_slowdown = 1;
             machine.stall_ns = 0;
         }
-        self.finish_releases();
+        self.finish_upgrades();
         for node in 0..self.nodes.len() {
-            self.put_back(node, false);
-            self.start(node)?;
-            self.fill(node, Fitness::Fit)?;
+            self.swap_disk(node, false);
+            self.start_node(node)?;
+            self.set_disk_condition(node, NodeCondition::Healthy)?;
         }
-        self.cut_off_one();
+        self.start_partial_partition();
         if self.backups.is_some() {
-            self.queue.after(0, Event::BackUp);
+            self.queue.after(0, Event::WakeBackup);
         }
-        self.queue.after(super::settle::POLL_NS, Event::Poll);
+        self.queue
+            .after(super::settle::POLL_NS, Event::PollLiveness);
         Ok(())
     }
 }

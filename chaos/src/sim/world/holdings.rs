@@ -3,17 +3,17 @@
 //! `liveness` decides when the cluster has converged, and `checkers` validates the state.
 
 use bytes::Bytes;
-use meridian_core::api::count::{Count, Counted};
-use meridian_core::api::request::{Answer, Filter, Query};
-use meridian_core::catalog::conflicts::Conflicts;
+use meridian_core::api::count::{CountKind, KeyCount};
+use meridian_core::api::request::{Filter, Query, ReadResult};
+use meridian_core::catalog::conflicts::ConflictPolicy;
 use meridian_core::ids::ShardId;
 use meridian_core::reads;
 
 use super::World;
-use crate::checkers::{FinalState, Listed, ReplicaState};
+use crate::checkers::{FinalState, RecoveredWrites, ReplicaState};
 use crate::sim::history::Operation;
 use crate::sim::node::zone_id;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {
     /// Reads the state of every replica directly from its storage engine.
@@ -23,38 +23,43 @@ impl World {
             at_ns: self.queue.now(),
             lineage: self.observer.lineage().clone(),
             cuts: self.observer.cuts(),
-            showed_newest: self.counting.showed_newest(),
-            listed: None,
-            retired: self.scenario.retires.map(|one| zone_id(one.zone)),
+            used_lww: self.counters.has_used_lww(),
+            recovered: None,
+            retired: self
+                .scenario
+                .retirement
+                .map(|retirement| zone_id(retirement.zone)),
         };
-        let zones = self.zones();
-        let homes = |node: &usize| {
+        let zones = self.keyspace_zones();
+        let is_replica = |node: &usize| {
             let zone = self.scenario.topology.zone_of(*node);
-            zones.contains(&zone) && !self.mirrors(zone) && self.is_there(*node)
+            zones.contains(&zone) && !self.is_mirror_zone(zone) && self.is_member(*node)
         };
-        for node in (0..self.nodes.len()).filter(homes) {
+        for node in (0..self.nodes.len()).filter(is_replica) {
             state.replicas.push(self.replica_state(node)?);
         }
-        if let Some(node) = (0..self.nodes.len()).find(homes) {
-            state.listed = Some(self.listed(node)?);
+        if let Some(node) = (0..self.nodes.len()).find(is_replica) {
+            state.recovered = Some(self.recovered_writes(node)?);
         }
         Ok(state)
     }
 
     /// Returns the writes that `node` lists as recovered from a deposed home zone.
-    fn listed(&self, node: usize) -> Result<Listed, Box<Violation>> {
-        let mut listed = Listed::new();
+    fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
+        let mut recovered = RecoveredWrites::new();
         for shard in (0..self.scenario.shards).map(ShardId) {
             let mut from = Some(Bytes::new());
             while let Some(first) = from.take() {
-                let query = Query::Returned { shard, from: first };
-                if let Answer::Returned { rows, next, .. } = self.read(node, &query)? {
-                    listed.extend(rows.into_iter().map(|row| (row.key, row.writes)));
+                let query = Query::RecoveredWrites { shard, from: first };
+                if let ReadResult::RecoveredWrites { rows, next, .. } =
+                    self.query_engine(node, &query)?
+                {
+                    recovered.extend(rows.into_iter().map(|row| (row.key, row.writes)));
                     from = next;
                 }
             }
         }
-        Ok(listed)
+        Ok(recovered)
     }
 
     fn replica_state(&self, node: usize) -> Result<ReplicaState, Box<Violation>> {
@@ -67,17 +72,18 @@ impl World {
         let written = self.history.operations.iter().filter_map(Operation::key);
         for key in written {
             if !state.sets.contains_key(key)
-                && let Answer::Key(set) = self.read(node, &Query::Get { key: key.clone() })?
+                && let ReadResult::Key(set) =
+                    self.query_engine(node, &Query::Get { key: key.clone() })?
             {
                 state.sets.insert(key.clone(), set);
             }
         }
         for shard in (0..self.scenario.shards).map(ShardId) {
-            if let Answer::Digest(digest) = self.read(node, &Query::Digest { shard })? {
-                self.check_count(node, shard, digest.keys)?;
+            if let ReadResult::Digest(digest) = self.query_engine(node, &Query::Digest { shard })? {
+                self.check_key_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
             }
-            self.scan(node, shard, &mut state)?;
+            self.scan_shard(node, shard, &mut state)?;
         }
         state.scanned.sort();
         Ok(state)
@@ -85,20 +91,20 @@ impl World {
 
     /// Checks that the key count that a shard has maintained through all faults equals the number
     /// of keys `found` by reading the entire shard.
-    fn check_count(&self, node: usize, shard: ShardId, found: u64) -> Checked {
-        let of = Counted::Keys(Conflicts::Siblings);
-        let counted = self.read(node, &Query::Count { shard, of })?;
-        if counted == Answer::Count(Count::All(found)) {
+    fn check_key_count(&self, node: usize, shard: ShardId, found: u64) -> CheckerResult {
+        let kind = CountKind::Keys(ConflictPolicy::Siblings);
+        let counted = self.query_engine(node, &Query::Count { shard, kind })?;
+        if counted == ReadResult::Count(KeyCount::Complete(found)) {
             return Ok(());
         }
-        let what = format!(
+        let message = format!(
             "n{}: {shard:?} has {found} keys, but a count query returned {counted:?}",
             node + 1
         );
-        Err(Violation::new("read", self.queue.now(), what))
+        Err(Violation::new("read", self.queue.now(), message))
     }
 
-    fn scan(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> Checked {
+    fn scan_shard(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> CheckerResult {
         let mut from = Bytes::new();
         loop {
             let query = Query::Scan {
@@ -109,19 +115,19 @@ impl World {
                 filter: Filter::Live,
                 keys_only: false,
             };
-            let Answer::Page { keys, more } = self.read(node, &query)? else {
+            let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {
                 return Ok(());
             };
             let Some((last, _)) = keys.last().filter(|_| more) else {
-                take_page(keys, state);
+                record_page(keys, state);
                 return Ok(());
             };
             from = [last.as_ref(), &[0]].concat().into();
-            take_page(keys, state);
+            record_page(keys, state);
         }
     }
 
-    fn read(&self, node: usize, query: &Query) -> Result<Answer, Box<Violation>> {
+    fn query_engine(&self, node: usize, query: &Query) -> Result<ReadResult, Box<Violation>> {
         let failed = |error: String| {
             Violation::new(
                 "read",
@@ -132,7 +138,7 @@ impl World {
         let shard = query.shard(|key| self.keys.shard_of(key));
         let machine = self
             .nodes
-            .get(self.holder(node, shard))
+            .get(self.replica_node(node, shard))
             .ok_or_else(|| failed("no such node".to_string()))?;
         reads::serve(
             machine.disk.engine().as_ref(),
@@ -144,7 +150,7 @@ impl World {
     }
 }
 
-fn take_page(keys: Vec<(Bytes, meridian_causal::SiblingSet)>, state: &mut ReplicaState) {
+fn record_page(keys: Vec<(Bytes, meridian_causal::SiblingSet)>, state: &mut ReplicaState) {
     for (key, set) in keys {
         state.scanned.push(key.clone());
         state.sets.entry(key).or_insert(set);

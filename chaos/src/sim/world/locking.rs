@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use meridian_causal::OpId;
-use meridian_core::api::lease::{Holding, LeaseAcquire, LeaseRef};
+use meridian_core::api::lease::{LeaseAcquire, LeaseGrant, LeaseRef};
 use meridian_core::api::request::{Request, Response};
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::error::Error;
@@ -15,106 +15,107 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use super::World;
-use super::askers::LOCKING;
+use super::askers::LOCKS;
 use super::queued::Event;
 use crate::checkers::{Holder, Lock};
 use crate::sim::lineage::Lineage;
-use crate::sim::rng::{Draw, MS, SEC, Streams};
+use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 
 /// Fraction of seeds that have lock clients.
-const SHARE: f64 = 0.5;
+const LOCKS_SHARE: f64 = 0.5;
 
 /// Number of lock clients in each zone.
-const PER_ZONE: usize = 3;
+const CLIENTS_PER_ZONE: usize = 3;
 
 /// Number of distinct lock names. It is small, so that clients contend.
 const NAMES: usize = 2;
 
 /// The timeout of one request. The next constant limits how long a client tries to acquire a lock.
 const TIMEOUT_NS: u64 = SEC;
-const PATIENCE_NS: u64 = 5 * SEC;
+const ACQUIRE_LIMIT_NS: u64 = 5 * SEC;
 
 /// The state of a lock client.
 #[derive(Clone, Debug)]
-enum At {
+enum LockState {
     /// The client neither holds nor wants a lock.
-    Rest,
+    Idle,
     /// The client tries to acquire a lock until a deadline.
-    Wants {
+    Acquiring {
         acquire: LeaseAcquire,
-        until_ns: u64,
+        deadline_ns: u64,
     },
     /// The client holds a lock, which it releases or abandons at `release_at`.
-    Has {
+    Holding {
         lock: Lock,
         lease: LeaseRef,
-        good_until: u64,
-        gives_up_at: u64,
+        valid_until: u64,
+        release_at: u64,
     },
 }
 
 /// A client that repeatedly acquires and releases locks.
 #[derive(Debug)]
-struct Locker {
+struct LockClient {
     zone: usize,
     sent: u64,
-    at: At,
+    state: LockState,
     /// The request in flight: its id, the time at which it was sent, and the lock that it refers to
     /// on the node that received it.
-    awaited: Option<(u64, u64, Option<Lock>)>,
+    pending: Option<(u64, u64, Option<Lock>)>,
 }
 
 /// All lock clients of a run.
 #[derive(Debug)]
-pub(super) struct Locking {
+pub(super) struct LockClients {
     rng: SmallRng,
-    lockers: Vec<Locker>,
+    clients: Vec<LockClient>,
     /// The number of promotions that are at least an hour old.
     old_promotions: usize,
 }
 
-impl Locking {
-    pub(super) fn new(zones: usize, streams: Streams) -> Self {
-        let locker = |place: usize| Locker {
-            zone: place / PER_ZONE,
+impl LockClients {
+    pub(super) fn new(zones: usize, streams: RngStreams) -> Self {
+        let client = |index: usize| LockClient {
+            zone: index / CLIENTS_PER_ZONE,
             sent: 0,
-            at: At::Rest,
-            awaited: None,
+            state: LockState::Idle,
+            pending: None,
         };
         let mut rng = streams.stream("locking", 0);
-        let count = if rng.chance(SHARE) {
-            zones * PER_ZONE
+        let count = if rng.chance(LOCKS_SHARE) {
+            zones * CLIENTS_PER_ZONE
         } else {
             0
         };
         Self {
             rng,
-            lockers: (0..count).map(locker).collect(),
+            clients: (0..count).map(client).collect(),
             old_promotions: 0,
         }
     }
 
     /// Returns whether any client is trying to acquire a lock.
-    pub(super) fn is_under_way(&self) -> bool {
-        let wants = |locker: &Locker| matches!(locker.at, At::Wants { .. });
-        self.lockers.iter().any(wants)
+    pub(super) fn is_any_acquiring(&self) -> bool {
+        let is_acquiring =
+            |client: &LockClient| matches!(client.state, LockState::Acquiring { .. });
+        self.clients.iter().any(is_acquiring)
     }
 
     /// Records that an hour was skipped: every held lock has expired, and the response to any
     /// request in flight arrives too late.
-    pub(super) fn an_hour_passes(&mut self, now: u64, lineage: &Lineage) {
-        self.old_promotions = lineage.era(lineage.serving());
-        for locker in &mut self.lockers {
-            if let At::Has { good_until, .. } = &mut locker.at {
-                *good_until = now;
+    pub(super) fn on_hour_skipped(&mut self, now: u64, keyspaces: &Lineage) {
+        self.old_promotions = keyspaces.era(keyspaces.serving());
+        for client in &mut self.clients {
+            if let LockState::Holding { valid_until, .. } = &mut client.state {
+                *valid_until = now;
             }
-            if let Some((_, asked_at, _)) = &mut locker.awaited {
-                *asked_at = AN_HOUR_AGO;
+            if let Some((_, sent_at, _)) = &mut client.pending {
+                *sent_at = BEFORE_SKIPPED_HOUR;
             }
         }
     }
 
-    fn wish(&mut self, stamp_ms: u64) -> LeaseAcquire {
+    fn random_acquire(&mut self, stamp_ms: u64) -> LeaseAcquire {
         let name = format!("l/{}", self.rng.index(NAMES));
         // Some TTLs are long enough to outlast the loss of a disk.
         let ttl_ms = if self.rng.chance(0.3) {
@@ -137,215 +138,228 @@ impl Locking {
 
 /// A sentinel for the send time of a request that was sent before an hour was skipped. No request
 /// is really sent at time 0.
-const AN_HOUR_AGO: u64 = 0;
+const BEFORE_SKIPPED_HOUR: u64 = 0;
 
 /// Returns the time at which a client considers its lease lost: 90% of the TTL after it sent the
 /// request.
-const fn good_until(asked_at: u64, ttl_ns: u64) -> u64 {
-    if asked_at == AN_HOUR_AGO {
+const fn lease_deadline(sent_at: u64, ttl_ns: u64) -> u64 {
+    if sent_at == BEFORE_SKIPPED_HOUR {
         return 0;
     }
-    asked_at + ttl_ns / 10 * 9
+    sent_at + ttl_ns / 10 * 9
 }
 
 impl World {
     /// Schedules the first operation of each client. Experiments define their own workload, so they
     /// have no lock clients.
-    pub(super) fn plan_locking(&mut self) {
-        if !self.scenario.script.is_empty() || self.scenario.workload.wanted.is_some() {
+    pub(super) fn schedule_lock_clients(&mut self) {
+        if !self.scenario.script.is_empty() || self.scenario.workload.mix.is_some() {
             return;
         }
-        for locker in 0..self.locking.lockers.len() {
-            let pause = self.locking.rng.between(SEC, 3 * SEC);
-            self.queue.after(pause, Event::Lock { locker });
+        for client in 0..self.locks.clients.len() {
+            let pause = self.locks.rng.between(SEC, 3 * SEC);
+            self.queue.after(pause, Event::WakeLock { client });
         }
     }
 
     /// Performs the next action of lock client `index`: acquiring, renewing or releasing a lock.
-    pub(super) fn lock(&mut self, place: usize) {
+    pub(super) fn wake_lock_client(&mut self, index: usize) {
         let now = self.queue.now();
-        let Some(locker) = self.locking.lockers.get(place) else {
+        let Some(client) = self.locks.clients.get(index) else {
             return;
         };
-        let (zone, at) = (locker.zone, locker.at.clone());
-        match at {
-            At::Rest if self.healing => {}
-            At::Rest => {
-                let node = self.nodes.get(self.first_in(zone));
+        let (zone, state) = (client.zone, client.state.clone());
+        match state {
+            LockState::Idle if self.is_healing => {}
+            LockState::Idle => {
+                let node = self.nodes.get(self.first_node_in(zone));
                 let stamp_ms = node.map_or(0, |node| node.clock.stamp_ms(now));
-                let acquire = self.locking.wish(stamp_ms);
-                let until_ns = now + PATIENCE_NS;
-                self.is_at(place, At::Wants { acquire, until_ns });
-                self.lock(place);
+                let acquire = self.locks.random_acquire(stamp_ms);
+                let deadline_ns = now + ACQUIRE_LIMIT_NS;
+                self.set_lock_state(
+                    index,
+                    LockState::Acquiring {
+                        acquire,
+                        deadline_ns,
+                    },
+                );
+                self.wake_lock_client(index);
             }
-            At::Wants { until_ns, .. } if now >= until_ns => self.rests(place),
-            At::Wants { acquire, .. } => {
-                self.ask_lock(place, Request::LeaseAcquire(acquire));
+            LockState::Acquiring { deadline_ns, .. } if now >= deadline_ns => {
+                self.idle_lock_client(index)
             }
-            At::Has {
-                good_until, lock, ..
-            } if now >= good_until => {
-                self.observer.unlocked(&lock, place);
-                self.rests(place);
+            LockState::Acquiring { acquire, .. } => {
+                self.send_lock_request(index, Request::LeaseAcquire(acquire));
             }
-            At::Has {
+            LockState::Holding {
+                valid_until, lock, ..
+            } if now >= valid_until => {
+                self.observer.record_unlock(&lock, index);
+                self.idle_lock_client(index);
+            }
+            LockState::Holding {
                 lock,
                 lease,
-                gives_up_at,
+                release_at,
                 ..
-            } if now >= gives_up_at => {
+            } if now >= release_at => {
                 // Some clients release the lock. Others just stop renewing it, so the next client
                 // has to wait for the lease to expire.
-                if self.locking.rng.chance(0.7) {
-                    self.observer.unlocked(&lock, place);
+                if self.locks.rng.chance(0.7) {
+                    self.observer.record_unlock(&lock, index);
                     let keyspace = KeyspaceId::DEFAULT;
-                    self.ask_lock(place, Request::LeaseEnd { keyspace, lease });
+                    self.send_lock_request(index, Request::LeaseEnd { keyspace, lease });
                 }
-                self.rests(place);
+                self.idle_lock_client(index);
             }
-            At::Has { lease, .. } => {
+            LockState::Holding { lease, .. } => {
                 let keyspace = KeyspaceId::DEFAULT;
-                self.ask_lock(place, Request::LeaseRenew { keyspace, lease });
+                self.send_lock_request(index, Request::LeaseRenew { keyspace, lease });
             }
         }
     }
 
-    fn is_at(&mut self, place: usize, at: At) {
-        if let Some(locker) = self.locking.lockers.get_mut(place) {
-            (locker.at, locker.awaited) = (at, None);
+    fn set_lock_state(&mut self, index: usize, state: LockState) {
+        if let Some(client) = self.locks.clients.get_mut(index) {
+            (client.state, client.pending) = (state, None);
         }
     }
 
-    fn rests(&mut self, place: usize) {
-        self.is_at(place, At::Rest);
-        let pause = self.locking.rng.between(100 * MS, 2 * SEC);
-        self.queue.after(pause, Event::Lock { locker: place });
+    fn idle_lock_client(&mut self, index: usize) {
+        self.set_lock_state(index, LockState::Idle);
+        let pause = self.locks.rng.between(100 * MS, 2 * SEC);
+        self.queue.after(pause, Event::WakeLock { client: index });
     }
 
-    fn ask_lock(&mut self, place: usize, request: Request) {
+    fn send_lock_request(&mut self, index: usize, request: Request) {
         let now = self.queue.now();
-        let drawn = self.locking.rng.index(16);
-        let Some(locker) = self.locking.lockers.get_mut(place) else {
+        let choice = self.locks.rng.index(16);
+        let Some(client) = self.locks.clients.get_mut(index) else {
             return;
         };
-        locker.sent += 1;
-        let lower = u64::try_from(place).unwrap_or(0) << 24 | (locker.sent & 0xff_ffff);
-        let (id, zone) = (LOCKING << 32 | lower, locker.zone);
-        locker.awaited = Some((id, now, None));
-        let node = self.some_in(zone, drawn);
-        let arrives = Event::Arrive {
+        client.sent += 1;
+        let lower = u64::try_from(index).unwrap_or(0) << 24 | (client.sent & 0xff_ffff);
+        let (id, zone) = (LOCKS << 32 | lower, client.zone);
+        client.pending = Some((id, now, None));
+        let node = self.pick_node_in(zone, choice);
+        let event = Event::Request {
             node,
             id,
             timeout_ns: TIMEOUT_NS,
             request: Box::new(request),
         };
-        self.queue.after(MS, arrives);
-        self.queue.after(TIMEOUT_NS + MS, Event::Silence { id });
+        self.queue.after(MS, event);
+        self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
     }
 
     /// Records which lock request `id` refers to, given the keyspace and zone that it was routed
     /// to. Returns `false` if the request is not from a lock client.
-    pub(super) fn lock_goes_to(&mut self, id: u64, keyspace: &Keyspace, zone: usize) -> bool {
-        let is_own = id >> 32 == LOCKING;
-        let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
-        let locker = self.locking.lockers.get_mut(place).filter(|_| is_own);
-        if let Some(locker) = locker
-            && let Some((awaited, _, lock)) = &mut locker.awaited
-            && *awaited == id
+    pub(super) fn record_lock_target(&mut self, id: u64, keyspace: &Keyspace, zone: usize) -> bool {
+        let is_lock_request = id >> 32 == LOCKS;
+        let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        let client = self
+            .locks
+            .clients
+            .get_mut(index)
+            .filter(|_| is_lock_request);
+        if let Some(client) = client
+            && let Some((pending, _, lock)) = &mut client.pending
+            && *pending == id
         {
-            let name = match &locker.at {
-                At::Wants { acquire, .. } => acquire.name.clone(),
-                At::Has { lease, .. } => lease.name.clone(),
-                At::Rest => Bytes::new(),
+            let name = match &client.state {
+                LockState::Acquiring { acquire, .. } => acquire.name.clone(),
+                LockState::Holding { lease, .. } => lease.name.clone(),
+                LockState::Idle => Bytes::new(),
             };
             // A forced promotion excludes the lock holders of the old home zone for an hour. If
             // that zone stays unaware of the promotion for longer, its leases exclude only each
             // other (`docs/internals/leases.md`).
-            let lineage = self.observer.lineage();
-            let is_split = lineage.era(keyspace.id) < self.locking.old_promotions;
+            let keyspaces = self.observer.lineage();
+            let is_split = keyspaces.era(keyspace.id) < self.locks.old_promotions;
             *lock = Some(Lock {
                 keyspace: if is_split {
                     KeyspaceId(u32::MAX - keyspace.id.0)
                 } else {
-                    lineage.handover_origin(keyspace.id)
+                    keyspaces.handover_origin(keyspace.id)
                 },
                 zone: (keyspace.policy.mode == Mode::Async).then_some(zone),
                 name,
             });
         }
-        is_own
+        is_lock_request
     }
 
     /// Handles the result of a lock client's request; `None` means a timeout.
-    pub(super) fn lock_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
+    pub(super) fn on_lock_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
-        let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
-        let locker = self.locking.lockers.get_mut(place);
-        let awaited = locker.and_then(|locker| locker.awaited.take_if(|(own, ..)| *own == id));
-        let Some((_, asked_at, lock)) = awaited else {
+        let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        let client = self.locks.clients.get_mut(index);
+        let pending =
+            client.and_then(|client| client.pending.take_if(|(pending_id, ..)| *pending_id == id));
+        let Some((_, sent_at, lock)) = pending else {
             return;
         };
         let pause = match (result, lock) {
             (Some(Ok(Response::LeaseHeld(holding))), Some(lock)) => {
-                self.is_told_to_hold(place, lock, holding, now, asked_at)
+                self.on_lock_granted(index, lock, holding, now, sent_at)
             }
             (Some(Err(Error::LeaseLost)), _) => {
-                if let Some(At::Has { lock, .. }) = self.at(place) {
-                    self.observer.unlocked(&lock, place);
-                    self.is_at(place, At::Rest);
+                if let Some(LockState::Holding { lock, .. }) = self.lock_state(index) {
+                    self.observer.record_unlock(&lock, index);
+                    self.set_lock_state(index, LockState::Idle);
                 }
                 SEC
             }
-            _ => self.locking.rng.between(50 * MS, 300 * MS),
+            _ => self.locks.rng.between(50 * MS, 300 * MS),
         };
-        self.queue.after(pause, Event::Lock { locker: place });
+        self.queue.after(pause, Event::WakeLock { client: index });
     }
 
-    fn at(&self, place: usize) -> Option<At> {
-        let locker = self.locking.lockers.get(place);
-        locker.map(|locker| locker.at.clone())
+    fn lock_state(&self, index: usize) -> Option<LockState> {
+        let client = self.locks.clients.get(index);
+        client.map(|client| client.state.clone())
     }
 
     /// Handles a response that grants or renews a lock. Returns the delay until the client's next
     /// action.
-    fn is_told_to_hold(
+    fn on_lock_granted(
         &mut self,
-        place: usize,
+        index: usize,
         lock: Lock,
-        holding: Holding,
+        holding: LeaseGrant,
         now: u64,
-        asked_at: u64,
+        sent_at: u64,
     ) -> u64 {
         let ttl_ns = holding.ttl_ms * MS;
-        let good = good_until(asked_at, ttl_ns);
-        let (was_good, gives_up_at) = match self.at(place) {
-            Some(At::Has {
-                good_until,
-                gives_up_at,
+        let new_deadline = lease_deadline(sent_at, ttl_ns);
+        let (old_deadline, release_at) = match self.lock_state(index) {
+            Some(LockState::Holding {
+                valid_until,
+                release_at,
                 ..
-            }) => (good_until, gives_up_at),
-            _ => (u64::MAX, now + self.locking.rng.between(200, 8_000) * MS),
+            }) => (valid_until, release_at),
+            _ => (u64::MAX, now + self.locks.rng.between(200, 8_000) * MS),
         };
-        if now >= good || now >= was_good {
+        if now >= new_deadline || now >= old_deadline {
             // The response arrived too late. On its next wake-up, the client treats the lock as
             // lost or requests it again.
             return MS;
         }
         let holder = Holder {
-            client: place,
+            client: index,
             token: holding.lease.token,
-            good_until: good,
+            good_until: new_deadline,
         };
-        let held = self.observer.locked(now, &lock, holder);
-        self.stats.locks += u64::from(was_good == u64::MAX);
-        self.found_wrong = std::mem::replace(&mut self.found_wrong, Ok(())).and(held);
-        self.is_at(
-            place,
-            At::Has {
+        let checked = self.observer.check_lock_grant(now, &lock, holder);
+        self.stats.locks += u64::from(old_deadline == u64::MAX);
+        self.deferred_check = std::mem::replace(&mut self.deferred_check, Ok(())).and(checked);
+        self.set_lock_state(
+            index,
+            LockState::Holding {
                 lock,
                 lease: holding.lease,
-                good_until: good,
-                gives_up_at,
+                valid_until: new_deadline,
+                release_at,
             },
         );
         ttl_ns / 3

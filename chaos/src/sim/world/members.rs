@@ -11,158 +11,163 @@
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::node::{NodeAdd, NodeAsk};
+use meridian_core::api::node::{NodeAdd, NodeRequest};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ReplicaId};
 
 use super::World;
-use super::faults::Undo;
+use super::faults::FaultStep;
 use super::queued::Event;
-use crate::checkers::misplaced;
-use crate::sim::node::{SimNode, next_id_at, node_id, node_index, zone_id};
+use crate::checkers::find_misplacement;
+use crate::sim::node::{SimNode, next_node_id, node_id, node_index, zone_id};
 use crate::sim::rng::{Draw, MS};
-use crate::sim::roster::{Standing, Wish, wish};
-use crate::sim::violation::Checked;
+use crate::sim::roster::{MembershipChange, MembershipState, draw_membership_change};
+use crate::sim::violation::CheckerResult;
 
 impl World {
     /// Returns whether a machine is a member of the cluster.
-    pub(super) fn is_there(&self, node: usize) -> bool {
+    pub(super) fn is_member(&self, node: usize) -> bool {
         !self.absent.contains(&node)
     }
 
     /// Returns the machines of `zone` that are members of the cluster.
     pub(super) fn nodes_in(&self, zone: usize) -> Vec<usize> {
         let nodes = self.scenario.topology.nodes_of(zone);
-        nodes.filter(|node| self.is_there(*node)).collect()
+        nodes.filter(|node| self.is_member(*node)).collect()
     }
 
     /// Returns the first member of `zone`.
-    pub(super) fn first_in(&self, zone: usize) -> usize {
-        self.some_in(zone, 0)
+    pub(super) fn first_node_in(&self, zone: usize) -> usize {
+        self.pick_node_in(zone, 0)
     }
 
     /// Returns the member of `zone` that the random number `choice` selects.
-    pub(super) fn some_in(&self, zone: usize, drawn: usize) -> usize {
+    pub(super) fn pick_node_in(&self, zone: usize, choice: usize) -> usize {
         let nodes = self.nodes_in(zone);
-        let place = drawn.checked_rem(nodes.len()).unwrap_or(0);
+        let index = choice.checked_rem(nodes.len()).unwrap_or(0);
         let first = self.scenario.topology.nodes_of(zone).start;
-        nodes.get(place).copied().unwrap_or(first)
+        nodes.get(index).copied().unwrap_or(first)
     }
 
     /// Returns the current node id of a machine, or its last id if it was removed.
-    pub(super) fn id_of(&self, node: usize) -> NodeId {
+    pub(super) fn node_id_of(&self, node: usize) -> NodeId {
         let machine = self.nodes.get(node);
         machine.map_or_else(|| node_id(node), |machine| machine.id)
     }
 
     /// Records that `node` has adopted `catalog`: updates the peers of its clock, and the newest
     /// known catalog.
-    pub(super) fn hear_of_members(&mut self, node: usize, catalog: &Arc<Catalog>) -> Checked {
+    pub(super) fn track_catalog(&mut self, node: usize, catalog: &Arc<Catalog>) -> CheckerResult {
         if !self.scenario.changes_members {
             return Ok(());
         }
         if let Some(machine) = self.nodes.get_mut(node) {
-            machine.clock.follow(catalog.nodes.keys().copied());
+            machine.clock.set_members(catalog.nodes.keys().copied());
         }
-        if self.newest.revision < catalog.revision {
+        if self.latest_catalog.revision < catalog.revision {
             self.check_moved_mirrors(catalog)?;
-            self.newest = Arc::clone(catalog);
+            self.latest_catalog = Arc::clone(catalog);
         }
         Ok(())
     }
 
     /// Returns whether the membership can survive the loss of `zone`: no group is being
     /// reconfigured, and a majority of the control group is in other zones.
-    pub(super) fn members_survive_the_loss_of(&self, zone: ZoneId) -> bool {
-        let voters = &self.newest.control_voters;
-        let is_elsewhere = |voter: &&ReplicaId| {
-            let record = self.newest.nodes.get(&voter.node());
+    pub(super) fn can_members_lose_zone(&self, zone: ZoneId) -> bool {
+        let voters = &self.latest_catalog.control_voters;
+        let is_in_other_zone = |voter: &&ReplicaId| {
+            let record = self.latest_catalog.nodes.get(&voter.node());
             record.is_some_and(|record| record.zone != zone)
         };
-        let elsewhere = voters.iter().filter(is_elsewhere).count();
+        let surviving = voters.iter().filter(is_in_other_zone).count();
         !self.scenario.changes_members
-            || self.newest.members.moving.is_empty() && 2 * elsewhere > voters.len()
+            || self.latest_catalog.members.reconfigurations.is_empty()
+                && 2 * surviving > voters.len()
     }
 
     /// Returns whether the membership can survive the loss of the disk of `node`: other nodes have
     /// all of its data and are not about to give it up.
-    pub(super) fn members_survive_the_loss_of_disk(&self, node: usize) -> bool {
-        let (newest, id) = (&self.newest, self.id_of(node));
-        let is_here = |voter: &&ReplicaId| voter.node() == id;
-        let voting = newest.control_voters.iter().filter(is_here).count();
+    pub(super) fn can_members_lose_disk(&self, node: usize) -> bool {
+        let (newest, id) = (&self.latest_catalog, self.node_id_of(node));
+        let is_local = |voter: &&ReplicaId| voter.node() == id;
+        let local_voters = newest.control_voters.iter().filter(is_local).count();
         let keyspaces = newest.keyspaces.values();
         let mut groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
-        let alone = groups.any(|group| {
-            group.voters.len() == 1 && group.voters.iter().any(|voter| is_here(&voter))
+        let is_sole_voter = groups.any(|group| {
+            group.voters.len() == 1 && group.voters.iter().any(|voter| is_local(&voter))
         });
         !self.scenario.changes_members
-            || !alone && newest.on_the_move() == 0 && 2 * voting < newest.control_voters.len()
+            || !is_sole_voter
+                && newest.pending_moves() == 0
+                && 2 * local_voters < newest.control_voters.len()
     }
 
     /// Starts and shuts down machines so that they match the newest catalog.
-    pub(super) fn follow_members(&mut self) {
-        if self.followed == self.newest.revision {
+    pub(super) fn sync_machines(&mut self) {
+        if self.synced_revision == self.latest_catalog.revision {
             return;
         }
-        self.followed = self.newest.revision;
+        self.synced_revision = self.latest_catalog.revision;
         for node in 0..self.nodes.len() {
-            let ids = self.newest.nodes.keys().copied();
+            let ids = self.latest_catalog.nodes.keys().copied();
             let id = ids.filter(|id| node_index(*id) == node).max();
             match id {
-                Some(id) if !self.is_there(node) => self.come(node, id),
-                None if self.is_there(node) && !self.hears_later(node) => self.go(node),
+                Some(id) if !self.is_member(node) => self.add_machine(node, id),
+                None if self.is_member(node) && !self.defer_removal(node) => {
+                    self.remove_machine(node)
+                }
                 Some(_) | None => {}
             }
         }
     }
 
-    fn come(&mut self, node: usize, id: NodeId) {
+    fn add_machine(&mut self, node: usize, id: NodeId) {
         self.absent.remove(&node);
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot + 1);
         if let Some(machine) = self.nodes.get_mut(node) {
-            *machine = SimNode::joining(node, id, boot, &self.scenario, &self.newest);
-            machine.clock.skip(self.passed_ms);
+            *machine = SimNode::new_joiner(node, id, boot, &self.scenario, &self.latest_catalog);
+            machine.clock.skip(self.skipped_ms);
         }
-        let after = self.rng.between(1, 2_000) * MS;
+        let delay_ns = self.rng.between(1, 2_000) * MS;
         self.queue
-            .after(after, Event::Undo(Undo::Start { node, boot }));
+            .after(delay_ns, Event::Fault(FaultStep::Restart { node, boot }));
     }
 
     /// Shuts down a machine permanently and wipes its disk, after its node was removed from the
     /// catalog.
-    pub(super) fn go(&mut self, node: usize) {
+    pub(super) fn remove_machine(&mut self, node: usize) {
         self.absent.insert(node);
         self.crash(node, 0);
         if let Some(machine) = self.nodes.get_mut(node) {
             machine.wipe();
         }
-        self.observer.wiped(node);
+        self.observer.record_disk_loss(node);
     }
 
     /// Randomly chooses the operator's next membership request, if one is possible.
-    pub(super) fn ask_of_nodes(&mut self) -> Option<NodeAsk> {
-        let catalog = Arc::clone(&self.newest);
-        let mut nodes = Standing::default();
+    pub(super) fn next_membership_request(&mut self) -> Option<NodeRequest> {
+        let catalog = Arc::clone(&self.latest_catalog);
+        let mut nodes = MembershipState::default();
         for node in 0..self.nodes.len() {
-            let drains = catalog.members.draining.contains(&self.id_of(node));
-            let standing = match (self.is_there(node), drains) {
+            let is_draining = catalog.members.draining.contains(&self.node_id_of(node));
+            let list = match (self.is_member(node), is_draining) {
                 (false, _) => &mut nodes.absent,
                 (true, true) => &mut nodes.draining,
-                (true, false) => &mut nodes.staying,
+                (true, false) => &mut nodes.active,
             };
-            standing.push(node);
+            list.push(node);
         }
-        let wish = wish(&nodes, &mut self.rng)?;
+        let change = draw_membership_change(&nodes, &mut self.rng)?;
         let name = |node: usize| {
-            let record = catalog.nodes.get(&self.id_of(node));
+            let record = catalog.nodes.get(&self.node_id_of(node));
             record.map(|record| record.name.clone())
         };
-        Some(match wish {
-            Wish::Add(node) => NodeAsk::Add(self.addition(node)),
-            Wish::Drain(node) => NodeAsk::Drain { name: name(node)? },
-            Wish::Resume(node) => NodeAsk::Resume { name: name(node)? },
-            Wish::Remove(node) => NodeAsk::Remove { name: name(node)? },
-            Wish::Move(node) => NodeAsk::Address {
+        Some(match change {
+            MembershipChange::Add(node) => NodeRequest::Add(self.add_node_request(node)),
+            MembershipChange::Drain(node) => NodeRequest::Drain { name: name(node)? },
+            MembershipChange::Resume(node) => NodeRequest::Resume { name: name(node)? },
+            MembershipChange::Remove(node) => NodeRequest::Remove { name: name(node)? },
+            MembershipChange::Move(node) => NodeRequest::Address {
                 name: name(node)?,
                 addr: None,
                 peer_addr: Some(format!("moved-{}:{}", node + 1, catalog.revision)),
@@ -170,10 +175,10 @@ impl World {
         })
     }
 
-    fn addition(&self, node: usize) -> NodeAdd {
-        let greatest = self.newest.nodes.keys().next_back().copied();
+    fn add_node_request(&self, node: usize) -> NodeAdd {
+        let greatest = self.latest_catalog.nodes.keys().next_back().copied();
         let last = greatest.unwrap_or_default();
-        let id = next_id_at(node, last.max(self.newest.members.last_node));
+        let id = next_node_id(node, last.max(self.latest_catalog.members.last_node));
         NodeAdd {
             id: Some(id),
             name: format!("n{id}"),
@@ -185,15 +190,15 @@ impl World {
 
     /// Describes a group or mirror that has not reached its target members, or a node that has too
     /// many or too few replicas. Returns `None` if rebalancing is complete.
-    pub(super) fn still_moving(&self) -> Option<String> {
+    pub(super) fn pending_rebalance(&self) -> Option<String> {
         if !self.scenario.changes_members {
             return None;
         }
-        let moving = self.newest.members.moving.iter().next();
-        let moving = moving.map(|(group, gone)| {
-            format!("the membership change of group {group} has not finished: {gone:?}")
+        let moving = self.latest_catalog.members.reconfigurations.iter().next();
+        let moving = moving.map(|(group, reconfiguration)| {
+            format!("the membership change of group {group} has not finished: {reconfiguration:?}")
         });
-        let mut mirrors = self.newest.members.mirrors.iter();
+        let mut mirrors = self.latest_catalog.members.mirrors.iter();
         let mirror = mirrors.find_map(|((keyspace, zone), mirror)| {
             let next = mirror.next.as_ref()?;
             let from = &mirror.nodes;
@@ -202,6 +207,6 @@ impl World {
             ))
         });
         let moving = moving.or(mirror);
-        moving.or_else(|| misplaced(&self.newest))
+        moving.or_else(|| find_misplacement(&self.latest_catalog))
     }
 }

@@ -57,21 +57,21 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
 
 use crate::checkers::Observer;
-use crate::sim::arrivals::Arrivals;
+use crate::sim::arrivals::EffectArrivals;
 use crate::sim::backup::BackupCounts;
-use crate::sim::client::{Client, Keys};
+use crate::sim::client::{Client, WorkloadKeys};
 use crate::sim::history::{Action, History, level_name};
 use crate::sim::lineage::AlterCounts;
 use crate::sim::nemesis::{FaultKind, Nemesis};
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
-use crate::sim::queue::Queue;
-use crate::sim::rng::Streams;
+use crate::sim::queue::EventQueue;
+use crate::sim::rng::RngStreams;
 use crate::sim::scenario::Scenario;
 use crate::sim::trace::Trace;
-use crate::sim::transact::Transactor;
-use crate::sim::transact::judge::{Record, counts};
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::transact::TxnClient;
+use crate::sim::transact::judge::{TxnRecord, count_by_status};
+use crate::sim::violation::{CheckerResult, Violation};
 use queued::Event;
 
 /// Statistics about a run, for reports.
@@ -100,11 +100,11 @@ pub struct Stats {
     /// Number of write batches lost in crashes.
     pub batches_lost: u64,
     /// Number of anti-entropy rounds started.
-    pub comparisons: u64,
+    pub anti_entropy_rounds: u64,
     /// Number of Raft snapshots installed.
     pub snapshots: u64,
     /// Number of responses from mirrors that were checked.
-    pub mirrored: u64,
+    pub mirror_reads: u64,
     /// Number of mirror generations from which responses were checked, counted once per zone.
     pub generations: u64,
     /// The outcomes of the keyspace's alters (changes of its replication policy).
@@ -114,9 +114,9 @@ pub struct Stats {
     /// Number of locks that clients acquired.
     pub locks: u64,
     /// Number of keys that a cache found changed, and that an invalidation therefore had to list.
-    pub keys_touched: u64,
+    pub keys_invalidated: u64,
     /// Number of requests rejected with `DISK_FULL`.
-    pub refused_for_room: u64,
+    pub disk_full_errors: u64,
     /// Number of stored values in which a byte was flipped.
     pub values_damaged: u64,
     /// Number of reads and log entries that failed on a corrupted value.
@@ -133,14 +133,14 @@ pub struct Stats {
 #[derive(Debug)]
 pub struct World {
     scenario: Scenario,
-    queue: Queue<Event>,
+    queue: EventQueue<Event>,
     nodes: Vec<SimNode>,
     network: Network,
     clients: Vec<Client>,
-    transactors: Vec<Transactor>,
-    records: Vec<Record>,
+    txn_clients: Vec<TxnClient>,
+    records: Vec<TxnRecord>,
     stage_rng: rand::rngs::SmallRng,
-    keys: Keys,
+    keys: WorkloadKeys,
     /// The catalog used to map keys to shards. It contains only the keyspace `default`, as
     /// configured by the scenario.
     catalog: Catalog,
@@ -151,44 +151,44 @@ pub struct World {
     stats: Stats,
     out: Outputs,
     rng: rand::rngs::SmallRng,
-    healing: bool,
+    is_healing: bool,
     /// Machines that are not currently members of the cluster.
     absent: BTreeSet<usize>,
     /// Machines that have lost power permanently. The next field has those that will soon learn
     /// that they were removed from the cluster.
-    without_power: BTreeSet<usize>,
-    told_later: BTreeSet<usize>,
+    powered_off: BTreeSet<usize>,
+    pending_removal: BTreeSet<usize>,
     /// The total of the hours that were skipped instead of simulated, in milliseconds.
-    passed_ms: u64,
+    skipped_ms: u64,
     /// The newest catalog on any node, tracked in runs with membership changes. The next field is
     /// the catalog revision for which machines were last started and stopped.
-    newest: Arc<Catalog>,
-    followed: u64,
+    latest_catalog: Arc<Catalog>,
+    synced_revision: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
-    old_disks: old_disks::OldDisks,
+    stale_disks: old_disks::StaleDisks,
     /// The time until which some wall clock may be wrong.
     clocks_wrong_until: u64,
     /// Holds a violation that was found in a response, until the event loop returns it.
-    found_wrong: Checked,
-    settle: settle::Settle,
-    operator: operators::Operating,
+    deferred_check: CheckerResult,
+    liveness: settle::LivenessState,
+    operator: operators::OperatorState,
     /// The backup client, in runs that have one.
-    backups: Option<backups::Backups>,
-    people: people::People,
-    counting: counting::Counting,
-    locking: locking::Locking,
-    caching: caching::Caching,
+    backups: Option<backups::BackupState>,
+    users: people::UserWorkload,
+    counters: counting::CounterClients,
+    locks: locking::LockClients,
+    caches: caching::CacheClients,
     corruption: corruption::Corruption,
-    restoring: Option<restoring::Restoring>,
+    restore: Option<restoring::RestoreState>,
     /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
     /// The time at which each effect reached each zone. Recorded only in scripted runs.
-    arrivals: Option<Arrivals>,
+    arrivals: Option<EffectArrivals>,
 }
 
 /// Returns a catalog whose only purpose is to provide the scenario's number of shards.
-fn shards_of(scenario: &Scenario) -> Catalog {
+fn sharding_catalog(scenario: &Scenario) -> Catalog {
     let keyspace = Keyspace::new(
         KeyspaceId::DEFAULT,
         "default",
@@ -203,13 +203,13 @@ fn shards_of(scenario: &Scenario) -> Catalog {
 
 /// The result of a finished run.
 #[derive(Debug)]
-pub struct Finished {
+pub struct RunResult {
     /// Statistics about the run.
     pub stats: Stats,
     /// The clients' operations and their outcomes.
     pub history: History,
     /// The transactions of the run, in the order in which they ended.
-    pub records: Vec<Record>,
+    pub records: Vec<TxnRecord>,
     /// The first keyspace that was created by promoting a mirror, if any.
     pub promoted: Option<KeyspaceId>,
     /// The guarantee that was violated, if any.
@@ -217,13 +217,13 @@ pub struct Finished {
     /// The trace of the run. The caller must flush it.
     pub trace: Trace,
     /// The time at which each effect reached each zone. Recorded only in scripted runs.
-    pub arrivals: Option<Arrivals>,
+    pub arrivals: Option<EffectArrivals>,
 }
 
 impl World {
     /// Creates the world for `scenario`, in its state before the first event.
     pub fn new(scenario: Scenario, trace: Trace) -> Self {
-        let streams = Streams::new(scenario.seed);
+        let streams = RngStreams::new(scenario.seed);
         let topology = scenario.topology;
         let per_zone = scenario.workload.clients_per_zone;
         let client = |index: usize| {
@@ -235,15 +235,19 @@ impl World {
                 rng,
             )
         };
-        let transactors = scenario.workload.transactors_per_zone;
-        let transactor = |index: usize| {
+        let txn_clients = scenario.workload.txn_clients_per_zone;
+        let txn_client = |index: usize| {
             let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
-            let zone = index.checked_div(transactors).unwrap_or(0);
-            let domain = if scenario.is_one_store() { 0 } else { zone };
-            Transactor::new(index, zone, domain, scenario.workload, rng)
+            let zone = index.checked_div(txn_clients).unwrap_or(0);
+            let domain = if scenario.is_globally_consistent() {
+                0
+            } else {
+                zone
+            };
+            TxnClient::new(index, zone, domain, scenario.workload, rng)
         };
         Self {
-            queue: Queue::default(),
+            queue: EventQueue::default(),
             nodes: (0..topology.nodes())
                 .map(|node| SimNode::new(node, &scenario, streams))
                 .collect(),
@@ -251,13 +255,13 @@ impl World {
             clients: (0..per_zone * usize::from(topology.zones))
                 .map(client)
                 .collect(),
-            transactors: (0..transactors * usize::from(topology.zones))
-                .map(transactor)
+            txn_clients: (0..txn_clients * usize::from(topology.zones))
+                .map(txn_client)
                 .collect(),
             records: Vec::new(),
             stage_rng: streams.stream("stages", 0),
-            keys: Keys::new(&scenario),
-            catalog: shards_of(&scenario),
+            keys: WorkloadKeys::new(&scenario),
+            catalog: sharding_catalog(&scenario),
             nemesis: Nemesis::new(topology, scenario.faults, streams),
             observer: Observer::new(scenario.policy.clone()),
             history: History::default(),
@@ -265,44 +269,44 @@ impl World {
             stats: Stats::default(),
             out: Outputs::default(),
             rng: streams.stream("world", 0),
-            healing: false,
+            is_healing: false,
             absent: scenario.absent.clone(),
-            without_power: BTreeSet::new(),
-            told_later: BTreeSet::new(),
-            passed_ms: 0,
-            newest: Arc::default(),
-            followed: 0,
+            powered_off: BTreeSet::new(),
+            pending_removal: BTreeSet::new(),
+            skipped_ms: 0,
+            latest_catalog: Arc::default(),
+            synced_revision: 0,
             wiped: Vec::new(),
-            old_disks: old_disks::OldDisks::default(),
+            stale_disks: old_disks::StaleDisks::default(),
             clocks_wrong_until: 0,
-            found_wrong: Ok(()),
-            settle: settle::Settle::default(),
-            operator: operators::Operating::new(streams),
-            people: people::People::new(streams),
-            counting: counting::Counting::new(usize::from(topology.zones), streams),
-            locking: locking::Locking::new(usize::from(topology.zones), streams),
+            deferred_check: Ok(()),
+            liveness: settle::LivenessState::default(),
+            operator: operators::OperatorState::new(streams),
+            users: people::UserWorkload::new(streams),
+            counters: counting::CounterClients::new(usize::from(topology.zones), streams),
+            locks: locking::LockClients::new(usize::from(topology.zones), streams),
             corruption: corruption::Corruption::new(streams),
-            caching: caching::Caching::new(&scenario, streams),
+            caches: caching::CacheClients::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
-                .map(|pause_ns| backups::Backups::new(scenario.shards, pause_ns, streams)),
-            restoring: None,
+                .map(|pause_ns| backups::BackupState::new(scenario.shards, pause_ns, streams)),
+            restore: None,
             paused: BTreeMap::new(),
-            arrivals: (!scenario.script.is_empty()).then(Arrivals::default),
+            arrivals: (!scenario.script.is_empty()).then(EffectArrivals::default),
             scenario,
         }
     }
 
     /// Runs the simulation to its end, or until the first violation of a guarantee.
-    pub fn run(mut self) -> Finished {
+    pub fn run(mut self) -> RunResult {
         let mut violation = self.run_to_end().err();
         self.stats.simulated_ns = self.queue.now();
         for operation in &self.history.operations {
             if let Action::Visit { level, .. } = &operation.action {
-                let counted = self.stats.levels.entry(level_name(*level)).or_default();
+                let tally = self.stats.levels.entry(level_name(*level)).or_default();
                 match operation.status() {
-                    "ok" => counted.0 += 1,
-                    _ => counted.1 += 1,
+                    "ok" => tally.0 += 1,
+                    _ => tally.1 += 1,
                 }
             }
             match operation.status() {
@@ -311,28 +315,28 @@ impl World {
                 _ => self.stats.info += 1,
             }
         }
-        self.stats.transactions = counts(&self.records);
+        self.stats.transactions = count_by_status(&self.records);
         self.stats.alters = self.observer.lineage().counts();
         let backups = self.backups.as_ref();
-        self.stats.backups = backups.map_or_else(Default::default, |one| one.client.counts);
-        (self.stats.mirrored, self.stats.generations) = self.observer.mirrors_judged();
+        self.stats.backups = backups.map_or_else(Default::default, |state| state.client.counts);
+        (self.stats.mirror_reads, self.stats.generations) = self.observer.mirror_check_counts();
         if let Some(violation) = &mut violation {
-            self.explain(violation);
+            self.add_violation_details(violation);
         }
-        Finished {
+        RunResult {
             stats: self.stats,
             history: self.history,
             records: self.records,
-            promoted: self.observer.lineage().promoted(),
+            promoted: self.observer.lineage().first_promoted(),
             violation,
             trace: self.trace,
             arrivals: self.arrivals,
         }
     }
 
-    fn run_to_end(&mut self) -> Checked {
+    fn run_to_end(&mut self) -> CheckerResult {
         self.begin()?;
-        while !self.settle.done {
+        while !self.liveness.is_done {
             let Some(event) = self.queue.pop() else {
                 return Err(Violation::new(
                     "liveness",
@@ -342,14 +346,14 @@ impl World {
             };
             self.stats.events += 1;
             self.handle(event)?;
-            self.follow_members();
-            std::mem::replace(&mut self.found_wrong, Ok(()))?;
+            self.sync_machines();
+            std::mem::replace(&mut self.deferred_check, Ok(()))?;
         }
         Ok(())
     }
 
     /// Adds the scenario and the current state of each node to the details of `violation`.
-    fn explain(&self, violation: &mut Violation) {
+    fn add_violation_details(&self, violation: &mut Violation) {
         let scenario = &self.scenario;
         violation.details.push(format!(
             "scenario: {} cores={} shards={} {:?} {:?}",
@@ -367,11 +371,15 @@ impl World {
         }
     }
 
-    fn input(&mut self, node: usize, core: usize, input: Input) -> Checked {
-        let free = self
+    fn push_input(&mut self, node: usize, core: usize, input: Input) -> CheckerResult {
+        let is_idle = self
             .nodes
             .get_mut(node)
             .is_some_and(|node| node.push(core, input));
-        if free { self.drive(node, core) } else { Ok(()) }
+        if is_idle {
+            self.drive_core(node, core)
+        } else {
+            Ok(())
+        }
     }
 }

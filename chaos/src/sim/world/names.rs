@@ -12,22 +12,22 @@
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::backup::BackupAsk;
+use meridian_core::api::backup::BackupRequest;
 use meridian_core::api::request::{ReadLevel, Request};
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
 use super::World;
-use super::askers::{client_of, transactor_of};
-use crate::sim::keys::LIMITED;
+use super::askers::{split_attempt_id, split_txn_id};
+use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::node::zone_id;
-use crate::sim::transact::stamped::Logs;
+use crate::sim::transact::stamped::ShardLogs;
 
 /// One in this many requests is sent to the keyspace of a deposed home zone, if there is one.
-const LATE_EVERY: u64 = 8;
+const STALE_ROUTE_EVERY: u64 = 8;
 
 /// The name of the keyspace that a run uses.
-pub(super) const NAME: &str = "default";
+pub(super) const KEYSPACE_NAME: &str = "default";
 
 impl World {
     /// Returns the catalog of `node`, or `None` if the node is down.
@@ -38,9 +38,11 @@ impl World {
     /// Returns the keyspace's replication policy according to the first node of `zone`, or the
     /// scenario's initial policy if that node does not know the keyspace.
     pub(super) fn policy_in(&self, zone: usize) -> Policy {
-        let node = self.first_in(zone);
+        let node = self.first_node_in(zone);
         let catalog = self.catalog_of(node);
-        let found = catalog.as_ref().and_then(|one| one.keyspace_named(NAME));
+        let found = catalog
+            .as_ref()
+            .and_then(|entry| entry.keyspace_named(KEYSPACE_NAME));
         found.map_or_else(
             || self.scenario.policy.clone(),
             |keyspace| keyspace.policy.clone(),
@@ -48,14 +50,14 @@ impl World {
     }
 
     /// Returns whether the clients of `zone` are served from a mirror.
-    pub(super) fn mirrors(&self, zone: usize) -> bool {
+    pub(super) fn is_mirror_zone(&self, zone: usize) -> bool {
         let policy = self.policy_in(zone);
         policy.mode == Mode::Snapshot && policy.home != Some(zone_id(zone))
     }
 
     /// Translates `request` into the form that the cores of `node` expect. Returns `None` if the
     /// request must not be sent to this node.
-    pub(super) fn resolved(
+    pub(super) fn resolve_request(
         &mut self,
         node: usize,
         id: u64,
@@ -63,31 +65,36 @@ impl World {
     ) -> Option<Request> {
         let catalog = self.catalog_of(node)?;
         if let Request::Write(write) = &mut request {
-            let ends_at_ms = self.ends_at(node, write.expires_at_ms);
-            if write.key == LIMITED && write.expires_at_ms.is_some() && ends_at_ms.is_none() {
+            let expires_at_ms = self.expiry_time(node, write.expires_at_ms);
+            if write.key == RATE_LIMIT_KEY
+                && write.expires_at_ms.is_some()
+                && expires_at_ms.is_none()
+            {
                 // Without an expiry time, this write would make the rate limiter's counter
                 // permanent.
                 return None;
             }
-            write.expires_at_ms = ends_at_ms;
+            write.expires_at_ms = expires_at_ms;
         }
-        let Some(keyspace) = catalog.keyspace_named(NAME) else {
+        let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
             // The node has not been admitted yet, and will respond with that error.
             return Some(request);
         };
         let zone = self.scenario.topology.zone_of(node);
-        let late = named_late(&catalog, id, zone_id(zone));
-        let keyspace = late.unwrap_or(keyspace);
-        let logs = Logs::of(&catalog, keyspace.id, zone_id(zone));
-        let mut request = at_levels(keyspace, request);
+        let stale = stale_route(&catalog, id, zone_id(zone));
+        let keyspace = stale.unwrap_or(keyspace);
+        let logs = ShardLogs::from_catalog(&catalog, keyspace.id, zone_id(zone));
+        let mut request = with_write_level(keyspace, request);
         logs.unmask(&mut request);
-        if !self.lock_goes_to(id, keyspace, zone) && !self.goes_to(id, keyspace.id, logs) {
+        if !self.record_lock_target(id, keyspace, zone)
+            && !self.record_target(id, keyspace.id, logs)
+        {
             return None;
         }
-        name_keyspace(&mut request, keyspace.id);
+        set_keyspace_id(&mut request, keyspace.id);
         if keyspace.policy.mode == Mode::Snapshot
             && keyspace.policy.home != Some(zone_id(zone))
-            && is_of_home(&request)
+            && needs_home_zone(&request)
         {
             request = Request::AtHome(Box::new(request));
         }
@@ -99,29 +106,30 @@ impl World {
     /// Returns `None` while any running node does not know the time that a majority of clocks agree
     /// on. Such a node would compute an expiry time that is as wrong as its own clock, and might
     /// never expire a value written through another node.
-    fn ends_at(&self, node: usize, ttl_ms: Option<u64>) -> Option<u64> {
+    fn expiry_time(&self, node: usize, ttl_ms: Option<u64>) -> Option<u64> {
         let clock = &self.nodes.get(node)?.clock;
         let wall_ms = clock.now(self.queue.now()).wall_ms;
-        let mut there = self.nodes.iter().filter(|node| node.is_up());
-        let certain = there.all(|node| node.clock.is_certain());
-        Some(wall_ms + ttl_ms.filter(|_| certain)?)
+        let mut running = self.nodes.iter().filter(|node| node.is_up());
+        let all_synced = running.all(|node| node.clock.is_certain());
+        Some(wall_ms + ttl_ms.filter(|_| all_synced)?)
     }
 
     /// Records which keyspace the attempt `id` was routed to. Returns `false` if the attempt must
     /// not be sent to that keyspace.
-    fn goes_to(&mut self, id: u64, keyspace: KeyspaceId, logs: Logs) -> bool {
-        if let Some(place) = transactor_of(id) {
-            return self.transactor_goes_to(place, keyspace, logs);
+    fn record_target(&mut self, id: u64, keyspace: KeyspaceId, logs: ShardLogs) -> bool {
+        if let Some(txn_request) = split_txn_id(id) {
+            return self.record_txn_target(txn_request, keyspace, logs);
         }
-        let (client, attempt) = client_of(id);
+        let (client, attempt) = split_attempt_id(id);
         let running = self
             .clients
             .get(client)
-            .and_then(|one| one.running.as_ref());
+            .and_then(|entry| entry.running.as_ref());
         let running = running.filter(|running| running.attempt == attempt);
         let operation = running.map(|running| running.operation);
-        let operation = operation.or_else(|| self.probed(id));
-        if let Some(operation) = operation.and_then(|at| self.history.operations.get_mut(at)) {
+        let operation = operation.or_else(|| self.test_write_index(id));
+        if let Some(operation) = operation.and_then(|index| self.history.operations.get_mut(index))
+        {
             operation.keyspace = keyspace;
         }
         true
@@ -131,19 +139,19 @@ impl World {
 /// Returns the keyspace of a deposed home zone for some of the requests to that zone. This
 /// simulates forwarding by a node with an outdated catalog, in which that keyspace still has the
 /// name.
-fn named_late(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
+fn stale_route(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
     let mut deposed = catalog.keyspaces.values();
-    let deposed = deposed.find(|one| one.is_deposed() && one.policy.home == Some(zone));
-    deposed.filter(|_| id.is_multiple_of(LATE_EVERY))
+    let deposed = deposed.find(|entry| entry.is_deposed() && entry.policy.home == Some(zone));
+    deposed.filter(|_| id.is_multiple_of(STALE_ROUTE_EVERY))
 }
 
 /// Raises the write level of some writes to an `async` keyspace to two zones. The choice depends
 /// only on the op id, so that retries use the same level.
-fn at_levels(keyspace: &Keyspace, request: Request) -> Request {
+fn with_write_level(keyspace: &Keyspace, request: Request) -> Request {
     let policy = &keyspace.policy;
     if let Request::Write(write) = request {
-        let has_two = policy.mode == Mode::Async && policy.zones.len() > 1;
-        if has_two && write.op_id.id.is_multiple_of(8) {
+        let is_multi_zone = policy.mode == Mode::Async && policy.zones.len() > 1;
+        if is_multi_zone && write.op_id.id.is_multiple_of(8) {
             return Request::WriteAt { write, zones: 2 };
         }
         return Request::Write(write);
@@ -153,13 +161,13 @@ fn at_levels(keyspace: &Keyspace, request: Request) -> Request {
 
 /// Returns whether a mirror zone must forward `request` to the home zone. This applies to all data
 /// requests except reads of the mirror itself.
-fn is_of_home(request: &Request) -> bool {
+fn needs_home_zone(request: &Request) -> bool {
     match request {
         Request::Read(read) => read.level != ReadLevel::Eventual,
         Request::ViewClose { .. }
         | Request::Groups
         | Request::Backup(_)
-        | Request::Copies
+        | Request::ReplicaHealth
         | Request::KeyspaceAlter(_) => false,
         Request::Write(_)
         | Request::WriteAt { .. }
@@ -178,23 +186,25 @@ fn is_of_home(request: &Request) -> bool {
         | Request::UpgradeFinish
         | Request::Nodes(_)
         | Request::Users(_)
-        | Request::Conflicts(_)
-        | Request::Inner(_)
+        | Request::SetConflictPolicy(_)
+        | Request::Internal(_)
         | Request::Mirrors { .. } => false,
     }
 }
 
 /// Replaces the placeholder keyspace id in `request` with `id`.
-fn name_keyspace(request: &mut Request, id: KeyspaceId) {
+fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
     match request {
         Request::Write(write)
         | Request::WriteAt { write, .. }
         | Request::LeasedWrite { write, .. } => write.keyspace = id,
         Request::Read(read) => read.keyspace = id,
         Request::Transact(transaction) => transaction.keyspace = id,
-        Request::AtHome(inner) => name_keyspace(inner, id),
+        Request::AtHome(inner) => set_keyspace_id(inner, id),
         Request::LeaseAcquire(acquire) => acquire.keyspace = id,
-        Request::Backup(BackupAsk::Begins { keyspace, .. } | BackupAsk::Whole { keyspace, .. })
+        Request::Backup(
+            BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },
+        )
         | Request::Lag { keyspace, .. }
         | Request::ViewOpen { keyspace }
         | Request::LeaseRenew { keyspace, .. }
@@ -208,13 +218,15 @@ fn name_keyspace(request: &mut Request, id: KeyspaceId) {
         | Request::UpgradeFinish
         | Request::Nodes(_)
         | Request::Users(_)
-        | Request::Conflicts(_)
+        | Request::SetConflictPolicy(_)
         | Request::Groups
         | Request::Backup(
-            BackupAsk::RestoreBegin(_) | BackupAsk::RestoreWrite(_) | BackupAsk::RestoreEnd { .. },
+            BackupRequest::RestoreBegin(_)
+            | BackupRequest::RestoreWrite(_)
+            | BackupRequest::RestoreEnd { .. },
         )
-        | Request::Copies
+        | Request::ReplicaHealth
         | Request::ViewClose { .. }
-        | Request::Inner(_) => {}
+        | Request::Internal(_) => {}
     }
 }

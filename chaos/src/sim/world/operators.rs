@@ -4,19 +4,19 @@
 //! Responses may be lost, so the outcome of an alter is determined from the catalogs instead
 //! (`keyspace_history`).
 
-use meridian_core::api::request::{AlterAsk, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Policy;
 use meridian_core::error::Error;
 use rand::rngs::SmallRng;
 
 use super::World;
 use super::askers::OPERATOR;
-use super::names::NAME;
+use super::names::KEYSPACE_NAME;
 use super::queued::Event;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
-use crate::sim::operator::{self, Errand};
-use crate::sim::rng::{Draw, MS, SEC, Streams};
+use crate::sim::operator::{self, OperatorAction};
+use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 
 /// Maximum number of attempts for one operator action. Each attempt goes to a newly chosen node.
 const ATTEMPTS_MAX: u32 = 8;
@@ -26,20 +26,20 @@ const TIMEOUT_NS: u64 = 2 * SEC;
 
 /// The state of the simulated operator.
 #[derive(Debug)]
-pub(super) struct Operating {
+pub(super) struct OperatorState {
     rng: SmallRng,
     /// The id of the request in flight, and the action that it belongs to.
-    awaited: Option<(u64, Errand)>,
+    pending: Option<(u64, OperatorAction)>,
     sent: u64,
     attempts: u32,
 }
 
-impl Operating {
+impl OperatorState {
     /// Creates an operator that has not sent any request yet.
-    pub(super) fn new(streams: Streams) -> Self {
+    pub(super) fn new(streams: RngStreams) -> Self {
         Self {
             rng: streams.stream("operator", 0),
-            awaited: None,
+            pending: None,
             sent: 0,
             attempts: 0,
         }
@@ -47,69 +47,73 @@ impl Operating {
 
     /// Returns whether the operator has no request in flight.
     pub(super) const fn is_idle(&self) -> bool {
-        self.awaited.is_none()
+        self.pending.is_none()
     }
 }
 
 impl World {
     /// Starts an operator action, or retries it if `attempt` is not 0.
-    pub(super) fn operate(&mut self, errand: Errand, attempt: u32) {
-        if self.healing && errand != Errand::Cancel {
+    pub(super) fn run_operator_action(&mut self, action: OperatorAction, attempt: u32) {
+        if self.is_healing && action != OperatorAction::Cancel {
             return;
         }
-        if errand == Errand::ReplaceDisk {
+        if action == OperatorAction::ReplaceDisk {
             self.replace_disk();
             return;
         }
         let topology = self.scenario.topology;
         let node = self.operator.rng.index(topology.nodes());
         let zone = topology.zone_of(node);
-        let node = self.some_in(zone, node);
-        if errand == Errand::Nodes {
-            if let Some(ask) = self.ask_of_nodes() {
-                self.note_errand(FaultKind::Members, attempt);
-                self.send_of_operator(node, errand, Request::Nodes(Box::new(ask)));
+        let node = self.pick_node_in(zone, node);
+        if action == OperatorAction::ChangeMembers {
+            if let Some(change) = self.next_membership_request() {
+                self.record_operator_attempt(FaultKind::ChangeMembers, attempt);
+                self.send_operator_request(node, action, Request::Nodes(Box::new(change)));
             }
             return;
         }
-        let now = self.policy_in(zone);
-        let ask = match errand {
-            Errand::Alter(_) => {
-                AlterAsk::Change(operator::change(topology, &now, &mut self.operator.rng))
-            }
-            Errand::Promote(_) => {
-                let Some(ask) = self.promotion(&now, attempt) else {
+        let policy = self.policy_in(zone);
+        let change = match action {
+            OperatorAction::Alter(_) => AlterRequest::Change(operator::draw_policy_change(
+                topology,
+                &policy,
+                &mut self.operator.rng,
+            )),
+            OperatorAction::Promote(_) => {
+                let Some(change) = self.promotion_request(&policy, attempt) else {
                     return;
                 };
-                ask
+                change
             }
-            Errand::Cancel | Errand::Nodes | Errand::Retire | Errand::ReplaceDisk => {
-                AlterAsk::Cancel
-            }
-            Errand::Scripted(stroke) => {
-                let Some(ask) = self.scripted(stroke) else {
+            OperatorAction::Cancel
+            | OperatorAction::ChangeMembers
+            | OperatorAction::Retire
+            | OperatorAction::ReplaceDisk => AlterRequest::Cancel,
+            OperatorAction::Scripted(index) => {
+                let Some(change) = self.scripted_request(index) else {
                     return;
                 };
-                ask
+                change
             }
         };
-        let kind = match errand {
-            Errand::Alter(_) | Errand::Scripted(_) => FaultKind::Alter,
-            Errand::Promote(_) => FaultKind::Promote,
-            Errand::Cancel | Errand::Nodes | Errand::Retire | Errand::ReplaceDisk => {
-                FaultKind::CancelAlter
-            }
+        let kind = match action {
+            OperatorAction::Alter(_) | OperatorAction::Scripted(_) => FaultKind::Alter,
+            OperatorAction::Promote(_) => FaultKind::Promote,
+            OperatorAction::Cancel
+            | OperatorAction::ChangeMembers
+            | OperatorAction::Retire
+            | OperatorAction::ReplaceDisk => FaultKind::CancelAlter,
         };
-        self.note_errand(kind, attempt);
+        self.record_operator_attempt(kind, attempt);
         let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
-            name: NAME.to_owned(),
-            ask,
-            near: zone_id(zone),
+            name: KEYSPACE_NAME.to_owned(),
+            request: change,
+            local_zone: zone_id(zone),
         }));
-        self.send_of_operator(node, errand, request);
+        self.send_operator_request(node, action, request);
     }
 
-    fn note_errand(&mut self, kind: FaultKind, attempt: u32) {
+    fn record_operator_attempt(&mut self, kind: FaultKind, attempt: u32) {
         self.operator.attempts = attempt;
         if attempt == 0 {
             *self.stats.faults.entry(kind).or_default() += 1;
@@ -120,61 +124,70 @@ impl World {
     ///
     /// The usual reason for a promotion is an unreachable home zone, so in most cases this also
     /// partitions the home zone, which keeps running on its own for a while.
-    fn promotion(&mut self, now: &Policy, attempt: u32) -> Option<AlterAsk> {
+    fn promotion_request(&mut self, policy: &Policy, attempt: u32) -> Option<AlterRequest> {
         let topology = self.scenario.topology;
-        let zone = operator::promoted(topology, now, &mut self.operator.rng)?;
+        let zone = operator::draw_promotion_zone(topology, policy, &mut self.operator.rng)?;
         if attempt == 0 && self.operator.rng.chance(0.7) {
             let for_ns = self.operator.rng.between(1_000, 20_000) * MS;
             let home =
-                (0..usize::from(topology.zones)).find(|zone| Some(zone_id(*zone)) == now.home);
+                (0..usize::from(topology.zones)).find(|zone| Some(zone_id(*zone)) == policy.home);
             if let Some(home) = home {
-                self.act(self.nemesis.isolation(home, for_ns));
+                self.apply_fault(self.nemesis.isolate_zone(home, for_ns));
             }
         }
-        Some(AlterAsk::Promote { zone, force: true })
+        Some(AlterRequest::Promote { zone, force: true })
     }
 
-    pub(super) fn send_of_operator(&mut self, node: usize, errand: Errand, request: Request) {
-        if self.trace.on() {
+    pub(super) fn send_operator_request(
+        &mut self,
+        node: usize,
+        action: OperatorAction,
+        request: Request,
+    ) {
+        if self.trace.is_enabled() {
             let now = self.queue.now();
-            self.trace.line(
+            self.trace.record(
                 now,
                 format_args!("operator asks n{}: {request:?}", node + 1),
             );
         }
         self.operator.sent += 1;
         let id = (OPERATOR << 32) | self.operator.sent;
-        self.operator.awaited = Some((id, errand));
-        let arrives = Event::Arrive {
+        self.operator.pending = Some((id, action));
+        let event = Event::Request {
             node,
             id,
             timeout_ns: TIMEOUT_NS,
             request: Box::new(request),
         };
-        self.queue.after(MS, arrives);
-        self.queue.after(TIMEOUT_NS, Event::Silence { id });
+        self.queue.after(MS, event);
+        self.queue.after(TIMEOUT_NS, Event::Timeout { id });
     }
 
     /// Handles the result of an operator request, and schedules a retry if appropriate; `None`
     /// means a timeout.
-    pub(super) fn operator_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let Some((_, errand)) = self.operator.awaited.take_if(|(awaited, _)| *awaited == id) else {
+    pub(super) fn on_operator_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
+        let Some((_, action)) = self
+            .operator
+            .pending
+            .take_if(|(pending_id, _)| *pending_id == id)
+        else {
             return;
         };
-        if self.trace.on() {
+        if self.trace.is_enabled() {
             let now = self.queue.now();
             self.trace
-                .line(now, format_args!("operator is answered: {result:?}"));
+                .record(now, format_args!("operator is answered: {result:?}"));
         }
-        let again = match result {
+        let should_retry = match result {
             None => true,
             Some(Ok(_)) => false,
             Some(Err(error)) => error.is_retryable() || error == Error::NotAdmitted,
         };
         let attempt = self.operator.attempts + 1;
-        if again && attempt < ATTEMPTS_MAX && errand != Errand::Retire {
+        if should_retry && attempt < ATTEMPTS_MAX && action != OperatorAction::Retire {
             self.queue
-                .after(500 * MS, Event::Operate { errand, attempt });
+                .after(500 * MS, Event::Operate { action, attempt });
         }
     }
 }

@@ -12,10 +12,10 @@ use meridian_core::{Input, Outputs};
 
 use super::World;
 use super::queued::Event;
-use crate::checkers::Acked;
+use crate::checkers::WriteAck;
 use crate::sim::node::{SimNode, node_index, zone_id};
 use crate::sim::rng::Draw;
-use crate::sim::violation::{Checked, Violation};
+use crate::sim::violation::{CheckerResult, Violation};
 
 /// The prefix of the message of [`Error::Corruption`].
 const CORRUPTION_PREFIX: &str = "stored data is damaged: ";
@@ -23,34 +23,36 @@ const CORRUPTION_PREFIX: &str = "stored data is damaged: ";
 /// Returns the response that `message` carries, if any. `own` is the sending node.
 ///
 /// A message that `own` only relays is ignored, because its response comes from another node.
-pub(super) fn answer_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Response, Error>> {
+pub(super) fn response_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Response, Error>> {
     match message {
-        PeerMessage::Forwarded { result, .. } => Some(&**result),
-        PeerMessage::Detour(detour) if detour.from == own => answer_in(&detour.message, own),
+        PeerMessage::ForwardResponse { result, .. } => Some(&**result),
+        PeerMessage::Relayed(relayed) if relayed.from == own => response_in(&relayed.message, own),
         PeerMessage::Raft { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::Admission(_)
-        | PeerMessage::Detour(_) => None,
+        | PeerMessage::Relayed(_) => None,
     }
 }
 
 /// Returns the writes to `sync` keyspaces that a node acknowledges in `out`, either to a client or
 /// to the node that forwarded the request.
-fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<Acked> {
+fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<WriteAck> {
     let replies = out.replies.iter().map(|(_, result)| result);
     let messages = out.messages.iter();
-    let forwarded = messages.filter_map(|(_, message)| answer_in(message, own));
+    let forwarded = messages.filter_map(|(_, message)| response_in(message, own));
     let written = replies.chain(forwarded).filter_map(|result| match result {
-        Ok(Response::Written(receipt) | Response::Counted(receipt, _)) if !receipt.repeated => {
+        Ok(Response::Written(receipt) | Response::CounterWritten(receipt, _))
+            if !receipt.repeated =>
+        {
             Some(receipt)
         }
         Ok(_) | Err(_) => None,
     });
-    let spanning = written.filter(|receipt| receipt.dot.zone() == ZoneId::GLOBAL);
-    spanning
-        .map(|receipt| Acked {
+    let multi_zone = written.filter(|receipt| receipt.dot.zone() == ZoneId::GLOBAL);
+    multi_zone
+        .map(|receipt| WriteAck {
             dot: receipt.dot,
             zones: receipt.zones.clone(),
         })
@@ -59,47 +61,47 @@ fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<Acked> {
 
 impl World {
     /// Drains `self.out` and routes each output to its destination.
-    pub(super) fn deliver(&mut self, node: usize, core: usize) -> Checked {
+    pub(super) fn route_outputs(&mut self, node: usize, core: usize) -> CheckerResult {
         let mut out = std::mem::take(&mut self.out);
-        if self.dies_at_stage(node, &out) {
+        if self.should_crash_at_stage(node, &out) {
             // The checkers still see what the node applied and observed, but none of its messages
             // or responses are sent.
-            self.watch(node, &mut out.observations)?;
-            self.die(node);
+            self.record_observations(node, &mut out.observations)?;
+            self.crash_at_stage(node);
             return Ok(());
         }
-        let acked = acknowledgements(self.id_of(node), &out);
-        self.check_old_disk(node, &out)?;
+        let acked = acknowledgements(self.node_id_of(node), &out);
+        self.check_stale_disk(node, &out)?;
         for (to, message) in out.messages.drain(..) {
-            self.send(node, core, node_index(to), message);
+            self.send_message(node, core, node_index(to), message);
         }
-        let is_mute = self.is_mute(node);
-        for (id, result) in out.replies.drain(..).filter(|_| !is_mute) {
-            self.reply(id.0, result);
+        let drops_responses = self.is_dropping_responses(node);
+        for (id, result) in out.replies.drain(..).filter(|_| !drops_responses) {
+            self.send_response(id.0, result);
         }
         for read in out.reads.drain(..) {
-            self.release(node, core, read);
+            self.schedule_read(node, core, read);
         }
-        self.watch(node, &mut out.observations)?;
+        self.record_observations(node, &mut out.observations)?;
         for acked in &acked {
             let (now, topology) = (self.queue.now(), self.scenario.topology);
             let zone_of = |node| zone_id(topology.zone_of(node));
-            self.observer.acknowledged(now, node, acked, zone_of)?;
+            self.observer.check_ack(now, node, acked, zone_of)?;
         }
         for notice in out.notices.drain(..) {
-            self.notice(node, &notice)?;
+            self.on_notice(node, &notice)?;
         }
-        if std::mem::take(&mut out.is_old_copy) {
-            self.tell_cores(node, core, &Input::OldCopy)?;
+        if std::mem::take(&mut out.is_rolled_back) {
+            self.broadcast_to_cores(node, core, &Input::StoreRolledBack)?;
         }
-        if let Some(clearance) = out.clearance.take() {
-            self.tell_cores(node, core, &Input::Clearance(clearance))?;
+        if let Some(validity) = out.store_validity.take() {
+            self.broadcast_to_cores(node, core, &Input::StoreValidity(validity))?;
         }
-        if let Some(detours) = out.detours.take() {
-            self.tell_cores(node, core, &Input::Detours(detours))?;
+        if let Some(relays) = out.relay_routes.take() {
+            self.broadcast_to_cores(node, core, &Input::RelayRoutes(relays))?;
         }
         if let Some(catalog) = out.catalog.take() {
-            self.tell_catalog(node, core, catalog)?;
+            self.publish_catalog(node, core, catalog)?;
         }
         // The simulation has no watchers to notify.
         out.changed.clear();
@@ -113,18 +115,18 @@ impl World {
         Ok(())
     }
 
-    fn send(
+    fn send_message(
         &mut self,
         from: usize,
         core: usize,
         to: usize,
         message: meridian_core::api::message::PeerMessage,
     ) {
-        if self.trace.on() {
-            let shown = self.trace.show(&message);
-            self.trace.line(
+        if self.trace.is_enabled() {
+            let text = self.trace.format_message(&message);
+            self.trace.record(
                 self.queue.now(),
-                format_args!("send n{}->n{} core {core} {shown}", from + 1, to + 1),
+                format_args!("send n{}->n{} core {core} {text}", from + 1, to + 1),
             );
         }
         let index = u64::try_from(core).unwrap_or(0);
@@ -160,12 +162,12 @@ impl World {
     }
 
     /// Sends a response to a client after a short delay. The link to a client never fails.
-    pub(super) fn reply(&mut self, id: u64, result: Result<Response, Error>) {
-        self.stats.refused_for_room += u64::from(result == Err(Error::DiskFull));
-        let travel = self.rng.between(50_000, 300_000);
+    pub(super) fn send_response(&mut self, id: u64, result: Result<Response, Error>) {
+        self.stats.disk_full_errors += u64::from(result == Err(Error::DiskFull));
+        let delay_ns = self.rng.between(50_000, 300_000);
         self.queue.after(
-            travel,
-            Event::Answer {
+            delay_ns,
+            Event::Response {
                 id,
                 result: Box::new(result),
             },
@@ -174,16 +176,16 @@ impl World {
 
     /// Schedules a read that the core has released to be served slightly later, as another server
     /// thread would do.
-    fn release(&mut self, node: usize, core: usize, read: ReleasedRead) {
+    fn schedule_read(&mut self, node: usize, core: usize, read: ReleasedRead) {
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
-        let later = if self.rng.chance(0.8) {
+        let delay_ns = if self.rng.chance(0.8) {
             20_000
         } else {
             self.rng.between(0, 3_000_000)
         };
         self.queue.after(
-            later,
-            Event::Serve {
+            delay_ns,
+            Event::ServeRead {
                 node,
                 boot,
                 read: Box::new((core, read)),
@@ -192,19 +194,23 @@ impl World {
     }
 
     /// Passes the observations of `node` to the checkers, the statistics and the trace.
-    pub(super) fn watch(&mut self, node: usize, observations: &mut Vec<Observation>) -> Checked {
+    pub(super) fn record_observations(
+        &mut self,
+        node: usize,
+        observations: &mut Vec<Observation>,
+    ) -> CheckerResult {
         let now = self.queue.now();
         for observation in observations.drain(..) {
-            if self.trace.on() {
+            if self.trace.is_enabled() {
                 self.trace
-                    .line(now, format_args!("observe n{} {observation:?}", node + 1));
+                    .record(now, format_args!("observe n{} {observation:?}", node + 1));
             }
             match &observation {
                 Observation::Leads { .. } => self.stats.leaders += 1,
                 Observation::Effect { group, dot, .. } => {
                     let zone = self.scenario.topology.zone_of(node);
                     if let Some(arrivals) = &mut self.arrivals {
-                        arrivals.note(now, zone, *group, *dot);
+                        arrivals.record(now, zone, *group, *dot);
                     }
                 }
                 Observation::Applied { .. }
@@ -221,26 +227,26 @@ impl World {
         Ok(())
     }
 
-    fn notice(&mut self, node: usize, notice: &Notice) -> Checked {
-        if self.trace.on() {
-            self.trace.line(
+    fn on_notice(&mut self, node: usize, notice: &Notice) -> CheckerResult {
+        if self.trace.is_enabled() {
+            self.trace.record(
                 self.queue.now(),
                 format_args!("notice n{} {notice:?}", node + 1),
             );
         }
         match notice {
             Notice::Comparing { group } => {
-                self.stats.comparisons += 1;
-                self.observer.compares(*group, false);
+                self.stats.anti_entropy_rounds += 1;
+                self.observer.record_anti_entropy(*group, false);
             }
-            Notice::Compared { group } => self.observer.compares(*group, true),
+            Notice::Compared { group } => self.observer.record_anti_entropy(*group, true),
             Notice::SnapshotInstalled { group, index } => {
                 self.stats.snapshots += 1;
-                self.observer.took_snapshot(node, *group, *index);
+                self.observer.record_snapshot(node, *group, *index);
             }
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
-            Notice::Damaged { .. } if self.is_of_lost_zone(node) => {}
+            Notice::Damaged { .. } if self.is_in_lost_zone(node) => {}
             Notice::Damaged { detail }
                 if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
             {
@@ -275,22 +281,23 @@ impl World {
     }
 
     /// Passes a new catalog from core 0 to the checkers and to the other cores of the node.
-    fn tell_catalog(
+    fn publish_catalog(
         &mut self,
         node: usize,
         core: usize,
         catalog: std::sync::Arc<meridian_core::catalog::Catalog>,
-    ) -> Checked {
+    ) -> CheckerResult {
         let now = self.queue.now();
-        self.observer.catalog(now, self.scenario.shards, &catalog)?;
-        self.hear_of_members(node, &catalog)?;
-        self.tell_cores(node, core, &Input::Catalog(catalog))
+        self.observer
+            .observe_catalog(now, self.scenario.shards, &catalog)?;
+        self.track_catalog(node, &catalog)?;
+        self.broadcast_to_cores(node, core, &Input::Catalog(catalog))
     }
 
-    fn tell_cores(&mut self, node: usize, core: usize, input: &Input) -> Checked {
-        let cores = self.nodes.get(node).map_or(0, SimNode::cores);
+    fn broadcast_to_cores(&mut self, node: usize, core: usize, input: &Input) -> CheckerResult {
+        let cores = self.nodes.get(node).map_or(0, SimNode::core_count);
         for other in (0..cores).filter(|other| core == 0 && *other != 0) {
-            self.input(node, other, input.clone())?;
+            self.push_input(node, other, input.clone())?;
         }
         Ok(())
     }

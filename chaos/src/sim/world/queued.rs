@@ -5,10 +5,10 @@ use meridian_core::api::output::ReleasedRead;
 use meridian_core::api::request::{Request, Response};
 use meridian_core::error::Error;
 
-use super::faults::Undo;
-use super::retiring::Retiring;
-use crate::sim::operator::Errand;
-use crate::sim::times::Said;
+use super::faults::FaultStep;
+use super::retiring::RetireStep;
+use crate::sim::operator::OperatorAction;
+use crate::sim::times::ClockMessage;
 
 /// An event that is scheduled for a point in simulated time.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) enum Event {
         message: Box<PeerMessage>,
     },
     /// A client's request arrives at a node.
-    Arrive {
+    Request {
         /// The index of the receiving node.
         node: usize,
         /// The request id, which identifies the client and its attempt.
@@ -39,7 +39,7 @@ pub(super) enum Event {
         request: Box<Request>,
     },
     /// A core's write to disk has been synced.
-    Written {
+    WriteDone {
         /// The index of the node.
         node: usize,
         /// The node's boot number. The event is ignored if the node has restarted since.
@@ -48,7 +48,7 @@ pub(super) enum Event {
         core: usize,
     },
     /// The timer of an idle core fires, so the core runs a turn without any input.
-    Due {
+    WakeCore {
         /// The index of the node.
         node: usize,
         /// The node's boot number. The event is ignored if the node has restarted since.
@@ -57,7 +57,7 @@ pub(super) enum Event {
         core: usize,
     },
     /// A read that a core has released is served from the storage engine.
-    Serve {
+    ServeRead {
         /// The index of the node.
         node: usize,
         /// The node's boot number. The event is ignored if the node has restarted since.
@@ -66,86 +66,86 @@ pub(super) enum Event {
         read: Box<(usize, ReleasedRead)>,
     },
     /// A response reaches a client.
-    Answer {
+    Response {
         /// The id of the request.
         id: u64,
         /// The response or error.
         result: Box<Result<Response, Error>>,
     },
     /// A key-value client starts its next operation or its next attempt.
-    Wake {
+    WakeClient {
         /// The index of the client.
         client: usize,
     },
     /// A transaction client starts its next transaction or retries a request.
-    Transact {
+    WakeTxn {
         /// The index of the client.
         client: usize,
     },
     /// The timeout of a client's request expires.
-    Silence {
+    Timeout {
         /// The id of the request.
         id: u64,
     },
     /// A counter client starts its next write or retries the current one.
-    Count {
+    WakeCounter {
         /// The index of the client.
-        counter: usize,
+        client: usize,
     },
     /// A lock client acquires, renews or releases a lock.
-    Lock {
+    WakeLock {
         /// The index of the client.
-        locker: usize,
+        client: usize,
     },
     /// A caching client sends its next request.
-    Cache {
+    WakeCache {
         /// The index of the client.
         cache: usize,
     },
     /// The backup client starts a backup or sends its next request.
-    BackUp,
+    WakeBackup,
     /// The progress of the restore of the latest backup is checked.
-    Restore,
+    PollRestore,
     /// The operator starts an action or retries it.
     Operate {
         /// The action to perform.
-        errand: Errand,
+        action: OperatorAction,
         /// The number of earlier attempts.
         attempt: u32,
     },
     /// A node is restarted with the other release: it is upgraded or downgraded.
-    Release {
+    SwitchRelease {
         /// The index of the node.
         node: usize,
     },
     /// A node reads its clocks and sends a clock report to its peers.
-    Clocks {
+    SendClocks {
         /// The index of the node.
         node: usize,
         /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
     },
     /// A node receives the clock report of a peer.
-    Heard {
+    ClockReport {
         /// The index of the sending node.
         from: usize,
         /// The index of the receiving node.
         to: usize,
         /// The report, and the number of milliseconds that had been skipped when it was sent.
-        said: (Said, u64),
+        report: (ClockMessage, u64),
     },
     /// A step in the loss and retirement of a zone is due.
-    Retire(Retiring),
+    Retire(RetireStep),
     /// All clocks skip an hour in which nothing happens.
-    HourPasses,
+    SkipHour,
     /// The nemesis injects its next fault.
-    Strike,
+    Nemesis,
     /// The scripted fault with this index is due.
-    Stroke(usize),
+    Scripted(usize),
     /// A scheduled step of an earlier fault is due, usually its end.
-    Undo(Undo),
+    Fault(FaultStep),
     /// The safety phase ends: load stops and all faults are healed.
     Heal,
     /// The simulator checks whether the cluster has converged.
-    Poll,
+    PollLiveness,
 }

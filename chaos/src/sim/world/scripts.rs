@@ -1,55 +1,57 @@
 //! Runs the scripted faults of an experiment at their scheduled times, and defers the events of
 //! paused nodes.
 
-use meridian_core::api::request::AlterAsk;
+use meridian_core::api::request::AlterRequest;
 use meridian_core::ids::ShardId;
 
 use super::World;
 use super::queued::Event;
 use crate::sim::node::node_index;
-use crate::sim::operator::Errand;
-use crate::sim::script::Stroke;
+use crate::sim::operator::OperatorAction;
+use crate::sim::script::ScriptedFault;
 
 impl World {
-    pub(super) fn stroke(&mut self, number: usize) {
-        let Some((_, stroke)) = self.scenario.script.get(number).cloned() else {
+    pub(super) fn run_scripted_fault(&mut self, index: usize) {
+        let Some((_, entry)) = self.scenario.script.get(index).cloned() else {
             return;
         };
-        if self.trace.on() {
+        if self.trace.is_enabled() {
             self.trace
-                .line(self.queue.now(), format_args!("stroke {stroke:?}"));
+                .record(self.queue.now(), format_args!("stroke {entry:?}"));
         }
-        match stroke {
-            Stroke::Act(act) => self.act(act),
-            Stroke::OnLeader(act, for_ns) => {
-                let leader = self.leader().unwrap_or_default();
-                self.act(act(leader, for_ns));
+        match entry {
+            ScriptedFault::Fault(fault) => self.apply_fault(fault),
+            ScriptedFault::OnLeader(fault, for_ns) => {
+                let leader = self.first_shard_leader().unwrap_or_default();
+                self.apply_fault(fault(leader, for_ns));
             }
-            Stroke::Ask(_) => self.operate(Errand::Scripted(number), 0),
+            ScriptedFault::Request(_) => {
+                self.run_operator_action(OperatorAction::Scripted(index), 0)
+            }
         }
     }
 
     /// Returns the operator request of script entry `index`, or `None` if that entry is not an
     /// operator request.
-    pub(super) fn scripted(&self, number: usize) -> Option<AlterAsk> {
-        match self.scenario.script.get(number) {
-            Some((_, Stroke::Ask(ask))) => Some(ask.clone()),
-            Some((_, Stroke::Act(_) | Stroke::OnLeader(..))) | None => None,
+    pub(super) fn scripted_request(&self, index: usize) -> Option<AlterRequest> {
+        match self.scenario.script.get(index) {
+            Some((_, ScriptedFault::Request(request))) => Some(request.clone()),
+            Some((_, ScriptedFault::Fault(_) | ScriptedFault::OnLeader(..))) | None => None,
         }
     }
 
     /// Returns the leader of the first shard, according to the first node that knows of one.
-    fn leader(&self) -> Option<usize> {
+    fn first_shard_leader(&self) -> Option<usize> {
         let serving = self.observer.lineage().serving();
-        let mut seen = self
+        let mut leaders = self
             .nodes
             .iter()
             .filter_map(|node| node.leader_of(serving, ShardId(0)));
-        seen.next().map(node_index)
+        leaders.next().map(node_index)
     }
 
     /// Pauses `nodes` for `for_ns`. Their events are deferred until they resume.
-    pub(super) fn pause(&mut self, nodes: &[usize], for_ns: u64) {
+    pub(super) fn pause_nodes(&mut self, nodes: &[usize], for_ns: u64) {
         let until = self.queue.now() + for_ns;
         self.paused.extend(nodes.iter().map(|node| (*node, until)));
     }
@@ -70,30 +72,30 @@ impl Event {
     const fn node(&self) -> Option<usize> {
         match self {
             Self::Tick { node, .. }
-            | Self::Arrive { node, .. }
-            | Self::Written { node, .. }
-            | Self::Due { node, .. }
-            | Self::Serve { node, .. }
-            | Self::Clocks { node, .. } => Some(*node),
-            Self::Deliver { to, .. } | Self::Heard { to, .. } => Some(*to),
-            Self::Answer { .. }
-            | Self::Wake { .. }
-            | Self::Transact { .. }
-            | Self::Silence { .. }
-            | Self::BackUp
-            | Self::Count { .. }
-            | Self::Lock { .. }
-            | Self::Cache { .. }
-            | Self::Restore
+            | Self::Request { node, .. }
+            | Self::WriteDone { node, .. }
+            | Self::WakeCore { node, .. }
+            | Self::ServeRead { node, .. }
+            | Self::SendClocks { node, .. } => Some(*node),
+            Self::Deliver { to, .. } | Self::ClockReport { to, .. } => Some(*to),
+            Self::Response { .. }
+            | Self::WakeClient { .. }
+            | Self::WakeTxn { .. }
+            | Self::Timeout { .. }
+            | Self::WakeBackup
+            | Self::WakeCounter { .. }
+            | Self::WakeLock { .. }
+            | Self::WakeCache { .. }
+            | Self::PollRestore
             | Self::Operate { .. }
-            | Self::Release { .. }
+            | Self::SwitchRelease { .. }
             | Self::Retire(_)
-            | Self::HourPasses
-            | Self::Strike
-            | Self::Stroke(_)
-            | Self::Undo(_)
+            | Self::SkipHour
+            | Self::Nemesis
+            | Self::Scripted(_)
+            | Self::Fault(_)
             | Self::Heal
-            | Self::Poll => None,
+            | Self::PollLiveness => None,
         }
     }
 }

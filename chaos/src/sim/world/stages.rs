@@ -9,7 +9,7 @@ use crate::sim::rng::{Draw, MS};
 
 /// Returns the factor by which the crash probability at `stage` is multiplied. Rare stages have a
 /// higher factor, so that a swarm (a batch of seeds) crashes at every stage a few hundred times.
-const fn weight(stage: Stage) -> f64 {
+const fn crash_weight(stage: Stage) -> f64 {
     match stage {
         Stage::Inquired | Stage::Aborted => 6.0,
         Stage::Pinned | Stage::AllPinned | Stage::Forgotten => 2.0,
@@ -28,30 +28,33 @@ const fn weight(stage: Stage) -> f64 {
 impl World {
     /// Counts the stages that a step has reached, and randomly decides whether the node crashes at
     /// one of them.
-    pub(super) fn dies_at_stage(&mut self, node: usize, out: &Outputs) -> bool {
-        let stages = out.observations.iter().filter_map(|one| match one {
-            Observation::Stage { stage, .. } => Some(*stage),
-            Observation::Applied { .. }
-            | Observation::Committed { .. }
-            | Observation::Ended { .. }
-            | Observation::Judged { .. }
-            | Observation::Effect { .. }
-            | Observation::Durable { .. }
-            | Observation::Stored { .. }
-            | Observation::Pinned { .. }
-            | Observation::Leads { .. } => None,
-        });
+    pub(super) fn should_crash_at_stage(&mut self, node: usize, out: &Outputs) -> bool {
+        let stages = out
+            .observations
+            .iter()
+            .filter_map(|observation| match observation {
+                Observation::Stage { stage, .. } => Some(*stage),
+                Observation::Applied { .. }
+                | Observation::Committed { .. }
+                | Observation::Ended { .. }
+                | Observation::Judged { .. }
+                | Observation::Effect { .. }
+                | Observation::Durable { .. }
+                | Observation::Stored { .. }
+                | Observation::Pinned { .. }
+                | Observation::Leads { .. } => None,
+            });
         for stage in stages {
-            let chance = self.scenario.faults.stage_crash * weight(stage);
-            let dies = !self.healing && self.stage_rng.chance(chance);
-            let (seen, died) = self.stats.stages.entry(stage).or_default();
-            *seen += 1;
-            if dies {
-                *died += 1;
-                if self.trace.on() {
+            let probability = self.scenario.faults.stage_crash_rate * crash_weight(stage);
+            let crashes = !self.is_healing && self.stage_rng.chance(probability);
+            let (reached, crashed) = self.stats.stages.entry(stage).or_default();
+            *reached += 1;
+            if crashes {
+                *crashed += 1;
+                if self.trace.is_enabled() {
                     let now = self.queue.now();
                     self.trace
-                        .line(now, format_args!("n{} dies at {stage:?}", node + 1));
+                        .record(now, format_args!("n{} dies at {stage:?}", node + 1));
                 }
                 return true;
             }
@@ -60,7 +63,7 @@ impl World {
     }
 
     /// Crashes `node` for a random time. The outputs of its current step are never sent.
-    pub(super) fn die(&mut self, node: usize) {
+    pub(super) fn crash_at_stage(&mut self, node: usize) {
         let down_ns = self.stage_rng.between(50 * MS, 4_000 * MS);
         self.crash(node, down_ns);
     }

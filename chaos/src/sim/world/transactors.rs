@@ -6,13 +6,13 @@ use meridian_core::error::Error;
 use meridian_core::ids::KeyspaceId;
 
 use super::World;
-use super::askers::request_id;
+use super::askers::txn_request_id;
 use super::queued::Event;
 use crate::serial::Status;
 use crate::sim::rng::{Draw, MS};
-use crate::sim::transact::attempt::{Attempt, Next};
-use crate::sim::transact::judge::Record;
-use crate::sim::transact::stamped::Logs;
+use crate::sim::transact::attempt::{NextTxnStep, TxnExecution};
+use crate::sim::transact::judge::TxnRecord;
+use crate::sim::transact::stamped::ShardLogs;
 
 /// Added to a client's process id after a transaction with an unknown outcome, so that the client
 /// continues as a new process in the history.
@@ -20,55 +20,55 @@ const PROCESS_STEP: u64 = 1000;
 
 impl World {
     /// Starts the next transaction of client `index`, or retries its current request.
-    pub(super) fn wake_transactor(&mut self, index: usize) {
+    pub(super) fn wake_txn_client(&mut self, index: usize) {
         let now = self.queue.now();
-        let (zone, idle) = match self.transactors.get(index) {
+        let (zone, idle) = match self.txn_clients.get(index) {
             Some(client) => (client.zone, client.running.is_none()),
             None => return,
         };
         if idle {
-            if self.healing {
+            if self.is_healing {
                 return;
             }
-            let home = self.first_in(zone);
+            let node_index = self.first_node_in(zone);
             let stamp_ms = self
                 .nodes
-                .get(home)
+                .get(node_index)
                 .map_or(0, |node| node.clock.stamp_ms(now));
-            let (shards, timeout) = (self.scenario.shards, self.scenario.workload.operation_ns);
-            if let Some(client) = self.transactors.get_mut(index) {
+            let (shards, timeout) = (self.scenario.shards, self.scenario.workload.retry_budget_ns);
+            if let Some(client) = self.txn_clients.get_mut(index) {
                 client.begin(now, stamp_ms, shards, timeout);
             }
         }
-        self.send_of_transactor(index);
+        self.send_txn_request(index);
     }
 
-    fn send_of_transactor(&mut self, index: usize) {
+    fn send_txn_request(&mut self, index: usize) {
         let topology = self.scenario.topology;
-        let timeout_ns = self.scenario.workload.attempt_ns;
-        let Some(client) = self.transactors.get_mut(index) else {
+        let timeout_ns = self.scenario.workload.attempt_timeout_ns;
+        let Some(client) = self.txn_clients.get_mut(index) else {
             return;
         };
-        let Some(request) = client.running.as_mut().and_then(Attempt::request) else {
+        let Some(request) = client.running.as_mut().and_then(TxnExecution::request) else {
             return;
         };
         client.sent += 1;
         client.awaited = client.sent;
-        let id = request_id(index, client.sent);
-        let drawn = client.rng.index(usize::from(topology.nodes_per_zone));
-        let travel = client.rng.between(50_000, 300_000);
+        let id = txn_request_id(index, client.sent);
+        let choice = client.rng.index(usize::from(topology.nodes_per_zone));
+        let delay_ns = client.rng.between(50_000, 300_000);
         let zone = client.zone;
-        let node = self.some_in(zone, drawn);
+        let node = self.pick_node_in(zone, choice);
         self.queue.after(
-            travel,
-            Event::Arrive {
+            delay_ns,
+            Event::Request {
                 node,
                 id,
                 timeout_ns,
                 request: Box::new(request),
             },
         );
-        self.queue.after(timeout_ns, Event::Silence { id });
+        self.queue.after(timeout_ns, Event::Timeout { id });
     }
 
     /// Records which keyspace a request was routed to.
@@ -76,39 +76,39 @@ impl World {
     /// Returns `false` if the request must not be sent there. This happens when an earlier attempt
     /// has an unknown outcome and the name moved to another keyspace during a rolling upgrade,
     /// while the previous release's rule against retrying across an alter still applies.
-    pub(super) fn transactor_goes_to(
+    pub(super) fn record_txn_target(
         &mut self,
         (index, sent): (usize, u32),
         keyspace: KeyspaceId,
-        logs: Logs,
+        logs: ShardLogs,
     ) -> bool {
-        let Some(client) = self.transactors.get_mut(index) else {
+        let Some(client) = self.txn_clients.get_mut(index) else {
             return true;
         };
         let Some(attempt) = client.running.as_mut().filter(|_| client.awaited == sent) else {
             return true;
         };
         let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
-        let goes = attempt
+        let may_send = attempt
             .may_have_committed_at()
             .is_none_or(|earlier| origin(earlier) == origin(keyspace));
-        if goes {
-            attempt.goes_to(keyspace, logs);
+        if may_send {
+            attempt.record_target(keyspace, logs);
         } else {
             client.awaited = 0;
             self.finish_transaction(index, Status::Info);
         }
-        goes
+        may_send
     }
 
     /// Handles the result of a transaction client's request; `None` means a timeout.
-    pub(super) fn transactor_answer(
+    pub(super) fn on_txn_result(
         &mut self,
         (index, sent): (usize, u32),
         result: Option<Result<Response, Error>>,
     ) {
         let now = self.queue.now();
-        let Some(client) = self.transactors.get_mut(index) else {
+        let Some(client) = self.txn_clients.get_mut(index) else {
             return;
         };
         let Some(attempt) = client.running.as_mut().filter(|_| client.awaited == sent) else {
@@ -116,46 +116,46 @@ impl World {
         };
         client.awaited = 0;
         let next = match result {
-            Some(result) => attempt.take(now, result),
-            None => attempt.silence(now),
+            Some(result) => attempt.on_response(now, result),
+            None => attempt.on_timeout(now),
         };
         match next {
-            Next::Send(_) => self.send_of_transactor(index),
-            Next::Again => {
+            NextTxnStep::Send(_) => self.send_txn_request(index),
+            NextTxnStep::Retry => {
                 let pause = client.backoff_ns();
-                self.queue.after(pause, Event::Transact { client: index });
+                self.queue.after(pause, Event::WakeTxn { client: index });
             }
-            Next::Done(status) => self.finish_transaction(index, status),
+            NextTxnStep::Done(status) => self.finish_transaction(index, status),
         }
     }
 
     fn finish_transaction(&mut self, index: usize, status: Status) {
         let now = self.queue.now();
-        let Some(client) = self.transactors.get_mut(index) else {
+        let Some(client) = self.txn_clients.get_mut(index) else {
             return;
         };
         let Some(mut attempt) = client.running.take() else {
             return;
         };
-        client.see(&attempt);
+        client.remember_register(&attempt);
         let process = client.process;
         if status == Status::Info {
             client.process += PROCESS_STEP;
         }
-        self.records.push(Record {
-            zone: client.domain,
-            ran_in: client.zone,
+        self.records.push(TxnRecord {
+            key_zone: client.key_zone,
+            client_zone: client.zone,
             process,
             invoke_ns: client.invoke_ns,
             complete_ns: (status != Status::Info).then_some(now),
             status,
             program: attempt.program.clone(),
-            found: std::mem::take(&mut attempt.found),
+            reads: std::mem::take(&mut attempt.reads),
             succeeded: attempt.succeeded,
             repeated: attempt.repeated,
             keyspaces: attempt.keyspaces(),
         });
-        let pause = if self.healing {
+        let pause = if self.is_healing {
             100 * MS
         } else {
             client.think_ns()
@@ -163,13 +163,13 @@ impl World {
         if let Some(view) = attempt.view.take() {
             self.close_view(index, Request::ViewClose { view });
         }
-        self.queue.after(pause, Event::Transact { client: index });
+        self.queue.after(pause, Event::WakeTxn { client: index });
     }
 
     /// Sends a request to close a view, without waiting for the response.
     fn close_view(&mut self, index: usize, request: Request) {
         let topology = self.scenario.topology;
-        let Some(client) = self.transactors.get_mut(index) else {
+        let Some(client) = self.txn_clients.get_mut(index) else {
             return;
         };
         if client.rng.chance(0.1) {
@@ -177,13 +177,13 @@ impl World {
             return;
         }
         client.sent += 1;
-        let id = request_id(index, client.sent);
-        let drawn = client.rng.index(usize::from(topology.nodes_per_zone));
+        let id = txn_request_id(index, client.sent);
+        let choice = client.rng.index(usize::from(topology.nodes_per_zone));
         let zone = client.zone;
-        let node = self.some_in(zone, drawn);
+        let node = self.pick_node_in(zone, choice);
         self.queue.after(
             100_000,
-            Event::Arrive {
+            Event::Request {
                 node,
                 id,
                 timeout_ns: MS,

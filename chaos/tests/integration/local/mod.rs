@@ -15,47 +15,47 @@ use serde_json::Value;
 
 /// Allows only one cluster to run at a time. Concurrent clusters would slow each other down until
 /// deadlines expire.
-static ONE: Mutex<()> = Mutex::new(());
+static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
 /// Returns the path of the `kv-node` binary: `KV_NODE_BIN`, or else the one in the directory of
 /// `kv-chaos`. Builds the binary if it is missing because only this crate was built.
-fn node() -> PathBuf {
+fn node_binary() -> PathBuf {
     if let Some(program) = std::env::var_os("KV_NODE_BIN") {
         return program.into();
     }
-    let beside = Path::new(env!("CARGO_BIN_EXE_kv-chaos")).with_file_name("kv-node");
-    if !beside.exists() {
-        let target = beside.parent().unwrap().parent().unwrap();
+    let binary = Path::new(env!("CARGO_BIN_EXE_kv-chaos")).with_file_name("kv-node");
+    if !binary.exists() {
+        let target = binary.parent().unwrap().parent().unwrap();
         let mut build = Command::new(env!("CARGO"));
         build.args(["build", "--package", "meridian-node", "--bin", "kv-node"]);
         let built = build.arg("--target-dir").arg(target).status().unwrap();
-        assert!(built.success() && beside.exists(), "kv-node is not built");
+        assert!(built.success() && binary.exists(), "kv-node is not built");
     }
-    beside
+    binary
 }
 
-fn run(arguments: &str) -> Output {
-    let _one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
+fn run_kv_chaos(arguments: &str) -> Output {
+    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(env!("CARGO_BIN_EXE_kv-chaos"));
     command
         .args(arguments.split_whitespace())
         .arg("--node-bin")
-        .arg(node());
+        .arg(node_binary());
     command.output().unwrap()
 }
 
 /// Runs an experiment, asserts that it completed without violating a guarantee, and returns its
 /// JSON report.
-fn report(arguments: &str) -> Value {
-    let output = run(&format!("{arguments} --json"));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+fn run_experiment(arguments: &str) -> Value {
+    let output = run_kv_chaos(&format!("{arguments} --json"));
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let report = serde_json::from_slice(&output.stdout);
-    assert!(report.is_ok(), "{report:?}: {said}");
+    assert!(report.is_ok(), "{report:?}: {stderr}");
     let report: Value = report.unwrap();
     assert_eq!(
         report["wrong"]["broken"],
         Value::from(Vec::<Value>::new()),
-        "{said}"
+        "{stderr}"
     );
     report
 }
@@ -65,8 +65,9 @@ fn rows<'a>(report: &'a Value, name: &str) -> &'a Vec<Value> {
 }
 
 #[test]
-fn writes_are_seen_in_every_other_zone() {
-    let report = report("lag --runs 1 --seconds 3 --rate 600 --samples 5 --delays-ms 5,10,15");
+fn writes_become_visible_in_every_other_zone() {
+    let report =
+        run_experiment("lag --runs 1 --seconds 3 --rate 600 --samples 5 --delays-ms 5,10,15");
     assert_eq!(rows(&report, "pairs").len(), 6);
     for pair in rows(&report, "pairs") {
         assert!(pair["samples"].as_u64() > Some(5), "{pair}");
@@ -75,9 +76,10 @@ fn writes_are_seen_in_every_other_zone() {
 }
 
 #[test]
-fn a_backlog_drains_after_healing_and_all_zones_hold_the_same() {
-    let report =
-        report("drain --runs 2 --rate 2000 --seconds 3 --quiet-seconds 2 --delays-ms 5,10,15");
+fn backlog_drains_and_zones_converge_after_the_partition_heals() {
+    let report = run_experiment(
+        "drain --runs 2 --rate 2000 --seconds 3 --quiet-seconds 2 --delays-ms 5,10,15",
+    );
     assert_eq!(rows(&report, "runs").len(), 2);
     for run in rows(&report, "runs") {
         assert!(run["backlog"].as_u64() > Some(500), "{run}");
@@ -87,8 +89,8 @@ fn a_backlog_drains_after_healing_and_all_zones_hold_the_same() {
 }
 
 #[test]
-fn the_majority_goes_on_without_the_leaders_zone_and_the_minority_refuses() {
-    let report = report("leader --cuts 1 --shards 2 --delays-ms 5,10,15");
+fn majority_serves_and_minority_rejects_when_the_leader_zone_is_partitioned() {
+    let report = run_experiment("leader --cuts 1 --shards 2 --delays-ms 5,10,15");
     assert_eq!(report["shards"].as_u64(), Some(2), "{report}");
     assert!(report["eventual_gets"].as_u64() > Some(0), "{report}");
     assert!(
@@ -98,8 +100,8 @@ fn the_majority_goes_on_without_the_leaders_zone_and_the_minority_refuses() {
 }
 
 #[test]
-fn a_mirror_that_is_killed_while_it_receives_shows_whole_cuts() {
-    let report = report(
+fn mirror_killed_while_receiving_serves_only_complete_cuts() {
+    let report = run_experiment(
         "mirrors --kills 3 --shards 2 --chains 2 --keys 8 --batches 1 --value-bytes 500 --delays-ms 5,10,15",
     );
     assert_eq!(report["kills"].as_u64(), Some(3), "{report}");
@@ -109,15 +111,15 @@ fn a_mirror_that_is_killed_while_it_receives_shows_whole_cuts() {
 }
 
 #[test]
-fn an_experiment_that_cannot_be_made_says_so_with_a_line_to_paste() {
-    let output = run("lag --delays-ms 1,2");
+fn experiment_that_cannot_run_prints_the_error_and_a_reproduce_command() {
+    let output = run_kv_chaos("lag --delays-ms 1,2");
     assert_eq!(output.status.code(), Some(2));
-    let said = String::from_utf8(output.stderr).unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(
-        said.contains("--delays-ms needs three values such as 30,50,70, but got 2"),
-        "{said}"
+        stderr.contains("--delays-ms needs three values such as 30,50,70, but got 2"),
+        "{stderr}"
     );
-    let last = said.lines().last().unwrap();
+    let last = stderr.lines().last().unwrap();
     assert!(last.starts_with("FAIL experiment=lag error="), "{last}");
     assert!(
         last.contains("reproduce: kv-chaos lag --seed 1 --delays-ms 1,2"),

@@ -3,69 +3,73 @@
 //! Invariant: a keyspace that cannot be read does not prevent the backup of the others, and is
 //! reported as missing.
 
-use meridian_backup::{Keyspace, Missing};
+use meridian_backup::{Keyspace, MissingKeyspace};
 use meridian_client::proto::admin::v1 as wire;
 
 use super::base;
-use super::keyspace::Making;
+use super::keyspace::BackupContext;
 use crate::app::App;
 use crate::exit::Failure;
 use crate::human;
 
 /// The keyspaces that were copied, and those that were requested but could not be copied.
 #[derive(Default)]
-pub(super) struct Made {
+pub(super) struct CopiedKeyspaces {
     pub(super) keyspaces: Vec<Keyspace>,
-    pub(super) missing: Vec<Missing>,
+    pub(super) missing: Vec<MissingKeyspace>,
 }
 
 /// Copies every keyspace that can be read. Fails if none can be read.
-pub(super) async fn make(
+pub(super) async fn copy(
     app: &mut App<'_>,
-    making: &Making<'_>,
+    ctx: &BackupContext<'_>,
     keyspaces: &[wire::Keyspace],
-) -> Result<Made, Failure> {
-    let mut made = Made::default();
-    let mut first = None;
+) -> Result<CopiedKeyspaces, Failure> {
+    let mut result = CopiedKeyspaces::default();
+    let mut first_failure = None;
     for keyspace in keyspaces {
-        let failure = match Box::pin(making.copy(app, keyspace)).await {
+        let failure = match Box::pin(ctx.copy(app, keyspace)).await {
             Ok(copied) => {
-                made.keyspaces.push(copied);
+                result.keyspaces.push(copied);
                 continue;
             }
             Err(failure) => failure,
         };
         // If the destination has stopped accepting writes, fail now instead of once per keyspace.
-        making.begun.say_again(making.dest).await?;
-        made.missing.push(Missing {
+        ctx.backup.rewrite_marker(ctx.dest).await?;
+        result.missing.push(MissingKeyspace {
             name: keyspace.name.clone(),
-            why: human::reason(&failure),
+            why: human::failure_reason(&failure),
         });
-        first.get_or_insert(failure);
+        first_failure.get_or_insert(failure);
     }
-    match first {
-        Some(failure) if made.keyspaces.is_empty() => return Err(failure),
+    match first_failure {
+        Some(failure) if result.keyspaces.is_empty() => return Err(failure),
         Some(_) | None => {}
     }
-    for Missing { name, why } in &made.missing {
+    for MissingKeyspace { name, why } in &result.missing {
         app.out
             .note(&format!("keyspace {name} could not be backed up: {why}"));
     }
-    check_is_there(making, &made.keyspaces).await?;
-    Ok(made)
+    check_objects_exist(ctx, &result.keyspaces).await?;
+    Ok(result)
 }
 
 /// Checks that all objects of `keyspaces` still exist, because another program may delete files
 /// from the destination.
-async fn check_is_there(making: &Making<'_>, keyspaces: &[Keyspace]) -> Result<(), Failure> {
-    let listed = making.dest.list().await?;
+async fn check_objects_exist(
+    ctx: &BackupContext<'_>,
+    keyspaces: &[Keyspace],
+) -> Result<(), Failure> {
+    let listing = ctx.dest.list().await?;
     let mut keyspaces = keyspaces.iter();
-    let Some(lacking) = keyspaces.find(|one| !base::is_there(one, &listed)) else {
+    let Some(incomplete) = keyspaces.find(|keyspace| !base::has_all_objects(keyspace, &listing))
+    else {
         return Ok(());
     };
     Err(Failure::other(format!(
         "{}: backup files of keyspace {} were deleted while this backup was running; run the command again with --full",
-        making.dest.name(),
-        lacking.name
+        ctx.dest.name(),
+        incomplete.name
     )))
 }

@@ -11,16 +11,19 @@ use crate::app::App;
 use crate::json;
 
 /// Prints a warning with the time of the cluster's latest backup, if it has had one.
-pub(super) async fn tell(app: &mut App<'_>, admin: &Admin, place: &str) {
-    let ask = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
-    let answers = admin.each_node(ask).await.into_iter();
-    let known = answers.filter_map(|(_, answer)| answer.ok());
-    let keyspaces = known.flat_map(|status| status.keyspaces);
-    let last_ms = keyspaces.map(|one| one.backup_ms).max().unwrap_or(0);
+pub(super) async fn warn_if_backed_up(app: &mut App<'_>, admin: &Admin, location: &str) {
+    let call = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
+    let responses = admin.each_node(call).await.into_iter();
+    let statuses = responses.filter_map(|(_, response)| response.ok());
+    let keyspaces = statuses.flat_map(|status| status.keyspaces);
+    let last_ms = keyspaces
+        .map(|keyspace| keyspace.backup_ms)
+        .max()
+        .unwrap_or(0);
     if last_ms > 0 {
         let last = json::time(last_ms);
         app.out.note(&format!(
-            "note: {place} contains no earlier backups, but this cluster has been backed up before (most recently at {last}); if you \
+            "note: {location} contains no earlier backups, but this cluster has been backed up before (most recently at {last}); if you \
              expected earlier backups here, check that the disk or network share is mounted"
         ));
     }

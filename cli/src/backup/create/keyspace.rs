@@ -7,26 +7,26 @@ use meridian_client::{Client, NodeAdmin};
 
 use super::super::cluster;
 use super::super::dest::Dest;
-use super::super::nodes::{self, Nodes};
-use super::base::Begun;
-use super::cut::Cutting;
-use super::zones::{self, Unheard};
+use super::super::nodes::{self, ZoneNodes};
+use super::base::StartedBackup;
+use super::cut::CutCopier;
+use super::zones::{self, UnconfirmedZone};
 use crate::app::App;
 use crate::exit::Failure;
 
 /// The state shared by the copies of all keyspaces in one backup.
-pub(super) struct Making<'a> {
+pub(super) struct BackupContext<'a> {
     pub(super) dest: &'a Dest,
-    pub(super) begun: &'a Begun,
+    pub(super) backup: &'a StartedBackup,
     pub(super) bar: &'a ProgressBar,
     /// A client of the nearest zone. Keyspaces are read from that zone whenever possible.
     pub(super) nearest: &'a Client,
     /// The zones in which no node responds.
-    pub(super) silent: &'a [String],
-    pub(super) is_checked: bool,
+    pub(super) unreachable: &'a [String],
+    pub(super) check: bool,
 }
 
-impl Making<'_> {
+impl BackupContext<'_> {
     /// Copies a point-in-time snapshot of `keyspace`.
     pub(super) async fn copy(
         &self,
@@ -36,33 +36,33 @@ impl Making<'_> {
         let name = &keyspace.name;
         self.bar.set_message(name.clone());
         let policy = keyspace.policy.clone().unwrap_or_default();
-        let zone = cluster::zone_that_answers(&policy, &self.nearest.zone(), self.silent);
-        let zone = zone.map_err(|zone| nodes::silence(&zone))?;
-        let client = cluster::client_in(app, &zone, name).await?;
-        note_begin(app, &client, name).await;
-        let unheard = hear(app, &client, name, &policy).await;
-        let cutting = Cutting {
+        let zone = cluster::reachable_zone(&policy, &self.nearest.zone(), self.unreachable);
+        let zone = zone.map_err(|zone| nodes::unreachable_error(&zone))?;
+        let client = cluster::zone_client(app, &zone, name).await?;
+        send_backup_begin(app, &client, name).await;
+        let unconfirmed = await_other_zones(app, &client, name, &policy).await;
+        let copier = CutCopier {
             dest: self.dest,
             bar: self.bar,
             client: &client,
             keyspace,
-            id: self.begun.id,
-            is_checked: self.is_checked,
+            id: self.backup.id,
+            check: self.check,
         };
-        let cut = cutting.run(self.begun.shards(name)).await?;
+        let cut = copier.run(self.backup.base_shards(name)).await?;
         Ok(Keyspace {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
             cut_time_ms: cut.time_ms,
             zone,
-            zones_not_heard: unheard.into_iter().map(|(zone, _)| zone).collect(),
+            zones_not_heard: unconfirmed.into_iter().map(|(zone, _)| zone).collect(),
             shards: cut.shards,
         })
     }
 }
 
 /// Sends `BackupBegin`, after which the nodes track deleted keys for the next incremental backup.
-async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
+async fn send_backup_begin(app: &mut App<'_>, client: &Client, name: &str) {
     let call = |node: NodeAdmin| {
         let keyspace = name.to_owned();
         async move {
@@ -70,8 +70,8 @@ async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
             node.backup_begin(begin).await
         }
     };
-    let nodes = Nodes::of(&client.admin(), &client.zone());
-    if let Err(error) = nodes.ask(0, call).await {
+    let nodes = ZoneNodes::new(&client.admin(), &client.zone());
+    if let Err(error) = nodes.call_any(0, call).await {
         let note = format!(
             "note: could not enable change tracking for keyspace {name}, so its next backup will be a full backup: {error}"
         );
@@ -81,20 +81,20 @@ async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
 
 /// Waits until the client's zone has received the other zones' writes to an `async` keyspace.
 /// Reports and returns the zones for which this could not be confirmed.
-async fn hear(
+async fn await_other_zones(
     app: &mut App<'_>,
     client: &Client,
     name: &str,
     policy: &wire::Policy,
-) -> Vec<Unheard> {
+) -> Vec<UnconfirmedZone> {
     if policy.mode != "async" {
         return Vec::new();
     }
-    let unheard = zones::hear(&app.settings, client, name, &policy.zones).await;
-    for (zone, error) in &unheard {
+    let unconfirmed = zones::wait_for_all(&app.settings, client, name, &policy.zones).await;
+    for (zone, error) in &unconfirmed {
         app.out.note(&format!(
             "the backup of keyspace {name} may be missing the latest writes from zone {zone}: {error}"
         ));
     }
-    unheard
+    unconfirmed
 }

@@ -1,7 +1,7 @@
 //! Writes one layer of a shard to a backup destination, as a sequence of objects.
 
 use indicatif::ProgressBar;
-use meridian_backup::{Layer, Object, Packed, Packer, Tally};
+use meridian_backup::{EncodedObject, EntryStats, Layer, Object, ObjectEncoder};
 use meridian_client::proto::admin::v1::BackupEntry;
 
 use super::super::dest::Dest;
@@ -11,29 +11,29 @@ pub(super) struct LayerWriter<'a> {
     dest: &'a Dest,
     bar: &'a ProgressBar,
     /// The path prefix of the layer's objects. Each object's number is appended to it.
-    path: String,
-    packer: Packer,
+    path_prefix: String,
+    encoder: ObjectEncoder,
     objects: Vec<Object>,
-    tally: Tally,
+    stats: EntryStats,
 }
 
 impl<'a> LayerWriter<'a> {
-    pub(super) fn new(dest: &'a Dest, bar: &'a ProgressBar, path: String) -> Self {
+    pub(super) fn new(dest: &'a Dest, bar: &'a ProgressBar, path_prefix: String) -> Self {
         Self {
             dest,
             bar,
-            path,
-            packer: Packer::default(),
+            path_prefix,
+            encoder: ObjectEncoder::default(),
             objects: Vec::new(),
-            tally: Tally::default(),
+            stats: EntryStats::default(),
         }
     }
 
     /// Appends `entries`, which must be in key order, and stores each object that becomes full.
     pub(super) async fn add(&mut self, entries: Vec<BackupEntry>) -> Result<(), Failure> {
         for entry in &entries {
-            self.tally.add(entry);
-            if let Some(full) = self.packer.add(entry)? {
+            self.stats.add(entry);
+            if let Some(full) = self.encoder.add(entry)? {
                 self.store(full).await?;
             }
         }
@@ -43,24 +43,24 @@ impl<'a> LayerWriter<'a> {
 
     /// Stores the last object. Returns the layer, or `None` if it is empty, and the statistics of
     /// its entries.
-    pub(super) async fn finish(mut self) -> Result<(Option<Layer>, Tally), Failure> {
-        if let Some(last) = std::mem::take(&mut self.packer).finish()? {
+    pub(super) async fn finish(mut self) -> Result<(Option<Layer>, EntryStats), Failure> {
+        if let Some(last) = std::mem::take(&mut self.encoder).finish()? {
             self.store(last).await?;
         }
         let layer = Layer {
-            counts: self.tally.counts,
+            counts: self.stats.counts,
             objects: self.objects,
         };
         Ok((
             Some(layer).filter(|layer| !layer.objects.is_empty()),
-            self.tally,
+            self.stats,
         ))
     }
 
-    async fn store(&mut self, packed: Packed) -> Result<(), Failure> {
-        let path = format!("{}{}", self.path, self.objects.len());
-        self.dest.put(&path, packed.bytes.clone()).await?;
-        self.objects.push(packed.stored_at(path));
+    async fn store(&mut self, encoded: EncodedObject) -> Result<(), Failure> {
+        let path = format!("{}{}", self.path_prefix, self.objects.len());
+        self.dest.put(&path, encoded.bytes.clone()).await?;
+        self.objects.push(encoded.stored_at(path));
         Ok(())
     }
 }

@@ -24,83 +24,83 @@ use meridian_backup::{Manifest, paths};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, NodeAdmin};
 
-use self::all::Made;
-use self::base::{Begun, Wanted};
-use self::keyspace::Making;
+use self::all::CopiedKeyspaces;
+use self::base::{BackupSpec, StartedBackup};
+use self::keyspace::BackupContext;
 use super::cluster::Cluster;
 use super::dest::Dest;
-use super::nodes::{self, Nodes};
+use super::nodes::{self, ZoneNodes};
 use super::remembered;
 use crate::app::App;
 use crate::args::BackupCreateArgs;
 use crate::commands::signals::Signals;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
-    let begun_at = Instant::now();
+    let started_at = Instant::now();
     let mut signals = Signals::listen()?;
     let client = app.client().await?;
-    let cluster = Cluster::learn(&client.admin()).await?;
-    let keyspaces = cluster.wanted(&args.keyspaces)?;
-    let place = &args.dest.place;
-    let known_ms = remembered::taken_ms(place).filter(|_| !args.anew);
-    let dest = Dest::to_write(place, known_ms.is_some()).await?;
-    let wanted = Wanted {
+    let cluster = Cluster::fetch(&client.admin()).await?;
+    let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
+    let location = &args.dest.place;
+    let last_ms = remembered::last_backup_ms(location).filter(|_| !args.anew);
+    let dest = Dest::open_for_write(location, last_ms.is_some()).await?;
+    let spec = BackupSpec {
         cluster: &cluster.name,
-        growing: if args.full { &[] } else { &keyspaces },
+        incremental: if args.full { &[] } else { &keyspaces },
         now_ms: client.time_ms().await?,
-        known_ms,
+        last_backup_ms: last_ms,
     };
-    let begun = Begun::new(&dest, &wanted).await?;
-    if begun.is_first && !args.anew {
-        elsewhere::tell(app, &client.admin(), place).await;
+    let started = StartedBackup::start(&dest, &spec).await?;
+    if started.is_first && !args.anew {
+        elsewhere::warn_if_backed_up(app, &client.admin(), location).await;
     }
     let bar = super::progress_bar(app.out);
-    let silent = nodes::silent(&client.admin(), &cluster.zones).await;
-    let making = Making {
+    let unreachable = nodes::unreachable_zones(&client.admin(), &cluster.zones).await;
+    let ctx = BackupContext {
         dest: &dest,
-        begun: &begun,
+        backup: &started,
         bar: &bar,
         nearest: &client,
-        silent: &silent,
-        is_checked: args.check,
+        unreachable: &unreachable,
+        check: args.check,
     };
-    let made = tokio::select! {
-        made = all::make(app, &making, &keyspaces) => made,
+    let copied = tokio::select! {
+        copied = all::copy(app, &ctx, &keyspaces) => copied,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
-    let made = match made {
-        Ok(made) => made,
+    let copied = match copied {
+        Ok(copied) => copied,
         Err(failure) => {
-            give_up(app, &dest, &begun).await;
+            abort(app, &dest, &started).await;
             return Err(failure);
         }
     };
     let all = args.keyspaces.is_empty();
-    let Made { keyspaces, missing } = made;
-    let manifest = Manifest::new(begun.id, cluster.name, all, keyspaces).lacking(missing);
-    finish(app, &dest, &manifest).await?;
-    remember(app, place, &manifest);
-    note_done(app, &client, &manifest).await;
-    told::tell(app, &manifest, dest.name(), begun_at.elapsed())?;
+    let CopiedKeyspaces { keyspaces, missing } = copied;
+    let manifest = Manifest::new(started.id, cluster.name, all, keyspaces).with_missing(missing);
+    commit(app, &dest, &manifest).await?;
+    record_destination(app, location, &manifest);
+    send_backup_done(app, &client, &manifest).await;
+    told::print(app, &manifest, dest.name(), started_at.elapsed())?;
     if !manifest.missing.is_empty() {
         return Err(Failure::some_failed());
     }
-    let mut made = manifest.keyspaces.iter();
-    if made.any(|keyspace| !keyspace.zones_not_heard.is_empty()) {
+    let mut copied = manifest.keyspaces.iter();
+    if copied.any(|keyspace| !keyspace.zones_not_heard.is_empty()) {
         return Err(Failure::incomplete());
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Writes the manifest, which makes the backup valid, and deletes the running marker.
-async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(), Failure> {
+async fn commit(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(), Failure> {
     let bytes = manifest.to_bytes().into();
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
-        let (id, place) = (manifest.id, dest.name());
+        let (id, location) = (manifest.id, dest.name());
         app.out.hint(&format!(
-            "writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {place}`: the backup \
+            "writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {location}`: the backup \
              is complete if it appears in the table"
         ));
         return Err(failure);
@@ -119,10 +119,10 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 
 /// Records on this machine that `location` contains this backup, so that the next backup can check
 /// that it is still there.
-fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
-    if let Err(error) = remembered::note(place, manifest.taken_ms()) {
+fn record_destination(app: &mut App<'_>, location: &str, manifest: &Manifest) {
+    if let Err(error) = remembered::record(location, manifest.taken_ms()) {
         app.out.hint(&format!(
-            "note: could not record on this machine that {place} contains a backup: {error}. Without this record, the next backup may \
+            "note: could not record on this machine that {location} contains a backup: {error}. Without this record, the next backup may \
              not notice if the destination's disk is not mounted"
         ));
     }
@@ -130,13 +130,13 @@ fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
 
 /// Sends `BackupDone` for each keyspace, so that the nodes can report the backup's age and stop
 /// tracking the keys deleted before it.
-async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
+async fn send_backup_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
     for keyspace in &manifest.keyspaces {
-        let places = keyspace.shards.iter();
-        let places = places.map(|shard| shard.place.to_wire().unwrap_or_default());
+        let positions = keyspace.shards.iter();
+        let positions = positions.map(|shard| shard.place.to_wire().unwrap_or_default());
         let request = wire::BackupDoneRequest {
             keyspace: keyspace.name.clone(),
-            places: places.collect(),
+            places: positions.collect(),
             cut_time_ms: keyspace.cut_time_ms,
         };
         let call = |node: NodeAdmin| {
@@ -144,8 +144,8 @@ async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
             async move { node.backup_done(request).await }
         };
         // The request must go to the groups in the zone from which the keyspace was read.
-        let nodes = Nodes::of(&client.admin(), &keyspace.zone);
-        if let Err(error) = nodes.ask(0, call).await {
+        let nodes = ZoneNodes::new(&client.admin(), &keyspace.zone);
+        if let Err(error) = nodes.call_any(0, call).await {
             let note = format!(
                 "note: the backup is complete, but it could not be recorded in the cluster, so the backup age \
                  metric is not updated: {error}"
@@ -156,19 +156,19 @@ async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
 }
 
 /// Deletes the files of a backup that failed or was interrupted.
-async fn give_up(app: &mut App<'_>, dest: &Dest, begun: &Begun) {
-    let folder = format!("{}/", paths::folder(begun.id));
-    let removed = async {
-        let listed = dest.list().await?;
-        let own = listed.into_keys().filter(|path| path.starts_with(&folder));
-        dest.delete(own.collect()).await
+async fn abort(app: &mut App<'_>, dest: &Dest, started: &StartedBackup) {
+    let dir = format!("{}/", paths::backup_dir(started.id));
+    let cleanup = async {
+        let listing = dest.list().await?;
+        let own_files = listing.into_keys().filter(|path| path.starts_with(&dir));
+        dest.delete(own_files.collect()).await
     };
-    if removed.await.is_err() {
+    if cleanup.await.is_err() {
         app.out.hint(&format!(
-            "note: files of the failed backup remain in {folder}; `kv backup prune` deletes them after a week"
+            "note: files of the failed backup remain in {dir}; `kv backup prune` deletes them after a week"
         ));
     }
-    dest.sweep(begun.id);
+    dest.remove_backup_dir(started.id);
     app.out
         .hint("no backup was created; earlier backups are unchanged");
 }

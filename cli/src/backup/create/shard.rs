@@ -5,33 +5,33 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use meridian_backup::{Id, LAYERS_MAX, Place, Shard, paths};
+use meridian_backup::{Id, LAYERS_MAX, LogPosition, Shard, paths};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, reason};
 
 use super::super::dest::Dest;
-use super::super::viewed::Viewed;
+use super::super::viewed::ViewReader;
 use super::layer::LayerWriter;
 use crate::exit::Failure;
 
 /// Limit on the total size of a shard's deleted keys. Above it, the shard is copied in full. Nodes
 /// track less than this amount.
-const GONE_BYTES_MAX: usize = 64 << 20;
+const DELETED_BYTES_MAX: usize = 64 << 20;
 
 /// The reason why a shard could not be copied.
-pub(super) enum Stop {
+pub(super) enum CopyError {
     /// The view was lost, so the caller must open a new one.
     ViewLost,
     Failed(Failure),
 }
 
-impl From<Failure> for Stop {
+impl From<Failure> for CopyError {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl From<Error> for Stop {
+impl From<Error> for CopyError {
     fn from(error: Error) -> Self {
         if error.reason() == reason::VIEW_LOST {
             return Self::ViewLost;
@@ -41,33 +41,33 @@ impl From<Error> for Stop {
 }
 
 /// Copies shards from an open view of a keyspace to a backup destination.
-pub(super) struct Source<'a> {
+pub(super) struct ShardCopier<'a> {
     pub(super) dest: &'a Dest,
     pub(super) bar: &'a ProgressBar,
-    pub(super) viewed: Viewed<'a>,
+    pub(super) reader: ViewReader<'a>,
     pub(super) id: Id,
     /// The number of views that were opened for this cut before the current one.
     pub(super) attempt: u32,
 }
 
-impl Source<'_> {
+impl ShardCopier<'_> {
     /// Copies a shard. If there is a `base`, only the changes since the base are read, unless the
     /// nodes cannot determine them.
-    pub(super) async fn copy(&self, shard: u32, base: Option<&Shard>) -> Result<Shard, Stop> {
+    pub(super) async fn copy(&self, shard: u32, base: Option<&Shard>) -> Result<Shard, CopyError> {
         // An incremental copy adds up to two layers: one of deleted keys and one of changed keys.
         let base = base.filter(|base| base.layers.len() + 2 <= LAYERS_MAX);
         let since = base.and_then(|base| base.place.to_wire());
-        let gone = match since {
-            Some(_) => self.gone(shard, since).await?,
+        let deleted = match since {
+            Some(_) => self.deleted_keys(shard, since).await?,
             None => None,
         };
-        let since = since.filter(|_| gone.is_some());
-        let mut changed = self.layer(shard, 1);
+        let since = since.filter(|_| deleted.is_some());
+        let mut changed = self.layer_writer(shard, 1);
         let mut from = Bytes::new();
-        let (place, is_full) = loop {
+        let (position, is_full) = loop {
             let page = self
-                .viewed
-                .page(shard, wire::Want::Entries, since, from)
+                .reader
+                .read_page(shard, wire::Want::Entries, since, from)
                 .await?;
             changed.add(page.entries).await?;
             if page.next.is_empty() {
@@ -75,17 +75,19 @@ impl Source<'_> {
             }
             from = page.next;
         };
-        let (changed, tally) = changed.finish().await?;
+        let (changed, stats) = changed.finish().await?;
         let mut copied = Shard {
-            place: Place::from(&place),
-            digest: Some(tally.digest),
+            place: LogPosition::from(&position),
+            digest: Some(stats.digest),
             layers: Vec::new(),
         };
         if let Some(base) = base.filter(|_| since.is_some() && !is_full) {
             copied.layers.clone_from(&base.layers);
-            copied.layers.extend(self.layer_of(shard, gone).await?);
-            let is_same = copied.layers.len() == base.layers.len() && changed.is_none();
-            copied.digest = base.digest.filter(|_| is_same);
+            copied
+                .layers
+                .extend(self.write_deletions(shard, deleted).await?);
+            let is_unchanged = copied.layers.len() == base.layers.len() && changed.is_none();
+            copied.digest = base.digest.filter(|_| is_unchanged);
         }
         copied.layers.extend(changed);
         Ok(copied)
@@ -93,49 +95,49 @@ impl Source<'_> {
 
     /// Returns the keys deleted since the log position `since`, or `None` if the nodes do not know
     /// all of them or they exceed `DELETED_BYTES_MAX`.
-    async fn gone(
+    async fn deleted_keys(
         &self,
         shard: u32,
         since: Option<wire::LogPlace>,
-    ) -> Result<Option<BTreeSet<Bytes>>, Stop> {
-        let (mut gone, mut bytes) = (BTreeSet::new(), 0);
+    ) -> Result<Option<BTreeSet<Bytes>>, CopyError> {
+        let (mut deleted, mut bytes) = (BTreeSet::new(), 0);
         let mut from = Bytes::new();
         loop {
             let page = self
-                .viewed
-                .page(shard, wire::Want::Gone, since, from)
+                .reader
+                .read_page(shard, wire::Want::Gone, since, from)
                 .await?;
             for entry in page.entries {
                 bytes += entry.key.len();
-                gone.insert(entry.key);
+                deleted.insert(entry.key);
             }
-            if page.full || bytes > GONE_BYTES_MAX {
+            if page.full || bytes > DELETED_BYTES_MAX {
                 return Ok(None);
             }
             if page.next.is_empty() {
-                return Ok(Some(gone));
+                return Ok(Some(deleted));
             }
             from = page.next;
         }
     }
 
-    async fn layer_of(
+    async fn write_deletions(
         &self,
         shard: u32,
-        gone: Option<BTreeSet<Bytes>>,
+        deleted: Option<BTreeSet<Bytes>>,
     ) -> Result<Option<meridian_backup::Layer>, Failure> {
-        let entries = gone.into_iter().flatten().map(|key| wire::BackupEntry {
+        let entries = deleted.into_iter().flatten().map(|key| wire::BackupEntry {
             key,
             ..wire::BackupEntry::default()
         });
-        let mut layer = self.layer(shard, 0);
-        layer.add(entries.collect()).await?;
-        Ok(layer.finish().await?.0)
+        let mut writer = self.layer_writer(shard, 0);
+        writer.add(entries.collect()).await?;
+        Ok(writer.finish().await?.0)
     }
 
-    fn layer(&self, shard: u32, above: u32) -> LayerWriter<'_> {
-        let number = 2 * self.attempt + above;
-        let path = paths::layer(self.id, self.viewed.keyspace, shard, number);
+    fn layer_writer(&self, shard: u32, offset: u32) -> LayerWriter<'_> {
+        let number = 2 * self.attempt + offset;
+        let path = paths::layer(self.id, self.reader.keyspace, shard, number);
         LayerWriter::new(self.dest, self.bar, path)
     }
 }

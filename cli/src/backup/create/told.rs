@@ -7,92 +7,92 @@ use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::exit::Failure;
-use crate::{human, json as shapes};
+use crate::{human, json};
 
 /// Prints the report of a finished backup.
-pub(super) fn tell(
+pub(super) fn print(
     app: &mut App<'_>,
     manifest: &Manifest,
-    place: &str,
-    time: Duration,
+    location: &str,
+    elapsed: Duration,
 ) -> Result<(), Failure> {
-    let rows: Vec<Row<'_>> = manifest
+    let rows: Vec<KeyspaceReport<'_>> = manifest
         .keyspaces
         .iter()
-        .map(|keyspace| Row::of(manifest.id, keyspace))
+        .map(|keyspace| KeyspaceReport::new(manifest.id, keyspace))
         .collect();
     let bytes = rows.iter().map(|row| row.bytes).sum();
     if app.out.json {
         app.out.object(&json!({
             "id": manifest.id.to_string(),
-            "keyspaces": rows.iter().map(Row::to_json).collect::<Vec<_>>(),
+            "keyspaces": rows.iter().map(KeyspaceReport::to_json).collect::<Vec<_>>(),
             "missing": manifest.missing_names(),
             "bytes": bytes,
-            "seconds": time.as_secs_f64(),
+            "seconds": elapsed.as_secs_f64(),
         }))?;
         return Ok(());
     }
-    let cells: Vec<_> = rows.iter().map(Row::cells).collect();
-    let head = ["keyspace", "source zone", "type", "keys", "size"];
-    app.out.line(&human::table(head, &cells))?;
-    let (stored, time) = (human::bytes(bytes), human::age(time));
+    let cells: Vec<_> = rows.iter().map(KeyspaceReport::cells).collect();
+    let header = ["keyspace", "source zone", "type", "keys", "size"];
+    app.out.line(&human::table(header, &cells))?;
+    let (stored, elapsed) = (human::bytes(bytes), human::age(elapsed));
     let id = manifest.id;
     let missing = manifest.missing_names().join(", ");
     app.out.line(&if missing.is_empty() {
-        format!("backup {id} completed: wrote {stored} to {place} in {time}")
+        format!("backup {id} completed: wrote {stored} to {location} in {elapsed}")
     } else {
-        format!("backup {id} is partial (missing keyspaces: {missing}): wrote {stored} to {place} in {time}")
+        format!("backup {id} is partial (missing keyspaces: {missing}): wrote {stored} to {location} in {elapsed}")
     })?;
     Ok(())
 }
 
 /// The report for one keyspace.
-struct Row<'a> {
+struct KeyspaceReport<'a> {
     keyspace: &'a Keyspace,
     /// The number of non-empty shards that build on an earlier backup. `full` counts the other
     /// non-empty shards.
-    grown: usize,
+    incremental: usize,
     full: usize,
     counts: Counts,
     bytes: u64,
 }
 
-impl<'a> Row<'a> {
-    fn of(id: Id, keyspace: &'a Keyspace) -> Self {
-        let folder = paths::folder(id);
-        let is_own = |object: &&Object| object.path.starts_with(&folder);
+impl<'a> KeyspaceReport<'a> {
+    fn new(id: Id, keyspace: &'a Keyspace) -> Self {
+        let dir = paths::backup_dir(id);
+        let is_own = |object: &&Object| object.path.starts_with(&dir);
         let layers = keyspace.shards.iter().flat_map(|shard| &shard.layers);
         let own = layers.filter(|layer| layer.objects.iter().any(|object| is_own(&object)));
         let own = own.map(|layer| layer.counts);
-        let held = keyspace
+        let non_empty = keyspace
             .shards
             .iter()
             .filter(|shard| !shard.layers.is_empty());
-        let (full, grown): (Vec<&Shard>, Vec<&Shard>) =
-            held.partition(|shard| shard.objects().all(|object| is_own(&object)));
+        let (full, incremental): (Vec<&Shard>, Vec<&Shard>) =
+            non_empty.partition(|shard| shard.objects().all(|object| is_own(&object)));
         let objects = keyspace.objects().filter(is_own);
         Self {
             keyspace,
-            grown: grown.len(),
+            incremental: incremental.len(),
             full: full.len(),
-            counts: own.fold(Counts::default(), Counts::and),
+            counts: own.fold(Counts::default(), Counts::combine),
             bytes: objects.map(|object| object.bytes).sum(),
         }
     }
 
     fn cells(&self) -> [String; 5] {
-        let copied = match (self.full, self.grown) {
+        let kind = match (self.full, self.incremental) {
             (_, 0) => "full".to_owned(),
             (0, _) => "incremental".to_owned(),
             (full, _) => format!(
                 "incremental ({} full)",
-                human::counted(full, "shard", "shards")
+                human::pluralize(full, "shard", "shards")
             ),
         };
         [
             self.keyspace.name.clone(),
             self.keyspace.zone.clone(),
-            copied,
+            kind,
             (self.counts.keys + self.counts.gone).to_string(),
             human::bytes(self.bytes),
         ]
@@ -103,7 +103,7 @@ impl<'a> Row<'a> {
             "keyspace": self.keyspace.name,
             "zone": self.keyspace.zone,
             "zones_not_heard": self.keyspace.zones_not_heard,
-            "cut_at": shapes::time(self.keyspace.cut_time_ms),
+            "cut_at": json::time(self.keyspace.cut_time_ms),
             "shards": self.keyspace.shards.len(),
             "shards_in_full": self.full,
             "keys": self.counts.keys,

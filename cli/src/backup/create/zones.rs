@@ -11,49 +11,50 @@ use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, SessionT
 use crate::settings::Settings;
 
 /// How long to wait for the zone that is being read to receive another zone's writes.
-const CATCH_UP_MAX: Duration = Duration::from_mins(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A zone whose latest writes may be missing from the backup, and the reason.
-pub(super) type Unheard = (String, Error);
+pub(super) type UnconfirmedZone = (String, Error);
 
 /// Waits until the zone of `local` has every write that `zones` had at the time of the call.
 /// Returns the zones for which this could not be confirmed.
-pub(super) async fn hear(
+pub(super) async fn wait_for_all(
     settings: &Settings,
-    here: &Client,
+    local: &Client,
     keyspace: &str,
     zones: &[String],
-) -> Vec<Unheard> {
-    let home = here.zone();
-    let others = zones.iter().filter(|zone| **zone != home);
-    let heard = others.map(|zone| async move {
-        let heard = hear_one(settings, here, keyspace, zone).await;
-        heard.err().map(|error| (zone.clone(), error))
+) -> Vec<UnconfirmedZone> {
+    let local_zone = local.zone();
+    let others = zones.iter().filter(|zone| **zone != local_zone);
+    let waited = others.map(|zone| async move {
+        let waited = wait_for_zone(settings, local, keyspace, zone).await;
+        waited.err().map(|error| (zone.clone(), error))
     });
-    join_all(heard).await.into_iter().flatten().collect()
+    join_all(waited).await.into_iter().flatten().collect()
 }
 
-async fn hear_one(
+async fn wait_for_zone(
     settings: &Settings,
-    here: &Client,
+    local: &Client,
     keyspace: &str,
     zone: &str,
 ) -> Result<(), Error> {
-    let there = settings.builder().zone(zone).stay_in_zone();
-    let there = there.connect().await?.keyspace(keyspace);
-    let received = first_key(&there, ReadLevel::Linearizable, SessionToken::begin()).await?;
-    let until = Instant::now() + CATCH_UP_MAX;
+    let remote = settings.builder().zone(zone).stay_in_zone();
+    let remote = remote.connect().await?.keyspace(keyspace);
+    let token =
+        fetch_session_token(&remote, ReadLevel::Linearizable, SessionToken::begin()).await?;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
-        match first_key(here, ReadLevel::Session, received.clone()).await {
-            Err(error) if error.reason() == reason::STALE && Instant::now() < until => {}
-            answered => return answered.map(|_token| ()),
+        match fetch_session_token(local, ReadLevel::Session, token.clone()).await {
+            Err(error) if error.reason() == reason::STALE && Instant::now() < deadline => {}
+            result => return result.map(|_token| ()),
         }
     }
 }
 
 /// Scans the first key of every shard, and returns the resulting session token. The token covers
 /// all writes that the shards had received.
-async fn first_key(
+async fn fetch_session_token(
     client: &Client,
     level: ReadLevel,
     session: SessionToken,

@@ -37,15 +37,15 @@ const BOTH_STYLES: &[&str] = &[
 pub(super) struct Endpoint {
     pub(super) url: String,
     /// Whether the connection is plain HTTP, without TLS.
-    pub(super) is_plain: bool,
+    pub(super) is_http: bool,
     /// Whether the host name selects the bucket, in which case the path must not.
-    pub(super) has_bucket: bool,
+    pub(super) is_virtual_hosted: bool,
 }
 
 impl Endpoint {
     /// Resolves the endpoint `url`, which is the value of the environment variable `name`.
     /// `setting` is the value of [`VIRTUAL_HOSTED`].
-    pub(super) fn of(
+    pub(super) fn resolve(
         bucket: &str,
         name: &str,
         url: &str,
@@ -64,21 +64,21 @@ impl Endpoint {
             .unwrap_or_default()
             .to_ascii_lowercase();
         let service = host.strip_prefix(&format!("{}.", bucket.to_ascii_lowercase()));
-        let is_bucket_host = service.is_some_and(is_known);
-        let has_bucket =
+        let is_bucket_host = service.is_some_and(is_known_provider);
+        let is_virtual_hosted =
             setting.unwrap_or_else(|| is_bucket_host || matches_any(VIRTUAL_HOSTED_ONLY, &host));
         // The host of a known service may begin with the bucket's name by coincidence, as with a
         // bucket `storage` at Google.
-        let names_bucket = is_bucket_host || (service.is_some() && !is_known(&host));
-        let url = if has_bucket && !names_bucket {
+        let names_bucket = is_bucket_host || (service.is_some() && !is_known_provider(&host));
+        let url = if is_virtual_hosted && !names_bucket {
             format!("{scheme}://{bucket}.{rest}")
         } else {
             url.to_owned()
         };
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
-            is_plain: scheme == "http",
-            has_bucket,
+            is_http: scheme == "http",
+            is_virtual_hosted,
         })
     }
 }
@@ -94,7 +94,7 @@ pub(super) fn parse_setting(value: &str) -> Result<bool, Failure> {
     }
 }
 
-fn is_known(host: &str) -> bool {
+fn is_known_provider(host: &str) -> bool {
     matches_any(VIRTUAL_HOSTED_ONLY, host) || matches_any(BOTH_STYLES, host)
 }
 
@@ -116,9 +116,9 @@ mod tests {
     /// Returns the URL of a bucket without its scheme. Nothing is sent.
     fn bucket_url(bucket: &str, host: &str, setting: Option<bool>) -> String {
         let url = format!("https://{host}/");
-        let endpoint = Endpoint::of(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();
+        let endpoint = Endpoint::resolve(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();
         let url = endpoint.url.strip_prefix("https://").unwrap();
-        if endpoint.has_bucket {
+        if endpoint.is_virtual_hosted {
             url.to_owned()
         } else {
             format!("{url}/{bucket}")
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_begins_with_the_bucket_name_by_coincidence_is_path_style() {
+    fn host_that_begins_with_the_bucket_name_by_coincidence_is_path_style() {
         for (bucket, host) in [
             ("backup", "backup.example.test"),
             ("backup", "backup.example.test:9000"),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bucket_host_of_a_known_provider_is_used_as_it_is() {
+    fn bucket_host_of_a_known_provider_is_used_unchanged() {
         for host in [
             "backup.s3.eu-central-1.amazonaws.com",
             "backup.S3.amazonaws.com:443",
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_without_path_style_gets_the_bucket_in_the_host() {
+    fn provider_without_path_style_gets_the_bucket_in_the_host() {
         for (bucket, host) in [
             ("backup", "oss-eu-central-1.aliyuncs.com"),
             ("cos", "cos.ap-guangzhou.myqcloud.com"),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_setting_overrides_the_inference() {
+    fn setting_overrides_the_inferred_style() {
         for host in ["example.test", "backup.example.test"] {
             assert_eq!(
                 bucket_url("backup", host, Some(true)),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_is_not_a_boolean_is_a_usage_error() {
+    fn non_boolean_setting_is_a_usage_error() {
         assert!(parse_setting("TRUE").unwrap() && !parse_setting("0").unwrap());
         let failure = parse_setting("virtual").unwrap_err();
         assert_eq!(failure.code(), 2);

@@ -10,16 +10,16 @@ use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
 use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, RetryConfig, StaticCredentialProvider};
 
-use super::Patience;
+use super::RetryPolicy;
 use super::addressing::{Endpoint, VIRTUAL_HOSTED, parse_setting};
 use super::transport::Transport;
 use crate::exit::Failure;
 
 /// The region that is used if none is configured, as in other S3 clients.
-const REGION: &str = "us-east-1";
+const DEFAULT_REGION: &str = "us-east-1";
 
 /// Environment variables from which other AWS tools obtain credentials, but which `kv` ignores.
-const UNREAD: &[&str] = &[
+const IGNORED_CREDENTIAL_VARS: &[&str] = &[
     "AWS_PROFILE",
     "AWS_SHARED_CREDENTIALS_FILE",
     "AWS_CONFIG_FILE",
@@ -34,7 +34,7 @@ pub(super) struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,
     /// The client that sends a checksum with every put. Some services require a checksum, and
     /// others reject it.
-    pub(super) summing: Arc<dyn ObjectStore>,
+    pub(super) checksum_store: Arc<dyn ObjectStore>,
 }
 
 /// Opens a bucket with the credentials and settings from `environment`.
@@ -42,7 +42,7 @@ pub(super) fn open(
     bucket: &str,
     prefix: &str,
     environment: impl Fn(&str) -> Option<String>,
-    patience: Patience,
+    retry: RetryPolicy,
 ) -> Result<Bucket, Failure> {
     let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
     let credential = credential(bucket, environment)?;
@@ -53,25 +53,25 @@ pub(super) fn open(
     let mut builder = AmazonS3Builder::new()
         .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
         .with_bucket_name(bucket)
-        .with_region(region.unwrap_or_else(|| REGION.to_owned()))
+        .with_region(region.unwrap_or_else(|| DEFAULT_REGION.to_owned()))
         .with_virtual_hosted_style_request(virtual_hosted == Some(true))
         .with_http_connector(Transport::new(environment)?)
         .with_retry(RetryConfig {
-            max_retries: patience.retries,
-            retry_timeout: patience.time,
+            max_retries: retry.retries,
+            retry_timeout: retry.timeout,
             ..RetryConfig::default()
         })
         // Not every service supports bulk deletes.
         .with_disable_bulk_delete(true);
     if let Some((name, url)) = endpoint(environment) {
-        let endpoint = Endpoint::of(bucket, name, &url, virtual_hosted)?;
-        let options = ClientOptions::new().with_allow_http(endpoint.is_plain);
+        let endpoint = Endpoint::resolve(bucket, name, &url, virtual_hosted)?;
+        let options = ClientOptions::new().with_allow_http(endpoint.is_http);
         builder = builder
             .with_client_options(options)
-            .with_virtual_hosted_style_request(endpoint.has_bucket)
+            .with_virtual_hosted_style_request(endpoint.is_virtual_hosted)
             .with_endpoint(endpoint.url);
     }
-    let built = |builder: AmazonS3Builder| {
+    let build = |builder: AmazonS3Builder| {
         let store = builder.build();
         let store = store.map_err(|error| {
             Failure::usage(format!(
@@ -81,8 +81,8 @@ pub(super) fn open(
         Ok::<Arc<dyn ObjectStore>, Failure>(Arc::new(PrefixStore::new(store, prefix)))
     };
     Ok(Bucket {
-        store: built(builder.clone())?,
-        summing: built(builder.with_checksum_algorithm(Checksum::SHA256))?,
+        store: build(builder.clone())?,
+        checksum_store: build(builder.with_checksum_algorithm(Checksum::SHA256))?,
     })
 }
 
@@ -91,9 +91,9 @@ pub(super) fn open(
 pub(in crate::backup) fn endpoint(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Option<(&'static str, String)> {
-    let named = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter();
-    let mut named = named.filter_map(|name| Some((name, environment(name)?)));
-    named.find(|(_, url)| !url.is_empty())
+    let vars = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter();
+    let mut vars = vars.filter_map(|name| Some((name, environment(name)?)));
+    vars.find(|(_, url)| !url.is_empty())
 }
 
 fn credential(
@@ -110,8 +110,10 @@ fn credential(
             token: environment("AWS_SESSION_TOKEN"),
         });
     }
-    let unread = UNREAD.iter().find(|name| environment(name).is_some());
-    let unread = unread.map_or_else(String::new, |name| {
+    let ignored = IGNORED_CREDENTIAL_VARS
+        .iter()
+        .find(|name| environment(name).is_some());
+    let ignored = ignored.map_or_else(String::new, |name| {
         format!(
             "; {name} is set, but kv ignores it; to print the AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to use, run `aws configure \
              export-credentials --format env`"
@@ -119,7 +121,7 @@ fn credential(
     });
     Err(Failure::usage(format!(
         "no credentials for s3://{bucket}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (and AWS_SESSION_TOKEN for \
-         temporary credentials){unread}"
+         temporary credentials){ignored}"
     )))
 }
 
@@ -132,62 +134,75 @@ mod tests {
         ("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
 
-    fn opened(set: &[(&str, &str)]) -> Result<Bucket, Failure> {
+    fn open_with_env(vars: &[(&str, &str)]) -> Result<Bucket, Failure> {
         let environment = |name: &str| {
-            let found = set.iter().find(|(set, _)| *set == name);
+            let found = vars.iter().find(|(vars, _)| *vars == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        open("b", "shop", environment, Patience::default())
+        open("b", "shop", environment, RetryPolicy::default())
     }
 
-    fn with(more: (&str, &str)) -> Result<Bucket, Failure> {
-        opened(&[&CREDENTIALS[..], &[more]].concat())
+    fn open_with_extra_var(extra: (&str, &str)) -> Result<Bucket, Failure> {
+        open_with_env(&[&CREDENTIALS[..], &[extra]].concat())
     }
 
     #[test]
-    fn without_credentials_nothing_is_made_that_could_look_for_some() {
+    fn no_store_is_created_without_credentials() {
         let key = ("AWS_ACCESS_KEY_ID", "key");
-        for set in [&[][..], &[key], &[key, ("AWS_SECRET_ACCESS_KEY", "")]] {
-            let failure = opened(set).unwrap_err();
+        for vars in [&[][..], &[key], &[key, ("AWS_SECRET_ACCESS_KEY", "")]] {
+            let failure = open_with_env(vars).unwrap_err();
             assert_eq!(failure.code(), 2);
             assert!(format!("{failure:?}").contains("AWS_SECRET_ACCESS_KEY"));
         }
-        let failure = opened(&[("AWS_PROFILE", "backup")]).unwrap_err();
+        let failure = open_with_env(&[("AWS_PROFILE", "backup")]).unwrap_err();
         assert!(format!("{failure:?}").contains("AWS_PROFILE is set, but kv ignores it"));
     }
 
     #[test]
-    fn an_endpoint_that_is_no_address_is_refused() {
-        assert!(opened(&CREDENTIALS).is_ok());
-        for (url, is_good) in [
+    fn endpoint_that_is_not_a_url_is_rejected() {
+        assert!(open_with_env(&CREDENTIALS).is_ok());
+        for (url, is_valid) in [
             ("https://minio.example:9000", true),
             ("minio.example:9000", false),
             ("http://", false),
             ("ftp://a", false),
         ] {
             for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"] {
-                let opened = with((name, url));
-                assert_eq!(opened.is_ok(), is_good, "{url}");
-                let said = format!("{opened:?}");
-                assert!(is_good || said.contains(&format!("{name} is")), "{said}");
+                let result = open_with_extra_var((name, url));
+                assert_eq!(result.is_ok(), is_valid, "{url}");
+                let message = format!("{result:?}");
+                assert!(
+                    is_valid || message.contains(&format!("{name} is")),
+                    "{message}"
+                );
             }
         }
     }
 
     #[test]
-    fn an_invalid_addressing_style_is_rejected() {
-        assert!(with((VIRTUAL_HOSTED, "true")).is_ok());
-        assert_eq!(with((VIRTUAL_HOSTED, "maybe")).unwrap_err().code(), 2);
+    fn invalid_addressing_style_is_rejected() {
+        assert!(open_with_extra_var((VIRTUAL_HOSTED, "true")).is_ok());
+        assert_eq!(
+            open_with_extra_var((VIRTUAL_HOSTED, "maybe"))
+                .unwrap_err()
+                .code(),
+            2
+        );
     }
 
     #[test]
-    fn a_bundle_of_certificates_that_is_none_is_refused_by_its_name() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("ca.pem");
+    fn invalid_ca_bundle_is_rejected_with_its_file_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ca.pem");
         let file = file.to_str().unwrap();
-        let refused = || format!("{:?}", with(("AWS_CA_BUNDLE", file)).unwrap_err());
-        assert!(refused().contains(file), "{}", refused());
+        let open_error = || {
+            format!(
+                "{:?}",
+                open_with_extra_var(("AWS_CA_BUNDLE", file)).unwrap_err()
+            )
+        };
+        assert!(open_error().contains(file), "{}", open_error());
         std::fs::write(file, "no certificate").unwrap();
-        assert!(refused().contains("no certificate"), "{}", refused());
+        assert!(open_error().contains("no certificate"), "{}", open_error());
     }
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use object_store::{Error, PutMode};
 
 use super::Dest;
-use super::transport::is_unconditional;
+use super::transport::is_conditional_put_unsupported;
 use crate::exit::Failure;
 
 /// Time after which every competing writer that also found the path free is assumed to have written
 /// its file.
-const SETTLED_AFTER: Duration = Duration::from_secs(1);
+const READ_BACK_DELAY: Duration = Duration::from_secs(1);
 
 impl Dest {
     /// Writes `bytes` to `path` unless another writer has claimed the path. Returns whether this
@@ -22,35 +22,37 @@ impl Dest {
     ///
     /// `bytes` must differ from the content that any other writer uses.
     pub(in crate::backup) async fn claim(&self, path: &str, bytes: Bytes) -> Result<bool, Failure> {
-        if let Some(folder) = &self.folder {
-            let is_new = make_folder_of(&folder.join(path));
-            let is_new = is_new.map_err(|error| self.refused(&error.to_string()))?;
+        if let Some(dir) = &self.dir {
+            let is_new = create_parent_dir(&dir.join(path));
+            let is_new = is_new.map_err(|error| self.failure(&error.to_string()))?;
             return Ok(is_new && self.put(path, bytes).await.map(|()| true)?);
         }
-        match self.put_as(path, &bytes, PutMode::Create).await {
+        match self.put_with_mode(path, &bytes, PutMode::Create).await {
             Ok(()) => Ok(true),
             // The existing file may be from this claim, if the response to an earlier attempt was
             // lost.
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {
-                self.holds(path, &bytes).await
+                self.has_content(path, &bytes).await
             }
-            Err(error) if is_unconditional(&error) => self.claim_by_looking(path, bytes).await,
-            Err(error) => Err(self.explained(&error)),
+            Err(error) if is_conditional_put_unsupported(&error) => {
+                self.claim_by_read_back(path, bytes).await
+            }
+            Err(error) => Err(self.store_failure(&error)),
         }
     }
 
     /// Claims `path` on a service without conditional puts: writes the file, waits, and reads it
     /// back. Among concurrent writers, the last one wins.
-    async fn claim_by_looking(&self, path: &str, bytes: Bytes) -> Result<bool, Failure> {
+    async fn claim_by_read_back(&self, path: &str, bytes: Bytes) -> Result<bool, Failure> {
         if self.find(path).await?.is_some() {
             return Ok(false);
         }
         self.put(path, bytes.clone()).await?;
-        tokio::time::sleep(SETTLED_AFTER).await;
-        self.holds(path, &bytes).await
+        tokio::time::sleep(READ_BACK_DELAY).await;
+        self.has_content(path, &bytes).await
     }
 
-    async fn holds(&self, path: &str, bytes: &Bytes) -> Result<bool, Failure> {
+    async fn has_content(&self, path: &str, bytes: &Bytes) -> Result<bool, Failure> {
         Ok(self.find(path).await?.is_some_and(|found| found == bytes))
     }
 }
@@ -59,14 +61,14 @@ impl Dest {
 ///
 /// The directory serves as the claim because creating a file exclusively would need hard links,
 /// which FAT and many network shares do not support.
-fn make_folder_of(file: &FilePath) -> std::io::Result<bool> {
-    let Some(folder) = file.parent() else {
+fn create_parent_dir(file: &FilePath) -> std::io::Result<bool> {
+    let Some(dir) = file.parent() else {
         return Ok(false);
     };
-    if let Some(above) = folder.parent() {
-        std::fs::create_dir_all(above)?;
+    if let Some(parent) = dir.parent() {
+        std::fs::create_dir_all(parent)?;
     }
-    match std::fs::create_dir(folder) {
+    match std::fs::create_dir(dir) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),

@@ -31,28 +31,28 @@ use object_store::{Error, Extensions, ObjectStore, ObjectStoreExt as _, PutMode,
 use reqwest::header::HeaderValue;
 
 pub(super) use self::bucket::endpoint;
-use self::transport::{ContentMd5, innermost};
+use self::transport::{ContentMd5, root_cause};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent deletes.
-const DELETES_AT_ONCE: usize = 16;
+const DELETE_CONCURRENCY: usize = 16;
 
 /// Maximum number of attempts for a request that fails only after the object store's own retry
 /// timeout has passed. On a slow link, a single attempt takes minutes.
-const LONG_TRIES_MAX: u32 = 4;
+const SLOW_ATTEMPTS_MAX: u32 = 4;
 
 /// Limits on the retries of a request to a bucket that is unresponsive or overloaded.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct RetryPolicy {
     pub(super) retries: usize,
-    pub(super) time: Duration,
+    pub(super) timeout: Duration,
 }
 
-impl Default for Patience {
+impl Default for RetryPolicy {
     fn default() -> Self {
         Self {
             retries: 8,
-            time: Duration::from_mins(2),
+            timeout: Duration::from_mins(2),
         }
     }
 }
@@ -62,17 +62,17 @@ impl Default for Patience {
 pub(crate) struct Dest {
     store: Arc<dyn ObjectStore>,
     /// A store for the same location that sends a checksum with every put.
-    summing: Arc<dyn ObjectStore>,
-    wants_sums: Arc<AtomicBool>,
-    patience: Patience,
+    checksum_store: Arc<dyn ObjectStore>,
+    needs_checksums: Arc<AtomicBool>,
+    retry: RetryPolicy,
     /// The destination as the user specified it.
     name: String,
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
 }
 
 /// The metadata of a file in a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct FileInfo {
     pub(super) bytes: u64,
     /// The time of the last write according to the destination's clock, in Unix milliseconds.
     pub(super) written_ms: u64,
@@ -84,92 +84,94 @@ impl Dest {
         &self.name
     }
 
-    fn refused(&self, why: &str) -> Failure {
-        Failure::other(format!("{}: {why}", self.name))
+    fn failure(&self, message: &str) -> Failure {
+        Failure::other(format!("{}: {message}", self.name))
     }
 
-    fn explained(&self, error: &Error) -> Failure {
-        Failure::other(explain::said(&self.name, error))
+    fn store_failure(&self, error: &Error) -> Failure {
+        Failure::other(explain::describe(&self.name, error))
     }
 
     /// Lists all files under `backups/`, by path.
-    pub(super) async fn list(&self) -> Result<BTreeMap<String, Listed>, Failure> {
+    pub(super) async fn list(&self) -> Result<BTreeMap<String, FileInfo>, Failure> {
         let backups = Path::from(paths::BACKUPS);
-        let found = self.store.list(Some(&backups));
-        let found = found.map_ok(|object| {
+        let files = self.store.list(Some(&backups));
+        let files = files.map_ok(|object| {
             let written_ms = object.last_modified.timestamp_millis();
-            let listed = Listed {
+            let info = FileInfo {
                 bytes: object.size,
                 written_ms: u64::try_from(written_ms).unwrap_or(0),
             };
-            (object.location.to_string(), listed)
+            (object.location.to_string(), info)
         });
-        found
+        files
             .try_collect()
             .await
-            .map_err(|error| self.explained(&error))
+            .map_err(|error| self.store_failure(&error))
     }
 
     /// Returns the content of the file at `path`, or `None` if it does not exist.
     pub(super) async fn find(&self, path: &str) -> Result<Option<Bytes>, Failure> {
-        let at = Path::from(path);
-        let read = self.patiently(|| async { self.store.get(&at).await?.bytes().await });
+        let location = Path::from(path);
+        let read = self.retry_slow(|| async { self.store.get(&location).await?.bytes().await });
         match read.await {
             Ok(bytes) => Ok(Some(bytes)),
-            Err(error @ Error::NotFound { .. }) if !explain::is_without_bucket(&error) => Ok(None),
-            Err(error) => Err(self.explained(&error)),
+            Err(error @ Error::NotFound { .. }) if !explain::is_bucket_missing(&error) => Ok(None),
+            Err(error) => Err(self.store_failure(&error)),
         }
     }
 
     /// Returns the content of the file at `path`. Fails if it does not exist.
     pub(super) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
         let found = self.find(path).await?;
-        found.ok_or_else(|| self.refused(&format!("the backup file {path} is missing")))
+        found.ok_or_else(|| self.failure(&format!("the backup file {path} is missing")))
     }
 
     pub(super) async fn put(&self, path: &str, bytes: Bytes) -> Result<(), Failure> {
-        let put = self.patiently(|| self.put_as(path, &bytes, PutMode::Overwrite));
-        put.await.map_err(|error| self.explained(&error))
+        let put = self.retry_slow(|| self.put_with_mode(path, &bytes, PutMode::Overwrite));
+        put.await.map_err(|error| self.store_failure(&error))
     }
 
     /// Writes a file with the given `mode`. If the service requires a checksum, this and all later
     /// puts are sent with one.
-    async fn put_as(&self, path: &str, bytes: &Bytes, mode: PutMode) -> Result<(), Error> {
-        let at = Path::from(path);
-        if !self.wants_sums.load(Ordering::Relaxed) {
+    async fn put_with_mode(&self, path: &str, bytes: &Bytes, mode: PutMode) -> Result<(), Error> {
+        let location = Path::from(path);
+        if !self.needs_checksums.load(Ordering::Relaxed) {
             let put = self
                 .store
-                .put_opts(&at, bytes.clone().into(), mode.clone().into());
+                .put_opts(&location, bytes.clone().into(), mode.clone().into());
             match put.await {
-                Err(error) if self.folder.is_none() && wants_sum(&error) => {}
-                done => return done.map(|_done| ()),
+                Err(error) if self.dir.is_none() && is_checksum_required(&error) => {}
+                result => return result.map(|_result| ()),
             }
         }
         let options = PutOptions {
             mode,
-            extensions: md5_of(bytes),
+            extensions: md5_extension(bytes),
             ..PutOptions::default()
         };
-        let put = self.summing.put_opts(&at, bytes.clone().into(), options);
+        let put = self
+            .checksum_store
+            .put_opts(&location, bytes.clone().into(), options);
         put.await?;
-        self.wants_sums.store(true, Ordering::Relaxed);
+        self.needs_checksums.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     /// Runs `request`, and repeats it if it fails after the retry timeout has passed. The object
     /// store does not retry such a request itself.
-    async fn patiently<T, F>(&self, ask: impl Fn() -> F) -> Result<T, Error>
+    async fn retry_slow<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        for _ in 1..LONG_TRIES_MAX {
-            let begun = Instant::now();
-            match ask().await {
-                Err(_) if begun.elapsed() > self.patience.time => {}
-                answer => return answer,
+        for _ in 1..SLOW_ATTEMPTS_MAX {
+            let started = Instant::now();
+            match request().await {
+                Err(_) if started.elapsed() > self.retry.timeout => {}
+                result => return result,
             }
         }
-        ask().await
+        request().await
     }
 
     /// Deletes the files at `paths`, ignoring those that do not exist.
@@ -177,38 +179,40 @@ impl Dest {
         let deleted = stream::iter(paths).map(|path| async move {
             match self.store.delete(&Path::from(path)).await {
                 Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-                Err(error) => Err(self.explained(&error)),
+                Err(error) => Err(self.store_failure(&error)),
             }
         });
-        let mut deleted = deleted.buffer_unordered(DELETES_AT_ONCE);
-        while let Some(one) = deleted.next().await {
-            one?;
+        let mut deleted = deleted.buffer_unordered(DELETE_CONCURRENCY);
+        while let Some(result) = deleted.next().await {
+            result?;
         }
         Ok(())
     }
 
     /// Removes the directory of the deleted backup `id`, including temporary files left by killed
     /// writers, which listings do not return. Does nothing in a bucket.
-    pub(super) fn sweep(&self, id: Id) {
-        if let Some(folder) = &self.folder {
+    pub(super) fn remove_backup_dir(&self, id: Id) {
+        if let Some(dir) = &self.dir {
             // Errors are ignored: the directory may not exist, and leftovers only waste disk space.
-            drop(std::fs::remove_dir_all(folder.join(paths::folder(id))));
+            drop(std::fs::remove_dir_all(dir.join(paths::backup_dir(id))));
         }
     }
 }
 
 /// Returns whether the service rejected a put because it had no checksum, as buckets with Object
 /// Lock do.
-fn wants_sum(error: &Error) -> bool {
-    let said = innermost(error).to_ascii_lowercase();
-    ["checksum", "md5"].iter().any(|word| said.contains(word))
+fn is_checksum_required(error: &Error) -> bool {
+    let message = root_cause(error).to_ascii_lowercase();
+    ["checksum", "md5"]
+        .iter()
+        .any(|word| message.contains(word))
 }
 
-fn md5_of(bytes: &Bytes) -> Extensions {
+fn md5_extension(bytes: &Bytes) -> Extensions {
     let mut extensions = Extensions::new();
-    let sum = STANDARD.encode(Md5::digest(bytes));
-    if let Ok(sum) = HeaderValue::from_str(&sum) {
-        extensions.insert(ContentMd5(sum));
+    let checksum = STANDARD.encode(Md5::digest(bytes));
+    if let Ok(checksum) = HeaderValue::from_str(&checksum) {
+        extensions.insert(ContentMd5(checksum));
     }
     extensions
 }

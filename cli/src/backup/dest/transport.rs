@@ -21,23 +21,23 @@ use thiserror::Error;
 
 use crate::exit::Failure;
 
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a transfer may make no progress before it fails.
-const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Minimum upload rate in bytes per second. A slower link is considered dead.
-const PACE_MIN: u64 = 4 << 10;
+const BYTES_PER_SEC_MIN: u64 = 4 << 10;
 
 /// The error for a service that does not support conditional puts (`If-None-Match`).
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the S3 service does not support conditional PUT requests")]
-pub(super) struct Unconditional;
+pub(super) struct ConditionalPutUnsupported;
 
 /// The error for a peer that stopped in the middle of a transfer.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("the S3 request timed out: no data was transferred for {} s", IDLE_TIME_MAX.as_secs())]
-struct Stalled;
+#[error("the S3 request timed out: no data was transferred for {} s", IDLE_TIMEOUT.as_secs())]
+struct TransferStalled;
 
 /// A request extension with the value of the `Content-MD5` header, for services that require this
 /// checksum.
@@ -60,35 +60,35 @@ impl Transport {
         // one.
         drop(ring::default_provider().install_default());
         if let Some(file) = environment("AWS_CA_BUNDLE") {
-            let refused = |why: String| {
+            let bundle_error = |cause: String| {
                 Failure::usage(format!(
-                    "cannot load CA certificates from {file} (AWS_CA_BUNDLE): {why}"
+                    "cannot load CA certificates from {file} (AWS_CA_BUNDLE): {cause}"
                 ))
             };
-            let pem = std::fs::read(&file).map_err(|error| refused(error.to_string()))?;
+            let pem = std::fs::read(&file).map_err(|error| bundle_error(error.to_string()))?;
             let bundle = Certificate::from_pem_bundle(&pem);
-            let bundle = bundle.map_err(|error| refused(innermost(&error)))?;
+            let bundle = bundle.map_err(|error| bundle_error(root_cause(&error)))?;
             if bundle.is_empty() {
-                return Err(refused(
+                return Err(bundle_error(
                     "the file contains no certificate in PEM format".to_owned(),
                 ));
             }
             let client = builder().tls_certs_only(bundle).build();
-            let client = client.map_err(|error| refused(innermost(&error)))?;
+            let client = client.map_err(|error| bundle_error(root_cause(&error)))?;
             return Ok(Self { client });
         }
-        let of_system = builder().build();
-        let named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(environment);
-        let client = match of_system {
+        let system_client = builder().build();
+        let ca_paths = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(environment);
+        let client = match system_client {
             Ok(client) => client,
             // The user specified which CAs to trust, so do not fall back to the bundled ones.
-            Err(error) if named.iter().any(Option::is_some) => {
-                let why = innermost(&error);
+            Err(error) if ca_paths.iter().any(Option::is_some) => {
+                let cause = root_cause(&error);
                 return Err(Failure::usage(format!(
-                    "cannot load CA certificates from the path in SSL_CERT_FILE or SSL_CERT_DIR: {why}"
+                    "cannot load CA certificates from the path in SSL_CERT_FILE or SSL_CERT_DIR: {cause}"
                 )));
             }
-            Err(_none) => bundled()?,
+            Err(_no_system_cas) => client_with_bundled_cas()?,
         };
         Ok(Self { client })
     }
@@ -97,21 +97,21 @@ impl Transport {
 fn builder() -> ClientBuilder {
     Client::builder()
         .user_agent(concat!("meridian-kv/", env!("CARGO_PKG_VERSION")))
-        .connect_timeout(CONNECT_TIME_MAX)
-        .tcp_user_timeout(IDLE_TIME_MAX)
-        .tcp_keepalive(IDLE_TIME_MAX / 4)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_user_timeout(IDLE_TIMEOUT)
+        .tcp_keepalive(IDLE_TIMEOUT / 4)
         .http1_only()
 }
 
 /// Creates a client that trusts the bundled root CAs, which are those that browsers trust.
-fn bundled() -> Result<Client, Failure> {
+fn client_with_bundled_cas() -> Result<Client, Failure> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let roots = roots.filter_map(|root| Certificate::from_der(root).ok());
     let client = builder().tls_certs_only(roots).build();
     client.map_err(|error| {
         Failure::other(format!(
             "cannot set up TLS for S3 requests: {}",
-            innermost(&error)
+            root_cause(&error)
         ))
     })
 }
@@ -126,48 +126,53 @@ impl HttpConnector for Transport {
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_conditional = request.headers().contains_key(IF_NONE_MATCH);
-        if let Some(ContentMd5(sum)) = request.extensions().get::<ContentMd5>().cloned() {
+        if let Some(ContentMd5(checksum)) = request.extensions().get::<ContentMd5>().cloned() {
             let name = HeaderName::from_static("content-md5");
-            request.headers_mut().insert(name, sum);
+            request.headers_mut().insert(name, checksum);
         }
         let length = u64::try_from(request.body().content_length()).unwrap_or(u64::MAX);
-        let time_max = IDLE_TIME_MAX + Duration::from_secs(length / PACE_MIN);
-        let answer = tokio::time::timeout(time_max, self.client.call(request));
-        let answer = answer.await.unwrap_or_else(|_late| Err(stalled()));
-        let answer = answer.map_err(lasting)?;
-        if is_conditional && answer.status() == StatusCode::NOT_IMPLEMENTED {
+        let timeout = IDLE_TIMEOUT + Duration::from_secs(length / BYTES_PER_SEC_MIN);
+        let response = tokio::time::timeout(timeout, self.client.call(request));
+        let response = response
+            .await
+            .unwrap_or_else(|_elapsed| Err(stalled_error()));
+        let response = response.map_err(classify_error)?;
+        if is_conditional && response.status() == StatusCode::NOT_IMPLEMENTED {
             // Return a non-retryable error. `object_store` would retry this response like any other
             // server error.
-            return Err(HttpError::new(HttpErrorKind::Unknown, Unconditional));
+            return Err(HttpError::new(
+                HttpErrorKind::Unknown,
+                ConditionalPutUnsupported,
+            ));
         }
-        let (head, body) = answer.into_parts();
-        let mut pieces = body.bytes_stream();
-        let mut whole = BytesMut::new();
+        let (head, body) = response.into_parts();
+        let mut chunks = body.bytes_stream();
+        let mut buffer = BytesMut::new();
         loop {
-            let piece = tokio::time::timeout(IDLE_TIME_MAX, pieces.next()).await;
-            match piece.map_err(|_late| stalled())? {
-                Some(piece) => whole.extend_from_slice(&piece?),
-                None => return Ok(HttpResponse::from_parts(head, whole.freeze().into())),
+            let chunk = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await;
+            match chunk.map_err(|_elapsed| stalled_error())? {
+                Some(chunk) => buffer.extend_from_slice(&chunk?),
+                None => return Ok(HttpResponse::from_parts(head, buffer.freeze().into())),
             }
         }
     }
 }
 
-fn stalled() -> HttpError {
-    HttpError::new(HttpErrorKind::Timeout, Stalled)
+fn stalled_error() -> HttpError {
+    HttpError::new(HttpErrorKind::Timeout, TransferStalled)
 }
 
 /// Makes a certificate error non-retryable, because the certificate would be rejected again.
 /// Returns other errors unchanged.
-fn lasting(error: HttpError) -> HttpError {
-    if innermost(&error).contains("certificate") {
+fn classify_error(error: HttpError) -> HttpError {
+    if root_cause(&error).contains("certificate") {
         return HttpError::new(HttpErrorKind::Unknown, error);
     }
     error
 }
 
 /// Returns the message of the last error in the source chain of `error`.
-pub(super) fn innermost(error: &dyn StdError) -> String {
+pub(super) fn root_cause(error: &dyn StdError) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;
@@ -176,10 +181,10 @@ pub(super) fn innermost(error: &dyn StdError) -> String {
 }
 
 /// Returns whether `error` was caused by a service that does not support conditional puts.
-pub(super) fn is_unconditional(error: &object_store::Error) -> bool {
+pub(super) fn is_conditional_put_unsupported(error: &object_store::Error) -> bool {
     let mut last: Option<&dyn StdError> = Some(error);
     while let Some(error) = last {
-        if error.is::<Unconditional>() {
+        if error.is::<ConditionalPutUnsupported>() {
             return true;
         }
         last = error.source();

@@ -6,33 +6,33 @@
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, NodeAdmin, reason};
 
-use super::site::Site;
+use super::site::TargetCluster;
 use crate::app::App;
 use crate::human;
 
 /// The grants of all roles on one keyspace.
 pub(super) struct Grants {
     keyspace: String,
-    of_roles: Vec<(String, wire::Grant)>,
+    by_role: Vec<(String, wire::Grant)>,
     /// Whether the cluster has any roles other than the built-in ones.
     has_roles: bool,
 }
 
 impl Grants {
     /// Fetches the grants on the keyspace called `keyspace`. There are none if it does not exist.
-    pub(super) async fn on(site: &Site, keyspace: &str) -> Result<Self, Error> {
-        let ask = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
-        let listed = match site.client.admin().any_node(ask).await {
+    pub(super) async fn fetch(target: &TargetCluster, keyspace: &str) -> Result<Self, Error> {
+        let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
+        let response = match target.client.admin().any_node(call).await {
             // The nodes run a release that does not support roles.
             Err(error) if error.reason() == reason::UNIMPLEMENTED => {
                 wire::UserListResponse::default()
             }
-            listed => listed?,
+            response => response?,
         };
-        let made = listed.roles.into_iter().filter(|role| !role.built_in);
-        let made: Vec<wire::Role> = made.collect();
-        let has_roles = !made.is_empty();
-        let all = made.into_iter().flat_map(|role| {
+        let custom_roles = response.roles.into_iter().filter(|role| !role.built_in);
+        let custom_roles: Vec<wire::Role> = custom_roles.collect();
+        let has_roles = !custom_roles.is_empty();
+        let all = custom_roles.into_iter().flat_map(|role| {
             let name = role.name;
             let grants = role.grants.into_iter();
             grants.map(move |grant| (name.clone(), grant))
@@ -43,16 +43,16 @@ impl Grants {
         };
         Ok(Self {
             keyspace: keyspace.to_owned(),
-            of_roles: all.filter(|(_, grant)| on(grant)).collect(),
+            by_role: all.filter(|(_, grant)| on(grant)).collect(),
             has_roles,
         })
     }
 
     /// Recreates the grants on the keyspace that now has the name. Reports each grant that could
     /// not be recreated, and returns whether all succeeded.
-    pub(super) async fn give_again(self, app: &mut App<'_>, site: &Site) -> bool {
+    pub(super) async fn reapply(self, app: &mut App<'_>, target: &TargetCluster) -> bool {
         let mut lost = Vec::new();
-        for (role, grant) in &self.of_roles {
+        for (role, grant) in &self.by_role {
             let request = wire::RoleGrantRequest {
                 role: role.clone(),
                 grant: Some(grant.clone()),
@@ -61,12 +61,12 @@ impl Grants {
                 let request = request.clone();
                 async move { node.role_grant(request).await }
             };
-            if let Err(error) = site.client.admin().any_node(call).await {
-                lost.push(format!("{} ({error})", command(role, grant)));
+            if let Err(error) = target.client.admin().any_node(call).await {
+                lost.push(format!("{} ({error})", grant_command(role, grant)));
             }
         }
-        self.tell(app, &lost);
-        if self.has_roles && self.of_roles.is_empty() {
+        self.report_lost(app, &lost);
+        if self.has_roles && self.by_role.is_empty() {
             let keyspace = &self.keyspace;
             app.out.hint(&format!(
                 "note: no role has a grant that names the restored keyspace {keyspace}; to grant access, run `kv role grant ROLE \
@@ -77,13 +77,15 @@ impl Grants {
     }
 
     /// Reports all grants as lost together with the replaced keyspace.
-    pub(super) fn tell_lost(&self, app: &mut App<'_>) {
-        let lost = self.of_roles.iter();
-        let lost: Vec<String> = lost.map(|(role, grant)| command(role, grant)).collect();
-        self.tell(app, &lost);
+    pub(super) fn report_all_lost(&self, app: &mut App<'_>) {
+        let lost = self.by_role.iter();
+        let lost: Vec<String> = lost
+            .map(|(role, grant)| grant_command(role, grant))
+            .collect();
+        self.report_lost(app, &lost);
     }
 
-    fn tell(&self, app: &mut App<'_>, lost: &[String]) {
+    fn report_lost(&self, app: &mut App<'_>, lost: &[String]) {
         let keyspace = &self.keyspace;
         for command in lost {
             app.out.note(&format!(
@@ -94,13 +96,13 @@ impl Grants {
     }
 }
 
-fn command(role: &str, grant: &wire::Grant) -> String {
-    let on = grant.on.clone().unwrap_or_default();
-    let prefix = if on.prefix.is_empty() {
+fn grant_command(role: &str, grant: &wire::Grant) -> String {
+    let scope = grant.on.clone().unwrap_or_default();
+    let prefix = if scope.prefix.is_empty() {
         String::new()
     } else {
-        format!(" --prefix {}", human::line(&on.prefix))
+        format!(" --prefix {}", human::escaped(&scope.prefix))
     };
-    let (rights, keyspace) = (grant.rights.join(","), on.keyspace);
-    format!("kv role grant {role} {rights} -k {keyspace}{prefix}")
+    let (permissions, keyspace) = (grant.rights.join(","), scope.keyspace);
+    format!("kv role grant {role} {permissions} -k {keyspace}{prefix}")
 }

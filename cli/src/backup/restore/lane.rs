@@ -8,28 +8,28 @@ use meridian_client::proto::admin::v1::RestoreVersion;
 use meridian_client::proto::admin::v1::backup_version::Part;
 
 /// Estimated overhead of a version in bytes, in addition to its key and value.
-const VERSION_COST: usize = 64;
+const VERSION_OVERHEAD_BYTES: usize = 64;
 
 /// Target size of one batch in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// A queue of numbered versions that have not been acknowledged yet.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct VersionStream {
     versions: VecDeque<RestoreVersion>,
     /// The sequence number of the first version in the queue.
-    first: u64,
+    first_seq: u64,
     /// The number of versions at the front of the queue that have been sent.
     sent: usize,
     bytes: usize,
     bytes_sent: usize,
 }
 
-impl Default for Lane {
+impl Default for VersionStream {
     fn default() -> Self {
         Self {
             versions: VecDeque::new(),
-            first: 1,
+            first_seq: 1,
             sent: 0,
             bytes: 0,
             bytes_sent: 0,
@@ -37,16 +37,22 @@ impl Default for Lane {
     }
 }
 
-fn cost(version: &RestoreVersion) -> usize {
-    let value = version.version.as_ref().map_or(0, |one| one.value.len());
-    let part = version.version.as_ref().and_then(|one| one.part.as_ref());
+fn estimated_size(version: &RestoreVersion) -> usize {
+    let value = version
+        .version
+        .as_ref()
+        .map_or(0, |inner| inner.value.len());
+    let part = version
+        .version
+        .as_ref()
+        .and_then(|inner| inner.part.as_ref());
     let name = part.map_or(0, Part::encoded_len);
-    VERSION_COST + version.key.len() + name + value
+    VERSION_OVERHEAD_BYTES + version.key.len() + name + value
 }
 
-impl Lane {
+impl VersionStream {
     pub(super) fn push(&mut self, version: RestoreVersion) {
-        self.bytes += cost(&version);
+        self.bytes += estimated_size(&version);
         self.versions.push_back(version);
     }
 
@@ -56,20 +62,20 @@ impl Lane {
     }
 
     /// Returns whether the unsent versions are enough to fill a batch.
-    pub(super) const fn is_worth_sending(&self) -> bool {
+    pub(super) const fn has_full_batch(&self) -> bool {
         self.bytes - self.bytes_sent >= BATCH_BYTES
     }
 
     /// Returns the next batch and the sequence number of its first version. An empty batch serves
     /// to poll for acknowledgments.
     pub(super) fn next_batch(&mut self) -> (u64, Vec<RestoreVersion>) {
-        let first = self.first + u64::try_from(self.sent).unwrap_or(0);
+        let first = self.first_seq + u64::try_from(self.sent).unwrap_or(0);
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for version in self.versions.iter().skip(self.sent) {
             if bytes >= BATCH_BYTES {
                 break;
             }
-            bytes += cost(version);
+            bytes += estimated_size(version);
             batch.push(version.clone());
         }
         self.sent += batch.len();
@@ -79,24 +85,24 @@ impl Lane {
 
     /// Removes the versions up to and including sequence number `number`, which the shard has
     /// received. Returns whether any were removed.
-    pub(super) fn received(&mut self, number: u64) -> bool {
-        let before = self.first;
-        while self.first <= number
+    pub(super) fn acknowledge(&mut self, number: u64) -> bool {
+        let before = self.first_seq;
+        while self.first_seq <= number
             && let Some(version) = self.versions.pop_front()
         {
-            let cost = cost(&version);
-            self.first += 1;
-            self.bytes -= cost;
+            let size = estimated_size(&version);
+            self.first_seq += 1;
+            self.bytes -= size;
             if self.sent > 0 {
                 self.sent -= 1;
-                self.bytes_sent -= cost;
+                self.bytes_sent -= size;
             }
         }
-        self.first > before
+        self.first_seq > before
     }
 
     /// Treats all unacknowledged versions as lost, so that they are sent again.
-    pub(super) const fn send_again(&mut self) {
+    pub(super) const fn rewind(&mut self) {
         self.sent = 0;
         self.bytes_sent = 0;
     }
@@ -109,10 +115,10 @@ mod tests {
     use super::*;
 
     /// Returns a stream with this many versions of 300 KiB each. Four of them fill a batch.
-    fn lane(versions: usize) -> Lane {
-        let mut lane = Lane::default();
+    fn stream_with(versions: usize) -> VersionStream {
+        let mut stream = VersionStream::default();
         for _ in 0..versions {
-            lane.push(RestoreVersion {
+            stream.push(RestoreVersion {
                 key: "k".into(),
                 version: Some(BackupVersion {
                     value: vec![0; 300 << 10].into(),
@@ -120,42 +126,46 @@ mod tests {
                 }),
             });
         }
-        lane
+        stream
     }
 
-    fn next(lane: &mut Lane) -> (u64, usize) {
-        let (first, batch) = lane.next_batch();
+    fn next_batch_range(stream: &mut VersionStream) -> (u64, usize) {
+        let (first, batch) = stream.next_batch();
         (first, batch.len())
     }
 
     #[test]
-    fn versions_are_numbered_through_all_messages_and_kept_until_received() {
-        let mut lane = lane(6);
+    fn versions_are_numbered_across_batches_and_kept_until_acknowledged() {
+        let mut stream = stream_with(6);
         assert_eq!(
-            [next(&mut lane), next(&mut lane), next(&mut lane)],
+            [
+                next_batch_range(&mut stream),
+                next_batch_range(&mut stream),
+                next_batch_range(&mut stream)
+            ],
             [(1, 4), (5, 2), (7, 0)]
         );
-        assert!(lane.received(4) && !lane.received(4) && !lane.received(3));
-        lane.send_again();
-        assert_eq!(next(&mut lane), (5, 2));
-        assert!(lane.received(6));
-        assert_eq!((lane.bytes(), next(&mut lane)), (0, (7, 0)));
+        assert!(stream.acknowledge(4) && !stream.acknowledge(4) && !stream.acknowledge(3));
+        stream.rewind();
+        assert_eq!(next_batch_range(&mut stream), (5, 2));
+        assert!(stream.acknowledge(6));
+        assert_eq!((stream.bytes(), next_batch_range(&mut stream)), (0, (7, 0)));
     }
 
     #[test]
-    fn what_was_received_before_it_was_sent_again_is_not_sent() {
-        let mut lane = lane(6);
-        lane.next_batch();
-        lane.send_again();
-        assert!(lane.received(5));
-        assert!(!lane.is_worth_sending());
-        assert_eq!(next(&mut lane), (6, 1));
+    fn versions_acknowledged_after_a_rewind_are_not_resent() {
+        let mut stream = stream_with(6);
+        stream.next_batch();
+        stream.rewind();
+        assert!(stream.acknowledge(5));
+        assert!(!stream.has_full_batch());
+        assert_eq!(next_batch_range(&mut stream), (6, 1));
     }
 
     #[test]
-    fn nothing_is_received_that_was_not_there() {
-        let mut lane = Lane::default();
-        assert!(!lane.received(7));
-        assert_eq!(next(&mut lane), (1, 0));
+    fn acknowledgment_of_unknown_versions_is_ignored() {
+        let mut stream = VersionStream::default();
+        assert!(!stream.acknowledge(7));
+        assert_eq!(next_batch_range(&mut stream), (1, 0));
     }
 }

@@ -20,82 +20,85 @@ mod told;
 
 use std::time::Instant;
 
-use self::fill::Restored;
-pub(super) use self::fill::{Ends, Filled, fill, found};
+use self::fill::LoadedKeyspace;
+pub(super) use self::fill::{LoadStats, TtlPolicy, load, visible_digest};
 use self::grants::Grants;
-pub(super) use self::plans::Plan;
-pub(super) use self::policy::{of_several, settled};
-pub(super) use self::site::Site;
+pub(super) use self::plans::RestorePlan;
+pub(super) use self::policy::{applicable_args, resolve_policy};
+pub(super) use self::site::TargetCluster;
 use super::dest::Dest;
 use crate::app::App;
 use crate::args::RestoreArgs;
-use crate::commands::keyspace::wait_until_known;
+use crate::commands::keyspace::await_keyspace;
 use crate::commands::signals::Signals;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
-    let begun_at = Instant::now();
+    let started_at = Instant::now();
     let mut signals = Signals::listen()?;
-    let dest = Dest::to_read(&args.dest.place).await?;
-    let manifest = plans::backup(app.out, &dest, &args).await?;
-    let site = Site::learn(app).await?;
-    let plans = plans::of(&args, &manifest, &site)?;
+    let dest = Dest::open_for_read(&args.dest.place).await?;
+    let manifest = plans::select_backup(app.out, &dest, &args).await?;
+    let target = TargetCluster::connect(app).await?;
+    let plans = plans::build(&args, &manifest, &target)?;
     for plan in &plans {
-        plans::refuse_taken(app, &site.cluster, &plan.name, args.all).await?;
+        plans::check_name_available(app, &target.cluster, &plan.name, args.all).await?;
     }
-    let ends = if args.keep_expired {
-        Ends::Lifted
+    let ttl_policy = if args.keep_expired {
+        TtlPolicy::KeepExpired
     } else {
-        Ends::Heeded
+        TtlPolicy::SkipExpired
     };
     let bar = super::progress_bar(app.out);
-    let mut begun = Vec::new();
-    let filled = tokio::select! {
-        filled = fill(&dest, &site, &bar, &plans, ends, &mut begun) => filled,
+    let mut started = Vec::new();
+    let loaded = tokio::select! {
+        loaded = load(&dest, &target, &bar, &plans, ttl_policy, &mut started) => loaded,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
-    let served = match filled {
-        Ok(restored) => Box::pin(serve(app, &site, &restored, args.all))
+    let published = match loaded {
+        Ok(restored) => Box::pin(publish_all(app, &target, &restored, args.all))
             .await
-            .map(|keeps_grants| (restored, keeps_grants)),
+            .map(|grants_kept| (restored, grants_kept)),
         Err(failure) => Err(failure),
     };
-    let (restored, keeps_grants) = match served {
-        Ok(served) => served,
+    let (restored, grants_kept) = match published {
+        Ok(published) => published,
         Err(failure) => {
-            for keyspace in begun {
-                site.give_up(app, keyspace).await;
+            for keyspace in started {
+                target.abort_restore(app, keyspace).await;
             }
             return Err(failure);
         }
     };
-    told::tell(app, &manifest, &restored, begun_at.elapsed())?;
-    if !keeps_grants {
+    told::print(app, &manifest, &restored, started_at.elapsed())?;
+    if !grants_kept {
         return Err(Failure::some_failed());
     }
-    if told::without(app, &plans) {
+    if told::warn_excluded_zones(app, &plans) {
         return Err(Failure::incomplete());
     }
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
 /// Publishes the loaded keyspaces under their names. Keyspaces that were published stay available
 /// even if a later one fails.
 ///
 /// Returns whether all grants on the replaced keyspaces were preserved.
-async fn serve(
+async fn publish_all(
     app: &mut App<'_>,
-    site: &Site,
-    restored: &[Restored<'_>],
+    target: &TargetCluster,
+    restored: &[LoadedKeyspace<'_>],
     replaces_empty: bool,
 ) -> Result<bool, Failure> {
-    let mut keeps_grants = true;
-    for (place, one) in restored.iter().enumerate() {
-        match Box::pin(serve_one(app, site, one, replaces_empty)).await {
-            Ok(keeps) => keeps_grants &= keeps,
+    let mut grants_kept = true;
+    for (index, keyspace) in restored.iter().enumerate() {
+        match Box::pin(publish_keyspace(app, target, keyspace, replaces_empty)).await {
+            Ok(kept) => grants_kept &= kept,
             Err(failure) => {
-                let names = restored.iter().take(place).map(|one| one.name.as_str());
+                let names = restored
+                    .iter()
+                    .take(index)
+                    .map(|keyspace| keyspace.name.as_str());
                 let names: Vec<&str> = names.collect();
                 if !names.is_empty() {
                     app.out.note(&format!(
@@ -107,26 +110,26 @@ async fn serve(
             }
         }
     }
-    Ok(keeps_grants)
+    Ok(grants_kept)
 }
 
-async fn serve_one(
+async fn publish_keyspace(
     app: &mut App<'_>,
-    site: &Site,
-    one: &Restored<'_>,
+    target: &TargetCluster,
+    keyspace: &LoadedKeyspace<'_>,
     replaces_empty: bool,
 ) -> Result<bool, Failure> {
-    let grants = Grants::on(site, &one.name).await?;
-    if site.cluster.keyspace(&one.name).is_some() {
+    let grants = Grants::fetch(target, &keyspace.name).await?;
+    if target.cluster.keyspace(&keyspace.name).is_some() {
         // Check again, because a client may have written to the keyspace during the restore.
-        plans::refuse_taken(app, &site.cluster, &one.name, replaces_empty).await?;
-        site.delete(&one.name).await?;
+        plans::check_name_available(app, &target.cluster, &keyspace.name, replaces_empty).await?;
+        target.delete_keyspace(&keyspace.name).await?;
     }
-    if let Err(error) = Box::pin(site.end(one)).await {
-        grants.tell_lost(app);
+    if let Err(error) = Box::pin(target.publish(keyspace)).await {
+        grants.report_all_lost(app);
         return Err(error.into());
     }
-    let keeps = grants.give_again(app, site).await;
-    wait_until_known(app, &site.client.admin(), &one.name).await;
-    Ok(keeps)
+    let kept = grants.reapply(app, target).await;
+    await_keyspace(app, &target.client.admin(), &keyspace.name).await;
+    Ok(kept)
 }

@@ -9,29 +9,29 @@ use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
 /// time, if any, and each field.
 ///
 /// A map's expiry gets the write time of the map's newest field, so that it applies to all fields.
-pub(super) fn of(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {
-    let sent = |version: BackupVersion, part| RestoreVersion {
+pub(super) fn restore_versions(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {
+    let to_message = |version: BackupVersion, part| RestoreVersion {
         key: key.clone(),
         version: Some(BackupVersion { part, ..version }),
     };
     if version.fields.is_empty() {
-        return vec![sent(version.clone(), None)];
+        return vec![to_message(version.clone(), None)];
     }
-    let end = (version.expires_at_ms > 0).then(|| BackupVersion {
+    let expiry = (version.expires_at_ms > 0).then(|| BackupVersion {
         zone: version.zone.clone(),
         written_at_ms: version.written_at_ms,
         expires_at_ms: version.expires_at_ms,
         ..BackupVersion::default()
     });
-    let end = end.map(|end| sent(end, Some(Part::End(true))));
+    let expiry = expiry.map(|expiry| to_message(expiry, Some(Part::End(true))));
     let fields = version.fields.iter().cloned();
     let fields = fields.map(|field| {
-        sent(
+        to_message(
             field.version.unwrap_or_default(),
             Some(Part::Field(field.name)),
         )
     });
-    end.into_iter().chain(fields).collect()
+    expiry.into_iter().chain(fields).collect()
 }
 
 #[cfg(test)]
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_map_is_sent_as_its_end_and_its_fields_and_never_as_its_text() {
+    fn map_is_sent_as_its_expiry_and_fields_and_never_as_json() {
         let value = |value: &'static str| BackupVersion {
             value: value.into(),
             ..BackupVersion::default()
@@ -55,23 +55,26 @@ mod tests {
             expires_at_ms: 9,
             ..value(r#"{"a":"1"}"#)
         };
-        let sent = of(&"k".into(), &map).into_iter();
-        let apart = |one: RestoreVersion| {
-            let mut version = one.version.unwrap();
+        let sent = restore_versions(&"k".into(), &map).into_iter();
+        let take_part = |message: RestoreVersion| {
+            let mut version = message.version.unwrap();
             (version.part.take(), version)
         };
-        let sent: Vec<_> = sent.map(apart).collect();
-        let end = BackupVersion {
+        let sent: Vec<_> = sent.map(take_part).collect();
+        let expiry = BackupVersion {
             expires_at_ms: 9,
             ..value("")
         };
         assert_eq!(
             sent,
             [
-                (Some(Part::End(true)), end),
+                (Some(Part::End(true)), expiry),
                 (Some(Part::Field("a".into())), value("1"))
             ]
         );
-        assert_eq!(of(&"k".into(), &value("1"))[0].version, Some(value("1")));
+        assert_eq!(
+            restore_versions(&"k".into(), &value("1"))[0].version,
+            Some(value("1"))
+        );
     }
 }

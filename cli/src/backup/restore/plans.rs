@@ -8,36 +8,36 @@ use super::super::cluster::{self, Cluster};
 use super::super::dest::Dest;
 use super::super::shelf;
 use super::policy;
-use super::site::Site;
+use super::site::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
 use crate::exit::Failure;
 use crate::out::Out;
 
 /// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
-pub(in crate::backup) struct Plan<'a> {
+pub(in crate::backup) struct RestorePlan<'a> {
     pub(in crate::backup) from: &'a Keyspace,
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
     /// Unreachable zones that were left out of the policy. The user can add them later.
-    pub(in crate::backup) without: Vec<String>,
+    pub(in crate::backup) excluded_zones: Vec<String>,
 }
 
 /// Returns the manifest of the backup to restore: the one named by `--at`, or else the newest that
 /// contains the requested keyspaces.
-pub(super) async fn backup(
+pub(super) async fn select_backup(
     out: &mut Out,
     dest: &Dest,
     args: &RestoreArgs,
 ) -> Result<Manifest, Failure> {
     let keyspace = args.keyspace.as_deref();
-    let mut passed_over = Vec::new();
-    let has_it = |manifest: &Manifest| {
+    let mut skipped = Vec::new();
+    let is_match = |manifest: &Manifest| {
         let missing = manifest.missing_names();
         if keyspace.map_or(args.all && !missing.is_empty(), |name| {
             missing.contains(&name)
         }) {
-            passed_over.push(format!(
+            skipped.push(format!(
                 "backup {} is missing keyspaces ({})",
                 manifest.id,
                 missing.join(", ")
@@ -49,81 +49,92 @@ pub(super) async fn backup(
             None => manifest.all || !args.all,
         }
     };
-    let found = shelf::find(dest, args.at.at, has_it).await?;
+    let found = shelf::find(dest, args.at.at, is_match).await?;
     if let Some(manifest) = found {
-        refuse_lacking(&manifest, dest.name(), args)?;
-        for newer in passed_over {
+        reject_partial(&manifest, dest.name(), args)?;
+        for newer in skipped {
             out.hint(&format!(
                 "note: using an earlier backup because the newer {newer}"
             ));
         }
         return Ok(manifest);
     }
-    let what = keyspace.map_or_else(
+    let requested = keyspace.map_or_else(
         || "all keyspaces".to_owned(),
         |name| format!("keyspace {name}"),
     );
-    let mut why = format!("{} has no backup of {what}", dest.name());
-    if let Some(newest) = passed_over.first() {
-        why = format!("{why}: {newest}; {}", one_by_one(dest.name()));
+    let mut message = format!("{} has no backup of {requested}", dest.name());
+    if let Some(newest) = skipped.first() {
+        message = format!(
+            "{message}: {newest}; {}",
+            partial_backup_advice(dest.name())
+        );
     }
-    Err(Failure::other(why))
+    Err(Failure::other(message))
 }
 
 /// Rejects `--all` if the selected backup is missing a keyspace, which can happen if it was named
 /// by `--at`.
-fn refuse_lacking(manifest: &Manifest, place: &str, args: &RestoreArgs) -> Result<(), Failure> {
+fn reject_partial(manifest: &Manifest, location: &str, args: &RestoreArgs) -> Result<(), Failure> {
     let missing = manifest.missing_names();
     if !args.all || missing.is_empty() {
         return Ok(());
     }
-    let (id, missing, how) = (manifest.id, missing.join(", "), one_by_one(place));
+    let (id, missing, advice) = (
+        manifest.id,
+        missing.join(", "),
+        partial_backup_advice(location),
+    );
     Err(Failure::other(format!(
-        "nothing was restored because backup {id} is missing keyspaces ({missing}); {how}"
+        "nothing was restored because backup {id} is missing keyspaces ({missing}); {advice}"
     )))
 }
 
-fn one_by_one(place: &str) -> String {
+fn partial_backup_advice(location: &str) -> String {
     format!(
-        "to restore the keyspaces that a partial backup does contain, run `kv restore {place} --at BACKUP_ID -k KEYSPACE --as \
+        "to restore the keyspaces that a partial backup does contain, run `kv restore {location} --at BACKUP_ID -k KEYSPACE --as \
          KEYSPACE` for each one"
     )
 }
 
 /// Returns a plan for each keyspace that the command restores.
-pub(super) fn of<'a>(
+pub(super) fn build<'a>(
     args: &RestoreArgs,
     manifest: &'a Manifest,
-    site: &Site,
-) -> Result<Vec<Plan<'a>>, Failure> {
+    target: &TargetCluster,
+) -> Result<Vec<RestorePlan<'a>>, Failure> {
     let plan = |from: &'a Keyspace, name: &str| {
-        let was: wire::Policy = from.settings.clone().into();
-        let said = if args.all {
-            policy::of_several(&args.policy, &was.mode)
+        let original: wire::Policy = from.settings.clone().into();
+        let overrides = if args.all {
+            policy::applicable_args(&args.policy, &original.mode)
         } else {
             args.policy.clone()
         };
-        let mut policy = policy::settled(&from.name, was, &said, &site.cluster.zones)?;
-        site.refuse_unfit(&from.name, &policy)?;
+        let mut policy =
+            policy::resolve_policy(&from.name, original, &overrides, &target.cluster.zones)?;
+        target.validate_policy(&from.name, &policy)?;
         // Zones that the user selected explicitly are never left out.
-        let is_free = args.policy.zones.is_empty();
-        let without = is_free.then(|| site.leave_out_silent(&mut policy));
-        Ok(Plan {
+        let may_exclude = args.policy.zones.is_empty();
+        let excluded = may_exclude.then(|| target.exclude_unreachable(&mut policy));
+        Ok(RestorePlan {
             from,
             name: name.to_owned(),
             policy,
-            without: without.unwrap_or_default(),
+            excluded_zones: excluded.unwrap_or_default(),
         })
     };
     if let Some(name) = &args.name {
-        return Ok(vec![plan(only(args, manifest)?, name)?]);
+        return Ok(vec![plan(single_keyspace(args, manifest)?, name)?]);
     }
     let all = manifest.keyspaces.iter();
     all.map(|from| plan(from, &from.name)).collect()
 }
 
 /// Returns the single keyspace to restore under a new name (`--as`).
-fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, Failure> {
+fn single_keyspace<'a>(
+    args: &RestoreArgs,
+    manifest: &'a Manifest,
+) -> Result<&'a Keyspace, Failure> {
     if let Some(found) = args
         .keyspace
         .as_ref()
@@ -151,16 +162,16 @@ fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, 
 ///
 /// With `may_replace_empty`, which is set for `--all`, a keyspace without keys is accepted, such as
 /// `default` in a new cluster.
-pub(super) async fn refuse_taken(
+pub(super) async fn check_name_available(
     app: &mut App<'_>,
     cluster: &Cluster,
     name: &str,
-    may_be_empty: bool,
+    may_replace_empty: bool,
 ) -> Result<(), Failure> {
     let Some(found) = cluster.keyspace(name) else {
         return Ok(());
     };
-    if !may_be_empty {
+    if !may_replace_empty {
         return Err(Failure::other(format!(
             "cannot restore as {name} because that keyspace already exists; choose another name with --as, or first run \
              `kv keyspace delete {name}`"
@@ -177,9 +188,9 @@ pub(super) async fn refuse_taken(
 
 async fn is_empty(app: &mut App<'_>, keyspace: &wire::Keyspace) -> Result<bool, Failure> {
     let policy = keyspace.policy.clone().unwrap_or_default();
-    let near = app.client().await?.zone();
-    let zone = cluster::zone_of(&policy, &near);
-    let client = cluster::client_in(app, &zone, &keyspace.name).await?;
+    let nearest = app.client().await?.zone();
+    let zone = cluster::preferred_zone(&policy, &nearest);
+    let client = cluster::zone_client(app, &zone, &keyspace.name).await?;
     let mut scan = client.scan(ScanQuery {
         page_size: 1,
         keys_only: true,

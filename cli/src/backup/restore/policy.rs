@@ -14,13 +14,13 @@ const SYNC_ZONES_MIN: usize = 3;
 
 /// Returns the `original` policy with the overrides in `args` applied. Fails if the result names
 /// zones that the cluster does not have.
-pub(in crate::backup) fn settled(
+pub(in crate::backup) fn resolve_policy(
     keyspace: &str,
-    was: Policy,
+    original: Policy,
     args: &PolicyArgs,
     zones: &[String],
 ) -> Result<Policy, Failure> {
-    let policy = overlaid(was, args.to_wire());
+    let policy = apply_overrides(original, args.to_wire());
     let homes = Some(&policy.home).filter(|home| !home.is_empty());
     let named = policy.zones.iter().chain(homes);
     let unknown: BTreeSet<&str> = named
@@ -43,10 +43,14 @@ pub(in crate::backup) fn settled(
 ///
 /// When several keyspaces are restored together, each ignores the options that its resulting mode
 /// does not support.
-pub(in crate::backup) fn of_several(args: &PolicyArgs, was_mode: &str) -> PolicyArgs {
+pub(in crate::backup) fn applicable_args(args: &PolicyArgs, original_mode: &str) -> PolicyArgs {
     let mut args = args.clone();
-    let said = args.to_wire().mode;
-    let mode = if said.is_empty() { was_mode } else { &said };
+    let new_mode = args.to_wire().mode;
+    let mode = if new_mode.is_empty() {
+        original_mode
+    } else {
+        &new_mode
+    };
     if mode == "async" {
         args.home = None;
     } else {
@@ -64,10 +68,10 @@ pub(in crate::backup) fn of_several(args: &PolicyArgs, was_mode: &str) -> Policy
 /// Rejects a policy before the restore starts if the keyspace could never become available while
 /// the zones in `unreachable` are down, or if the cluster would reject the policy with an error
 /// that does not name the keyspace.
-pub(super) fn refuse_unfit(
+pub(super) fn validate(
     keyspace: &str,
     policy: &Policy,
-    silent: &[String],
+    unreachable: &[String],
 ) -> Result<(), Failure> {
     let (home, zones) = (&policy.home, &policy.zones);
     if policy.mode == "sync" && !zones.is_empty() && zones.len() < SYNC_ZONES_MIN {
@@ -88,9 +92,9 @@ pub(super) fn refuse_unfit(
             zones.join(", ")
         )));
     }
-    if silent.contains(home) {
-        return Err(Failure::Unreached {
-            error: nodes::silence(home),
+    if unreachable.contains(home) {
+        return Err(Failure::WithAdvice {
+            error: nodes::unreachable_error(home),
             advice: format!(
                 "nothing was restored because the home zone of keyspace {keyspace} is unreachable; choose another \
                  home zone with --home ZONE"
@@ -102,55 +106,61 @@ pub(super) fn refuse_unfit(
 
 /// Applies `overrides` to `original`. If the mode changes, only the original settings that are
 /// common to all modes are kept.
-fn overlaid(was: Policy, said: Policy) -> Policy {
-    let was = if said.mode.is_empty() || said.mode == was.mode {
-        was
+fn apply_overrides(original: Policy, overrides: Policy) -> Policy {
+    let original = if overrides.mode.is_empty() || overrides.mode == original.mode {
+        original
     } else {
         Policy {
-            zones: was.zones,
-            read_level: was.read_level,
-            read_max_age_ms: was.read_max_age_ms,
-            read_zones: was.read_zones,
-            conflicts: was.conflicts,
-            keep_losers_ms: was.keep_losers_ms,
+            zones: original.zones,
+            read_level: original.read_level,
+            read_max_age_ms: original.read_max_age_ms,
+            read_zones: original.read_zones,
+            conflicts: original.conflicts,
+            keep_losers_ms: original.keep_losers_ms,
             ..Policy::default()
         }
     };
-    let text = |said: String, was: String| if said.is_empty() { was } else { said };
-    let number = |said: u64, was: u64| if said == 0 { was } else { said };
-    let has_level = !said.read_level.is_empty();
-    let levels = if has_level { &said } else { &was };
+    let text = |overrides: String, original: String| {
+        if overrides.is_empty() {
+            original
+        } else {
+            overrides
+        }
+    };
+    let number = |overrides: u64, original: u64| if overrides == 0 { original } else { overrides };
+    let has_level = !overrides.read_level.is_empty();
+    let levels = if has_level { &overrides } else { &original };
     Policy {
         read_level: levels.read_level.clone(),
         read_max_age_ms: levels.read_max_age_ms,
         read_zones: levels.read_zones,
-        zones: if said.zones.is_empty() {
-            was.zones
+        zones: if overrides.zones.is_empty() {
+            original.zones
         } else {
-            said.zones
+            overrides.zones
         },
-        mode: text(said.mode, was.mode),
-        ack: text(said.ack, was.ack),
-        on_zone_loss: text(said.on_zone_loss, was.on_zone_loss),
-        home: text(said.home, was.home),
-        interval_ms: number(said.interval_ms, was.interval_ms),
-        max_lag_ms: number(said.max_lag_ms, was.max_lag_ms),
-        on_breach: text(said.on_breach, was.on_breach),
+        mode: text(overrides.mode, original.mode),
+        ack: text(overrides.ack, original.ack),
+        on_zone_loss: text(overrides.on_zone_loss, original.on_zone_loss),
+        home: text(overrides.home, original.home),
+        interval_ms: number(overrides.interval_ms, original.interval_ms),
+        max_lag_ms: number(overrides.max_lag_ms, original.max_lag_ms),
+        on_breach: text(overrides.on_breach, original.on_breach),
         epoch: 0,
-        keep_losers_ms: match said.conflicts.as_str() {
-            "siblings" => said.keep_losers_ms,
-            _ => said.keep_losers_ms.or(was.keep_losers_ms),
+        keep_losers_ms: match overrides.conflicts.as_str() {
+            "siblings" => overrides.keep_losers_ms,
+            _ => overrides.keep_losers_ms.or(original.keep_losers_ms),
         },
-        conflicts: text(said.conflicts, was.conflicts),
+        conflicts: text(overrides.conflicts, original.conflicts),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{Conflicts, Mode};
+    use crate::args::{ConflictPolicy, Mode};
 
-    fn was() -> Policy {
+    fn original_policy() -> Policy {
         Policy {
             mode: "snapshot".to_owned(),
             zones: vec!["a".to_owned(), "b".to_owned()],
@@ -160,107 +170,110 @@ mod tests {
         }
     }
 
-    fn settled_in(zones: &[&str], args: &PolicyArgs) -> Result<Policy, Failure> {
+    fn resolve_in(zones: &[&str], args: &PolicyArgs) -> Result<Policy, Failure> {
         let zones: Vec<_> = zones.iter().map(|zone| (*zone).to_owned()).collect();
-        settled("k", was(), args, &zones)
+        resolve_policy("k", original_policy(), args, &zones)
     }
 
     #[test]
-    fn a_keyspace_comes_back_as_it_was_but_for_what_is_said() {
-        let as_it_was = settled_in(&["a", "b"], &PolicyArgs::default());
-        assert_eq!(as_it_was.unwrap(), was());
+    fn original_policy_is_kept_except_for_overrides() {
+        let unchanged = resolve_in(&["a", "b"], &PolicyArgs::default());
+        assert_eq!(unchanged.unwrap(), original_policy());
         let other_mode = PolicyArgs {
             mode: Some(Mode::Async),
             ..PolicyArgs::default()
         };
-        let policy = settled_in(&["a", "b"], &other_mode).unwrap();
+        let policy = resolve_in(&["a", "b"], &other_mode).unwrap();
         assert_eq!((policy.mode.as_str(), policy.interval_ms), ("async", 0));
-        assert_eq!((policy.zones, policy.home), (was().zones, String::new()));
+        assert_eq!(
+            (policy.zones, policy.home),
+            (original_policy().zones, String::new())
+        );
     }
 
     #[test]
-    fn what_has_lost_is_kept_for_as_long_as_before_unless_that_is_said() {
-        let settled = |was: (&str, Option<u64>), said: PolicyArgs| {
-            let was = Policy {
-                conflicts: was.0.to_owned(),
-                keep_losers_ms: was.1,
+    fn lww_loser_retention_is_kept_unless_overridden() {
+        let resolve = |original: (&str, Option<u64>), overrides: PolicyArgs| {
+            let original = Policy {
+                conflicts: original.0.to_owned(),
+                keep_losers_ms: original.1,
                 ..Policy::default()
             };
-            let policy = super::settled("k", was, &said, &[]).unwrap();
+            let policy = super::resolve_policy("k", original, &overrides, &[]).unwrap();
             (policy.conflicts, policy.keep_losers_ms)
         };
-        let said = |conflicts| PolicyArgs {
+        let overrides = |conflicts| PolicyArgs {
             conflicts,
             ..PolicyArgs::default()
         };
         let newest = ("newest".to_owned(), Some(5));
-        assert_eq!(settled(("newest", Some(5)), said(None)), newest);
-        let again = said(Some(Conflicts::Newest));
-        assert_eq!(settled(("newest", Some(5)), again), newest);
-        let siblings = said(Some(Conflicts::Siblings));
-        assert_eq!(settled(("newest", Some(5)), siblings).1, None);
+        assert_eq!(resolve(("newest", Some(5)), overrides(None)), newest);
+        let again = overrides(Some(ConflictPolicy::Newest));
+        assert_eq!(resolve(("newest", Some(5)), again), newest);
+        let siblings = overrides(Some(ConflictPolicy::Siblings));
+        assert_eq!(resolve(("newest", Some(5)), siblings).1, None);
     }
 
     #[test]
-    fn what_is_said_of_all_keyspaces_counts_for_those_that_know_it() {
-        let said = PolicyArgs {
+    fn options_for_all_keyspaces_apply_only_to_modes_that_support_them() {
+        let overrides = PolicyArgs {
             home: Some("a".to_owned()),
             interval: Some(std::time::Duration::from_secs(1)),
             ..PolicyArgs::default()
         };
-        let known = |mode| {
-            let args = of_several(&said, mode);
+        let applies = |mode| {
+            let args = applicable_args(&overrides, mode);
             (args.home.is_some(), args.interval.is_some())
         };
-        assert_eq!(known("async"), (false, false));
-        assert_eq!(known("sync"), (true, false));
-        assert_eq!(known("snapshot"), (true, true));
+        assert_eq!(applies("async"), (false, false));
+        assert_eq!(applies("sync"), (true, false));
+        assert_eq!(applies("snapshot"), (true, true));
         let all_async = PolicyArgs {
             mode: Some(Mode::Async),
-            ..said.clone()
+            ..overrides.clone()
         };
-        assert_eq!(of_several(&all_async, "snapshot").home, None);
+        assert_eq!(applicable_args(&all_async, "snapshot").home, None);
     }
 
     #[test]
-    fn a_home_that_does_not_answer_is_refused_with_the_keyspace_and_the_option() {
-        let refused = |policy: &Policy, silent: &[&str]| {
-            let silent: Vec<_> = silent.iter().map(|zone| (*zone).to_owned()).collect();
-            let refused = refuse_unfit("k", policy, &silent).err();
-            refused.map(|failure| (failure.code(), format!("{failure:?}")))
+    fn unreachable_home_zone_error_names_the_keyspace_and_the_option() {
+        let rejection = |policy: &Policy, unreachable: &[&str]| {
+            let unreachable: Vec<_> = unreachable.iter().map(|zone| (*zone).to_owned()).collect();
+            let rejection = validate("k", policy, &unreachable).err();
+            rejection.map(|failure| (failure.code(), format!("{failure:?}")))
         };
-        assert_eq!(refused(&was(), &["a"]), None);
-        let (code, said) = refused(&was(), &["b"]).unwrap();
+        assert_eq!(rejection(&original_policy(), &["a"]), None);
+        let (code, message) = rejection(&original_policy(), &["b"]).unwrap();
         assert_eq!(code, 5);
         assert!(
-            said.contains("keyspace k") && said.contains("--home"),
-            "{said}"
+            message.contains("keyspace k") && message.contains("--home"),
+            "{message}"
         );
-        let elsewhere = Policy {
+        let other_home = Policy {
             home: "c".to_owned(),
-            ..was()
+            ..original_policy()
         };
-        assert!(refused(&elsewhere, &[]).unwrap().1.contains("--home"));
+        assert!(rejection(&other_home, &[]).unwrap().1.contains("--home"));
         let sync = Policy {
             mode: "sync".to_owned(),
-            ..was()
+            ..original_policy()
         };
-        assert!(refused(&sync, &[]).unwrap().1.contains("keyspace k"));
+        assert!(rejection(&sync, &[]).unwrap().1.contains("keyspace k"));
     }
 
     #[test]
-    fn zones_that_are_not_there_are_named_with_the_options_that_help() {
-        let failure = settled_in(&["a", "c"], &PolicyArgs::default()).unwrap_err();
-        let said = format!("{failure:?}");
+    fn unknown_zones_error_names_the_zones_and_suggests_options() {
+        let failure = resolve_in(&["a", "c"], &PolicyArgs::default()).unwrap_err();
+        let message = format!("{failure:?}");
         assert!(
-            said.contains("not have: b; select") && said.contains("--zones a,c"),
-            "{said}"
+            message.contains("not have: b; select") && message.contains("--zones a,c"),
+            "{message}"
         );
-        let elsewhere = PolicyArgs {
+        let other_home = PolicyArgs {
             zones: vec!["a".to_owned(), "c".to_owned()],
             home: Some("c".to_owned()),
             ..PolicyArgs::default()
         };
-        assert_eq!(settled_in(&["a", "c"], &elsewhere).unwrap().home, "c");
+        assert_eq!(resolve_in(&["a", "c"], &other_home).unwrap().home, "c");
     }
 }

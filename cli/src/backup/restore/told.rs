@@ -5,43 +5,43 @@ use std::time::Duration;
 use meridian_backup::Manifest;
 use serde_json::json;
 
-use super::{Plan, Restored};
+use super::{LoadedKeyspace, RestorePlan};
 use crate::app::App;
 use crate::exit::Failure;
-use crate::{human, json as shapes};
+use crate::{human, json};
 
 /// Prints the report for the restored keyspaces, in the order in which the backup lists them.
-pub(super) fn tell(
+pub(super) fn print(
     app: &mut App<'_>,
     manifest: &Manifest,
-    restored: &[Restored<'_>],
-    time: Duration,
+    restored: &[LoadedKeyspace<'_>],
+    elapsed: Duration,
 ) -> Result<(), Failure> {
     if app.out.json {
-        for one in restored {
-            let from = one.from;
+        for loaded in restored {
+            let from = loaded.from;
             app.out.object(&json!({
-                "keyspace": one.name,
+                "keyspace": loaded.name,
                 "from": from.name,
                 "backup": manifest.id.to_string(),
-                "cut_at": shapes::time(from.cut_time_ms),
-                "keys": one.filled.keys,
-                "expired": one.filled.changed.expired,
-                "lost": one.filled.changed.lost,
-                "leased": one.filled.read.counts.leased,
-                "strangers": one.filled.changed.strangers,
-                "seconds": time.as_secs_f64(),
+                "cut_at": json::time(from.cut_time_ms),
+                "keys": loaded.stats.keys,
+                "expired": loaded.stats.filtered.expired,
+                "lost": loaded.stats.filtered.losers,
+                "leased": loaded.stats.source.counts.leased,
+                "strangers": loaded.stats.filtered.unknown_zones,
+                "seconds": elapsed.as_secs_f64(),
             }))?;
         }
         return Ok(());
     }
-    let rows = restored.iter().map(|one| {
-        let (from, keys) = (one.from, one.filled.keys.to_string());
+    let rows = restored.iter().map(|loaded| {
+        let (from, keys) = (loaded.from, loaded.stats.keys.to_string());
         [
-            one.name.clone(),
+            loaded.name.clone(),
             keys,
             from.name.clone(),
-            shapes::time(from.cut_time_ms),
+            json::time(from.cut_time_ms),
         ]
     });
     let rows: Vec<_> = rows.collect();
@@ -49,60 +49,60 @@ pub(super) fn tell(
         ["keyspace", "keys", "source keyspace", "snapshot time"],
         &rows,
     ))?;
-    for one in restored {
-        for hint in left_out(one) {
+    for loaded in restored {
+        for hint in difference_hints(loaded) {
             app.out.hint(&hint);
         }
     }
-    let (id, time) = (manifest.id, human::age(time));
+    let (id, elapsed) = (manifest.id, human::age(elapsed));
     app.out
-        .line(&format!("restored from backup {id} in {time}"))?;
+        .line(&format!("restored from backup {id} in {elapsed}"))?;
     Ok(())
 }
 
 /// Reports the unreachable zones that were left out, with the command that adds them later. Returns
 /// whether there were any.
-pub(super) fn without(app: &mut App<'_>, plans: &[Plan<'_>]) -> bool {
-    let lacking = plans.iter().filter(|plan| !plan.without.is_empty());
-    let mut is_any = false;
-    for plan in lacking {
-        let (name, zones) = (&plan.name, plan.without.join(", "));
-        let all = [&plan.policy.zones[..], &plan.without[..]]
+pub(super) fn warn_excluded_zones(app: &mut App<'_>, plans: &[RestorePlan<'_>]) -> bool {
+    let affected = plans.iter().filter(|plan| !plan.excluded_zones.is_empty());
+    let mut any_excluded = false;
+    for plan in affected {
+        let (name, zones) = (&plan.name, plan.excluded_zones.join(", "));
+        let all = [&plan.policy.zones[..], &plan.excluded_zones[..]]
             .concat()
             .join(",");
         app.out.note(&format!(
             "keyspace {name} was restored, but has no replicas in these unreachable zones: {zones}; to replicate it to them once \
              they are reachable, run `kv keyspace alter {name} --zones {all}`"
         ));
-        is_any = true;
+        any_excluded = true;
     }
-    is_any
+    any_excluded
 }
 
 /// Returns a hint for each kind of value that the restore skipped or changed.
-fn left_out(restored: &Restored<'_>) -> Vec<String> {
-    let (name, changed) = (&restored.name, &restored.filled.changed);
+fn difference_hints(restored: &LoadedKeyspace<'_>) -> Vec<String> {
+    let (name, filtered) = (&restored.name, &restored.stats.filtered);
     let mut hints = Vec::new();
-    if changed.expired > 0 {
+    if filtered.expired > 0 {
         hints.push(format!(
             "keyspace {name}: skipped {} values that have expired since the backup; use --keep-expired to restore them without a TTL",
-            changed.expired
+            filtered.expired
         ));
     }
-    if changed.lost > 0 {
+    if filtered.losers > 0 {
         hints.push(format!(
             "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; restoring all \
              conflicting values is possible only after the cluster has finished its upgrade to the new release",
-            changed.lost
+            filtered.losers
         ));
     }
-    let leased = restored.filled.read.counts.leased;
+    let leased = restored.stats.source.counts.leased;
     if leased > 0 {
         hints.push(format!(
             "keyspace {name}: {leased} values were not restored because they were attached to leases, and backups exclude such values"
         ));
     }
-    for (zone, versions) in &changed.strangers {
+    for (zone, versions) in &filtered.unknown_zones {
         hints.push(format!(
             "keyspace {name}: {versions} values were originally written in zone {zone}, which this cluster does not have. The values \
              were restored, and their zone of origin was changed to the zone that they were restored to"

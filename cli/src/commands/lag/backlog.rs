@@ -34,21 +34,21 @@ impl Backlog {
         let age = Duration::from_millis(row.lag_ms).saturating_add(CLOCK_MARGIN);
         // A full outbox drops its oldest entries, so the age also stays low during a partition. The
         // entry count never falls in that case, so require a falling count too.
-        let previous = self.entries.insert(stream(row), row.entries);
+        let previous = self.entries.insert(stream_key(row), row.entries);
         let is_delivering = previous.is_some_and(|previous| row.entries < previous);
         if row.entries == 0 || (has_age && is_delivering && age < waited) {
-            self.complete.insert(stream(row));
+            self.complete.insert(stream_key(row));
         }
     }
 
     /// Returns whether the receiving zone of this row has all writes that were acknowledged before
     /// the wait started.
     pub(super) fn is_complete(&self, row: &wire::LagRow) -> bool {
-        self.complete.contains(&stream(row))
+        self.complete.contains(&stream_key(row))
     }
 }
 
-fn stream(row: &wire::LagRow) -> Stream {
+fn stream_key(row: &wire::LagRow) -> Stream {
     (row.from.clone(), row.to.clone(), row.keyspace.clone())
 }
 
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_from_before_the_wait_keeps_it_open() {
+    fn unreplicated_earlier_write_keeps_the_wait_open() {
         let stalled = [row(1, 0), row(9, 1_000), row(9, 2_000)];
         assert_eq!(completion(stalled), [false; 3]);
         let overflowing = [row(500, 40), row(900, 40), row(900, 40)];
@@ -93,9 +93,9 @@ mod tests {
 
     #[test]
     fn entries_of_unknown_age_keep_the_wait_open() {
-        let (mut untold, mut trimmed) = (row(5, 0), row(5, 0));
-        (untold.untold_shards, trimmed.bytes) = (1, 0);
-        for row in [untold, trimmed] {
+        let (mut unreported, mut trimmed) = (row(5, 0), row(5, 0));
+        (unreported.untold_shards, trimmed.bytes) = (1, 0);
+        for row in [unreported, trimmed] {
             assert_eq!(completion([row.clone(), row.clone(), row]), [false; 3]);
         }
     }

@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, NodeAdmin};
 
-use super::measure::{self, POLL_INTERVAL, Told, Untold};
+use super::measure::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
 use crate::app::App;
 use crate::args::WaitArgs;
 use crate::exit::{Failure, Outcome};
 use crate::{human, json};
 use backlog::Backlog;
 
-pub(crate) async fn lag(app: &mut App<'_>, args: WaitArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
     let admin = app.client().await?.admin();
     let keyspace = app.settings.keyspace.clone().unwrap_or_default();
-    let began = Instant::now();
-    let until = began + args.wait.unwrap_or_default();
+    let started = Instant::now();
+    let deadline = started + args.wait.unwrap_or_default();
     let mut backlog = Backlog::default();
     loop {
-        let waited = began.elapsed();
-        let told = ask(&admin, &keyspace).await;
-        let (rows, failed) = (rows(&told), untold(&told));
-        for row in told.iter().flat_map(|told| &told.rows).flatten() {
+        let waited = started.elapsed();
+        let reports = query_lag(&admin, &keyspace).await;
+        let (rows, failed) = (merge_rows(&reports), query_errors(&reports));
+        for row in reports.iter().flat_map(|reports| &reports.rows).flatten() {
             backlog.observe(row, waited);
         }
         let pending: Vec<_> = rows
@@ -32,7 +32,7 @@ pub(crate) async fn lag(app: &mut App<'_>, args: WaitArgs) -> Outcome {
             .filter(|row| !backlog.is_complete(row))
             .collect();
         let settled = failed.is_empty() && pending.is_empty();
-        if settled || Instant::now() >= until {
+        if settled || Instant::now() >= deadline {
             show(app, &rows)?;
             let timed_out = args.wait.filter(|_| !settled);
             if let Some(wait) = timed_out {
@@ -67,46 +67,52 @@ fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
     )
 }
 
-async fn ask(admin: &Admin, keyspace: &str) -> Vec<Told<wire::LagRow>> {
+async fn query_lag(admin: &Admin, keyspace: &str) -> Vec<ZoneReport<wire::LagRow>> {
     let call = |node: NodeAdmin, keyspace: String| async move {
-        let told = node.lag(wire::LagRequest { keyspace }).await?;
-        Ok(told.rows)
+        let response = node.lag(wire::LagRequest { keyspace }).await?;
+        Ok(response.rows)
     };
-    measure::each(admin, keyspace, call).await
+    measure::query_zones(admin, keyspace, call).await
 }
 
 /// Returns one row per pair of zones and keyspace. The leaders of a `sync` keyspace are queried
 /// through every zone, which produces duplicates; the row with the highest lag is kept.
-fn rows(told: &[Told<wire::LagRow>]) -> Vec<wire::LagRow> {
-    let rows = told.iter().flat_map(|told| &told.rows).flatten();
-    let mut once: Vec<wire::LagRow> = Vec::new();
+fn merge_rows(reports: &[ZoneReport<wire::LagRow>]) -> Vec<wire::LagRow> {
+    let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
+    let mut merged: Vec<wire::LagRow> = Vec::new();
     for row in rows {
         let same = |known: &&mut wire::LagRow| {
             (&known.from, &known.to, &known.keyspace) == (&row.from, &row.to, &row.keyspace)
         };
-        match once.iter_mut().find(same) {
+        match merged.iter_mut().find(same) {
             Some(known) if known.lag_ms < row.lag_ms => known.clone_from(row),
             Some(_) => {}
-            None => once.push(row.clone()),
+            None => merged.push(row.clone()),
         }
     }
-    once
+    merged
 }
 
 /// Returns the failed queries that leave some lag unknown. For a `sync` keyspace, a response from
 /// any one zone is enough.
-fn untold(told: &[Told<wire::LagRow>]) -> Vec<Untold<'_>> {
-    let is_told = |keyspace: &str| {
-        let of = told.iter().filter(|told| told.keyspace == keyspace);
-        of.filter(|told| told.spans).any(|told| told.rows.is_ok())
+fn query_errors(reports: &[ZoneReport<wire::LagRow>]) -> Vec<ZoneQueryError<'_>> {
+    let is_covered = |keyspace: &str| {
+        let matching = reports
+            .iter()
+            .filter(|reports| reports.keyspace == keyspace);
+        matching
+            .filter(|reports| reports.spans_zones)
+            .any(|reports| reports.rows.is_ok())
     };
-    let open = told.iter().filter(|told| !is_told(&told.keyspace));
-    open.filter_map(Told::untold).collect()
+    let uncovered = reports
+        .iter()
+        .filter(|reports| !is_covered(&reports.keyspace));
+    uncovered.filter_map(ZoneReport::error).collect()
 }
 
 /// Formats the lag, entries and bytes of a row. If the receiving zone has not reported its position
 /// to the current leader of some shard, only an upper bound on the entries is printed.
-fn measured(row: &wire::LagRow) -> [String; 3] {
+fn backlog_cells(row: &wire::LagRow) -> [String; 3] {
     let (lag, entries) = (format!("{} ms", row.lag_ms), row.entries.to_string());
     if row.untold_shards == 0 {
         return [lag, entries, row.bytes.to_string()];
@@ -125,13 +131,13 @@ fn show(app: &mut App<'_>, rows: &[wire::LagRow]) -> std::io::Result<()> {
     let cells: Vec<_> = rows
         .iter()
         .map(|row| {
-            let [lag, entries, bytes] = measured(row);
+            let [lag, entries, bytes] = backlog_cells(row);
             let (from, to) = (row.from.clone(), row.to.clone());
             [from, to, row.keyspace.clone(), lag, entries, bytes]
         })
         .collect();
-    let head = ["from", "to", "keyspace", "lag", "entries", "bytes"];
-    app.out.line(&human::table(head, &cells))
+    let header = ["from", "to", "keyspace", "lag", "entries", "bytes"];
+    app.out.line(&human::table(header, &cells))
 }
 
 #[cfg(test)]
@@ -149,16 +155,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_zone_has_not_told_is_no_number() {
+    fn unreported_progress_is_printed_as_unknown() {
         let mut row = row("a", "k", 5);
         row.entries = 2662;
-        assert_eq!(measured(&row), ["5 ms", "2662", "0"]);
+        assert_eq!(backlog_cells(&row), ["5 ms", "2662", "0"]);
         row.untold_shards = 1;
-        assert_eq!(measured(&row), ["unknown", "at most 2662", "unknown"]);
+        assert_eq!(backlog_cells(&row), ["unknown", "at most 2662", "unknown"]);
     }
 
     #[test]
-    fn a_timeout_names_the_keyspaces_and_zones_that_are_behind() {
+    fn timeout_message_lists_the_lagging_keyspaces_and_zones() {
         let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)]);
         assert!(
             message.starts_with("timed out after 30s")
@@ -168,30 +174,33 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_of_zones_is_told_once_for_each_keyspace() {
-        let told = [
-            Told::of(
+    fn zone_pair_has_one_row_per_keyspace() {
+        let reports = [
+            ZoneReport::for_test(
                 "a",
                 "k",
                 Some(vec![row("global", "k", 1), row("a", "l", 5)]),
             ),
-            Told::of("b", "k", Some(vec![row("global", "k", 3)])),
-            Told::of("c", "k", Some(vec![row("global", "k", 2)])),
+            ZoneReport::for_test("b", "k", Some(vec![row("global", "k", 3)])),
+            ZoneReport::for_test("c", "k", Some(vec![row("global", "k", 2)])),
         ];
-        assert_eq!(rows(&told), [row("global", "k", 3), row("a", "l", 5)]);
+        assert_eq!(
+            merge_rows(&reports),
+            [row("global", "k", 3), row("a", "l", 5)]
+        );
     }
 
     #[test]
-    fn what_another_zone_has_told_of_a_sync_keyspace_is_not_lacking() {
-        let told = |spans| {
+    fn one_zone_response_suffices_for_a_sync_keyspace() {
+        let reports = |spans_zones| {
             let all = [("a", Some(Vec::new())), ("b", None)];
             all.map(|(zone, rows)| {
-                let mut told = Told::of(zone, "k", rows);
-                told.spans = spans;
-                told
+                let mut reports = ZoneReport::for_test(zone, "k", rows);
+                reports.spans_zones = spans_zones;
+                reports
             })
         };
-        assert_eq!(untold(&told(true)).len(), 0);
-        assert_eq!(untold(&told(false)).len(), 1);
+        assert_eq!(query_errors(&reports(true)).len(), 0);
+        assert_eq!(query_errors(&reports(false)).len(), 1);
     }
 }

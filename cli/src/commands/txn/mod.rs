@@ -25,20 +25,20 @@ use crate::exit::{Failure, Outcome};
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {
-    let from_input = args
+    let from_stdin = args
         .file
         .as_ref()
         .is_none_or(|file| file.as_os_str() == "-");
-    if from_input && (args.interactive || std::io::stdin().is_terminal()) {
+    if from_stdin && (args.interactive || std::io::stdin().is_terminal()) {
         return typed::run(app, &args).await;
     }
     let text = match &args.file {
-        Some(file) if !from_input => {
+        Some(file) if !from_stdin => {
             let name = file.display().to_string();
             let opened = tokio::fs::File::open(file).await;
-            read(opened.map_err(|error| failed(&name, &error))?, &name).await?
+            read_text(opened.map_err(|error| read_error(&name, &error))?, &name).await?
         }
-        Some(_) | None => read(tokio::io::stdin(), "standard input").await?,
+        Some(_) | None => read_text(tokio::io::stdin(), "standard input").await?,
     };
     if text.trim_start().starts_with('{') {
         once::run(app, &args, &text).await
@@ -47,11 +47,14 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {
     }
 }
 
-async fn read(from: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<String, Failure> {
+async fn read_text(
+    reader: impl tokio::io::AsyncRead + Unpin,
+    name: &str,
+) -> Result<String, Failure> {
     let mut text = String::new();
-    let mut bounded = from.take(TEXT_BYTES_MAX + 1);
+    let mut bounded = reader.take(TEXT_BYTES_MAX + 1);
     let reading = bounded.read_to_string(&mut text).await;
-    let read = reading.map_err(|error| failed(name, &error))?;
+    let read = reading.map_err(|error| read_error(name, &error))?;
     if u64::try_from(read).is_ok_and(|read| read > TEXT_BYTES_MAX) {
         return Err(Failure::usage(format!(
             "the transaction in {name} is too large: the limit is {TEXT_BYTES_MAX} bytes"
@@ -60,6 +63,6 @@ async fn read(from: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<Str
     Ok(text)
 }
 
-fn failed(name: &str, error: &std::io::Error) -> Failure {
+fn read_error(name: &str, error: &std::io::Error) -> Failure {
     Failure::other(format!("cannot read the transaction from {name}: {error}"))
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::show;
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
     if args.read_only {
@@ -23,24 +23,24 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
     }
     let client = app.client().await?;
     let outcome = Box::pin(client.transact(transaction)).await?;
-    show::outcome(app.out, &outcome)?;
-    Ok(Done::AsAsked)
+    show::print_outcome(app.out, &outcome)?;
+    Ok(CommandStatus::Success)
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Form {
+struct TransactionJson {
     #[serde(default)]
-    compare: Vec<CompareForm>,
+    compare: Vec<CompareJson>,
     #[serde(default)]
-    then: Vec<ActionForm>,
+    then: Vec<ActionJson>,
     #[serde(default, rename = "else")]
-    otherwise: Vec<ActionForm>,
+    otherwise: Vec<ActionJson>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CompareForm {
+struct CompareJson {
     key: Option<String>,
     key_base64: Option<String>,
     value: Option<String>,
@@ -52,7 +52,7 @@ struct CompareForm {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ActionForm {
+struct ActionJson {
     get: Option<String>,
     get_base64: Option<String>,
     put: Option<String>,
@@ -71,54 +71,60 @@ struct ActionForm {
 
 /// Parses a transaction from its JSON form.
 fn parse(text: &str) -> Result<Transaction, String> {
-    let form: Form =
+    let parsed: TransactionJson =
         serde_json::from_str(text).map_err(|error| format!("invalid JSON transaction: {error}"))?;
     let mut transaction = Transaction::new();
-    for (place, compare) in (1..).zip(form.compare) {
-        let compare = compare.read().map_err(|what| at("compare", place, &what))?;
+    for (position, compare) in (1..).zip(parsed.compare) {
+        let compare = compare
+            .into_compare()
+            .map_err(|problem| item_error("compare", position, &problem))?;
         transaction = transaction.when(compare);
     }
-    for (place, action) in (1..).zip(form.then) {
-        let action = action.read().map_err(|what| at("then", place, &what))?;
+    for (position, action) in (1..).zip(parsed.then) {
+        let action = action
+            .into_action()
+            .map_err(|problem| item_error("then", position, &problem))?;
         transaction = transaction.then(action);
     }
-    for (place, action) in (1..).zip(form.otherwise) {
-        let action = action.read().map_err(|what| at("else", place, &what))?;
+    for (position, action) in (1..).zip(parsed.otherwise) {
+        let action = action
+            .into_action()
+            .map_err(|problem| item_error("else", position, &problem))?;
         transaction = transaction.otherwise(action);
     }
     Ok(transaction)
 }
 
-fn at(list: &str, place: u32, what: &str) -> String {
-    format!("invalid transaction: `{list}` item {place}: {what}")
+fn item_error(list: &str, position: u32, problem: &str) -> String {
+    format!("invalid transaction: `{list}` item {position}: {problem}")
 }
 
-impl CompareForm {
-    fn read(self) -> Result<Compare, String> {
-        let key = either("key", self.key, self.key_base64)?
+impl CompareJson {
+    fn into_compare(self) -> Result<Compare, String> {
+        let key = text_or_base64("key", self.key, self.key_base64)?
             .ok_or("the field `key` or `key_base64` is required")?;
-        let value = either("value", self.value, self.value_base64)?;
-        let absent = flag("absent", self.absent)?;
-        let exists = flag("exists", self.exists)?;
-        let wanted = "a comparison needs exactly one of the fields `value`, `absent`, `exists` and `context` (the context token from \
+        let value = text_or_base64("value", self.value, self.value_base64)?;
+        let absent = parse_flag("absent", self.absent)?;
+        let exists = parse_flag("exists", self.exists)?;
+        let usage = "a comparison needs exactly one of the fields `value`, `absent`, `exists` and `context` (the context token from \
          a read)";
         match (value, absent, exists, self.context) {
             (Some(value), false, false, None) => Ok(Compare::value(key, value)),
             (None, true, false, None) => Ok(Compare::absent(key)),
             (None, false, true, None) => Ok(Compare::exists(key)),
-            (None, false, false, Some(token)) => Ok(Compare::context(key, context(&token)?)),
-            _ => Err(wanted.to_owned()),
+            (None, false, false, Some(token)) => Ok(Compare::context(key, parse_context(&token)?)),
+            _ => Err(usage.to_owned()),
         }
     }
 }
 
-impl ActionForm {
-    fn read(mut self) -> Result<Action, String> {
-        let intent = self.intent()?;
-        let get = either("get", self.get, self.get_base64)?;
-        let put = either("put", self.put, self.put_base64)?;
-        let delete = either("delete", self.delete, self.delete_base64)?;
-        let value = either("value", self.value, self.value_base64)?;
+impl ActionJson {
+    fn into_action(mut self) -> Result<Action, String> {
+        let intent = self.take_intent()?;
+        let get = text_or_base64("get", self.get, self.get_base64)?;
+        let put = text_or_base64("put", self.put, self.put_base64)?;
+        let delete = text_or_base64("delete", self.delete, self.delete_base64)?;
+        let value = text_or_base64("value", self.value, self.value_base64)?;
         match (get, put, delete, value) {
             (Some(key), None, None, None) if intent == Intent::Blind => Ok(Action::Get(key)),
             (Some(_), None, None, None) => Err(
@@ -138,15 +144,15 @@ impl ActionForm {
         }
     }
 
-    fn intent(&mut self) -> Result<Intent, String> {
+    fn take_intent(&mut self) -> Result<Intent, String> {
         let mut intents = Vec::new();
-        if flag("overwrite", self.overwrite)? {
+        if parse_flag("overwrite", self.overwrite)? {
             intents.push(Intent::Overwrite);
         }
-        if flag("if_absent", self.if_absent)? {
+        if parse_flag("if_absent", self.if_absent)? {
             intents.push(Intent::IfAbsent);
         }
-        if let Some(value) = either(
+        if let Some(value) = text_or_base64(
             "if_value",
             self.if_value.take(),
             self.if_value_base64.take(),
@@ -154,10 +160,10 @@ impl ActionForm {
             intents.push(Intent::IfValue(value));
         }
         if let Some(token) = &self.context {
-            intents.push(Intent::Context(context(token)?));
+            intents.push(Intent::Context(parse_context(token)?));
         }
         if let Some(token) = &self.if_context {
-            intents.push(Intent::IfContext(context(token)?));
+            intents.push(Intent::IfContext(parse_context(token)?));
         }
         match (intents.pop(), intents.is_empty()) {
             (None, _) => Ok(Intent::Blind),
@@ -169,7 +175,7 @@ impl ActionForm {
 
 /// Returns whether a boolean field is set. An explicit `false` is rejected, because it is more
 /// likely a mistake than a way to omit the field.
-fn flag(name: &str, given: Option<bool>) -> Result<bool, String> {
+fn parse_flag(name: &str, given: Option<bool>) -> Result<bool, String> {
     match given {
         Some(false) => Err(format!("`{name}` must be true or omitted")),
         Some(true) => Ok(true),
@@ -177,13 +183,13 @@ fn flag(name: &str, given: Option<bool>) -> Result<bool, String> {
     }
 }
 
-fn context(token: &str) -> Result<Context, String> {
+fn parse_context(token: &str) -> Result<Context, String> {
     token
         .parse()
         .map_err(|error| format!("invalid causal context: {error}"))
 }
 
-fn either(
+fn text_or_base64(
     name: &str,
     text: Option<String>,
     base64: Option<String>,
@@ -206,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_of_the_help_is_understood() {
+    fn example_from_the_help_text_parses() {
         let text = r#"{"compare":[{"key":"a","value":"1"},{"key":"b","absent":true},
             {"key":"c","exists":true},{"key":"d","context":"AAEC"}],
             "then":[{"put":"a","value":"2"},{"get":"b"},{"delete":"c"}],"else":[{"get":"a"}]}"#;
@@ -224,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_given_as_base64_and_writes_have_conditions() {
+    fn base64_fields_and_write_conditions_parse() {
         let text = r#"{"compare":[{"key_base64":"/w==","value_base64":"/g=="}],
             "then":[{"put_base64":"/w==","value":"x","if_value_base64":"/g=="},
                     {"delete":"d","if_absent":true}, {"put":"e","value":"","overwrite":true}]}"#;
@@ -249,8 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_place() {
-        for (text, place) in [
+    fn invalid_transaction_is_rejected_with_the_error_position() {
+        for (text, position) in [
             (r#"{"compare":[{"key":"a"}]}"#, "`compare` item 1"),
             (r#"{"compare":[{"value":"a"}]}"#, "`compare` item 1"),
             (
@@ -281,8 +287,8 @@ mod tests {
             (r#"{"then":[{"gets":"a"}]}"#, ""),
             (r#"{"then":[]} tail"#, "trailing"),
         ] {
-            let refused = parse(text).unwrap_err();
-            assert!(refused.contains(place), "{text}: {refused}");
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(position), "{text}: {error}");
         }
     }
 }

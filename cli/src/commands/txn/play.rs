@@ -8,11 +8,11 @@ use super::script::{End, Script, Step, parse};
 use super::show;
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 
 /// The result of one step of a script.
 #[derive(Clone, Debug)]
-pub(super) enum Shown {
+pub(super) enum StepResult {
     /// The entry that a `get` read.
     Key(Box<Entry>),
     /// The entries that a `scan` read.
@@ -30,11 +30,11 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
     }
     let client = app.client().await?;
     if args.read_only {
-        return from_view(app, &client, &script).await;
+        return run_read_only(app, &client, &script).await;
     }
     match script.end {
-        Some(End::Commit) => committed(app, &client, args, &script.steps).await,
-        Some(End::Abort) => aborted(app, &client, args, &script.steps).await,
+        Some(End::Commit) => run_and_commit(app, &client, args, &script.steps).await,
+        Some(End::Abort) => run_and_abort(app, &client, args, &script.steps).await,
         None => Err(Failure::usage(
             "the transaction script must end with `commit` or `abort`: nothing was written",
         )),
@@ -43,74 +43,84 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
 
 /// Runs the steps in a transaction and commits it. Prints the results of the last attempt only,
 /// after the commit.
-async fn committed(app: &mut App<'_>, client: &Client, args: &TxnArgs, steps: &[Step]) -> Outcome {
-    let body = |txn: Txn| async move { all(&txn, steps).await };
+async fn run_and_commit(
+    app: &mut App<'_>,
+    client: &Client,
+    args: &TxnArgs,
+    steps: &[Step],
+) -> Outcome {
+    let body = |txn: Txn| async move { execute_steps(&txn, steps).await };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
-    for shown in &committed.value {
-        show::step(app.out, shown)?;
+    for result in &committed.value {
+        show::print_step(app.out, result)?;
     }
-    show::committed(app.out, &committed)?;
-    Ok(Done::AsAsked)
+    show::print_committed(app.out, &committed)?;
+    Ok(CommandStatus::Success)
 }
 
-async fn aborted(app: &mut App<'_>, client: &Client, args: &TxnArgs, steps: &[Step]) -> Outcome {
+async fn run_and_abort(
+    app: &mut App<'_>,
+    client: &Client,
+    args: &TxnArgs,
+    steps: &[Step],
+) -> Outcome {
     let txn = client.begin(&args.options());
-    let shown = all(&txn, steps).await?;
+    let result = execute_steps(&txn, steps).await?;
     txn.abort();
-    for shown in &shown {
-        show::step(app.out, shown)?;
+    for result in &result {
+        show::print_step(app.out, result)?;
     }
-    show::aborted(app.out)?;
-    Ok(Done::AsAsked)
+    show::print_aborted(app.out)?;
+    Ok(CommandStatus::Success)
 }
 
-async fn all(txn: &Txn, steps: &[Step]) -> Result<Vec<Shown>, Error> {
-    let mut shown = Vec::with_capacity(steps.len());
+async fn execute_steps(txn: &Txn, steps: &[Step]) -> Result<Vec<StepResult>, Error> {
+    let mut results = Vec::with_capacity(steps.len());
     for step in steps {
-        shown.push(play(txn, step.clone()).await?);
+        results.push(execute_step(txn, step.clone()).await?);
     }
-    Ok(shown)
+    Ok(results)
 }
 
 /// Executes one step in a transaction.
-pub(super) async fn play(txn: &Txn, step: Step) -> Result<Shown, Error> {
+pub(super) async fn execute_step(txn: &Txn, step: Step) -> Result<StepResult, Error> {
     match step {
         Step::Get(key) => txn
             .entry(key)
             .await
-            .map(|found| Shown::Key(Box::new(found))),
+            .map(|found| StepResult::Key(Box::new(found))),
         Step::Scan(prefix) => txn
             .entries(&KeyRange::prefix(prefix))
             .await
-            .map(Shown::Keys),
-        Step::Put(key, value) => txn.put(key, value).map(|()| Shown::Write),
-        Step::Delete(key) => txn.delete(key).map(|()| Shown::Write),
+            .map(StepResult::Keys),
+        Step::Put(key, value) => txn.put(key, value).map(|()| StepResult::Write),
+        Step::Delete(key) => txn.delete(key).map(|()| StepResult::Write),
     }
 }
 
-async fn from_view(app: &mut App<'_>, client: &Client, script: &Script) -> Outcome {
+async fn run_read_only(app: &mut App<'_>, client: &Client, script: &Script) -> Outcome {
     if script.steps.iter().any(Step::is_write) {
-        return Err(read_only());
+        return Err(read_only_error());
     }
     let view = client.view().await?;
     for step in &script.steps {
-        let shown = look(&view, step.clone()).await?;
-        show::step(app.out, &shown)?;
+        let result = read_step(&view, step.clone()).await?;
+        show::print_step(app.out, &result)?;
     }
-    close(app, view).await;
-    Ok(Done::AsAsked)
+    close_view(app, view).await;
+    Ok(CommandStatus::Success)
 }
 
-pub(super) fn read_only() -> Failure {
+pub(super) fn read_only_error() -> Failure {
     Failure::usage("put and delete are not allowed in a --read-only transaction")
 }
 
 /// Executes one read step against a view. Callers reject write steps beforehand.
-pub(super) async fn look(view: &View, step: Step) -> Result<Shown, Failure> {
+pub(super) async fn read_step(view: &View, step: Step) -> Result<StepResult, Failure> {
     match step {
-        Step::Get(key) => Ok(Shown::Key(Box::new(view.entry(key).await?))),
-        Step::Scan(prefix) => Ok(Shown::Keys(scan(view, prefix).await?)),
-        Step::Put(..) | Step::Delete(_) => Err(read_only()),
+        Step::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
+        Step::Scan(prefix) => Ok(StepResult::Keys(scan(view, prefix).await?)),
+        Step::Put(..) | Step::Delete(_) => Err(read_only_error()),
     }
 }
 
@@ -128,7 +138,7 @@ async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
 }
 
 /// Closes a view. A failure only prints a note, because the data that was read remains valid.
-pub(super) async fn close(app: &mut App<'_>, view: View) {
+pub(super) async fn close_view(app: &mut App<'_>, view: View) {
     if let Err(error) = view.close().await {
         app.out
             .hint(&format!("note: could not close the transaction's read snapshot, which will expire automatically: {error}"));

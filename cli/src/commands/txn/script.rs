@@ -16,7 +16,7 @@ pub(super) enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
     /// A comment or an empty line.
-    Nothing,
+    Blank,
     Step(Step),
     Commit,
     Abort,
@@ -37,7 +37,8 @@ pub(super) struct Script {
     pub(super) end: Option<End>,
 }
 
-pub(super) const VERBS: &str = "get KEY, scan [PREFIX], put KEY VALUE, delete KEY, commit, abort";
+pub(super) const COMMAND_SUMMARY: &str =
+    "get KEY, scan [PREFIX], put KEY VALUE, delete KEY, commit, abort";
 
 impl Step {
     pub(super) const fn is_write(&self) -> bool {
@@ -53,7 +54,7 @@ pub(super) fn parse_line(line: &str) -> Result<Line, String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let line = match words.as_slice() {
-        [] => Line::Nothing,
+        [] => Line::Blank,
         ["get", key] => Line::Step(Step::Get(bytes(key))),
         ["scan"] => Line::Step(Step::Scan(Bytes::new())),
         ["scan", prefix] => Line::Step(Step::Scan(bytes(prefix))),
@@ -63,7 +64,7 @@ pub(super) fn parse_line(line: &str) -> Result<Line, String> {
         ["abort"] => Line::Abort,
         _ => {
             return Err(format!(
-                "invalid transaction command: expected one of {VERBS}"
+                "invalid transaction command: expected one of {COMMAND_SUMMARY}"
             ));
         }
     };
@@ -77,13 +78,13 @@ pub(super) fn parse(text: &str) -> Result<Script, String> {
         end: None,
     };
     for (number, line) in (1..).zip(text.lines()) {
-        let at = |what: &str| format!("line {number}: {what}");
-        let line = parse_line(line).map_err(|what| at(&what))?;
+        let line_error = |problem: &str| format!("line {number}: {problem}");
+        let line = parse_line(line).map_err(|problem| line_error(&problem))?;
         let ended = script.end.is_some();
         match line {
-            Line::Nothing => {}
+            Line::Blank => {}
             Line::Step(_) | Line::Commit | Line::Abort if ended => {
-                return Err(at("no command may follow `commit` or `abort`"));
+                return Err(line_error("no command may follow `commit` or `abort`"));
             }
             Line::Step(step) => script.steps.push(step),
             Line::Commit => script.end = Some(End::Commit),
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_read_with_comments_and_quotation_marks() {
+    fn script_with_comments_and_quotes_parses() {
         let script = parse("# move\nget a\n\nput b 'two words'\nscan\nscan p\ndelete c\ncommit\n#");
         let steps = vec![
             Step::Get(key("a")),
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_make_no_sense_are_told_by_their_number() {
+    fn invalid_line_is_reported_with_its_line_number() {
         for bad in [
             "get",
             "get a b",
@@ -127,8 +128,8 @@ mod tests {
             "put 'a b",
             "commit now",
         ] {
-            let refused = parse(&format!("get a\n{bad}\ncommit")).unwrap_err();
-            assert!(refused.starts_with("line 2: "), "{bad}: {refused}");
+            let error = parse(&format!("get a\n{bad}\ncommit")).unwrap_err();
+            assert!(error.starts_with("line 2: "), "{bad}: {error}");
         }
         assert!(parse("commit\nget a").is_err());
         assert!(parse("abort\ncommit").is_err());

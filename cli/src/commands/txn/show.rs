@@ -5,16 +5,16 @@ use std::io;
 use meridian_client::{ActionOutcome, Committed, Entry, TransactionOutcome};
 use serde_json::{Value, json};
 
-use super::play::Shown;
+use super::play::StepResult;
 use crate::out::Out;
 use crate::{human, json};
 
 /// Prints the result of one step.
-pub(super) fn step(out: &mut Out, shown: &Shown) -> io::Result<()> {
-    match shown {
-        Shown::Key(versions) if out.json => out.object(&json::versions(versions)),
-        Shown::Key(entry) => got(out, entry),
-        Shown::Keys(entries) => {
+pub(super) fn print_step(out: &mut Out, result: &StepResult) -> io::Result<()> {
+    match result {
+        StepResult::Key(versions) if out.json => out.object(&json::versions(versions)),
+        StepResult::Key(entry) => print_entry(out, entry),
+        StepResult::Keys(entries) => {
             let lines = entries.iter().map(|entry| {
                 if out.json {
                     format!("{}\n", json::entry(entry))
@@ -25,20 +25,20 @@ pub(super) fn step(out: &mut Out, shown: &Shown) -> io::Result<()> {
             let lines: String = lines.collect();
             out.bytes(lines.as_bytes())
         }
-        Shown::Write => Ok(()),
+        StepResult::Write => Ok(()),
     }
 }
 
 /// Prints the result of a `get`. A key that is absent or in conflict is printed too, so that the
 /// output has one result per read, in order.
-fn got(out: &mut Out, entry: &Entry) -> io::Result<()> {
+fn print_entry(out: &mut Out, entry: &Entry) -> io::Result<()> {
     match entry.value() {
         Some(value) => out.result(&human::text(value), &human::origin(entry)),
         None => out.line(&human::versions(entry)),
     }
 }
 
-pub(super) fn committed<T>(out: &mut Out, committed: &Committed<T>) -> io::Result<()> {
+pub(super) fn print_committed<T>(out: &mut Out, committed: &Committed<T>) -> io::Result<()> {
     let attempts = committed.attempts;
     let Some(outcome) = &committed.outcome else {
         if out.json {
@@ -47,19 +47,19 @@ pub(super) fn committed<T>(out: &mut Out, committed: &Committed<T>) -> io::Resul
         return out.line("ok   nothing was written");
     };
     if out.json {
-        let mut object = facts(outcome);
-        set(&mut object, "committed", true.into());
-        set(&mut object, "attempts", attempts.into());
+        let mut object = outcome_json(outcome);
+        set_field(&mut object, "committed", true.into());
+        set_field(&mut object, "attempts", attempts.into());
         return out.object(&object);
     }
-    let again = match attempts {
+    let attempt_note = match attempts {
         1 => String::new(),
         attempts => format!("   attempt {attempts}"),
     };
-    out.line(&format!("{}{again}", ok(outcome)))
+    out.line(&format!("{}{attempt_note}", success_line(outcome)))
 }
 
-pub(super) fn aborted(out: &mut Out) -> io::Result<()> {
+pub(super) fn print_aborted(out: &mut Out) -> io::Result<()> {
     if out.json {
         out.object(&json!({"committed": false}))
     } else {
@@ -68,28 +68,31 @@ pub(super) fn aborted(out: &mut Out) -> io::Result<()> {
 }
 
 /// Prints the outcome of a one-shot transaction.
-pub(super) fn outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
+pub(super) fn print_outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
     if out.json {
-        let mut object = facts(outcome);
-        set(&mut object, "succeeded", outcome.succeeded.into());
-        set(&mut object, "repeated", outcome.repeated.into());
-        set(
+        let mut object = outcome_json(outcome);
+        set_field(&mut object, "succeeded", outcome.succeeded.into());
+        set_field(&mut object, "repeated", outcome.repeated.into());
+        set_field(
             &mut object,
             "results",
-            outcome.results.iter().map(result).collect(),
+            outcome.results.iter().map(action_json).collect(),
         );
         return out.object(&object);
     }
-    let list = if outcome.succeeded { "then" } else { "else" };
-    out.line(&format!("{list}: {}", ok(outcome)))?;
+    let branch = if outcome.succeeded { "then" } else { "else" };
+    out.line(&format!("{branch}: {}", success_line(outcome)))?;
     if outcome.repeated {
         out.note("an earlier attempt with this op id (idempotency key) already committed the transaction. The results of its reads \
                   are no longer available");
     }
-    outcome.results.iter().try_for_each(|one| told(out, one))
+    outcome
+        .results
+        .iter()
+        .try_for_each(|action| print_action(out, action))
 }
 
-fn facts(outcome: &TransactionOutcome) -> Value {
+fn outcome_json(outcome: &TransactionOutcome) -> Value {
     json!({
         "parts": outcome.parts,
         "mode": outcome.mode,
@@ -100,20 +103,20 @@ fn facts(outcome: &TransactionOutcome) -> Value {
     })
 }
 
-fn set(object: &mut Value, name: &str, value: Value) {
+fn set_field(object: &mut Value, name: &str, value: Value) {
     if let Value::Object(object) = object {
         object.insert(name.to_owned(), value);
     }
 }
 
-fn result(result: &ActionOutcome) -> Value {
+fn action_json(result: &ActionOutcome) -> Value {
     match result {
         ActionOutcome::Got(versions) => json::versions(&versions.clone().into()),
-        ActionOutcome::Written { key, receipt } => json::part(key, receipt),
+        ActionOutcome::Written { key, receipt } => json::txn_write(key, receipt),
     }
 }
 
-fn ok(outcome: &TransactionOutcome) -> String {
+fn success_line(outcome: &TransactionOutcome) -> String {
     let degraded = if outcome.degraded { " DEGRADED" } else { "" };
     let zones = outcome.zones.join(", ");
     let shards = match outcome.parts {
@@ -123,9 +126,9 @@ fn ok(outcome: &TransactionOutcome) -> String {
     format!("ok{degraded}   durable in {zones}   {shards}")
 }
 
-fn told(out: &mut Out, result: &ActionOutcome) -> io::Result<()> {
+fn print_action(out: &mut Out, result: &ActionOutcome) -> io::Result<()> {
     match result {
-        ActionOutcome::Got(versions) => got(out, &versions.clone().into()),
+        ActionOutcome::Got(versions) => print_entry(out, &versions.clone().into()),
         ActionOutcome::Written { key, receipt } if receipt.dot.is_empty() => {
             out.line(&format!("{}: written", human::text(key)))
         }

@@ -3,12 +3,12 @@
 
 use meridian_client::{Client, Error, Txn, View};
 
-use super::play::{Shown, close, look, play, read_only};
-use super::script::{Line, Step, VERBS, parse_line};
+use super::play::{StepResult, close_view, execute_step, read_only_error, read_step};
+use super::script::{COMMAND_SUMMARY, Line, Step, parse_line};
 use super::show;
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::shell::Source;
 
 const PROMPT: &str = "txn> ";
@@ -24,15 +24,15 @@ impl Target {
         if args.read_only {
             Ok(Self::View(client.view().await?))
         } else {
-            Ok(Self::Txn(client.begin(&args.typed_options())))
+            Ok(Self::Txn(client.begin(&args.interactive_options())))
         }
     }
 
-    async fn step(&self, step: Step) -> Result<Shown, Failure> {
+    async fn step(&self, step: Step) -> Result<StepResult, Failure> {
         match self {
-            Self::Txn(txn) => Ok(play(txn, step).await?),
-            Self::View(_) if step.is_write() => Err(read_only()),
-            Self::View(view) => look(view, step).await,
+            Self::Txn(txn) => Ok(execute_step(txn, step).await?),
+            Self::View(_) if step.is_write() => Err(read_only_error()),
+            Self::View(view) => read_step(view, step).await,
         }
     }
 
@@ -40,64 +40,68 @@ impl Target {
         match self {
             Self::Txn(txn) => {
                 let committed = Box::pin(txn.commit()).await?;
-                show::committed(app.out, &committed)?;
+                show::print_committed(app.out, &committed)?;
             }
-            Self::View(view) => close(app, view).await,
+            Self::View(view) => close_view(app, view).await,
         }
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     }
 
     async fn abort(self, app: &mut App<'_>) -> Outcome {
         match self {
             Self::Txn(txn) => {
                 txn.abort();
-                show::aborted(app.out)?;
+                show::print_aborted(app.out)?;
             }
-            Self::View(view) => close(app, view).await,
+            Self::View(view) => close_view(app, view).await,
         }
-        Ok(Done::AsAsked)
+        Ok(CommandStatus::Success)
     }
 }
 
 pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> Outcome {
     let mut source = Source::open(None)?;
-    let typed = source.is_terminal();
-    if typed {
-        app.out.hint(VERBS);
+    let is_terminal = source.is_terminal();
+    if is_terminal {
+        app.out.hint(COMMAND_SUMMARY);
     }
     let target = Target::open(&app.client().await?, args).await?;
     loop {
         let Some(line) = source.next(PROMPT).await? else {
-            return end_of_input(app, target, typed).await;
+            return handle_end_of_input(app, target, is_terminal).await;
         };
         let step = match parse_line(&line) {
-            Ok(Line::Nothing) => continue,
+            Ok(Line::Blank) => continue,
             Ok(Line::Commit) => return target.commit(app).await,
             Ok(Line::Abort) => return target.abort(app).await,
             Ok(Line::Step(step)) => step,
-            Err(what) => {
-                forgive(app, Failure::Usage(what), typed)?;
+            Err(problem) => {
+                handle_step_error(app, Failure::Usage(problem), is_terminal)?;
                 continue;
             }
         };
         match target.step(step).await {
-            Ok(shown) => show::step(app.out, &shown)?,
-            Err(failure) => forgive(app, failure, typed)?,
+            Ok(result) => show::print_step(app.out, &result)?,
+            Err(failure) => handle_step_error(app, failure, is_terminal)?,
         }
     }
 }
 
 /// Prints an error and continues if the input is a terminal, so that a typing mistake does not lose
 /// the transaction. Returns the error if it ended the transaction or the input is not a terminal.
-fn forgive(app: &mut App<'_>, failure: Failure, typed: bool) -> Result<(), Failure> {
-    let ended = match &failure {
+fn handle_step_error(
+    app: &mut App<'_>,
+    failure: Failure,
+    is_terminal: bool,
+) -> Result<(), Failure> {
+    let is_fatal = match &failure {
         Failure::Client(error) => {
             ["CONFLICT", "TXN_TOO_OLD", "VIEW_LOST"].contains(&error.reason())
         }
-        Failure::Usage(_) | Failure::Unreached { .. } => false,
-        Failure::Output(_) | Failure::Other(_) | Failure::Said(_) => true,
+        Failure::Usage(_) | Failure::WithAdvice { .. } => false,
+        Failure::Output(_) | Failure::Other(_) | Failure::Reported(_) => true,
     };
-    if ended || !typed {
+    if is_fatal || !is_terminal {
         return Err(failure);
     }
     app.out.failure(&failure);
@@ -106,10 +110,10 @@ fn forgive(app: &mut App<'_>, failure: Failure, typed: bool) -> Result<(), Failu
 
 /// Aborts the transaction when the input ends without `commit` or `abort`. This is an error for a
 /// read-write transaction from a program, because the program may have been interrupted.
-async fn end_of_input(app: &mut App<'_>, target: Target, typed: bool) -> Outcome {
-    let reading = matches!(target, Target::View(_));
+async fn handle_end_of_input(app: &mut App<'_>, target: Target, is_terminal: bool) -> Outcome {
+    let is_read_only = matches!(target, Target::View(_));
     let aborted = target.abort(app).await;
-    if typed || reading {
+    if is_terminal || is_read_only {
         return aborted;
     }
     Err(Failure::usage(

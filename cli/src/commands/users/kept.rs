@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// The contents of an export file: all users, and all roles that are not built in.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct UsersFile {
     format: u32,
     cluster: String,
     pub(super) roles: Vec<Role>,
@@ -47,7 +47,7 @@ pub(super) struct User {
     password_hash: Option<String>,
 }
 
-impl From<wire::UserExportResponse> for Kept {
+impl From<wire::UserExportResponse> for UsersFile {
     fn from(export: wire::UserExportResponse) -> Self {
         let roles = export.roles.into_iter().map(|role| Role {
             grants: role.grants.into_iter().map(Grant::from).collect(),
@@ -61,7 +61,7 @@ impl From<wire::UserExportResponse> for Kept {
             password_hash: Some(user.password_hash).filter(|hash| !hash.is_empty()),
         });
         Self {
-            format: FORMAT,
+            format: FORMAT_VERSION,
             cluster: export.cluster,
             roles: roles.collect(),
             users: users.collect(),
@@ -96,26 +96,30 @@ impl User {
     /// Returns whether this user can be imported over `existing`, the cluster's user of the same
     /// name. That is the case if `existing` is deleted, equals this user, or is a partial result of
     /// an interrupted import of this user.
-    pub(super) fn may_become(&self, there: &Self) -> bool {
-        if there.deleted {
+    pub(super) fn can_replace(&self, existing: &Self) -> bool {
+        if existing.deleted {
             return true;
         }
-        let has_password = there.password_hash.is_some();
-        let is_same = !self.deleted && self.roles == there.roles && there.life <= self.life;
-        is_same && (!has_password || there.password_hash == self.password_hash)
+        let has_password = existing.password_hash.is_some();
+        let is_same = !self.deleted && self.roles == existing.roles && existing.life <= self.life;
+        is_same && (!has_password || existing.password_hash == self.password_hash)
     }
 }
 
 impl Role {
     /// Returns whether this role has every permission of `existing`, the cluster's role of the same
     /// name.
-    pub(super) fn has_all_of(&self, there: &Self) -> bool {
-        let mut grants = there.grants.iter();
+    pub(super) fn has_all_grants_of(&self, existing: &Self) -> bool {
+        let mut grants = existing.grants.iter();
         grants.all(|grant| {
             let mut own = self.grants.iter();
-            own.any(|one| {
-                (&one.keyspace, &one.prefix_base64) == (&grant.keyspace, &grant.prefix_base64)
-                    && grant.rights.iter().all(|right| one.rights.contains(right))
+            own.any(|own_grant| {
+                (&own_grant.keyspace, &own_grant.prefix_base64)
+                    == (&grant.keyspace, &grant.prefix_base64)
+                    && grant
+                        .rights
+                        .iter()
+                        .all(|right| own_grant.rights.contains(right))
             })
         })
     }
@@ -149,7 +153,7 @@ impl Role {
     }
 }
 
-impl Kept {
+impl UsersFile {
     pub(super) fn to_text(&self) -> Result<String, Failure> {
         let text = serde_json::to_string_pretty(self);
         let text = text.map_err(|error| Failure::other(error.to_string()))?;
@@ -157,24 +161,24 @@ impl Kept {
     }
 
     /// Parses an export file. Checks the format number before any other field.
-    pub(super) fn of_text(text: &str) -> Result<Self, Failure> {
+    pub(super) fn from_text(text: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
-        struct Head {
+        struct Header {
             format: u32,
         }
-        let refused = |error: serde_json::Error| {
+        let invalid = |error: serde_json::Error| {
             Failure::other(format!(
                 "the input is not a valid file from kv user export: {error}"
             ))
         };
-        let head: Head = serde_json::from_str(text).map_err(refused)?;
-        if head.format != FORMAT {
-            let format = head.format;
+        let header: Header = serde_json::from_str(text).map_err(invalid)?;
+        if header.format != FORMAT_VERSION {
+            let format = header.format;
             return Err(Failure::other(format!(
-                "the user export has format version {format}, but this release supports only version {FORMAT}: use a newer kv"
+                "the user export has format version {format}, but this release supports only version {FORMAT_VERSION}: use a newer kv"
             )));
         }
-        serde_json::from_str(text).map_err(refused)
+        serde_json::from_str(text).map_err(invalid)
     }
 }
 
@@ -209,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn users_and_grants_come_back_from_their_file_as_they_were() {
-        let text = Kept::from(export()).to_text().unwrap();
-        let read = Kept::of_text(&text).unwrap();
+    fn users_and_grants_round_trip_through_the_file() {
+        let text = UsersFile::from(export()).to_text().unwrap();
+        let read = UsersFile::from_text(&text).unwrap();
         let role = read.roles.first().unwrap();
         assert_eq!(role.grants().unwrap(), export().roles[0].grants);
         assert_eq!(role.keyspaces().collect::<Vec<_>>(), ["orders"]);
@@ -220,26 +224,28 @@ mod tests {
     }
 
     #[test]
-    fn one_of_the_same_name_who_is_somebody_else_is_told_apart() {
-        let of = |change: fn(&mut wire::KeptUser)| {
+    fn different_user_with_the_same_name_cannot_be_replaced() {
+        let user_with = |change: fn(&mut wire::KeptUser)| {
             let mut export = export();
             change(&mut export.users[0]);
-            Kept::from(export).users.remove(0)
+            UsersFile::from(export).users.remove(0)
         };
-        let app = of(|_| {});
-        assert!(app.may_become(&of(|_| {})));
-        assert!(app.may_become(&of(|there| there.password_hash.clear())));
-        assert!(app.may_become(&of(|there| there.deleted = true)));
-        assert!(!app.may_become(&of(|there| there.roles.clear())));
-        assert!(!app.may_become(&of(|there| there.password_hash = "other".to_owned())));
-        assert!(!app.may_become(&of(|there| there.life = 3)));
+        let app = user_with(|_| {});
+        assert!(app.can_replace(&user_with(|_| {})));
+        assert!(app.can_replace(&user_with(|existing| existing.password_hash.clear())));
+        assert!(app.can_replace(&user_with(|existing| existing.deleted = true)));
+        assert!(!app.can_replace(&user_with(|existing| existing.roles.clear())));
+        assert!(!app.can_replace(&user_with(
+            |existing| existing.password_hash = "other".to_owned()
+        )));
+        assert!(!app.can_replace(&user_with(|existing| existing.life = 3)));
     }
 
     #[test]
-    fn what_is_no_such_file_or_of_a_later_format_is_refused() {
-        let said = |text| format!("{:?}", Kept::of_text(text).unwrap_err());
-        assert!(said("{}").contains("kv user export"));
-        assert!(said(r#"{"format":2}"#).contains("newer kv"));
-        assert!(said(r#"{"format":1,"roles":[]}"#).contains("kv user export"));
+    fn invalid_file_or_newer_format_is_rejected() {
+        let error = |text| format!("{:?}", UsersFile::from_text(text).unwrap_err());
+        assert!(error("{}").contains("kv user export"));
+        assert!(error(r#"{"format":2}"#).contains("newer kv"));
+        assert!(error(r#"{"format":1,"roles":[]}"#).contains("kv user export"));
     }
 }

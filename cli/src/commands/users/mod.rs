@@ -11,22 +11,22 @@ use meridian_client::{Admin, Error, NodeAdmin};
 use serde_json::{Value, json};
 
 use super::ask;
-use crate::app::{App, bytes_of};
+use crate::app::{App, arg_bytes};
 use crate::args::UserCommand;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, password};
-use words::{grant_json, may, told};
+use words::{describe_grants, grant_json, print_change};
 
 /// Sends a change of users or roles to the control group. The response lists the nodes that have
 /// not confirmed the change.
 macro_rules! change {
     ($admin:expr, $call:ident, $request:ident) => {{
         use $crate::commands::control::{Resend, change};
-        let asked = change($admin, Resend::Never, |node: meridian_client::NodeAdmin| {
+        let response = change($admin, Resend::Never, |node: meridian_client::NodeAdmin| {
             let request = $request.clone();
             async move { node.$call(request).await }
         });
-        asked.await?
+        response.await?
     }};
 }
 use change;
@@ -35,15 +35,15 @@ use change;
 /// applied the change yet.
 const CHANGED: &str = "was updated";
 
-async fn list(admin: &Admin) -> Result<wire::UserListResponse, Error> {
-    let ask = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
-    admin.any_node(ask).await
+async fn fetch_users(admin: &Admin) -> Result<wire::UserListResponse, Error> {
+    let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
+    admin.any_node(call).await
 }
 
 pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
     let admin = app.client().await?.admin();
     match command {
-        UserCommand::List => users(app, &admin).await,
+        UserCommand::List => list_users(app, &admin).await,
         UserCommand::Export { file } => moving::export(app, &admin, file.as_deref()).await,
         UserCommand::Import { file } => Box::pin(moving::import(app, &admin, &file)).await,
         UserCommand::Check {
@@ -61,9 +61,9 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
                 user: name,
                 right,
                 on,
-                key: key.as_deref().map_or_else(Bytes::new, bytes_of),
+                key: key.as_deref().map_or_else(Bytes::new, arg_bytes),
             };
-            Box::pin(check(app, &admin, request)).await
+            Box::pin(check_permission(app, &admin, request)).await
         }
         UserCommand::Create { name, roles } => create(app, &admin, name, roles).await,
         UserCommand::Roles { name, add, remove } => {
@@ -73,35 +73,35 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             let (password, line) = if remove {
                 (String::new(), "no longer has a password")
             } else {
-                (password::new(from.as_deref())?, "has a new password")
+                (password::read_new(from.as_deref())?, "has a new password")
             };
             let user = name.clone();
             let request = wire::UserPasswordRequest { user, password };
-            let answer = change!(&admin, user_password, request);
-            tell(app, &name, line, &answer)
+            let response = change!(&admin, user_password, request);
+            print_user_change(app, &name, line, &response)
         }
         UserCommand::Revoke { name } => {
             let request = wire::UserRevokeRequest { user: name.clone() };
-            let answer = change!(&admin, user_revoke, request);
-            tell(
+            let response = change!(&admin, user_revoke, request);
+            print_user_change(
                 app,
                 &name,
                 "can no longer authenticate with previously issued certificates",
-                &answer,
+                &response,
             )?;
-            tell_life(app, &name, &answer);
-            Ok(Done::AsAsked)
+            print_revocation_hint(app, &name, &response);
+            Ok(CommandStatus::Success)
         }
-        UserCommand::Delete { name, ask } => {
-            if ask::is_due(app, ask) {
-                let what = format!(
+        UserCommand::Delete { name, confirm: ask } => {
+            if ask::should_prompt(app, ask) {
+                let warning = format!(
                     "This deletes user {name} and invalidates the user's password and certificates"
                 );
-                ask::agree(app, &what).await?;
+                ask::prompt(app, &warning).await?;
             }
             let request = wire::UserDeleteRequest { user: name.clone() };
-            let answer = change!(&admin, user_delete, request);
-            tell(app, &name, "was deleted", &answer)
+            let response = change!(&admin, user_delete, request);
+            print_user_change(app, &name, "was deleted", &response)
         }
     }
 }
@@ -114,10 +114,10 @@ async fn create(app: &mut App<'_>, admin: &Admin, name: String, roles: Vec<Strin
     };
     let user = name.clone();
     let request = wire::UserCreateRequest { user, roles };
-    let answer = change!(admin, user_create, request);
-    tell(app, &name, &line, &answer)?;
-    tell_life(app, &name, &answer);
-    Ok(Done::AsAsked)
+    let response = change!(admin, user_create, request);
+    print_user_change(app, &name, &line, &response)?;
+    print_revocation_hint(app, &name, &response);
+    Ok(CommandStatus::Success)
 }
 
 async fn change_roles(
@@ -129,34 +129,39 @@ async fn change_roles(
 ) -> Outcome {
     let user = name.clone();
     let request = wire::UserRolesRequest { user, add, remove };
-    let answer = change!(admin, user_roles, request);
-    let listed = list(admin).await?;
-    let line = if listed.revision < answer.revision {
+    let response = change!(admin, user_roles, request);
+    let listed = fetch_users(admin).await?;
+    let line = if listed.revision < response.revision {
         CHANGED.to_owned()
     } else {
-        now(&listed, &name)
+        describe_roles(&listed, &name)
     };
-    tell(app, &name, &line, &answer)
+    print_user_change(app, &name, &line, &response)
 }
 
-fn now(listed: &wire::UserListResponse, name: &str) -> String {
-    let now = listed.users.iter().find(|user| user.name == name);
-    match now.map(|user| user.roles.join(", ")).unwrap_or_default() {
+fn describe_roles(listed: &wire::UserListResponse, name: &str) -> String {
+    let found = listed.users.iter().find(|user| user.name == name);
+    match found.map(|user| user.roles.join(", ")).unwrap_or_default() {
         none if none.is_empty() => "now has no roles".to_owned(),
         roles => format!("now has roles: {roles}"),
     }
 }
 
-fn tell(app: &mut App<'_>, name: &str, line: &str, answer: &wire::AccessResponse) -> Outcome {
-    told(app, "user", name, line, answer)
+fn print_user_change(
+    app: &mut App<'_>,
+    name: &str,
+    line: &str,
+    response: &wire::AccessResponse,
+) -> Outcome {
+    print_change(app, "user", name, line, response)
 }
 
 /// Prints the `--life` value that new certificates need, if certificates for this user name have
 /// been revoked, for example those of an earlier user with the same name. A certificate is valid
 /// only if it carries the user's current revocation number.
-fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
-    if answer.life > 0 {
-        let life = answer.life;
+fn print_revocation_hint(app: &mut App<'_>, name: &str, response: &wire::AccessResponse) {
+    if response.life > 0 {
+        let life = response.life;
         app.out.hint(&format!(
             "all existing certificates for user {name} are revoked. To issue a valid one, run `kv certs user {name} --life \
              {life}`. The --life value must match the user's revocation number, which increases with each revocation. Add \
@@ -167,34 +172,34 @@ fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
 
 pub(crate) async fn whoami(app: &mut App<'_>) -> Outcome {
     let admin = app.client().await?.admin();
-    let ask = |node: NodeAdmin| async move { node.whoami(wire::WhoamiRequest {}).await };
-    let found = admin.any_node(ask).await?;
+    let call = |node: NodeAdmin| async move { node.whoami(wire::WhoamiRequest {}).await };
+    let response = admin.any_node(call).await?;
     if app.out.json {
-        let grants: Vec<Value> = found.grants.iter().map(grant_json).collect();
+        let grants: Vec<Value> = response.grants.iter().map(grant_json).collect();
         app.out.object(&json!({
-            "name": found.name, "by": found.by, "roles": found.roles, "grants": grants, "refusal": found.refusal,
+            "name": response.name, "by": response.by, "roles": response.roles, "grants": grants, "refusal": response.refusal,
         }))?;
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
-    let who = match found.by.as_str() {
+    let identity = match response.by.as_str() {
         "nothing" => "anonymous (the connection does not use TLS, and the node does not require authentication)".to_owned(),
-        by => format!("{} (authenticated by {by})", found.name),
+        by => format!("{} (authenticated by {by})", response.name),
     };
-    app.out.line(&who)?;
-    if !found.roles.is_empty() {
+    app.out.line(&identity)?;
+    if !response.roles.is_empty() {
         app.out
-            .line(&format!("roles: {}", found.roles.join(", ")))?;
+            .line(&format!("roles: {}", response.roles.join(", ")))?;
     }
-    app.out.line(&if found.refusal.is_empty() {
-        format!("permissions: {}", may(&found.grants))
+    app.out.line(&if response.refusal.is_empty() {
+        format!("permissions: {}", describe_grants(&response.grants))
     } else {
-        found.refusal
+        response.refusal
     })?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }
 
-async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
-    let listed = list(admin).await?;
+async fn list_users(app: &mut App<'_>, admin: &Admin) -> Outcome {
+    let listed = fetch_users(admin).await?;
     if app.out.json {
         for user in &listed.users {
             app.out.object(&json!({
@@ -202,7 +207,7 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
                 "has_password": user.has_password, "deleted": user.deleted,
             }))?;
         }
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let rows = listed.users.iter().map(|user| {
         let roles = if user.deleted {
@@ -222,36 +227,40 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
         app.out
             .hint("no users have been created. By default, a user certificate can read and write all keys, and an operator \
              certificate can also administer the cluster");
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
-    let head = ["user", "roles", "password", "certificates"];
-    app.out.line(&human::table(head, &rows))?;
-    Ok(Done::AsAsked)
+    let header = ["user", "roles", "password", "certificates"];
+    app.out.line(&human::table(header, &rows))?;
+    Ok(CommandStatus::Success)
 }
 
-async fn check(app: &mut App<'_>, admin: &Admin, request: wire::CheckRequest) -> Outcome {
-    let ask = |node: NodeAdmin| {
+async fn check_permission(
+    app: &mut App<'_>,
+    admin: &Admin,
+    request: wire::CheckRequest,
+) -> Outcome {
+    let call = |node: NodeAdmin| {
         let request = request.clone();
         async move { node.user_check(request).await }
     };
-    let found = admin.any_node(ask).await?;
-    let grant = found.grant.as_ref();
+    let response = admin.any_node(call).await?;
+    let grant = response.grant.as_ref();
     if app.out.json {
         app.out.object(&json!({
-            "allowed": found.allowed, "role": found.role, "grant": grant.map(grant_json), "refusal": found.refusal,
+            "allowed": response.allowed, "role": response.role, "grant": grant.map(grant_json), "refusal": response.refusal,
         }))?;
-    } else if found.allowed {
-        let granted = may(grant.map(std::slice::from_ref).unwrap_or_default());
-        app.out.line(&match found.role.as_str() {
+    } else if response.allowed {
+        let granted = describe_grants(grant.map(std::slice::from_ref).unwrap_or_default());
+        app.out.line(&match response.role.as_str() {
             "" => "yes, allowed by default. No user with this name has been created, so the permissions depend only on \
              whether the client has a user certificate or an operator certificate".to_owned(),
             role => format!("yes, through role {role}: {granted}"),
         })?;
     } else {
-        app.out.line(&format!("no: {}", found.refusal))?;
+        app.out.line(&format!("no: {}", response.refusal))?;
     }
-    if found.allowed {
-        Ok(Done::AsAsked)
+    if response.allowed {
+        Ok(CommandStatus::Success)
     } else {
         Err(Failure::denied())
     }

@@ -4,25 +4,25 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-use super::words::{grant_json, may, told};
-use super::{CHANGED, change, list};
+use super::words::{describe_grants, grant_json, print_change};
+use super::{CHANGED, change, fetch_users};
 use crate::app::{App, optional_bytes};
-use crate::args::{OnArgs, RightsArgs, RoleCommand};
+use crate::args::{GrantArgs, RoleCommand, ScopeArgs};
 use crate::commands::ask;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
 pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
     let admin = app.client().await?.admin();
-    let (role, answer) = match command {
-        RoleCommand::List => return roles(app, &admin).await,
+    let (role, response) = match command {
+        RoleCommand::List => return list_roles(app, &admin).await,
         RoleCommand::Create { name } => {
             let request = wire::RoleCreateRequest { role: name.clone() };
             (name, change!(&admin, role_create, request))
         }
-        RoleCommand::Delete { name, ask } => {
-            if ask::is_due(app, ask) {
-                ask::agree(
+        RoleCommand::Delete { name, confirm: ask } => {
+            if ask::should_prompt(app, ask) {
+                ask::prompt(
                     app,
                     &format!("This deletes role {name} and removes it from all users"),
                 )
@@ -32,45 +32,55 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
             (name, change!(&admin, role_delete, request))
         }
         RoleCommand::Grant(args) => {
-            let (role, grant) = granted(app, args)?;
-            let named = role.clone();
-            let request = wire::RoleGrantRequest { role: named, grant };
+            let (role, grant) = parse_grant(app, args)?;
+            let role_name = role.clone();
+            let request = wire::RoleGrantRequest {
+                role: role_name,
+                grant,
+            };
             (role, change!(&admin, role_grant, request))
         }
         RoleCommand::Revoke(args) => {
-            let (role, grant) = granted(app, args)?;
-            let named = role.clone();
-            let request = wire::RoleRevokeRequest { role: named, grant };
+            let (role, grant) = parse_grant(app, args)?;
+            let role_name = role.clone();
+            let request = wire::RoleRevokeRequest {
+                role: role_name,
+                grant,
+            };
             (role, change!(&admin, role_revoke, request))
         }
     };
-    let listed = list(&admin).await?;
-    let line = if listed.revision < answer.revision {
+    let listed = fetch_users(&admin).await?;
+    let line = if listed.revision < response.revision {
         CHANGED.to_owned()
     } else {
-        now(&listed, &role)
+        describe_role(&listed, &role)
     };
-    told(app, "role", &role, &line, &answer)
+    print_change(app, "role", &role, &line, &response)
 }
 
-fn now(listed: &wire::UserListResponse, role: &str) -> String {
+fn describe_role(listed: &wire::UserListResponse, role: &str) -> String {
     let mut roles = listed.roles.iter();
     roles.find(|found| found.name == role).map_or_else(
         || "was deleted".to_owned(),
-        |role| format!("has permissions: {}", may(&role.grants)),
+        |role| format!("has permissions: {}", describe_grants(&role.grants)),
     )
 }
 
 /// Returns the role name and the grant to add or revoke. The scope must be explicit: an omitted
 /// scope never means the entire cluster.
-fn granted(app: &App<'_>, args: RightsArgs) -> Result<(String, Option<wire::Grant>), Failure> {
-    let RightsArgs { role, rights, on } = args;
-    let OnArgs { all, prefix } = on;
+fn parse_grant(app: &App<'_>, args: GrantArgs) -> Result<(String, Option<wire::Grant>), Failure> {
+    let GrantArgs {
+        role,
+        rights,
+        scope: on,
+    } = args;
+    let ScopeArgs { all, prefix } = on;
     let keyspace = app.settings.keyspace.clone().filter(|_| !all);
     if keyspace.is_none() && !all {
-        let how = "specify the scope of the permissions: -k KEYSPACE for one keyspace, -k KEYSPACE --prefix PREFIX for some of its \
+        let message = "specify the scope of the permissions: -k KEYSPACE for one keyspace, -k KEYSPACE --prefix PREFIX for some of its \
             keys, or --all for the whole cluster";
-        return Err(Failure::usage(how));
+        return Err(Failure::usage(message));
     }
     let on = Some(wire::Scope {
         all,
@@ -80,8 +90,8 @@ fn granted(app: &App<'_>, args: RightsArgs) -> Result<(String, Option<wire::Gran
     Ok((role, Some(wire::Grant { rights, on })))
 }
 
-async fn roles(app: &mut App<'_>, admin: &Admin) -> Outcome {
-    let listed = list(admin).await?;
+async fn list_roles(app: &mut App<'_>, admin: &Admin) -> Outcome {
+    let listed = fetch_users(admin).await?;
     if app.out.json {
         for role in &listed.roles {
             let grants: Vec<Value> = role.grants.iter().map(grant_json).collect();
@@ -89,13 +99,13 @@ async fn roles(app: &mut App<'_>, admin: &Admin) -> Outcome {
             app.out
                 .object(&json!({"role": name, "built_in": built_in, "grants": grants}))?;
         }
-        return Ok(Done::AsAsked);
+        return Ok(CommandStatus::Success);
     }
     let rows = listed.roles.iter();
     let rows: Vec<_> = rows
-        .map(|role| [role.name.clone(), may(&role.grants)])
+        .map(|role| [role.name.clone(), describe_grants(&role.grants)])
         .collect();
     app.out
         .line(&human::table(["role", "permissions"], &rows))?;
-    Ok(Done::AsAsked)
+    Ok(CommandStatus::Success)
 }

@@ -4,56 +4,57 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Map, Value, json};
 
 use crate::app::App;
-use crate::exit::{Done, Failure, Outcome};
+use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, json};
 
 /// Prints the result of a user or role change. Returns an "incomplete" failure if some nodes have
 /// not confirmed that they enforce the change.
-pub(super) fn told(
+pub(super) fn print_change(
     app: &mut App<'_>,
-    what: &str,
+    kind: &str,
     name: &str,
     line: &str,
-    answer: &wire::AccessResponse,
+    response: &wire::AccessResponse,
 ) -> Outcome {
     if app.out.json {
-        let (revision, behind) = (answer.revision, &answer.behind);
+        let (revision, behind) = (response.revision, &response.behind);
         app.out
-            .object(&json!({what: name, "revision": revision, "behind": behind}))?;
+            .object(&json!({kind: name, "revision": revision, "behind": behind}))?;
     } else {
-        app.out.line(&format!("{what} {name} {line}"))?;
+        app.out.line(&format!("{kind} {name} {line}"))?;
     }
-    if answer.behind.is_empty() {
-        return Ok(Done::AsAsked);
+    if response.behind.is_empty() {
+        return Ok(CommandStatus::Success);
     }
-    let behind = answer.behind.join(", ");
+    let behind = response.behind.join(", ");
     app.out.note(&format!(
         "these nodes have not confirmed the change and may still enforce the previous permissions: {behind}"
     ));
     Err(Failure::incomplete())
 }
 
-fn on(grant: &wire::Grant) -> String {
+fn describe_scope(grant: &wire::Grant) -> String {
     let on = grant.on.clone().unwrap_or_default();
     match (on.all, on.prefix.is_empty()) {
         (true, _) => "everything".to_owned(),
         (false, true) => format!("keyspace {}", on.keyspace),
         (false, false) => {
-            let prefix = human::line(&on.prefix);
+            let prefix = human::escaped(&on.prefix);
             format!("keyspace {}, keys with prefix {prefix}", on.keyspace)
         }
     }
 }
 
 /// Describes the permissions that `grants` give, or returns "none".
-pub(super) fn may(grants: &[wire::Grant]) -> String {
-    let all = grants.iter();
-    let all = all.map(|grant| format!("{} on {}", grant.rights.join(", "), on(grant)));
-    let all: Vec<String> = all.collect();
-    if all.is_empty() {
+pub(super) fn describe_grants(grants: &[wire::Grant]) -> String {
+    let descriptions = grants.iter();
+    let descriptions = descriptions
+        .map(|grant| format!("{} on {}", grant.rights.join(", "), describe_scope(grant)));
+    let descriptions: Vec<String> = descriptions.collect();
+    if descriptions.is_empty() {
         "none".to_owned()
     } else {
-        all.join("; ")
+        descriptions.join("; ")
     }
 }
 

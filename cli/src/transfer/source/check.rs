@@ -3,17 +3,17 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::ControlFlow;
 
-use super::doubt::Doubt;
-use super::entry::{Entry, Fault};
-use super::input::is_beyond;
-use super::opened::Opened;
-use super::repeats::Seen;
-use super::shape::Shape;
-use super::wanted::{Refusal, Wanted};
+use super::doubt::Ambiguity;
+use super::entry::{Entry, ParseError};
+use super::input::is_end_of_buffer;
+use super::opened::RewindableInput;
+use super::repeats::DuplicateDetector;
+use super::shape::DetectedFormat;
+use super::wanted::{SourceError, SourceOptions};
 use crate::transfer::records::Record;
 
 /// Maximum number of records that are kept for the preview.
-const SHOWN_MAX: usize = 10;
+const PREVIEW_RECORDS_MAX: usize = 10;
 
 /// The result of the validation pass: statistics and a sample of the records that an import would
 /// store.
@@ -21,19 +21,19 @@ const SHOWN_MAX: usize = 10;
 pub(in crate::transfer) struct Findings {
     /// Whether the entire input was validated. False if only the beginning of a stream was
     /// available.
-    pub(in crate::transfer) is_whole: bool,
+    pub(in crate::transfer) is_complete: bool,
     pub(in crate::transfer) records: u64,
     /// The total size of all keys and values.
     pub(in crate::transfer) bytes: u64,
-    pub(in crate::transfer) first: Vec<Record>,
+    pub(in crate::transfer) sample: Vec<Record>,
     /// The number of records that repeat the key of an earlier record. The import keeps the last
     /// value of each key.
-    pub(in crate::transfer) repeated: u64,
+    pub(in crate::transfer) duplicates: u64,
     /// The number of records that the options exclude: those with a null value or marked as
     /// deleted.
-    pub(in crate::transfer) passed: u64,
+    pub(in crate::transfer) excluded: u64,
     /// The number of records that cannot be parsed.
-    pub(in crate::transfer) broken: u64,
+    pub(in crate::transfer) malformed: u64,
     /// A hash of all records. Two ways to parse a file have the same digest if they store the same
     /// data.
     pub(super) digest: u64,
@@ -41,73 +41,85 @@ pub(in crate::transfer) struct Findings {
 }
 
 impl Findings {
-    pub(super) fn of(opened: &Opened, shape: &Shape, wanted: &Wanted) -> Result<Self, Refusal> {
-        let mut found = Self {
-            is_whole: opened.is_whole(),
+    pub(super) fn collect(
+        input: &RewindableInput,
+        format: &DetectedFormat,
+        options: &SourceOptions,
+    ) -> Result<Self, SourceError> {
+        let mut findings = Self {
+            is_complete: input.is_complete(),
             ..Self::default()
         };
-        let mut seen = Seen::default();
+        let mut seen = DuplicateDetector::default();
         // `fatal` rejects the file. `first_error` rejects it only if the file has no valid record.
-        let (mut refused, mut broken) = (None, None);
-        let read = shape.read(opened.text()?, &mut |entry| {
-            let (number, place) = (entry.number, shape.place());
-            let Some(fault) = found.add(entry, &mut seen) else {
+        let (mut fatal, mut first_error) = (None, None);
+        let read = format.read(input.peek_lines()?, &mut |entry| {
+            let (number, position) = (entry.number, format.position_unit());
+            let Some(parse_error) = findings.add(entry, &mut seen) else {
                 return ControlFlow::Continue(());
             };
-            let place = format!("{place} {number}");
-            match fault {
-                Fault::File(doubt) if !wanted.is_tolerant => {
-                    refused = Some(doubt.at(place));
+            let position = format!("{position} {number}");
+            match parse_error {
+                ParseError::File(ambiguity) if !options.allows_failures => {
+                    fatal = Some(ambiguity.at(position));
                     return ControlFlow::Break(());
                 }
-                Fault::File(_) | Fault::Record(_) => {
-                    broken.get_or_insert_with(|| Doubt::new(fault.text()).at(place));
+                ParseError::File(_) | ParseError::Record(_) => {
+                    first_error
+                        .get_or_insert_with(|| Ambiguity::new(parse_error.message()).at(position));
                 }
             }
             ControlFlow::Continue(())
         });
         match read {
-            Err(error) if !is_beyond(&error) => return Err(error.into()),
+            Err(error) if !is_end_of_buffer(&error) => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
-        let has_none = found.records == 0 && !wanted.is_tolerant;
-        match refused.or(broken.filter(|_| has_none)) {
-            Some(why) => Err(Refusal::Broken(why)),
-            None if found.is_of_keys_only(shape, wanted) => {
-                let why = "the etcd output contains no values, as when `etcdctl get` is run with --keys-only; export it again \
+        let has_no_records = findings.records == 0 && !options.allows_failures;
+        match fatal.or(first_error.filter(|_| has_no_records)) {
+            Some(message) => Err(SourceError::Malformed(message)),
+            None if findings.is_keys_only_etcd_dump(format, options) => {
+                let message = "the etcd output contains no values, as when `etcdctl get` is run with --keys-only; export it again \
                     without that option, or use --nulls empty to import the keys with empty values";
-                Err(Refusal::Unclear(Doubt::new(why).or(&["--nulls", "empty"])))
+                Err(SourceError::Ambiguous(
+                    Ambiguity::new(message).or(&["--nulls", "empty"]),
+                ))
             }
-            None => Ok(found),
+            None => Ok(findings),
         }
     }
 
-    const fn is_of_keys_only(&self, shape: &Shape, wanted: &Wanted) -> bool {
-        let is_told = wanted.reading.nulls.is_some();
-        shape.is_of_etcd() && self.records > 0 && !self.has_value && !is_told
+    const fn is_keys_only_etcd_dump(
+        &self,
+        format: &DetectedFormat,
+        options: &SourceOptions,
+    ) -> bool {
+        let is_explicit = options.reading.nulls.is_some();
+        format.is_etcd() && self.records > 0 && !self.has_value && !is_explicit
     }
 
-    fn add(&mut self, entry: Entry, seen: &mut Seen) -> Option<Fault> {
+    fn add(&mut self, entry: Entry, seen: &mut DuplicateDetector) -> Option<ParseError> {
         match entry.record {
             Ok(Some(record)) => {
                 self.records += 1;
                 self.has_value |= !record.value.is_empty();
-                self.digest = digest(self.digest, &record);
+                self.digest = extend_digest(self.digest, &record);
                 let size = record.key.len() + record.value.len();
                 self.bytes += u64::try_from(size).unwrap_or(0);
-                self.repeated += u64::from(record.sibling.0 <= 1 && seen.is_again(&record.key));
-                if self.first.len() < SHOWN_MAX {
-                    self.first.push(record);
+                self.duplicates +=
+                    u64::from(record.sibling.0 <= 1 && seen.is_duplicate(&record.key));
+                if self.sample.len() < PREVIEW_RECORDS_MAX {
+                    self.sample.push(record);
                 }
                 None
             }
             Ok(None) => {
-                self.passed += 1;
+                self.excluded += 1;
                 None
             }
-            Err(fault) => {
-                self.broken += 1;
-                Some(fault)
+            Err(parse_error) => {
+                self.malformed += 1;
+                Some(parse_error)
             }
         }
     }
@@ -117,9 +129,9 @@ impl Findings {
 ///
 /// The expiry time is truncated to the hour, because a TTL is relative to the current time and so
 /// gives a slightly different expiry time in each pass.
-fn digest(before: u64, record: &Record) -> u64 {
+fn extend_digest(previous: u64, record: &Record) -> u64 {
     let mut hasher = DefaultHasher::new();
     let hour = record.expires_at_ms.map(|ms| ms / 3_600_000);
-    (before, &record.key, &record.value, hour).hash(&mut hasher);
+    (previous, &record.key, &record.value, hour).hash(&mut hasher);
     hasher.finish()
 }

@@ -4,27 +4,27 @@ use std::borrow::Cow;
 
 /// The content of a table cell or a JSON field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Content<'a> {
+pub(super) enum FieldContent<'a> {
     Text(Cow<'a, [u8]>),
     /// A JSON number, `true` or `false`, exactly as written in the file.
-    Bare(&'a str),
+    Literal(&'a str),
     Null,
     /// A JSON object or array, exactly as written in the file.
     Nested(&'a str),
 }
 
-impl<'a> From<&'a str> for Content<'a> {
+impl<'a> From<&'a str> for FieldContent<'a> {
     fn from(text: &'a str) -> Self {
         Self::Text(Cow::Borrowed(text.as_bytes()))
     }
 }
 
-impl Content<'_> {
+impl FieldContent<'_> {
     /// Returns the content as trimmed text, or `None` for null, an object or an array.
-    pub(super) fn plain(&self) -> Option<Cow<'_, str>> {
+    pub(super) fn scalar_text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Text(text) => Some(String::from_utf8_lossy(text.trim_ascii())),
-            Self::Bare(text) => Some(Cow::Borrowed(text)),
+            Self::Literal(text) => Some(Cow::Borrowed(text)),
             Self::Null | Self::Nested(_) => None,
         }
     }
@@ -48,24 +48,25 @@ impl Content<'_> {
     }
 
     /// Returns whether the content is false, zero, empty or null.
-    pub(super) fn is_no(&self) -> bool {
+    pub(super) fn is_falsy(&self) -> bool {
         self.is_null() || self.is_one_of(&["", "0", "0.0", "false", "f", "no", "n"])
     }
 
     fn is_one_of(&self, words: &[&str]) -> bool {
-        let is_one = |text: Cow<'_, str>| words.iter().any(|word| word.eq_ignore_ascii_case(&text));
-        self.plain().is_some_and(is_one)
+        let is_match =
+            |text: Cow<'_, str>| words.iter().any(|word| word.eq_ignore_ascii_case(&text));
+        self.scalar_text().is_some_and(is_match)
     }
 }
 
 /// Returns `json` with all whitespace outside of strings removed.
-pub(super) fn compact(json: &str) -> String {
-    let (mut in_text, mut is_escaped) = (false, false);
-    let keeps = |letter: &char| {
-        let is_quote = *letter == '"' && !is_escaped;
-        let keeps = in_text || !letter.is_ascii_whitespace();
-        is_escaped = in_text && !is_escaped && *letter == '\\';
-        in_text ^= is_quote;
+pub(super) fn minify_json(json: &str) -> String {
+    let (mut in_string, mut is_escaped) = (false, false);
+    let keeps = |ch: &char| {
+        let is_quote = *ch == '"' && !is_escaped;
+        let keeps = in_string || !ch.is_ascii_whitespace();
+        is_escaped = in_string && !is_escaped && *ch == '\\';
+        in_string ^= is_quote;
         keeps
     };
     json.chars().filter(keeps).collect()
@@ -76,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_json_text_keeps_what_stands_in_its_texts() {
+    fn minifying_json_preserves_the_content_of_strings() {
         let json = "{ \"a b\": [1.50,\n \"\\\" c\"] }";
-        assert_eq!(compact(json), "{\"a b\":[1.50,\"\\\" c\"]}");
+        assert_eq!(minify_json(json), "{\"a b\":[1.50,\"\\\" c\"]}");
     }
 }

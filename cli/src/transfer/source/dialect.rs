@@ -1,7 +1,7 @@
 //! Recognizes the exports of other key-value stores by their field names, and assigns a role to
 //! each known field.
 
-use crate::args::InBase64;
+use crate::args::Base64Fields;
 
 /// The program that wrote a JSON record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) enum Role {
 
 /// The roles of the fields that `kv export` writes, and of other unambiguous field names. The names
 /// are in lower case, without `_`.
-const FIELDS: [(&str, Role); 23] = [
+const COMMON_FIELDS: [(&str, Role); 23] = [
     ("key", Role::Key),
     ("keybase64", Role::KeyBase64),
     ("value", Role::Value),
@@ -79,18 +79,18 @@ const FIELDS: [(&str, Role); 23] = [
 
 /// Returns the role that a field with this name has in every dialect. Ignores case, `_`, `-` and
 /// spaces.
-pub(super) fn usual(name: &str) -> Option<Role> {
-    let mut plain = name.trim().to_ascii_lowercase();
-    plain.retain(|letter| !"_- ".contains(letter));
-    let known = FIELDS.iter().find(|(name, _)| *name == plain);
+pub(super) fn common_role(name: &str) -> Option<Role> {
+    let mut normalized = name.trim().to_ascii_lowercase();
+    normalized.retain(|ch| !"_- ".contains(ch));
+    let known = COMMON_FIELDS.iter().find(|(name, _)| *name == normalized);
     known.map(|(_, role)| *role)
 }
 
 impl Dialect {
     /// Detects the dialect from the names of a record's fields.
-    pub(super) fn of<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
-        let has = |wanted: &str| names.clone().any(|name| name == wanted);
-        let only = |wanted: &[&str]| names.clone().all(|name| wanted.contains(&name));
+    pub(super) fn detect<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
+        let has = |expected: &str| names.clone().any(|name| name == expected);
+        let only = |expected: &[&str]| names.clone().all(|name| expected.contains(&name));
         if has("create_revision") && has("mod_revision") {
             Self::Etcd
         } else if has("CreateIndex") && has("Flags")
@@ -107,21 +107,21 @@ impl Dialect {
     }
 
     /// Detects the dialect of a JSON object. Unlike `detect`, also recognizes exported maps.
-    pub(super) fn of_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
-        let has = |wanted: [&str; 2]| names.clone().any(|name| wanted.contains(&name));
+    pub(super) fn detect_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
+        let has = |expected: [&str; 2]| names.clone().any(|name| expected.contains(&name));
         let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
         if is_map
             && !names
                 .clone()
-                .any(|name| matches!(usual(name), Some(Role::Value | Role::ValueBase64)))
+                .any(|name| matches!(common_role(name), Some(Role::Value | Role::ValueBase64)))
         {
             return Self::Map;
         }
-        Self::of(names)
+        Self::detect(names)
     }
 
     /// Returns the role of a field that is specific to this dialect.
-    pub(super) fn own(self, name: &str) -> Option<Role> {
+    pub(super) fn specific_role(self, name: &str) -> Option<Role> {
         Some(match (self, name) {
             (Self::Etcd, "create_revision" | "mod_revision" | "version") => Role::Nothing,
             // Top-level fields of an etcd response. `more` indicates that the response is
@@ -148,11 +148,11 @@ impl Dialect {
         })
     }
 
-    pub(super) const fn base64(self) -> InBase64 {
+    pub(super) const fn base64_fields(self) -> Base64Fields {
         match self {
-            Self::Etcd => InBase64::Both,
-            Self::Consul => InBase64::Value,
-            Self::Plain | Self::Map | Self::Watch | Self::Redis => InBase64::None,
+            Self::Etcd => Base64Fields::Both,
+            Self::Consul => Base64Fields::Value,
+            Self::Plain | Self::Map | Self::Watch | Self::Redis => Base64Fields::None,
         }
     }
 
@@ -164,37 +164,37 @@ impl Dialect {
 
 /// The Redis data types whose values are imported as strings. `REDIS_OTHER_TYPES` lists the
 /// remaining types.
-pub(super) static TEXTS: [&str; 3] = ["string", "json", "ReJSON-RL"];
-pub(super) static OTHERS: [&str; 7] =
+pub(super) static REDIS_STRING_TYPES: [&str; 3] = ["string", "json", "ReJSON-RL"];
+pub(super) static REDIS_OTHER_TYPES: [&str; 7] =
     ["hash", "list", "set", "zset", "sortedset", "stream", "none"];
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(names: &[&str]) -> Dialect {
-        Dialect::of(names.iter().copied())
+    fn detect(names: &[&str]) -> Dialect {
+        Dialect::detect(names.iter().copied())
     }
 
     #[test]
-    fn a_store_is_known_by_fields_that_only_it_has() {
+    fn dialect_is_detected_from_its_specific_fields() {
         let etcd = ["key", "create_revision", "mod_revision", "version", "value"];
-        assert_eq!(of(&etcd), Dialect::Etcd);
-        assert_eq!(of(&["key", "flags", "value"]), Dialect::Consul);
+        assert_eq!(detect(&etcd), Dialect::Etcd);
+        assert_eq!(detect(&["key", "flags", "value"]), Dialect::Consul);
         assert_eq!(
-            of(&["Key", "Flags", "Value", "CreateIndex"]),
+            detect(&["Key", "Flags", "Value", "CreateIndex"]),
             Dialect::Consul
         );
-        assert_eq!(of(&["key", "type", "value", "ttl"]), Dialect::Redis);
-        assert_eq!(of(&["key", "value"]), Dialect::Plain);
-        assert_eq!(of(&["key", "value", "flags", "note"]), Dialect::Plain);
+        assert_eq!(detect(&["key", "type", "value", "ttl"]), Dialect::Redis);
+        assert_eq!(detect(&["key", "value"]), Dialect::Plain);
+        assert_eq!(detect(&["key", "value", "flags", "note"]), Dialect::Plain);
     }
 
     #[test]
-    fn names_are_known_however_they_are_spelt() {
+    fn field_names_match_regardless_of_case_and_separators() {
         for name in ["expires_at", "expiresAt", "Expires At", "EXPIRES-AT"] {
-            assert_eq!(usual(name), Some(Role::ExpiresAt), "{name}");
+            assert_eq!(common_role(name), Some(Role::ExpiresAt), "{name}");
         }
-        assert_eq!(usual("keys"), None);
+        assert_eq!(common_role("keys"), None);
     }
 }

@@ -3,68 +3,70 @@
 use std::fmt;
 
 /// One command-line option and its value, as separate arguments.
-pub(super) type Choice = Vec<String>;
+pub(super) type CliOption = Vec<String>;
 
 /// A set of options that together may resolve an ambiguity.
-pub(super) type Way = Vec<Choice>;
+pub(super) type Suggestion = Vec<CliOption>;
 
 /// Describes why the input cannot be parsed, and suggests options that may fix that.
 ///
 /// The suggestions are ordered with the most likely first. They are only candidates for the
 /// `suggest` module to try, and all of them may fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::transfer) struct Doubt {
-    pub(in crate::transfer) why: String,
-    pub(super) ways: Vec<Way>,
+pub(in crate::transfer) struct Ambiguity {
+    pub(in crate::transfer) message: String,
+    pub(super) suggestions: Vec<Suggestion>,
 }
 
-impl Doubt {
-    pub(super) fn new(why: impl Into<String>) -> Self {
+impl Ambiguity {
+    pub(super) fn new(message: impl Into<String>) -> Self {
         Self {
-            why: why.into(),
-            ways: Vec::new(),
+            message: message.into(),
+            suggestions: Vec::new(),
         }
     }
 
     /// Adds an alternative suggestion that consists of `option`.
-    pub(super) fn or(mut self, choice: &[&str]) -> Self {
-        self.ways.push(Vec::new());
-        self.and(choice)
+    pub(super) fn or(mut self, option: &[&str]) -> Self {
+        self.suggestions.push(Vec::new());
+        self.and(option)
     }
 
     /// Adds `option` to the most recent suggestion.
-    pub(super) fn and(mut self, choice: &[&str]) -> Self {
-        let way = self
-            .ways
+    pub(super) fn and(mut self, option: &[&str]) -> Self {
+        let suggestion = self
+            .suggestions
             .last_mut()
             .expect("`and` must be called after `or`");
-        way.push(choice.iter().map(|word| (*word).to_owned()).collect());
+        suggestion.push(option.iter().map(|word| (*word).to_owned()).collect());
         self
     }
 
     /// Adds one suggestion for each of the `values` of `option`.
-    pub(super) fn either(self, option: &str, values: &[&str]) -> Self {
-        let or = |doubt: Self, value: &&str| doubt.or(&[option, value]);
-        values.iter().fold(self, or)
+    pub(super) fn or_each(self, option: &str, values: &[&str]) -> Self {
+        let add_suggestion = |ambiguity: Self, value: &&str| ambiguity.or(&[option, value]);
+        values.iter().fold(self, add_suggestion)
     }
 
     /// Adds suggestions for `--key` and `--value`, using the most likely pairs of the field names
     /// in `names`.
-    pub(super) fn pairs(self, names: &[&str]) -> Self {
-        let keys = ranked(names, &["key", "name", "id"]);
-        let values = ranked(names, &["value", "data", "json", "body"]);
+    pub(super) fn or_field_pairs(self, names: &[&str]) -> Self {
+        let keys = rank_by_suffix(names, &["key", "name", "id"]);
+        let values = rank_by_suffix(names, &["value", "data", "json", "body"]);
         let pairs = [(0, 0), (0, 1), (1, 0), (0, 2), (1, 1), (0, 3)].into_iter();
         let pairs = pairs.filter_map(|(key, value)| keys.get(key).zip(values.get(value)));
-        let or = |doubt: Self, (key, value): (&&str, &&str)| {
-            doubt.or(&["--key", key]).and(&["--value", value])
+        let add_suggestion = |ambiguity: Self, (key, value): (&&str, &&str)| {
+            ambiguity.or(&["--key", key]).and(&["--value", value])
         };
-        pairs.filter(|(key, value)| key != value).fold(self, or)
+        pairs
+            .filter(|(key, value)| key != value)
+            .fold(self, add_suggestion)
     }
 
     /// Prefixes the message with the line or field that it refers to.
-    pub(super) fn at(self, place: impl fmt::Display) -> Self {
-        let why = format!("{place}: {}", self.why);
-        Self { why, ..self }
+    pub(super) fn at(self, position: impl fmt::Display) -> Self {
+        let message = format!("{position}: {}", self.message);
+        Self { message, ..self }
     }
 }
 
@@ -73,26 +75,26 @@ impl Doubt {
 ///
 /// The suffix `name` indicates a key only if another name ends with `value`. Otherwise that field
 /// is more likely to be the value.
-fn ranked<'n>(names: &[&'n str], endings: &[&str]) -> Vec<&'n str> {
-    let ends = |name: &str, ending: &str| name.to_lowercase().ends_with(ending);
-    let has_value = names.iter().any(|name| ends(name, "value"));
+fn rank_by_suffix<'n>(names: &[&'n str], endings: &[&str]) -> Vec<&'n str> {
+    let has_suffix = |name: &str, ending: &str| name.to_lowercase().ends_with(ending);
+    let has_value = names.iter().any(|name| has_suffix(name, "value"));
     let rank = |name: &&str| {
-        let counts = |ending: &&str| ends(name, ending) && (has_value || *ending != "name");
-        endings.iter().position(counts).unwrap_or(endings.len())
+        let is_match = |ending: &&str| has_suffix(name, ending) && (has_value || *ending != "name");
+        endings.iter().position(is_match).unwrap_or(endings.len())
     };
     let mut names = names.to_vec();
     names.sort_by_key(rank);
     names
 }
 
-impl From<String> for Doubt {
-    fn from(why: String) -> Self {
-        Self::new(why)
+impl From<String> for Ambiguity {
+    fn from(message: String) -> Self {
+        Self::new(message)
     }
 }
 
-impl From<&str> for Doubt {
-    fn from(why: &str) -> Self {
-        Self::new(why)
+impl From<&str> for Ambiguity {
+    fn from(message: &str) -> Self {
+        Self::new(message)
     }
 }

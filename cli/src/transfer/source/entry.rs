@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use super::doubt::Doubt;
+use super::doubt::Ambiguity;
 use crate::transfer::records::Record;
 
 /// Maximum size of a record in a file. It fits a key and a 1 MiB value in which every byte is
@@ -17,21 +17,21 @@ pub(in crate::transfer) struct Entry {
     /// with each entry.
     pub(in crate::transfer) number: u64,
     /// The parsed record, or `Ok(None)` if the options exclude it.
-    pub(in crate::transfer) record: Result<Option<Record>, Fault>,
+    pub(in crate::transfer) record: Result<Option<Record>, ParseError>,
 }
 
 /// The reason why a record cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::transfer) enum Fault {
+pub(in crate::transfer) enum ParseError {
     /// This record is malformed, but the surrounding records are unaffected.
     Record(String),
     /// The file does not have the detected format, or its meaning is ambiguous.
-    File(Doubt),
+    File(Ambiguity),
 }
 
-impl Fault {
-    pub(in crate::transfer) fn text(&self) -> &str {
-        let (Self::Record(text) | Self::File(Doubt { why: text, .. })) = self;
+impl ParseError {
+    pub(in crate::transfer) fn message(&self) -> &str {
+        let (Self::Record(text) | Self::File(Ambiguity { message: text, .. })) = self;
         text
     }
 }

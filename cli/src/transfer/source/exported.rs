@@ -8,23 +8,25 @@
 
 use std::io;
 
-use super::entry::{Entry, Fault, Sink};
+use super::entry::{Entry, ParseError, Sink};
 use super::escapes::unescape;
 use super::facts::END_OF_EXPORT;
-use super::heading::Heading;
-use super::kind::written;
+use super::heading::HeaderDetector;
+use super::kind::describe_unsupported_text;
 use super::lines::Lines;
-use super::text::Text;
+use super::text::TextReader;
 use crate::transfer::records::Record;
 
 /// Parses a file that ends with the `END_OF_EXPORT` marker, and passes its records to `sink`.
-pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
+pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
     let mut line = Vec::new();
     while lines.read(&mut line)?.is_some() {
         // In concatenated exports, the end marker of one file precedes the first line of the next.
         let row = line.strip_prefix(&[END_OF_EXPORT]).unwrap_or(&line);
         if !row.is_empty() {
-            let record = record(row).map(Some).map_err(|why| Fault::File(why.into()));
+            let record = parse_record(row)
+                .map(Some)
+                .map_err(|message| ParseError::File(message.into()));
             let number = lines.number();
             if sink(Entry { number, record }).is_break() {
                 break;
@@ -35,7 +37,7 @@ pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()
     Ok(())
 }
 
-fn record(row: &[u8]) -> Result<Record, String> {
+fn parse_record(row: &[u8]) -> Result<Record, String> {
     let tab = row.iter().position(|byte| *byte == b'\t');
     let (key, value) =
         row.split_at(tab.ok_or("the line has no tab between the key and the value")?);
@@ -46,55 +48,55 @@ fn record(row: &[u8]) -> Result<Record, String> {
 /// Inspects the records of a TSV export to determine whether an import could misinterpret the file
 /// without the `END_OF_EXPORT` marker.
 #[derive(Debug, Default)]
-pub(in crate::transfer) struct Doubts {
-    heading: Heading,
+pub(in crate::transfer) struct AmbiguityDetector {
+    header: HeaderDetector,
     records: u64,
     /// The number of records that contain a comma, and the number that contain a semicolon. A
     /// character that occurs in every record could be mistaken for the delimiter.
-    delimiters: [u64; 2],
-    has_doubtful: bool,
+    delimiter_counts: [u64; 2],
+    has_ambiguous_record: bool,
 }
 
-impl Doubts {
+impl AmbiguityDetector {
     /// Creates a detector. If `is_resumed` is true, the earlier records are unknown, so the file is
     /// assumed to be ambiguous.
-    pub(in crate::transfer) fn new(is_rest: bool) -> Self {
+    pub(in crate::transfer) fn new(is_resumed: bool) -> Self {
         Self {
-            has_doubtful: is_rest,
+            has_ambiguous_record: is_resumed,
             ..Self::default()
         }
     }
 
     pub(in crate::transfer) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.heading.add([key, value]);
+        self.header.add([key, value]);
         self.records += 1;
-        for (count, delimiter) in self.delimiters.iter_mut().zip(b",;") {
+        for (count, delimiter) in self.delimiter_counts.iter_mut().zip(b",;") {
             *count += u64::from(key.contains(delimiter) || value.contains(delimiter));
         }
-        let names = |field: &[u8]| {
+        let is_column_name = |field: &[u8]| {
             field.eq_ignore_ascii_case(b"key") || field.eq_ignore_ascii_case(b"value")
         };
-        let is_heading = names(key) && names(value);
-        self.has_doubtful |= is_heading || !is_plain(key) || !is_plain(value);
+        let is_header = is_column_name(key) && is_column_name(value);
+        self.has_ambiguous_record |= is_header || !is_unambiguous(key) || !is_unambiguous(value);
     }
 
-    pub(in crate::transfer) fn any(&self) -> bool {
-        let is_csv = self.records > 0 && self.delimiters.contains(&self.records);
-        self.has_doubtful || is_csv || self.heading.is_likely()
+    pub(in crate::transfer) fn is_ambiguous(&self) -> bool {
+        let is_csv = self.records > 0 && self.delimiter_counts.contains(&self.records);
+        self.has_ambiguous_record || is_csv || self.header.is_likely()
     }
 }
 
 /// Returns whether `field` is read literally under every format and option that an import could
 /// detect.
-fn is_plain(field: &[u8]) -> bool {
+fn is_unambiguous(field: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(field) else {
         return false;
     };
-    let is_special = |letter: char| letter.is_control() || "\\\"\u{feff}".contains(letter);
+    let is_special = |ch: char| ch.is_control() || "\\\"\u{feff}".contains(ch);
     let quotes = ['\'', '\u{2018}', '\u{201c}', '\u{201e}', '\u{ab}', '\u{bb}'];
-    let begins_special = text.starts_with(quotes)
+    let has_special_prefix = text.starts_with(quotes)
         || text.starts_with([' ', '{', '['])
         || text.starts_with("sep=")
-        || written(field).is_some();
-    !begins_special && !text.ends_with(' ') && !text.contains(is_special)
+        || describe_unsupported_text(field).is_some();
+    !has_special_prefix && !text.ends_with(' ') && !text.contains(is_special)
 }

@@ -9,39 +9,39 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-use super::content::{Content, compact};
-use super::dialect::{Dialect, OTHERS, Role, TEXTS};
-use super::doubt::Doubt;
+use super::content::{FieldContent, minify_json};
+use super::dialect::{Dialect, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, Role};
+use super::doubt::Ambiguity;
 use super::rules::Rules;
 use super::{expiry, map};
-use crate::args::{InBase64, Nulls, TtlUnit};
+use crate::args::{Base64Fields, Nulls, TtlUnit};
 use crate::transfer::records::Record;
 
 /// Collects the fields of one record and converts them into a `Record`.
-pub(super) struct Fields<'a> {
+pub(super) struct RecordBuilder<'a> {
     rules: &'a Rules,
     dialect: Dialect,
-    key: Option<(Content<'a>, bool)>,
-    value: Option<(Content<'a>, bool)>,
-    kind: Option<Cow<'a, str>>,
+    key: Option<(FieldContent<'a>, bool)>,
+    value: Option<(FieldContent<'a>, bool)>,
+    redis_type: Option<Cow<'a, str>>,
     is_base64: bool,
     sibling: (u32, u32),
-    expiry: Option<(Role, String, Content<'a>)>,
-    is_deleted: Option<String>,
+    expiry: Option<(Role, String, FieldContent<'a>)>,
+    deletion_marker: Option<String>,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> RecordBuilder<'a> {
     pub(super) const fn new(rules: &'a Rules, dialect: Dialect) -> Self {
         Self {
             rules,
             dialect,
             key: None,
             value: None,
-            kind: None,
+            redis_type: None,
             is_base64: false,
             sibling: (1, 1),
             expiry: None,
-            is_deleted: None,
+            deletion_marker: None,
         }
     }
 
@@ -50,7 +50,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) const fn has_value(&self) -> bool {
-        self.value.is_some() || self.dialect.omits_empty() || self.is_deleted.is_some()
+        self.value.is_some() || self.dialect.omits_empty() || self.deletion_marker.is_some()
     }
 
     /// Adds the field `name`, interpreting its content according to `role`.
@@ -58,41 +58,41 @@ impl<'a> Fields<'a> {
         &mut self,
         role: Role,
         name: &str,
-        content: Content<'a>,
-    ) -> Result<(), Doubt> {
+        content: FieldContent<'a>,
+    ) -> Result<(), Ambiguity> {
         match role {
-            Role::Key => once(&mut self.key, name, (content, false)),
-            Role::KeyBase64 => once(&mut self.key, name, (content, true)),
-            Role::Value => once(&mut self.value, name, (content, false)),
-            Role::ValueBase64 => once(&mut self.value, name, (content, true)),
+            Role::Key => set_once(&mut self.key, name, (content, false)),
+            Role::KeyBase64 => set_once(&mut self.key, name, (content, true)),
+            Role::Value => set_once(&mut self.value, name, (content, false)),
+            Role::ValueBase64 => set_once(&mut self.value, name, (content, true)),
             Role::IsBase64 => {
-                self.is_base64 = !content.is_no();
+                self.is_base64 = !content.is_falsy();
                 Ok(())
             }
             Role::ExpiresAt | Role::ExpiresAtMs | Role::Ttl | Role::TtlMs => {
                 if content.is_null() {
                     return Ok(());
                 }
-                once(&mut self.expiry, name, (role, name.to_owned(), content))
+                set_once(&mut self.expiry, name, (role, name.to_owned(), content))
             }
-            Role::Siblings if matches!(content, Content::Nested(_)) => Err(
+            Role::Siblings if matches!(content, FieldContent::Nested(_)) => Err(
                 "the record is output of `kv get` or `kv scan`, which cannot be imported; create the file with `kv export`"
                     .into(),
             ),
-            Role::Sibling => number(name, &content).map(|number| self.sibling.0 = number),
-            Role::Siblings => number(name, &content).map(|number| self.sibling.1 = number),
+            Role::Sibling => parse_number(name, &content).map(|number| self.sibling.0 = number),
+            Role::Siblings => parse_number(name, &content).map(|number| self.sibling.1 = number),
             Role::Deleted => {
-                if !content.is_no() {
-                    self.is_deleted = Some(name.to_owned());
+                if !content.is_falsy() {
+                    self.deletion_marker = Some(name.to_owned());
                 }
                 Ok(())
             }
             Role::Type => {
-                self.kind = Some(kind(name, &content)?.into());
+                self.redis_type = Some(parse_redis_type(name, &content)?.into());
                 Ok(())
             }
-            Role::Zero if content.is_no() => Ok(()),
-            Role::Zero => Err(Doubt::new(format!(
+            Role::Zero if content.is_falsy() => Ok(()),
+            Role::Zero => Err(Ambiguity::new(format!(
                 "field {name} contains etcd or Consul metadata that Meridian cannot import (only the value 0 is accepted); use \
                  --ignore {name} to import the records without this field"
             )).or(&["--ignore", name])),
@@ -101,35 +101,37 @@ impl<'a> Fields<'a> {
     }
 
     /// Builds the record. Returns `None` if the options exclude it.
-    pub(super) fn record(self) -> Result<Option<Record>, Doubt> {
-        if let Some(name) = &self.is_deleted {
-            if self.rules.drops(name) {
+    pub(super) fn build(self) -> Result<Option<Record>, Ambiguity> {
+        if let Some(name) = &self.deletion_marker {
+            if self.rules.skips_marked(name) {
                 return Ok(None);
             }
-            let why = format!(
+            let message = format!(
                 "field {name} marks the record as deleted; use --drop-marked {name} to skip such records"
             );
-            return Err(Doubt::new(why).or(&["--drop-marked", name]));
+            return Err(Ambiguity::new(message).or(&["--drop-marked", name]));
         }
-        if self.rules.nulls == Some(Nulls::Skip) && matches!(self.value, Some((Content::Null, _))) {
+        if self.rules.nulls == Some(Nulls::Skip)
+            && matches!(self.value, Some((FieldContent::Null, _)))
+        {
             return Ok(None);
         }
-        let (in_key, in_value) = self.base64();
-        let in_value = in_value || self.is_base64;
+        let (key_is_base64, value_is_base64) = self.base64_flags();
+        let value_is_base64 = value_is_base64 || self.is_base64;
         let expires_at_ms = self.expires_at_ms()?;
         let key = match &self.key {
-            Some((key, is_base64)) => self.bytes("key", key, *is_base64 || in_key)?,
+            Some((key, is_base64)) => self.decode_bytes("key", key, *is_base64 || key_is_base64)?,
             None => return Err("the record has no key".into()),
         };
         let fields = match &self.value {
-            Some((Content::Nested(json), is_base64)) if self.is_map() => {
-                Some(map::fields(json, *is_base64 || in_value)?)
+            Some((FieldContent::Nested(json), is_base64)) if self.is_map() => {
+                Some(map::parse_fields(json, *is_base64 || value_is_base64)?)
             }
             Some(_) | None => None,
         };
         let value = match &self.value {
-            Some((Content::Nested(json), _)) if fields.is_some() => compact(json).into(),
-            Some((value, is_base64)) => self.value(value, *is_base64 || in_value)?,
+            Some((FieldContent::Nested(json), _)) if fields.is_some() => minify_json(json).into(),
+            Some((value, is_base64)) => self.decode_value(value, *is_base64 || value_is_base64)?,
             None => Bytes::new(),
         };
         Ok(Some(Record {
@@ -143,138 +145,152 @@ impl<'a> Fields<'a> {
     /// Returns whether the value is imported as a map: the record is an exported map or a Redis
     /// hash, and `--json-values` was not given.
     fn is_map(&self) -> bool {
-        let is_said = self.dialect == Dialect::Map || self.kind.as_deref() == Some("hash");
-        is_said && !self.rules.json_values
+        let is_declared =
+            self.dialect == Dialect::Map || self.redis_type.as_deref() == Some("hash");
+        is_declared && !self.rules.json_values
     }
 
     /// Returns whether the key, and whether the value, is in base64.
-    fn base64(&self) -> (bool, bool) {
-        match self.rules.base64.unwrap_or(self.dialect.base64()) {
-            InBase64::None => (false, false),
-            InBase64::Key => (true, false),
-            InBase64::Value => (false, true),
-            InBase64::Both => (true, true),
+    fn base64_flags(&self) -> (bool, bool) {
+        match self.rules.base64.unwrap_or(self.dialect.base64_fields()) {
+            Base64Fields::None => (false, false),
+            Base64Fields::Key => (true, false),
+            Base64Fields::Value => (false, true),
+            Base64Fields::Both => (true, true),
         }
     }
 
-    fn expires_at_ms(&self) -> Result<Option<u64>, Doubt> {
+    fn expires_at_ms(&self) -> Result<Option<u64>, Ambiguity> {
         let Some((role, name, content)) = &self.expiry else {
             return Ok(None);
         };
-        let of_redis = self.kind.is_some().then_some(TtlUnit::S);
+        let redis_unit = self.redis_type.is_some().then_some(TtlUnit::S);
         if *role == Role::ExpiresAtMs {
-            expiry::moment_ms(name, content)
+            expiry::parse_unix_ms(name, content)
         } else if *role == Role::ExpiresAt || self.rules.ttl_unit == Some(TtlUnit::Moment) {
-            expiry::moment(name, content, self.rules.time_zone_ms)
+            expiry::parse_timestamp(name, content, self.rules.time_zone_ms)
         } else if *role == Role::TtlMs {
-            expiry::left(name, content, Some(TtlUnit::Ms))
+            expiry::parse_ttl(name, content, Some(TtlUnit::Ms))
         } else {
-            expiry::left(name, content, self.rules.ttl_unit.or(of_redis))
+            expiry::parse_ttl(name, content, self.rules.ttl_unit.or(redis_unit))
         }
     }
 
-    fn value(&self, value: &Content<'_>, is_base64: bool) -> Result<Bytes, Doubt> {
-        let (is_whole, nulls) = (self.rules.json_values, self.rules.nulls);
-        if let Some(kind) = &self.kind
-            && !TEXTS.contains(&kind.as_ref())
-            && !is_whole
+    fn decode_value(&self, value: &FieldContent<'_>, is_base64: bool) -> Result<Bytes, Ambiguity> {
+        let (as_json, nulls) = (self.rules.json_values, self.rules.nulls);
+        if let Some(kind) = &self.redis_type
+            && !REDIS_STRING_TYPES.contains(&kind.as_ref())
+            && !as_json
         {
-            let why = format!(
+            let message = format!(
                 "the value has the Redis type {kind}, which cannot be imported as a string; use --json-values to store it as JSON text"
             );
-            return Err(Doubt::new(why).or(&["--json-values"]));
+            return Err(Ambiguity::new(message).or(&["--json-values"]));
         }
         match value {
-            Content::Null if self.dialect.omits_empty() || nulls == Some(Nulls::Empty) => {
+            FieldContent::Null if self.dialect.omits_empty() || nulls == Some(Nulls::Empty) => {
                 Ok(Bytes::new())
             }
-            Content::Null if is_whole || nulls == Some(Nulls::Text) => {
+            FieldContent::Null if as_json || nulls == Some(Nulls::Text) => {
                 Ok(Bytes::from_static(b"null"))
             }
-            Content::Nested(json) if is_whole => Ok(compact(json).into()),
-            Content::Text(_) | Content::Bare(_) | Content::Null | Content::Nested(_) => {
-                self.bytes("value", value, is_base64)
-            }
+            FieldContent::Nested(json) if as_json => Ok(minify_json(json).into()),
+            FieldContent::Text(_)
+            | FieldContent::Literal(_)
+            | FieldContent::Null
+            | FieldContent::Nested(_) => self.decode_bytes("value", value, is_base64),
         }
     }
 
-    fn bytes(&self, name: &str, content: &Content<'_>, is_base64: bool) -> Result<Bytes, Doubt> {
+    fn decode_bytes(
+        &self,
+        name: &str,
+        content: &FieldContent<'_>,
+        is_base64: bool,
+    ) -> Result<Bytes, Ambiguity> {
         let text = match content {
-            Content::Text(text) => text.as_ref(),
-            Content::Bare(text) => text.as_bytes(),
-            Content::Null if name == "value" => {
-                let why = "the value is null; use --nulls skip to skip such records, --nulls empty to store an empty value, or \
+            FieldContent::Text(text) => text.as_ref(),
+            FieldContent::Literal(text) => text.as_bytes(),
+            FieldContent::Null if name == "value" => {
+                let message = "the value is null; use --nulls skip to skip such records, --nulls empty to store an empty value, or \
                     --nulls text to store the null as literal text";
-                return Err(Doubt::new(why).either("--nulls", &["skip", "empty", "text"]));
+                return Err(Ambiguity::new(message).or_each("--nulls", &["skip", "empty", "text"]));
             }
-            Content::Null => return Err(not_text(name, "null")),
-            Content::Nested(json) if json.starts_with('[') => {
-                return Err(not_text(name, "an array"));
+            FieldContent::Null => return Err(not_a_string_error(name, "null")),
+            FieldContent::Nested(json) if json.starts_with('[') => {
+                return Err(not_a_string_error(name, "an array"));
             }
-            Content::Nested(_) => return Err(not_text(name, "an object")),
+            FieldContent::Nested(_) => return Err(not_a_string_error(name, "an object")),
         };
         if !is_base64 {
             return Ok(Bytes::copy_from_slice(text));
         }
         let decoded = BASE64.decode(text);
         let decoded = decoded.map_err(|error| {
-            let why = format!(
+            let message = format!(
                 "the {name} is not valid base64 ({error}); use --base64 none if it is plain text"
             );
-            Doubt::new(why).or(&["--base64", "none"])
+            Ambiguity::new(message).or(&["--base64", "none"])
         })?;
         // Consul exports have few distinguishing fields, so the detection may be wrong. A short
         // plain word can happen to be valid base64, but it then decodes to invalid UTF-8.
-        let is_sure = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
-        if !is_sure && std::str::from_utf8(&decoded).is_err() {
-            let why = format!(
+        let is_certain = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
+        if !is_certain && std::str::from_utf8(&decoded).is_err() {
+            let message = format!(
                 "cannot determine whether the {name} is base64 or plain text; use `--base64 value` to decode it, or `--base64 \
                  none` to store it unchanged"
             );
-            return Err(Doubt::new(why).either("--base64", &["none", "value"]));
+            return Err(Ambiguity::new(message).or_each("--base64", &["none", "value"]));
         }
         Ok(decoded.into())
     }
 }
 
-fn not_text(name: &str, what: &str) -> Doubt {
+fn not_a_string_error(name: &str, description: &str) -> Ambiguity {
     if name == "key" {
-        return format!("the key is {what}, but must be a string or a number").into();
+        return format!("the key is {description}, but must be a string or a number").into();
     }
-    let why = format!(
-        "the {name} is {what}, not a string; use --json-values to store such values as JSON text"
+    let message = format!(
+        "the {name} is {description}, not a string; use --json-values to store such values as JSON text"
     );
-    Doubt::new(why).or(&["--json-values"])
+    Ambiguity::new(message).or(&["--json-values"])
 }
 
 /// Returns an error for a field that cannot be interpreted, with a suggestion to `--ignore` it.
-fn ignorable(name: &str, why: &str) -> Doubt {
-    Doubt::new(format!("{why}; use --ignore {name} to ignore this field")).or(&["--ignore", name])
+fn ignorable_error(name: &str, message: &str) -> Ambiguity {
+    Ambiguity::new(format!(
+        "{message}; use --ignore {name} to ignore this field"
+    ))
+    .or(&["--ignore", name])
 }
 
-fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
-    if place.is_some() {
-        let why = format!(
+fn set_once<T>(slot: &mut Option<T>, name: &str, content: T) -> Result<(), Ambiguity> {
+    if slot.is_some() {
+        let message = format!(
             "field {name} conflicts with an earlier field: a record can have only one key, one value and one expiry time"
         );
-        return Err(ignorable(name, &why));
+        return Err(ignorable_error(name, &message));
     }
-    *place = Some(content);
+    *slot = Some(content);
     Ok(())
 }
 
-fn number(name: &str, content: &Content<'_>) -> Result<u32, Doubt> {
-    let number = content.plain().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| ignorable(name, &format!("field {name} is not a whole number")))
+fn parse_number(name: &str, content: &FieldContent<'_>) -> Result<u32, Ambiguity> {
+    let number = content.scalar_text().and_then(|text| text.parse().ok());
+    number.ok_or_else(|| ignorable_error(name, &format!("field {name} is not a whole number")))
 }
 
 /// Parses the name of a Redis data type.
-fn kind(name: &str, content: &Content<'_>) -> Result<String, Doubt> {
-    let kind = content.plain().unwrap_or_default();
-    if TEXTS.iter().chain(&OTHERS).any(|known| *known == kind) {
+fn parse_redis_type(name: &str, content: &FieldContent<'_>) -> Result<String, Ambiguity> {
+    let kind = content.scalar_text().unwrap_or_default();
+    if REDIS_STRING_TYPES
+        .iter()
+        .chain(&REDIS_OTHER_TYPES)
+        .any(|known| *known == kind)
+    {
         return Ok(kind.into_owned());
     }
-    Err(ignorable(
+    Err(ignorable_error(
         name,
         &format!("field {name} has the value {kind:?}, which is not a known Redis data type"),
     ))
@@ -285,11 +301,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_fields_that_say_the_same_are_refused() {
+    fn two_fields_with_the_same_role_are_rejected() {
         let rules = Rules::default();
-        let mut fields = Fields::new(&rules, Dialect::Plain);
-        fields.add(Role::Key, "key", "a".into()).unwrap();
-        let again = fields.add(Role::KeyBase64, "key_base64", "YQ==".into());
-        assert!(again.unwrap_err().why.contains("key_base64"));
+        let mut builder = RecordBuilder::new(&rules, Dialect::Plain);
+        builder.add(Role::Key, "key", "a".into()).unwrap();
+        let duplicate = builder.add(Role::KeyBase64, "key_base64", "YQ==".into());
+        assert!(duplicate.unwrap_err().message.contains("key_base64"));
     }
 }

@@ -13,55 +13,55 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub(super) type Raw = Box<dyn Read + Send>;
+pub(super) type ByteReader = Box<dyn Read + Send>;
 
 /// Maximum number of bytes of a stream that are buffered.
-const KEPT_BYTES_MAX: usize = 64 << 20;
-const PART_BYTES: usize = 64 << 10;
-const PARTS_AHEAD: usize = 16;
+const BUFFER_BYTES_MAX: usize = 64 << 20;
+const CHUNK_BYTES: usize = 64 << 10;
+const READ_AHEAD_CHUNKS: usize = 16;
 /// If a pipe is idle for this long, the import may start without waiting for the end of the input.
 /// A producer that writes at full speed does not pause this long.
-const PAUSE: Duration = Duration::from_secs(1);
+const PIPE_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum Input {
     File(PathBuf),
     /// A pipe or a device. `rest` is `None` if the entire stream is buffered.
     Stream {
-        kept: Bytes,
-        rest: Option<Mutex<Option<Parts>>>,
+        buffered: Bytes,
+        rest: Option<Mutex<Option<ChunkReader>>>,
     },
 }
 
 impl Input {
     /// Opens a file, or buffers a stream. When the stream pauses, `can_start` is called with the
     /// bytes received so far, and returns whether the import can start with them.
-    pub(super) fn open(path: &Path, may_begin: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
-        let stream: Raw = if path == Path::new("-") {
+    pub(super) fn open(path: &Path, can_start: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
+        let stream: ByteReader = if path == Path::new("-") {
             Box::new(io::stdin())
         } else if std::fs::metadata(path)?.is_file() {
             return Ok(Self::File(path.to_owned()));
         } else {
             Box::new(File::open(path)?)
         };
-        Self::keep(Parts::of(stream), may_begin)
+        Self::buffer_stream(ChunkReader::spawn(stream), can_start)
     }
 
-    fn keep(parts: Parts, may_begin: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
-        let mut kept = Vec::new();
-        let is_whole = loop {
-            match parts.coming.recv_timeout(PAUSE) {
-                Ok(part) => kept.extend(part?),
+    fn buffer_stream(chunks: ChunkReader, can_start: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
+        let mut buffered = Vec::new();
+        let is_complete = loop {
+            match chunks.receiver.recv_timeout(PIPE_IDLE_TIMEOUT) {
+                Ok(chunk) => buffered.extend(chunk?),
                 Err(RecvTimeoutError::Disconnected) => break true,
-                Err(RecvTimeoutError::Timeout) if may_begin(&kept) => break false,
+                Err(RecvTimeoutError::Timeout) if can_start(&buffered) => break false,
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            if kept.len() >= KEPT_BYTES_MAX {
+            if buffered.len() >= BUFFER_BYTES_MAX {
                 break false;
             }
         };
         Ok(Self::Stream {
-            kept: kept.into(),
-            rest: (!is_whole).then(|| Mutex::new(Some(parts))),
+            buffered: buffered.into(),
+            rest: (!is_complete).then(|| Mutex::new(Some(chunks))),
         })
     }
 
@@ -70,46 +70,49 @@ impl Input {
     ///
     /// If a stream continues past its buffer, the reader ends with an error for which
     /// [`is_end_of_buffer`] is true.
-    pub(super) fn look(&self) -> io::Result<Raw> {
+    pub(super) fn peek(&self) -> io::Result<ByteReader> {
         Ok(match self {
             Self::File(path) => Box::new(File::open(path)?),
-            Self::Stream { kept, rest: None } => Box::new(Cursor::new(kept.clone())),
             Self::Stream {
-                kept,
+                buffered,
+                rest: None,
+            } => Box::new(Cursor::new(buffered.clone())),
+            Self::Stream {
+                buffered,
                 rest: Some(_),
-            } => Box::new(Cursor::new(kept.clone()).chain(Beyond)),
+            } => Box::new(Cursor::new(buffered.clone()).chain(EndOfBuffer)),
         })
     }
 
     /// Returns a reader over the entire input, from the start. For a stream that is not fully
     /// buffered, this may be called only once.
-    pub(super) fn take(&self) -> io::Result<Raw> {
+    pub(super) fn read_all(&self) -> io::Result<ByteReader> {
         let Self::Stream {
-            kept,
+            buffered,
             rest: Some(rest),
         } = self
         else {
-            return self.look();
+            return self.peek();
         };
         let rest = rest.lock().ok().and_then(|mut rest| rest.take());
         let rest = rest.expect("an input stream is consumed only once");
-        Ok(Box::new(Cursor::new(kept.clone()).chain(rest)))
+        Ok(Box::new(Cursor::new(buffered.clone()).chain(rest)))
     }
 
     /// Returns the number of bytes that `peek` reads.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn available_bytes(&self) -> u64 {
         match self {
             Self::File(path) => std::fs::metadata(path).map_or(0, |file| file.len()),
-            Self::Stream { kept, .. } => u64::try_from(kept.len()).unwrap_or(u64::MAX),
+            Self::Stream { buffered, .. } => u64::try_from(buffered.len()).unwrap_or(u64::MAX),
         }
     }
 }
 
 /// A reader that signals the end of a stream's buffered prefix, which is neither the end of the
 /// stream nor a failure.
-struct Beyond;
+struct EndOfBuffer;
 
-impl Read for Beyond {
+impl Read for EndOfBuffer {
     fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }
@@ -117,53 +120,53 @@ impl Read for Beyond {
 
 /// Returns whether `error` only signals that a reader has reached the end of a stream's buffered
 /// prefix.
-pub(super) fn is_beyond(error: &io::Error) -> bool {
+pub(super) fn is_end_of_buffer(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
 /// Reads a stream in chunks on a dedicated thread, so that pauses can be detected with a timeout.
-pub(super) struct Parts {
-    coming: Receiver<io::Result<Vec<u8>>>,
-    part: Cursor<Vec<u8>>,
+pub(super) struct ChunkReader {
+    receiver: Receiver<io::Result<Vec<u8>>>,
+    chunk: Cursor<Vec<u8>>,
 }
 
-impl Parts {
-    fn of(mut stream: Raw) -> Self {
-        let (sender, coming) = sync_channel(PARTS_AHEAD);
+impl ChunkReader {
+    fn spawn(mut stream: ByteReader) -> Self {
+        let (sender, receiver) = sync_channel(READ_AHEAD_CHUNKS);
         std::thread::spawn(move || {
             loop {
-                let mut part = vec![0; PART_BYTES];
-                let read = match stream.read(&mut part) {
+                let mut chunk = vec![0; CHUNK_BYTES];
+                let read = match stream.read(&mut chunk) {
                     Ok(0) => return,
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                     read => read,
                 };
-                let is_over = read.is_err();
-                let part = read.map(|read| {
-                    part.truncate(read);
-                    part
+                let has_failed = read.is_err();
+                let chunk = read.map(|read| {
+                    chunk.truncate(read);
+                    chunk
                 });
-                if sender.send(part).is_err() || is_over {
+                if sender.send(chunk).is_err() || has_failed {
                     return;
                 }
             }
         });
         Self {
-            coming,
-            part: Cursor::default(),
+            receiver,
+            chunk: Cursor::default(),
         }
     }
 }
 
-impl Read for Parts {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let read = self.part.read(buffer)?;
+            let read = self.chunk.read(buffer)?;
             if read > 0 || buffer.is_empty() {
                 return Ok(read);
             }
-            match self.coming.recv() {
-                Ok(part) => self.part = Cursor::new(part?),
+            match self.receiver.recv() {
+                Ok(chunk) => self.chunk = Cursor::new(chunk?),
                 Err(_ended) => return Ok(0),
             }
         }
@@ -174,40 +177,42 @@ impl Read for Parts {
 mod tests {
     use super::*;
 
-    fn all(mut from: Raw) -> Vec<u8> {
-        let mut all = Vec::new();
-        from.read_to_end(&mut all).unwrap();
-        all
+    fn read_to_vec(mut reader: ByteReader) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        reader.read_to_end(&mut bytes).unwrap();
+        bytes
     }
 
     #[test]
-    fn a_stream_that_ends_is_as_good_as_a_file() {
-        let stream = Parts::of(Box::new(b"a\t1\n".as_slice()));
-        let input = Input::keep(stream, |_| false).unwrap();
-        assert_eq!(all(input.look().unwrap()), b"a\t1\n");
-        assert_eq!(all(input.look().unwrap()), b"a\t1\n");
-        assert_eq!(all(input.take().unwrap()), b"a\t1\n");
+    fn fully_buffered_stream_can_be_read_repeatedly() {
+        let stream = ChunkReader::spawn(Box::new(b"a\t1\n".as_slice()));
+        let input = Input::buffer_stream(stream, |_| false).unwrap();
+        assert_eq!(read_to_vec(input.peek().unwrap()), b"a\t1\n");
+        assert_eq!(read_to_vec(input.peek().unwrap()), b"a\t1\n");
+        assert_eq!(read_to_vec(input.read_all().unwrap()), b"a\t1\n");
     }
 
     #[test]
-    fn of_a_longer_stream_the_beginning_is_known_and_all_is_taken() {
-        let size = KEPT_BYTES_MAX + 3 * PART_BYTES;
-        let stream = Parts::of(Box::new(io::repeat(b'x').take(size as u64)));
-        let input = Input::keep(stream, |_| false).unwrap();
-        let mut known = Vec::new();
-        let end = input.look().unwrap().read_to_end(&mut known).unwrap_err();
-        assert!(is_beyond(&end) && known.len() >= KEPT_BYTES_MAX);
-        assert_eq!(all(input.take().unwrap()).len(), size);
+    fn long_stream_is_peeked_up_to_the_buffer_limit_and_read_in_full() {
+        let size = BUFFER_BYTES_MAX + 3 * CHUNK_BYTES;
+        let stream = ChunkReader::spawn(Box::new(io::repeat(b'x').take(size as u64)));
+        let input = Input::buffer_stream(stream, |_| false).unwrap();
+        let mut peeked = Vec::new();
+        let end = input.peek().unwrap().read_to_end(&mut peeked).unwrap_err();
+        assert!(is_end_of_buffer(&end) && peeked.len() >= BUFFER_BYTES_MAX);
+        assert_eq!(read_to_vec(input.read_all().unwrap()).len(), size);
     }
 
     #[test]
-    fn a_stream_that_breaks_is_a_failure() {
-        struct Broken;
-        impl Read for Broken {
+    fn stream_error_fails_the_input() {
+        struct FailingReader;
+        impl Read for FailingReader {
             fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
                 Err(io::ErrorKind::ConnectionReset.into())
             }
         }
-        assert!(Input::keep(Parts::of(Box::new(Broken)), |_| true).is_err());
+        assert!(
+            Input::buffer_stream(ChunkReader::spawn(Box::new(FailingReader)), |_| true).is_err()
+        );
     }
 }

@@ -1,18 +1,18 @@
 //! Recognizes unsupported file types by their first bytes, so that the error can name the type and
 //! explain how to convert the file.
 
-use super::facts::Facts;
+use super::facts::ByteStats;
 
 /// A file signature: the offset of the magic bytes, the magic bytes, and a description of the file
 /// type with advice for the user.
-type Kind = (usize, &'static [u8], &'static str);
+type Signature = (usize, &'static [u8], &'static str);
 
-const SQL: &str = "an SQL dump; export the table as CSV or JSON instead (for SQLite: `sqlite3 -csv -header :memory: '.read FILE' \
+const SQL_DUMP: &str = "an SQL dump; export the table as CSV or JSON instead (for SQLite: `sqlite3 -csv -header :memory: '.read FILE' \
     'select * from TABLE' >table.csv`)";
 
 /// Document formats that are zip archives, each identified by a string that occurs in the archive's
 /// first entries.
-const PACKED: [(&[u8], &str); 5] = [
+const ZIP_FORMATS: [(&[u8], &str); 5] = [
     (
         b"xl/",
         "an Excel workbook (xlsx); save it as CSV and import that file",
@@ -35,7 +35,7 @@ const PACKED: [(&[u8], &str); 5] = [
     ),
 ];
 
-const BINARY: [Kind; 23] = [
+const BINARY_FORMATS: [Signature; 23] = [
     (
         0,
         b"\xd0\xcf\x11\xe0",
@@ -121,49 +121,49 @@ const BINARY: [Kind; 23] = [
 
 /// Returns a description of the file's type, with advice, if the file is certainly not in an
 /// importable text format.
-pub(super) fn told(facts: &Facts) -> Option<String> {
-    let beginning = facts.beginning.as_slice();
-    if let Some(what) = written(beginning) {
-        return Some(what.to_owned());
+pub(super) fn describe_unsupported(stats: &ByteStats) -> Option<String> {
+    let prefix = stats.prefix.as_slice();
+    if let Some(description) = describe_unsupported_text(prefix) {
+        return Some(description.to_owned());
     }
-    if beginning.starts_with(b"PK\x03\x04") || beginning.starts_with(b"PK\x05\x06") {
-        return Some(archive(beginning).to_owned());
+    if prefix.starts_with(b"PK\x03\x04") || prefix.starts_with(b"PK\x05\x06") {
+        return Some(describe_zip(prefix).to_owned());
     }
-    if !facts.has_zero && facts.foreign_line.is_none() {
+    if !stats.has_nul && stats.non_utf8_line.is_none() {
         return None;
     }
-    let begins = |(at, magic, _): &&Kind| {
-        let there = beginning.get(*at..);
-        there.is_some_and(|there| there.starts_with(magic))
+    let has_prefix = |(at, magic, _): &&Signature| {
+        let slice = prefix.get(*at..);
+        slice.is_some_and(|slice| slice.starts_with(magic))
     };
-    let known = BINARY.iter().find(begins);
-    known.map(|(_, _, what)| (*what).to_owned())
+    let known = BINARY_FORMATS.iter().find(has_prefix);
+    known.map(|(_, _, description)| (*description).to_owned())
 }
 
-fn archive(beginning: &[u8]) -> &'static str {
-    let holds = |name: &[u8]| beginning.windows(name.len()).any(|there| there == name);
-    let known = PACKED.iter().find(|(name, _)| holds(name));
+fn describe_zip(prefix: &[u8]) -> &'static str {
+    let contains = |name: &[u8]| prefix.windows(name.len()).any(|slice| slice == name);
+    let known = ZIP_FORMATS.iter().find(|(name, _)| contains(name));
     known.map_or(
         "a zip archive; extract it first, or save it as CSV if it is a spreadsheet",
-        |(_, what)| *what,
+        |(_, description)| *description,
     )
 }
 
 /// Returns a description, with advice, if `prefix` is the start of an unsupported text format such
 /// as HTML, XML or an SQL dump.
-pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
-    let text = beginning.strip_prefix(b"\xef\xbb\xbf").unwrap_or(beginning);
+pub(super) fn describe_unsupported_text(prefix: &[u8]) -> Option<&'static str> {
+    let text = prefix.strip_prefix(b"\xef\xbb\xbf").unwrap_or(prefix);
     let text = text.trim_ascii_start();
-    let begins = |tag: &[u8]| {
-        let there = text.get(..tag.len());
-        there.is_some_and(|there| there.eq_ignore_ascii_case(tag))
+    let has_prefix = |tag: &[u8]| {
+        let slice = text.get(..tag.len());
+        slice.is_some_and(|slice| slice.eq_ignore_ascii_case(tag))
     };
-    if begins(b"<!doctype html") || begins(b"<html") || begins(b"<table") {
+    if has_prefix(b"<!doctype html") || has_prefix(b"<html") || has_prefix(b"<table") {
         return Some(
             "a web page (HTML); if you downloaded it, check that the server returned the data file and not an error page",
         );
     }
-    if begins(b"<?xml") {
+    if has_prefix(b"<?xml") {
         return Some("an XML document; convert it to CSV or JSON");
     }
     let dumps: [&[u8]; 5] = [
@@ -173,36 +173,38 @@ pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
         b"-- mariadb dump",
         b"--\n-- postgresql database dump",
     ];
-    if dumps.into_iter().any(begins) {
-        return Some(SQL);
+    if dumps.into_iter().any(has_prefix) {
+        return Some(SQL_DUMP);
     }
-    let before: [&[u8]; 7] = [
+    let preambles: [&[u8]; 7] = [
         b"pragma ", b"begin", b"set ", b"drop ", b"use ", b"--", b"/*",
     ];
-    if before.into_iter().any(begins) && text.split(|byte| *byte == b'\n').any(is_of_dump) {
-        return Some(SQL);
+    if preambles.into_iter().any(has_prefix)
+        && text.split(|byte| *byte == b'\n').any(is_sql_dump_line)
+    {
+        return Some(SQL_DUMP);
     }
     if matches!(text, [b'*', b'0'..=b'9', b'\r', b'\n', b'$', ..]) {
         return Some("a Redis append-only file (AOF); export the data as JSON with `redis-dump`");
     }
-    begins(b"{\\rtf").then_some("an RTF document; save its table as CSV and import that file")
+    has_prefix(b"{\\rtf").then_some("an RTF document; save its table as CSV and import that file")
 }
 
-fn is_of_dump(line: &[u8]) -> bool {
-    let begins = line.starts_with(b"INSERT INTO ") || line.starts_with(b"CREATE TABLE ");
-    begins && !line.contains(&b'\t')
+fn is_sql_dump_line(line: &[u8]) -> bool {
+    let has_prefix = line.starts_with(b"INSERT INTO ") || line.starts_with(b"CREATE TABLE ");
+    has_prefix && !line.contains(&b'\t')
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn what(bytes: &[u8]) -> Option<String> {
-        told(&Facts::of(bytes).unwrap())
+    fn describe(bytes: &[u8]) -> Option<String> {
+        describe_unsupported(&ByteStats::scan(bytes).unwrap())
     }
 
     #[test]
-    fn a_file_that_holds_no_text_is_named_with_the_way_out() {
+    fn unsupported_file_type_is_described_with_advice() {
         let cases: [(&[u8], &str); 8] = [
             (b"PK\x03\x04\x14\0xl/workbook.xml", "xlsx"),
             (b"PK\x03\x04\x14\0notes.txt", "zip"),
@@ -214,21 +216,21 @@ mod tests {
             (b"\n<!DOCTYPE HTML><html>", "web page"),
         ];
         for (bytes, name) in cases {
-            let told = what(bytes).unwrap();
-            assert!(told.contains(name), "{told}");
+            let description = describe(bytes).unwrap();
+            assert!(description.contains(name), "{description}");
         }
-        assert!(what(b"PK\x03\x04xl/").unwrap().contains("as CSV"));
+        assert!(describe(b"PK\x03\x04xl/").unwrap().contains("as CSV"));
     }
 
     #[test]
-    fn text_that_begins_as_such_a_file_is_text() {
+    fn text_that_starts_with_magic_bytes_is_not_treated_as_binary() {
         assert!(
-            what(b"INSERT INTO kv VALUES ('a','1');")
+            describe(b"INSERT INTO kv VALUES ('a','1');")
                 .unwrap()
                 .contains("SQL")
         );
         for text in ["ORC\t1\n", "%PDF is a form\n", "GIF8,9\n", "PARIS\t1\n", ""] {
-            assert_eq!(what(text.as_bytes()), None, "{text:?}");
+            assert_eq!(describe(text.as_bytes()), None, "{text:?}");
         }
     }
 }

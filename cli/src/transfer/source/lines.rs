@@ -8,7 +8,7 @@ use super::entry::RECORD_BYTES_MAX;
 pub(super) struct Lines<R> {
     text: R,
     number: u64,
-    last: Option<u64>,
+    last_line: Option<u64>,
 }
 
 impl<R: BufRead> Lines<R> {
@@ -16,13 +16,13 @@ impl<R: BufRead> Lines<R> {
         Self {
             text,
             number: 0,
-            last: None,
+            last_line: None,
         }
     }
 
     /// Makes the reader stop after line number `last`, if given.
     pub(super) const fn end_at(&mut self, last: Option<u64>) {
-        self.last = last;
+        self.last_line = last;
     }
 
     /// Returns the 1-based number of the last line that was read.
@@ -49,38 +49,38 @@ impl<R: BufRead> Lines<R> {
     /// Appends the next line to `into`, and returns its terminator. The terminator is empty if the
     /// last line has none. Returns `None` if there are no more lines.
     pub(super) fn read(&mut self, into: &mut Vec<u8>) -> io::Result<Option<&'static [u8]>> {
-        if self.last.is_some_and(|last| self.number >= last) {
+        if self.last_line.is_some_and(|last| self.number >= last) {
             return Ok(None);
         }
-        let mut has_begun = false;
+        let mut has_data = false;
         loop {
             let available = self.text.fill_buf()?;
             if available.is_empty() {
-                self.number += u64::from(has_begun);
-                return Ok(has_begun.then_some(b""));
+                self.number += u64::from(has_data);
+                return Ok(has_data.then_some(b""));
             }
-            has_begun = true;
+            has_data = true;
             let end = available.iter().position(|byte| b"\r\n".contains(byte));
-            let part = available.get(..end.unwrap_or(available.len()));
-            let part = part.unwrap_or_default();
-            if into.len() + part.len() > RECORD_BYTES_MAX {
-                return Err(self.too_long());
+            let chunk = available.get(..end.unwrap_or(available.len()));
+            let chunk = chunk.unwrap_or_default();
+            if into.len() + chunk.len() > RECORD_BYTES_MAX {
+                return Err(self.too_long_error());
             }
-            into.extend_from_slice(part);
+            into.extend_from_slice(chunk);
             let ended_by = end.and_then(|end| available.get(end)).copied();
-            let taken = part.len() + usize::from(end.is_some());
-            self.text.consume(taken);
+            let consumed = chunk.len() + usize::from(end.is_some());
+            self.text.consume(consumed);
             if let Some(byte) = ended_by {
-                let ending = self.ending(byte)?;
+                let terminator = self.read_terminator(byte)?;
                 self.number += 1;
-                return Ok(Some(ending));
+                return Ok(Some(terminator));
             }
         }
     }
 
     /// Returns the line terminator that starts with `byte`. A CR that is followed by an LF is a
     /// single terminator, and the LF is consumed.
-    fn ending(&mut self, byte: u8) -> io::Result<&'static [u8]> {
+    fn read_terminator(&mut self, byte: u8) -> io::Result<&'static [u8]> {
         if byte == b'\n' {
             return Ok(b"\n");
         }
@@ -91,33 +91,33 @@ impl<R: BufRead> Lines<R> {
         Ok(b"\r")
     }
 
-    fn too_long(&self) -> io::Error {
-        let (line, most) = (self.number + 1, RECORD_BYTES_MAX >> 20);
+    fn too_long_error(&self) -> io::Error {
+        let (line, limit_mib) = (self.number + 1, RECORD_BYTES_MAX >> 20);
         io::Error::other(format!(
-            "line {line}: the record exceeds the limit of {most} MiB; check for a missing closing quote"
+            "line {line}: the record exceeds the limit of {limit_mib} MiB; check for a missing closing quote"
         ))
     }
 }
 
 /// Counts the lines of a text that arrives in chunks, using the same terminators as [`Lines`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LineCount {
-    ended: u64,
-    is_after_return: bool,
+pub(super) struct LineCounter {
+    completed: u64,
+    is_after_cr: bool,
 }
 
-impl LineCount {
-    pub(super) fn take(&mut self, part: &[u8]) {
-        for byte in part {
-            let is_end = *byte == b'\r' || (*byte == b'\n' && !self.is_after_return);
-            self.ended += u64::from(is_end);
-            self.is_after_return = *byte == b'\r';
+impl LineCounter {
+    pub(super) fn feed(&mut self, chunk: &[u8]) {
+        for byte in chunk {
+            let is_end = *byte == b'\r' || (*byte == b'\n' && !self.is_after_cr);
+            self.completed += u64::from(is_end);
+            self.is_after_cr = *byte == b'\r';
         }
     }
 
     /// Returns the 1-based number of the line that contains the next byte.
     pub(super) const fn number(self) -> u64 {
-        self.ended + 1
+        self.completed + 1
     }
 }
 
@@ -126,13 +126,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_line_ends_count_alike() {
+    fn lf_cr_and_crlf_each_end_one_line() {
         let text = b"a\nb\rc\r\n\r\nd".as_slice();
         let mut lines = Lines::new(text);
         let mut found = Vec::new();
         let mut line = Vec::new();
-        while let Some(ending) = lines.read(&mut line).unwrap() {
-            found.push((lines.number(), std::mem::take(&mut line), ending));
+        while let Some(terminator) = lines.read(&mut line).unwrap() {
+            found.push((lines.number(), std::mem::take(&mut line), terminator));
         }
         let expected: [(u64, Vec<u8>, &[u8]); 5] = [
             (1, b"a".to_vec(), b"\n"),
@@ -142,15 +142,15 @@ mod tests {
             (5, b"d".to_vec(), b""),
         ];
         assert_eq!(found, expected);
-        let mut count = LineCount::default();
-        for part in text.chunks(1) {
-            count.take(part);
+        let mut counter = LineCounter::default();
+        for chunk in text.chunks(1) {
+            counter.feed(chunk);
         }
-        assert_eq!(count.number(), 5);
+        assert_eq!(counter.number(), 5);
     }
 
     #[test]
-    fn a_line_without_an_end_is_refused_before_it_fills_the_memory() {
+    fn oversized_line_is_rejected_before_it_exhausts_memory() {
         let endless = vec![b'x'; RECORD_BYTES_MAX + 1];
         let read = Lines::new(endless.as_slice()).read(&mut Vec::new());
         assert!(read.unwrap_err().to_string().contains("line 1"));

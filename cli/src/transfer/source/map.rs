@@ -7,23 +7,29 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::doubt::Doubt;
+use super::doubt::Ambiguity;
 
 /// Parses a JSON object into field names and values. Numbers are kept exactly as written.
-pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Bytes>, Doubt> {
+pub(super) fn parse_fields(
+    json: &str,
+    is_base64: bool,
+) -> Result<BTreeMap<Bytes, Bytes>, Ambiguity> {
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());
     let members =
         members.ok_or("the record is a map (like a Redis hash), so its value must be a JSON object with at least one field")?;
     let field = |(name, value): (String, &RawValue)| {
-        let value = text(&name, value.get());
-        let value = value.map_err(|why| Doubt::new(why).or(&["--json-values"]))?;
-        Ok((bytes(name, is_base64)?, bytes(value, is_base64)?))
+        let value = field_text(&name, value.get());
+        let value = value.map_err(|message| Ambiguity::new(message).or(&["--json-values"]))?;
+        Ok((
+            decode_bytes(name, is_base64)?,
+            decode_bytes(value, is_base64)?,
+        ))
     };
     members.into_iter().map(field).collect()
 }
 
-fn text(name: &str, json: &str) -> Result<String, String> {
+fn field_text(name: &str, json: &str) -> Result<String, String> {
     match json.as_bytes().first() {
         Some(b'"') => serde_json::from_str(json)
             .map_err(|error| format!("a map field contains an invalid JSON string: {error}")),
@@ -34,7 +40,7 @@ fn text(name: &str, json: &str) -> Result<String, String> {
     }
 }
 
-fn bytes(text: String, is_base64: bool) -> Result<Bytes, String> {
+fn decode_bytes(text: String, is_base64: bool) -> Result<Bytes, String> {
     if !is_base64 {
         return Ok(text.into());
     }

@@ -57,105 +57,111 @@ use tokio::sync::mpsc;
 use crate::exit::Failure;
 
 pub(super) use check::Findings;
-pub(super) use entry::{Entry, Fault};
-pub(super) use exported::Doubts;
+pub(super) use entry::{Entry, ParseError};
+pub(super) use exported::AmbiguityDetector;
 pub(super) use facts::END_OF_EXPORT;
 use input::Input;
-use opened::Opened;
+use opened::RewindableInput;
 pub(super) use propose::Proposal;
-pub(super) use shape::Shape;
-use wanted::Refusal;
-pub(super) use wanted::Wanted;
+pub(super) use shape::DetectedFormat;
+use wanted::SourceError;
+pub(super) use wanted::SourceOptions;
 
 /// Maximum number of records that are parsed ahead of the import. Each may be as large as the
 /// largest value.
-const AHEAD: usize = 64;
+const READ_AHEAD_RECORDS: usize = 64;
 
 /// An import file whose format has been detected and whose records have been validated.
 pub(super) struct Source {
-    pub(super) shape: Shape,
+    pub(super) format: DetectedFormat,
     pub(super) findings: Findings,
-    opened: Opened,
+    input: RewindableInput,
 }
 
 /// An import file that was rejected, with the information that is needed to propose other options.
-pub(super) struct Refused {
+pub(super) struct RejectedSource {
     pub(super) failure: Failure,
     /// The input, and the suggested options with which it might be parsed. `None` if there is no
     /// input to retry.
-    ways: Option<(Arc<Input>, Vec<doubt::Way>)>,
+    suggestions: Option<(Arc<Input>, Vec<doubt::Suggestion>)>,
 }
 
-impl Refused {
-    fn plainly(failure: Failure) -> Self {
+impl RejectedSource {
+    fn without_suggestions(failure: Failure) -> Self {
         Self {
             failure,
-            ways: None,
+            suggestions: None,
         }
     }
 
     pub(super) async fn with_proposals(
         self,
-        with: impl propose::Asking + Send + 'static,
+        resolve_options: impl propose::OptionResolver + Send + 'static,
     ) -> (Failure, Vec<Proposal>) {
-        let Some((input, ways)) = self.ways else {
+        let Some((input, suggestions)) = self.suggestions else {
             return (self.failure, Vec::new());
         };
-        let trying = tokio::task::spawn_blocking(move || propose::proposals(&input, ways, &with));
-        (self.failure, trying.await.unwrap_or_default())
+        let task = tokio::task::spawn_blocking(move || {
+            propose::find_proposals(&input, suggestions, &resolve_options)
+        });
+        (self.failure, task.await.unwrap_or_default())
     }
 }
 
 impl Source {
     /// Opens the file, detects its format, and parses all of it once to validate it.
-    pub(super) async fn open(path: &Path, wanted: Wanted) -> Result<Self, Refused> {
+    pub(super) async fn open(path: &Path, options: SourceOptions) -> Result<Self, RejectedSource> {
         let file = path.to_owned();
-        let opening = tokio::task::spawn_blocking(move || {
-            let input = opened::input(&file, &wanted);
-            let input = input.map_err(|refusal| Refused::plainly(refusal.of(&file)))?;
-            Self::judge(Arc::clone(&input), &wanted).map_err(|refusal| Refused {
-                failure: refusal.of(&file),
-                ways: Some((input, refusal.into_ways())),
+        let task = tokio::task::spawn_blocking(move || {
+            let input = opened::open_input(&file, &options);
+            let input = input.map_err(|rejection| {
+                RejectedSource::without_suggestions(rejection.to_failure(&file))
+            })?;
+            Self::analyze(Arc::clone(&input), &options).map_err(|rejection| RejectedSource {
+                failure: rejection.to_failure(&file),
+                suggestions: Some((input, rejection.into_suggestions())),
             })
         });
-        match opening.await {
-            Ok(opened) => opened,
-            Err(error) => Err(Refused::plainly(Failure::other(error.to_string()))),
+        match task.await {
+            Ok(result) => result,
+            Err(error) => Err(RejectedSource::without_suggestions(Failure::other(
+                error.to_string(),
+            ))),
         }
     }
 
-    fn judge(input: Arc<Input>, wanted: &Wanted) -> Result<Self, Refusal> {
-        let mut opened = Opened::open(input, wanted)?;
-        let shape = Shape::of(&mut opened, wanted)?;
-        let findings = Findings::of(&opened, &shape, wanted)?;
+    fn analyze(input: Arc<Input>, options: &SourceOptions) -> Result<Self, SourceError> {
+        let mut rewindable = RewindableInput::open(input, options)?;
+        let format = DetectedFormat::detect(&mut rewindable, options)?;
+        let findings = Findings::collect(&rewindable, &format, options)?;
         Ok(Self {
-            shape,
+            format,
             findings,
-            opened,
+            input: rewindable,
         })
     }
 
     /// Returns the command-line options that explicitly select the detected format and encoding.
     pub(super) fn options(&self) -> String {
-        let mut options = self.shape.options();
-        options.extend(self.opened.options());
+        let mut options = self.format.options();
+        options.extend(self.input.options());
         options.join(" ")
     }
 
     /// Starts the parser thread, and returns the receiver of its entries.
     pub(super) fn entries(self) -> Result<Entries, Failure> {
-        let (sender, entries) = mpsc::channel(AHEAD);
+        let (sender, entries) = mpsc::channel(READ_AHEAD_RECORDS);
         let read = Arc::<AtomicU64>::default();
-        let (shape, count) = (self.shape, Arc::clone(&read));
-        let failed =
+        let (format, count) = (self.format, Arc::clone(&read));
+        let to_failure =
             |error: io::Error| Failure::other(format!("cannot read the import file: {error}"));
-        let text = self.opened.take(count).map_err(failed)?;
+        let text = self.input.into_lines(count).map_err(to_failure)?;
         std::thread::spawn(move || {
-            let mut hand_on = |entry| match sender.blocking_send(Ok(entry)) {
+            let mut emit = |entry| match sender.blocking_send(Ok(entry)) {
                 Ok(()) => ControlFlow::Continue(()),
-                Err(_left) => ControlFlow::Break(()),
+                Err(_closed) => ControlFlow::Break(()),
             };
-            if let Err(error) = shape.read(text, &mut hand_on) {
+            if let Err(error) = format.read(text, &mut emit) {
                 drop(sender.blocking_send(Err(error)));
             }
         });
@@ -177,7 +183,7 @@ impl Entries {
     }
 
     /// Returns the number of bytes read from the input so far.
-    pub(super) fn read_bytes(&self) -> u64 {
+    pub(super) fn bytes_read(&self) -> u64 {
         self.read.load(Ordering::Relaxed)
     }
 }

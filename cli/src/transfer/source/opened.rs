@@ -6,21 +6,21 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::coding::Coding;
-use super::facts::Facts;
-use super::input::{Input, Raw, is_beyond};
+use super::coding::TextEncoding;
+use super::facts::ByteStats;
+use super::input::{ByteReader, Input, is_end_of_buffer};
 use super::lines::Lines;
 use super::rules::Rules;
-use super::text::{Text, decoded, unpacked};
-use super::wanted::{Refusal, Wanted};
+use super::text::{TextReader, decode_text, decompress};
+use super::wanted::{SourceError, SourceOptions};
 use super::{json, kind};
 
 const SAMPLE_BYTES: u64 = 64 << 10;
 
-pub(super) struct Opened {
+pub(super) struct RewindableInput {
     input: Arc<Input>,
-    facts: Facts,
-    coding: Coding,
+    stats: ByteStats,
+    encoding: TextEncoding,
     /// The number of leading lines to skip.
     skip: u64,
     until: Option<u64>,
@@ -29,43 +29,46 @@ pub(super) struct Opened {
 
 /// Opens the raw input at `path`. If a stream pauses, the import starts early provided that a full
 /// line has arrived, and that either `--format` was given or the first line is a JSON record.
-pub(super) fn input(path: &Path, wanted: &Wanted) -> Result<Arc<Input>, Refusal> {
-    let rules = Rules::of(&wanted.reading);
-    let is_told = wanted.reading.format.is_some();
-    let may_begin = |kept: &[u8]| {
-        let has_line = kept.contains(&b'\n');
-        has_line && (is_told || json::begins_with_record(kept, &rules))
+pub(super) fn open_input(path: &Path, options: &SourceOptions) -> Result<Arc<Input>, SourceError> {
+    let rules = Rules::from_args(&options.reading);
+    let has_format = options.reading.format.is_some();
+    let can_start = |buffered: &[u8]| {
+        let has_line = buffered.contains(&b'\n');
+        has_line && (has_format || json::starts_with_record(buffered, &rules))
     };
-    Ok(Arc::new(Input::open(path, may_begin)?))
+    Ok(Arc::new(Input::open(path, can_start)?))
 }
 
-impl Opened {
-    pub(super) fn open(input: Arc<Input>, wanted: &Wanted) -> Result<Self, Refusal> {
-        let facts = Facts::of(unpacked(input.look()?)?)?;
-        if !facts.ends_as_export
-            && wanted.reading.encoding.is_none()
-            && let Some(what) = kind::told(&facts)
+impl RewindableInput {
+    pub(super) fn open(input: Arc<Input>, options: &SourceOptions) -> Result<Self, SourceError> {
+        let stats = ByteStats::scan(decompress(input.peek()?)?)?;
+        if !stats.has_export_marker
+            && options.reading.encoding.is_none()
+            && let Some(description) = kind::describe_unsupported(&stats)
         {
-            return Err(Refusal::Unclear(format!("the file is {what}").into()));
+            return Err(SourceError::Ambiguous(
+                format!("the file is {description}").into(),
+            ));
         }
-        let coding = Coding::of(&facts, wanted.reading.encoding).map_err(Refusal::Unclear)?;
-        let mut opened = Self {
+        let encoding = TextEncoding::detect(&stats, options.reading.encoding)
+            .map_err(SourceError::Ambiguous)?;
+        let mut rewindable = Self {
             input,
-            facts,
-            coding,
-            skip: wanted.reading.skip,
-            until: wanted.reading.until,
+            stats,
+            encoding,
+            skip: options.reading.skip,
+            until: options.reading.until,
             sample: Vec::new(),
         };
-        opened.take_sample()?;
-        Ok(opened)
+        rewindable.refresh_sample()?;
+        Ok(rewindable)
     }
 
-    fn take_sample(&mut self) -> io::Result<()> {
+    fn refresh_sample(&mut self) -> io::Result<()> {
         let mut sample = Vec::new();
-        let text = self.text()?.into_text();
+        let text = self.peek_lines()?.into_text();
         match text.take(SAMPLE_BYTES).read_to_end(&mut sample) {
-            Err(error) if !is_beyond(&error) => return Err(error),
+            Err(error) if !is_end_of_buffer(&error) => return Err(error),
             Ok(_) | Err(_) => {}
         }
         self.sample = sample;
@@ -75,7 +78,7 @@ impl Opened {
     /// Skips one more leading line, and refreshes the sample.
     pub(super) fn skip_line(&mut self) -> io::Result<()> {
         self.skip += 1;
-        self.take_sample()
+        self.refresh_sample()
     }
 
     /// Returns the beginning of the decoded text, up to `SAMPLE_BYTES`.
@@ -85,42 +88,42 @@ impl Opened {
 
     /// Returns whether the entire input is available. False if only the beginning of a stream is
     /// buffered.
-    pub(super) const fn is_whole(&self) -> bool {
-        self.facts.is_whole
+    pub(super) const fn is_complete(&self) -> bool {
+        self.stats.is_complete
     }
 
     /// Returns whether the input ends with the marker that `kv export` appends to an otherwise
     /// ambiguous TSV file.
-    pub(super) const fn is_export(&self) -> bool {
-        self.facts.ends_as_export
+    pub(super) const fn has_export_marker(&self) -> bool {
+        self.stats.has_export_marker
     }
 
     /// Returns whether keys and values may contain arbitrary bytes instead of only UTF-8.
-    pub(super) fn takes_bytes(&self) -> bool {
-        matches!(self.coding, Coding::Bytes | Coding::Export)
+    pub(super) fn allows_binary(&self) -> bool {
+        matches!(self.encoding, TextEncoding::Bytes | TextEncoding::Export)
     }
 
     /// Returns whether `kv export` could have written the input. Exports use LF line endings and
     /// UTF-8 without a byte order mark.
     pub(super) fn may_be_export(&self) -> bool {
-        let is_marked = self.facts.beginning.starts_with("\u{feff}".as_bytes());
-        self.coding == Coding::Utf8 && !is_marked && !self.facts.has_return
+        let has_bom = self.stats.prefix.starts_with("\u{feff}".as_bytes());
+        self.encoding == TextEncoding::Utf8 && !has_bom && !self.stats.has_cr
     }
 
     /// Returns a line reader over the text that is available so far, without consuming the input.
-    pub(super) fn text(&self) -> io::Result<Lines<Text>> {
-        self.lines(self.input.look()?)
+    pub(super) fn peek_lines(&self) -> io::Result<Lines<TextReader>> {
+        self.decode_lines(self.input.peek()?)
     }
 
     /// Consumes the input, and returns a line reader over the entire text. The reader adds the
     /// number of raw bytes that it reads to `read`.
-    pub(super) fn take(self, read: Arc<AtomicU64>) -> io::Result<Lines<Text>> {
-        let bytes = self.input.take()?;
-        self.lines(Box::new(Counted { bytes, read }))
+    pub(super) fn into_lines(self, read: Arc<AtomicU64>) -> io::Result<Lines<TextReader>> {
+        let bytes = self.input.read_all()?;
+        self.decode_lines(Box::new(CountingReader { bytes, read }))
     }
 
-    fn lines(&self, bytes: Raw) -> io::Result<Lines<Text>> {
-        let mut lines = Lines::new(decoded(unpacked(bytes)?, self.coding)?);
+    fn decode_lines(&self, bytes: ByteReader) -> io::Result<Lines<TextReader>> {
+        let mut lines = Lines::new(decode_text(decompress(bytes)?, self.encoding)?);
         lines.skip(self.skip)?;
         lines.end_at(self.until);
         Ok(lines)
@@ -128,7 +131,7 @@ impl Opened {
 
     /// Returns the command-line options that select the detected encoding and the range of lines.
     pub(super) fn options(&self) -> Vec<String> {
-        let mut options = vec![format!("--encoding {}", self.coding.name())];
+        let mut options = vec![format!("--encoding {}", self.encoding.name())];
         if self.skip > 0 {
             options.push(format!("--skip {}", self.skip));
         }
@@ -138,12 +141,12 @@ impl Opened {
 }
 
 /// A reader that adds the number of bytes read to a shared counter.
-struct Counted {
-    bytes: Raw,
+struct CountingReader {
+    bytes: ByteReader,
     read: Arc<AtomicU64>,
 }
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.bytes.read(buffer)?;
         let added = u64::try_from(read).unwrap_or(0);

@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Source;
-use super::doubt::Way;
+use super::doubt::Suggestion;
 use super::input::Input;
-use super::wanted::Wanted;
+use super::wanted::SourceOptions;
 
 /// Maximum number of proposals. More would be too many for a user to compare.
 const PROPOSALS_MAX: usize = 3;
 
 /// Bounds on the number of attempts. Each attempt reads the file several times, so large files get
 /// fewer attempts, and a rejection takes only seconds.
-const TRIES: std::ops::RangeInclusive<u64> = 4..=60;
-const TRIED_BYTES_MAX: u64 = 256 << 20;
+const ATTEMPTS: std::ops::RangeInclusive<u64> = 4..=60;
+const SEARCH_BYTES_MAX: u64 = 256 << 20;
 
 /// A set of options with which a rejected file can be imported, and the result of parsing the file
 /// with them.
@@ -32,23 +32,31 @@ pub(in crate::transfer) struct Proposal {
 
 /// A function that returns the `SourceOptions` for the user's command line extended with the given
 /// arguments. It returns `None` if the user has already set one of those options.
-pub(in crate::transfer) trait Asking: Fn(&[String]) -> Option<Wanted> {}
+pub(in crate::transfer) trait OptionResolver:
+    Fn(&[String]) -> Option<SourceOptions>
+{
+}
 
-impl<F: Fn(&[String]) -> Option<Wanted>> Asking for F {}
+impl<F: Fn(&[String]) -> Option<SourceOptions>> OptionResolver for F {}
 
-pub(super) fn proposals(input: &Arc<Input>, ways: Vec<Way>, with: &impl Asking) -> Vec<Proposal> {
-    let tries = (TRIED_BYTES_MAX / input.bytes().max(1)).clamp(*TRIES.start(), *TRIES.end());
-    let mut open = Open::default();
-    open.add(0, &[], ways, with);
+pub(super) fn find_proposals(
+    input: &Arc<Input>,
+    suggestions: Vec<Suggestion>,
+    resolve: &impl OptionResolver,
+) -> Vec<Proposal> {
+    let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
+        .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
+    let mut queue = SearchQueue::default();
+    queue.add(0, &[], suggestions, resolve);
     let mut found: Vec<Proposal> = Vec::new();
-    for _ in 0..tries {
-        let Some(((rank, _), (options, wanted))) = open.by_rank.pop_first() else {
+    for _ in 0..attempts {
+        let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
             break;
         };
-        match Source::judge(Arc::clone(input), &wanted) {
-            Ok(source) if is_new(&source, &found) => found.push(Proposal { options, source }),
+        match Source::analyze(Arc::clone(input), &resolved) {
+            Ok(source) if is_distinct(&source, &found) => found.push(Proposal { options, source }),
             Ok(_) => {}
-            Err(refusal) => open.add(rank, &options, refusal.into_ways(), with),
+            Err(error) => queue.add(rank, &options, error.into_suggestions(), resolve),
         }
         if found.len() == PROPOSALS_MAX {
             break;
@@ -57,27 +65,35 @@ pub(super) fn proposals(input: &Arc<Input>, ways: Vec<Way>, with: &impl Asking) 
     found
 }
 
-fn is_new(source: &Source, found: &[Proposal]) -> bool {
+fn is_distinct(source: &Source, found: &[Proposal]) -> bool {
     let is_same = |other: &Proposal| other.source.findings.digest == source.findings.digest;
     source.findings.records > 0 && !found.iter().any(is_same)
 }
 
 /// The option sets that the search has not tried yet.
 #[derive(Default)]
-struct Open {
+struct SearchQueue {
     /// The queue, ordered first by the number of more likely suggestions that were skipped to reach
     /// an entry, and then by insertion order.
-    by_rank: BTreeMap<(usize, usize), (Vec<String>, Wanted)>,
+    by_rank: BTreeMap<(usize, usize), (Vec<String>, SourceOptions)>,
     seen: BTreeSet<Vec<String>>,
 }
 
-impl Open {
-    fn add(&mut self, rank: usize, before: &[String], ways: Vec<Way>, with: &impl Asking) {
-        let followed = ways.into_iter().filter_map(|way| follow(before, way, with));
-        for (passed, (options, wanted)) in followed.enumerate() {
+impl SearchQueue {
+    fn add(
+        &mut self,
+        rank: usize,
+        base_args: &[String],
+        suggestions: Vec<Suggestion>,
+        resolve: &impl OptionResolver,
+    ) {
+        let applied = suggestions
+            .into_iter()
+            .filter_map(|suggestion| apply_suggestion(base_args, suggestion, resolve));
+        for (skipped, (options, resolved)) in applied.enumerate() {
             if self.seen.insert(options.clone()) {
-                let place = (rank + passed, self.seen.len());
-                self.by_rank.insert(place, (options, wanted));
+                let priority = (rank + skipped, self.seen.len());
+                self.by_rank.insert(priority, (options, resolved));
             }
         }
     }
@@ -85,14 +101,20 @@ impl Open {
 
 /// Extends `base_args` with those options of `suggestion` that are not set yet. Returns `None` if
 /// all of them are already set.
-fn follow(before: &[String], way: Way, with: &impl Asking) -> Option<(Vec<String>, Wanted)> {
-    let (mut options, mut wanted) = (before.to_vec(), None);
-    for choice in way {
-        let is_made = options.windows(choice.len()).any(|made| made == choice);
-        let more = [options.as_slice(), &choice].concat();
-        if let Some(then) = with(&more).filter(|_| !is_made) {
-            (options, wanted) = (more, Some(then));
+fn apply_suggestion(
+    base_args: &[String],
+    suggestion: Suggestion,
+    resolve: &impl OptionResolver,
+) -> Option<(Vec<String>, SourceOptions)> {
+    let (mut options, mut resolved) = (base_args.to_vec(), None);
+    for option in suggestion {
+        let is_set = options
+            .windows(option.len())
+            .any(|existing| existing == option);
+        let extended = [options.as_slice(), &option].concat();
+        if let Some(parsed) = resolve(&extended).filter(|_| !is_set) {
+            (options, resolved) = (extended, Some(parsed));
         }
     }
-    Some((options, wanted?))
+    Some((options, resolved?))
 }

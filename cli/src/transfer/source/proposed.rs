@@ -11,48 +11,57 @@ struct Import {
     args: ImportArgs,
 }
 
-fn wanted(options: &[String]) -> Option<Wanted> {
-    let words = [&["import".to_owned(), "f".to_owned()], options].concat();
-    Some(Wanted::of(&Import::try_parse_from(words).ok()?.args))
+fn parse_options(options: &[String]) -> Option<SourceOptions> {
+    let args = [&["import".to_owned(), "f".to_owned()], options].concat();
+    Some(SourceOptions::from_args(
+        &Import::try_parse_from(args).ok()?.args,
+    ))
 }
 
-fn pairs(source: &Source) -> String {
+fn format_records(source: &Source) -> String {
     let pair = |record: &crate::transfer::records::Record| {
         let [key, value] = [&record.key, &record.value].map(|it| String::from_utf8_lossy(it));
-        let ends = if record.expires_at_ms.is_some() {
+        let expiry_marker = if record.expires_at_ms.is_some() {
             "!"
         } else {
             ""
         };
-        format!("{key}={value}{ends}")
+        format!("{key}={value}{expiry_marker}")
     };
-    let pairs: Vec<_> = source.findings.first.iter().map(pair).collect();
+    let pairs: Vec<_> = source.findings.sample.iter().map(pair).collect();
     pairs.join(" ")
 }
 
 /// Returns the records that importing `content` would store or, if the file is rejected, the
 /// proposals. Checks that reopening the file with each proposal's options gives the records in its
 /// preview.
-async fn read(content: &[u8], given: &str) -> Result<String, Vec<String>> {
+async fn preview_or_propose(content: &[u8], given: &str) -> Result<String, Vec<String>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
     let given = shlex::split(given).unwrap();
-    let with = move |more: &[String]| wanted(&[&given, more].concat());
-    let refused = match Source::open(file.path(), with(&[]).unwrap()).await {
-        Ok(source) => return Ok(pairs(&source)),
-        Err(refused) => refused,
+    let resolve = move |more: &[String]| parse_options(&[&given, more].concat());
+    let rejected = match Source::open(file.path(), resolve(&[]).unwrap()).await {
+        Ok(source) => return Ok(format_records(&source)),
+        Err(rejected) => rejected,
     };
-    let mut shown = Vec::new();
-    for Proposal { options, source } in refused.with_proposals(with.clone()).await.1 {
-        let again = Source::open(file.path(), with(&options).unwrap()).await;
-        assert_eq!(again.ok().as_ref().map(pairs), Some(pairs(&source)));
-        shown.push(format!("{}: {}", options.join(" "), pairs(&source)));
+    let mut proposals = Vec::new();
+    for Proposal { options, source } in rejected.with_proposals(resolve.clone()).await.1 {
+        let reopened = Source::open(file.path(), resolve(&options).unwrap()).await;
+        assert_eq!(
+            reopened.ok().as_ref().map(format_records),
+            Some(format_records(&source))
+        );
+        proposals.push(format!(
+            "{}: {}",
+            options.join(" "),
+            format_records(&source)
+        ));
     }
-    Err(shown)
+    Err(proposals)
 }
 
 #[tokio::test]
-async fn what_is_meant_is_proposed_first() {
+async fn intended_options_are_proposed_first() {
     let cases: [(&[u8], &str); 15] = [
         (
             b"option_name\toption_value\nsite\tx\n",
@@ -97,11 +106,11 @@ async fn what_is_meant_is_proposed_first() {
             "--encoding windows-1251: hi=Привет мир",
         ),
     ];
-    for (content, meant) in cases {
-        let proposed = read(content, "").await.expect_err(meant);
+    for (content, expected) in cases {
+        let proposed = preview_or_propose(content, "").await.expect_err(expected);
         assert_eq!(
             proposed.first().map(String::as_str),
-            Some(meant),
+            Some(expected),
             "{proposed:?}"
         );
         assert!(proposed.len() <= 3);
@@ -109,38 +118,54 @@ async fn what_is_meant_is_proposed_first() {
 }
 
 #[tokio::test]
-async fn what_the_caller_has_chosen_is_never_proposed_otherwise() {
-    let proposed = read(b"a\t\\N\nb\tx\n", "--escapes yes").await.unwrap_err();
-    let wanted = [
+async fn proposals_never_override_explicit_options() {
+    let proposed = preview_or_propose(b"a\t\\N\nb\tx\n", "--escapes yes")
+        .await
+        .unwrap_err();
+    let expected = [
         "--nulls skip: b=x",
         "--nulls empty: a= b=x",
         "--nulls text: a=\\N b=x",
     ];
-    assert_eq!(proposed, wanted);
+    assert_eq!(proposed, expected);
 }
 
 #[tokio::test]
-async fn a_record_whose_mark_is_not_set_is_alive() {
+async fn record_with_an_unset_deletion_marker_is_imported() {
     let table = b"key,value,deleted_at\na,1,NULL\nb,2,\\N\nc,3,f\nd,4,\ne,5,t\n";
     for given in ["--ignore deleted_at", "--drop-marked deleted_at"] {
-        assert_eq!(read(table, given).await.unwrap(), "a=1 b=2 c=3 d=4");
+        assert_eq!(
+            preview_or_propose(table, given).await.unwrap(),
+            "a=1 b=2 c=3 d=4"
+        );
     }
     let other = b"key,value,gone,removed\na,1,x,\nb,2,,\nc,3,,1\n";
-    let proposed = read(other, "--drop-marked gone").await.unwrap_err();
+    let proposed = preview_or_propose(other, "--drop-marked gone")
+        .await
+        .unwrap_err();
     assert_eq!(proposed, ["--drop-marked removed: b=2"]);
 }
 
 #[tokio::test]
-async fn what_holds_no_values_is_not_stored_as_if_it_did() {
+async fn file_without_values_is_rejected() {
     let dump = b"PRAGMA foreign_keys=OFF;\nINSERT INTO t VALUES('a','1');\n";
-    assert_eq!(read(dump, "--header no").await, Err(Vec::new()));
-    assert_eq!(read(b"a\n1\nb\n", "--format turns").await, Err(Vec::new()));
+    assert_eq!(
+        preview_or_propose(dump, "--header no").await,
+        Err(Vec::new())
+    );
+    assert_eq!(
+        preview_or_propose(b"a\n1\nb\n", "--format turns").await,
+        Err(Vec::new())
+    );
     let keys = br#"{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":3}]}"#;
-    assert_eq!(read(keys, "").await.unwrap_err(), ["--nulls empty: a="]);
+    assert_eq!(
+        preview_or_propose(keys, "").await.unwrap_err(),
+        ["--nulls empty: a="]
+    );
 }
 
 #[tokio::test]
-async fn what_has_one_reading_is_stored_without_a_question() {
+async fn unambiguous_file_is_accepted_without_proposals() {
     for (content, stored) in [
         (
             "site_name\tLampen\nadmin\ta@b.example\n",
@@ -149,6 +174,9 @@ async fn what_has_one_reading_is_stored_without_a_question() {
         ("key,value\na,1\n\nb,2\n", "a=1 b=2"),
         ("key,value\na,\"\\N\"\nb,NULL\n", "a=\\N b=NULL"),
     ] {
-        assert_eq!(read(content.as_bytes(), "").await.as_deref(), Ok(stored));
+        assert_eq!(
+            preview_or_propose(content.as_bytes(), "").await.as_deref(),
+            Ok(stored)
+        );
     }
 }

@@ -42,9 +42,9 @@ pub(super) struct Row {
     pub(super) fields: Vec<Field>,
     /// Whether a quoted field contains a doubled quote, which is strong evidence that a CSV writer
     /// produced the file.
-    pub(super) has_doubled: bool,
+    pub(super) has_doubled_quote: bool,
     /// The number of the first of the blank lines directly above this row, if there are any.
-    pub(super) gap: Option<u64>,
+    pub(super) gap_start: Option<u64>,
 }
 
 impl Row {
@@ -53,141 +53,141 @@ impl Row {
     }
 }
 
-pub(super) struct Rows<R> {
+pub(super) struct RowReader<R> {
     lines: Lines<R>,
-    writing: Writing,
+    syntax: Writing,
 }
 
-impl<R: BufRead> Rows<R> {
-    pub(super) const fn new(lines: Lines<R>, writing: Writing) -> Self {
-        Self { lines, writing }
+impl<R: BufRead> RowReader<R> {
+    pub(super) const fn new(lines: Lines<R>, syntax: Writing) -> Self {
+        Self { lines, syntax }
     }
 
     /// Returns the next non-blank row, or `None` at the end of the input. For a malformed row,
     /// returns its line number and an error message.
     pub(super) fn read(&mut self) -> io::Result<Option<Result<Row, (u64, String)>>> {
-        let mut gap = None;
+        let mut gap_start = None;
         loop {
-            let mut splitter = Splitter::new(self.writing);
+            let mut parser = RowParser::new(self.syntax);
             let mut line = Vec::new();
-            let Some(mut ending) = self.lines.read(&mut line)? else {
+            let Some(mut terminator) = self.lines.read(&mut line)? else {
                 return Ok(None);
             };
             let first = self.lines.number();
             loop {
-                if let Err(why) = splitter.take(&line) {
-                    return Ok(Some(Err((self.lines.number(), why.to_owned()))));
+                if let Err(message) = parser.feed(&line) {
+                    return Ok(Some(Err((self.lines.number(), message.to_owned()))));
                 }
-                if splitter.state != State::Quoted {
+                if parser.state != State::Quoted {
                     break;
                 }
-                if splitter.text.len() > RECORD_BYTES_MAX {
-                    return Ok(Some(Err((first, OPEN.to_owned()))));
+                if parser.text.len() > RECORD_BYTES_MAX {
+                    return Ok(Some(Err((first, UNCLOSED_QUOTE.to_owned()))));
                 }
                 line.clear();
-                line.extend_from_slice(ending);
+                line.extend_from_slice(terminator);
                 match self.lines.read(&mut line)? {
-                    Some(next) => ending = next,
-                    None => return Ok(Some(Err((first, OPEN.to_owned())))),
+                    Some(next) => terminator = next,
+                    None => return Ok(Some(Err((first, UNCLOSED_QUOTE.to_owned())))),
                 }
             }
-            let row = splitter.row(first);
+            let row = parser.into_row(first);
             if !row.is_blank() {
-                return Ok(Some(Ok(Row { gap, ..row })));
+                return Ok(Some(Ok(Row { gap_start, ..row })));
             }
-            gap.get_or_insert(first);
+            gap_start.get_or_insert(first);
         }
     }
 }
 
-pub(super) const OPEN: &str = "a quoted field has no closing quote; add the quote, or use --quotes no to treat \
+pub(super) const UNCLOSED_QUOTE: &str = "a quoted field has no closing quote; add the quote, or use --quotes no to treat \
     quotes as ordinary characters";
-const CLOSED: &str = "unexpected text after a closing quote; write a quote inside a quoted field as \"\", or use --quotes no to \
+const TEXT_AFTER_QUOTE: &str = "unexpected text after a closing quote; write a quote inside a quoted field as \"\", or use --quotes no to \
     treat quotes as ordinary characters";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// At the start of a field, with at most spaces read so far.
-    Before,
-    Plain,
+    FieldStart,
+    Unquoted,
     Quoted,
     /// After a quote that either closes the field or is the first of a doubled quote.
-    Quote,
+    AfterQuote,
     /// In the spaces that follow a closing quote.
     Closed,
 }
 
-struct Splitter {
-    writing: Writing,
+struct RowParser {
+    syntax: Writing,
     state: State,
     text: Vec<u8>,
     is_padded: bool,
     fields: Vec<Field>,
-    has_doubled: bool,
+    has_doubled_quote: bool,
 }
 
-impl Splitter {
-    const fn new(writing: Writing) -> Self {
+impl RowParser {
+    const fn new(syntax: Writing) -> Self {
         Self {
-            writing,
-            state: State::Before,
+            syntax,
+            state: State::FieldStart,
             text: Vec::new(),
             is_padded: false,
             fields: Vec::new(),
-            has_doubled: false,
+            has_doubled_quote: false,
         }
     }
 
-    fn take(&mut self, part: &[u8]) -> Result<(), &'static str> {
-        part.iter().try_for_each(|byte| self.byte(*byte))
+    fn feed(&mut self, chunk: &[u8]) -> Result<(), &'static str> {
+        chunk.iter().try_for_each(|byte| self.feed_byte(*byte))
     }
 
-    fn byte(&mut self, byte: u8) -> Result<(), &'static str> {
-        if byte == self.writing.delimiter && self.state != State::Quoted {
+    fn feed_byte(&mut self, byte: u8) -> Result<(), &'static str> {
+        if byte == self.syntax.delimiter && self.state != State::Quoted {
             self.end_field();
             return Ok(());
         }
         self.state = match (self.state, byte) {
-            (State::Quoted, b'"') => State::Quote,
-            (State::Before, b'"') if self.writing.quotes => {
+            (State::Quoted, b'"') => State::AfterQuote,
+            (State::FieldStart, b'"') if self.syntax.quotes => {
                 self.is_padded = !self.text.is_empty();
                 self.text.clear();
                 State::Quoted
             }
-            (State::Quote, b'"') => {
-                self.has_doubled = true;
+            (State::AfterQuote, b'"') => {
+                self.has_doubled_quote = true;
                 self.text.push(byte);
                 State::Quoted
             }
-            (State::Quote | State::Closed, b' ') => State::Closed,
-            (State::Quote | State::Closed, _) => return Err(CLOSED),
+            (State::AfterQuote | State::Closed, b' ') => State::Closed,
+            (State::AfterQuote | State::Closed, _) => return Err(TEXT_AFTER_QUOTE),
             (state, _) => {
                 self.text.push(byte);
-                let begins = state == State::Before && byte != b' ';
-                if begins { State::Plain } else { state }
+                let starts_field = state == State::FieldStart && byte != b' ';
+                if starts_field { State::Unquoted } else { state }
             }
         };
         Ok(())
     }
 
     fn end_field(&mut self) {
-        let is_quoted = matches!(self.state, State::Quote | State::Closed);
+        let is_quoted = matches!(self.state, State::AfterQuote | State::Closed);
         self.fields.push(Field {
             is_padded: std::mem::take(&mut self.is_padded)
                 || (!is_quoted && self.text.starts_with(b" ")),
             text: std::mem::take(&mut self.text),
             is_quoted,
         });
-        self.state = State::Before;
+        self.state = State::FieldStart;
     }
 
-    fn row(mut self, line: u64) -> Row {
+    fn into_row(mut self, line: u64) -> Row {
         self.end_field();
         Row {
             line,
             fields: self.fields,
-            has_doubled: self.has_doubled,
-            gap: None,
+            has_doubled_quote: self.has_doubled_quote,
+            gap_start: None,
         }
     }
 }
@@ -199,11 +199,11 @@ mod tests {
     /// Parses `text` and formats the result with `|` between fields and `/` between rows. A
     /// malformed row is formatted as its line number followed by `!`.
     fn read(text: &str, quotes: bool) -> String {
-        let writing = Writing {
+        let syntax = Writing {
             delimiter: b',',
             quotes,
         };
-        let mut rows = Rows::new(Lines::new(text.as_bytes()), writing);
+        let mut rows = RowReader::new(Lines::new(text.as_bytes()), syntax);
         let mut found = Vec::new();
         while let Some(row) = rows.read().unwrap() {
             found.push(match row {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_fields_hold_what_would_end_them() {
+    fn quoted_fields_may_contain_delimiters_line_breaks_and_quotes() {
         assert_eq!(read("a,\"b,c\"\r\n", true), "1:a|b,c");
         assert_eq!(
             read("a,\"1\r\n\"\"2\"\"\"\rb,2", true),
@@ -231,18 +231,18 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_inside_a_plain_field_is_a_letter() {
+    fn quote_inside_an_unquoted_field_is_literal() {
         assert_eq!(read("pipe,5\" wide\n", true), "1:pipe|5\" wide");
     }
 
     #[test]
-    fn a_quote_out_of_place_is_told_with_its_line() {
+    fn misplaced_quote_is_reported_with_its_line() {
         assert_eq!(read("a,1\nb,\"2\" x\nc,3", true), "1:a|1/2!/3:c|3");
         assert_eq!(read("a,1\nb,\"2\nc,3", true), "1:a|1/2!");
     }
 
     #[test]
-    fn blank_rows_are_none_unless_they_are_quoted() {
+    fn blank_rows_are_skipped_unless_quoted() {
         assert_eq!(read("\n , \na,1\n,,\n\" \",\"\"\n", true), "3:a|1/5: |");
     }
 }

@@ -1,8 +1,8 @@
 //! Maps the fields of a record to roles according to the command-line options: which fields are the
 //! key and the value, and which are ignored.
 
-use super::dialect::{Dialect, Role, usual};
-use crate::args::{InBase64, Nulls, ReadingArgs, TtlUnit};
+use super::dialect::{Dialect, Role, common_role};
+use crate::args::{Base64Fields, Nulls, ParseArgs, TtlUnit};
 
 /// The command-line options that control how the fields of a record are interpreted.
 ///
@@ -18,13 +18,13 @@ pub(super) struct Rules {
     pub(super) under: Option<String>,
     pub(super) nulls: Option<Nulls>,
     pub(super) time_zone_ms: Option<i64>,
-    pub(super) base64: Option<InBase64>,
+    pub(super) base64: Option<Base64Fields>,
     pub(super) ttl_unit: Option<TtlUnit>,
     pub(super) json_values: bool,
 }
 
 impl Rules {
-    pub(super) fn of(reading: &ReadingArgs) -> Self {
+    pub(super) fn from_args(reading: &ParseArgs) -> Self {
         Self {
             key: reading.key.clone(),
             value: reading.value.clone(),
@@ -61,7 +61,7 @@ impl Rules {
 
     /// Returns the subset of the rules that applies to a member of a JSON object whose name is the
     /// record's key.
-    pub(super) fn of_member(&self) -> Self {
+    pub(super) fn for_member(&self) -> Self {
         Self {
             json_values: self.json_values,
             nulls: self.nulls,
@@ -70,43 +70,43 @@ impl Rules {
     }
 
     /// Returns whether `--key` or `--value` was given. If so, unknown fields are ignored.
-    pub(super) const fn is_choice(&self) -> bool {
+    pub(super) const fn has_selection(&self) -> bool {
         self.key.is_some() || self.value.is_some()
     }
 
     /// Returns the role of the field `name`, or `None` if the field is unknown.
     pub(super) fn role(&self, name: &str, dialect: Dialect) -> Option<Role> {
-        let is = |wanted: &Option<String>| {
-            let wanted = wanted.as_deref();
-            wanted.is_some_and(|wanted| wanted.eq_ignore_ascii_case(name.trim()))
+        let is_selected = |selected: &Option<String>| {
+            let selected = selected.as_deref();
+            selected.is_some_and(|selected| selected.eq_ignore_ascii_case(name.trim()))
         };
-        if is(&self.key) {
+        if is_selected(&self.key) {
             return Some(Role::Key);
         }
-        if is(&self.value) {
+        if is_selected(&self.value) {
             return Some(Role::Value);
         }
-        let is_it = |given: &String| given.eq_ignore_ascii_case(name.trim());
-        if self.drop_marked.iter().any(is_it) {
+        let is_match = |given: &String| given.eq_ignore_ascii_case(name.trim());
+        if self.drop_marked.iter().any(is_match) {
             return Some(Role::Deleted);
         }
-        let role = dialect.own(name).or_else(|| usual(name));
-        if self.ignore.iter().any(is_it) && role != Some(Role::Deleted) {
+        let role = dialect.specific_role(name).or_else(|| common_role(name));
+        if self.ignore.iter().any(is_match) && role != Some(Role::Deleted) {
             return Some(Role::Nothing);
         }
         match role {
             Some(Role::Key | Role::KeyBase64) if self.key.is_some() => Some(Role::Nothing),
             Some(Role::Value | Role::ValueBase64) if self.value.is_some() => Some(Role::Nothing),
-            None if self.is_choice() => Some(Role::Nothing),
+            None if self.has_selection() => Some(Role::Nothing),
             role => role,
         }
     }
 
     /// Returns whether records that the field `marker` marks as deleted are skipped. Ignoring any
     /// standard deletion marker, as with `--ignore deleted`, has this effect for all markers.
-    pub(super) fn drops(&self, mark: &str) -> bool {
-        let is_it = |given: &String| given.eq_ignore_ascii_case(mark.trim());
-        let is_mark = |name: &String| usual(name) == Some(Role::Deleted);
-        self.drop_marked.iter().any(is_it) || self.ignore.iter().any(is_mark)
+    pub(super) fn skips_marked(&self, marker: &str) -> bool {
+        let is_match = |given: &String| given.eq_ignore_ascii_case(marker.trim());
+        let is_marker = |name: &String| common_role(name) == Some(Role::Deleted);
+        self.drop_marked.iter().any(is_match) || self.ignore.iter().any(is_marker)
     }
 }

@@ -7,13 +7,13 @@ use super::entry::Sink;
 use super::exported;
 use super::json::{self, Json};
 use super::lines::Lines;
-use super::opened::Opened;
+use super::opened::RewindableInput;
 use super::rules::Rules;
 use super::table::{self, Table};
-use super::text::Text;
+use super::text::TextReader;
 use super::turns;
-use super::wanted::{Refusal, Wanted};
-use crate::args::{Form, ReadingArgs};
+use super::wanted::{SourceError, SourceOptions};
+use crate::args::{ImportFormat, ParseArgs};
 
 /// The format of an import file, with all settings that are needed to parse it.
 ///
@@ -21,7 +21,7 @@ use crate::args::{Form, ReadingArgs};
 /// releases. Do not rename any variant, struct or field that appears in that form, at any depth.
 /// The type names of enums do not appear in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::transfer) enum Shape {
+pub(in crate::transfer) enum DetectedFormat {
     Json(Json),
     Table(Table),
     /// A TSV file that ends with the `END_OF_EXPORT` marker of `kv export`.
@@ -29,75 +29,81 @@ pub(in crate::transfer) enum Shape {
     Turns,
 }
 
-impl Shape {
-    pub(super) fn of(opened: &mut Opened, wanted: &Wanted) -> Result<Self, Refusal> {
-        let told = wanted.reading.format;
-        let is_table = matches!(wanted.named, Some(Form::Tsv | Form::Csv));
-        let is_blank = opened.sample().trim_ascii().is_empty();
-        let is_json = match told {
-            Some(Form::Jsonl | Form::Json | Form::Map) => true,
-            Some(Form::Tsv | Form::Csv) => false,
-            Some(Form::Turns) => return Ok(Self::Turns),
-            None if opened.is_export() => false,
+impl DetectedFormat {
+    pub(super) fn detect(
+        input: &mut RewindableInput,
+        options: &SourceOptions,
+    ) -> Result<Self, SourceError> {
+        let requested = options.reading.format;
+        let is_table = matches!(
+            options.extension_format,
+            Some(ImportFormat::Tsv | ImportFormat::Csv)
+        );
+        let is_blank = input.sample().trim_ascii().is_empty();
+        let is_json = match requested {
+            Some(ImportFormat::Jsonl | ImportFormat::Json | ImportFormat::Map) => true,
+            Some(ImportFormat::Tsv | ImportFormat::Csv) => false,
+            Some(ImportFormat::Turns) => return Ok(Self::Turns),
+            None if input.has_export_marker() => false,
             None => {
-                let is_named = wanted.named == Some(Form::Jsonl);
-                is_blank || is_named || json::begins(opened.sample(), is_table)
+                let has_jsonl_extension = options.extension_format == Some(ImportFormat::Jsonl);
+                is_blank || has_jsonl_extension || json::is_json(input.sample(), is_table)
             }
         };
         if is_json {
-            let named = wanted.named.filter(|_| !is_table);
-            let rules = Rules::of(&wanted.reading);
-            let json = json::judge(opened, told.or(named), rules)?;
-            if wanted.reading.until.is_some() && json.place() != "line" {
-                let why = "--until stops the import at a line number, which is not possible in a file that is a single JSON document; \
+            let extension_format = options.extension_format.filter(|_| !is_table);
+            let rules = Rules::from_args(&options.reading);
+            let json = json::detect(input, requested.or(extension_format), rules)?;
+            if options.reading.until.is_some() && json.position_unit() != "line" {
+                let message = "--until stops the import at a line number, which is not possible in a file that is a single JSON document; \
                     omit --until";
-                return Err(Refusal::Unclear(why.into()));
+                return Err(SourceError::Ambiguous(message.into()));
             }
             return Ok(Self::Json(json));
         }
-        if wanted.reading.under.is_some() {
-            return Err(Refusal::Unclear(
+        if options.reading.under.is_some() {
+            return Err(SourceError::Ambiguous(
                 "--under applies only to JSON, and the file is not JSON; omit --under".into(),
             ));
         }
-        if opened.is_export() && is_as_exported(&wanted.reading) {
+        if input.has_export_marker() && is_export_compatible(&options.reading) {
             return Ok(Self::Export);
         }
-        Ok(Self::Table(table::judge(opened, wanted)?))
+        Ok(Self::Table(table::detect(input, options)?))
     }
 
     /// Returns the word that messages use for a position in the file: "line" or "record".
-    pub(in crate::transfer) const fn place(&self) -> &'static str {
+    pub(in crate::transfer) const fn position_unit(&self) -> &'static str {
         match self {
-            Self::Json(json) => json.place(),
+            Self::Json(json) => json.position_unit(),
             Self::Table(_) | Self::Export | Self::Turns => "line",
         }
     }
 
-    pub(super) const fn is_of_etcd(&self) -> bool {
-        matches!(self, Self::Json(json) if json.is_of_etcd())
+    pub(super) const fn is_etcd(&self) -> bool {
+        matches!(self, Self::Json(json) if json.is_etcd())
     }
 
     /// Returns the value of `--format` that selects this format.
-    pub(in crate::transfer) const fn form(&self) -> &'static str {
+    pub(in crate::transfer) const fn name(&self) -> &'static str {
         match self {
-            Self::Json(json) => json.form(),
-            Self::Table(table) => table.form(),
+            Self::Json(json) => json.format_name(),
+            Self::Table(table) => table.format_name(),
             Self::Export => "tsv",
             Self::Turns => "turns",
         }
     }
 
     pub(super) fn options(&self) -> Vec<String> {
-        let form = format!("--format {}", self.form());
+        let format_option = format!("--format {}", self.name());
         match self {
-            Self::Json(json) => [vec![form], json.options()].concat(),
-            Self::Table(table) => [vec![form], table.options()].concat(),
-            Self::Export | Self::Turns => vec![form],
+            Self::Json(json) => [vec![format_option], json.options()].concat(),
+            Self::Table(table) => [vec![format_option], table.options()].concat(),
+            Self::Export | Self::Turns => vec![format_option],
         }
     }
 
-    pub(super) fn read(&self, text: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub(super) fn read(&self, text: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
         match self {
             Self::Json(json) => json.read(text, sink),
             Self::Table(table) => table.read(text, sink),
@@ -109,9 +115,9 @@ impl Shape {
 
 /// Returns whether the options are compatible with parsing the file as the TSV format of
 /// `kv export`.
-fn is_as_exported(reading: &ReadingArgs) -> bool {
+fn is_export_compatible(reading: &ParseArgs) -> bool {
     let is_tsv =
-        reading.format != Some(Form::Csv) && reading.delimiter.is_none_or(|it| it == b'\t');
-    let chooses = reading.key.is_some() || reading.value.is_some();
-    is_tsv && !chooses && reading.header != Some(true) && reading.quotes != Some(true)
+        reading.format != Some(ImportFormat::Csv) && reading.delimiter.is_none_or(|it| it == b'\t');
+    let has_selection = reading.key.is_some() || reading.value.is_some();
+    is_tsv && !has_selection && reading.header != Some(true) && reading.quotes != Some(true)
 }

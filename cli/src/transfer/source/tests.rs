@@ -1,13 +1,13 @@
 use super::*;
-use crate::args::{Form, SavedIn, TtlUnit};
+use crate::args::{ImportFormat, InputEncoding, TtlUnit};
 
 /// Parses a file with this content. Returns `key=value` for each record, and `!` followed by the
 /// position for each malformed record.
-async fn read(content: &[u8], wanted: Wanted) -> Result<Vec<String>, String> {
+async fn read(content: &[u8], options: SourceOptions) -> Result<Vec<String>, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
-    let opened = Source::open(file.path(), wanted).await;
-    let source = opened.map_err(|refused| crate::human::failure(&refused.failure).unwrap())?;
+    let result = Source::open(file.path(), options).await;
+    let source = result.map_err(|rejected| crate::human::failure(&rejected.failure).unwrap())?;
     let mut entries = source.entries().unwrap();
     let mut found = Vec::new();
     while let Some(entry) = entries.next().await.unwrap() {
@@ -23,10 +23,10 @@ async fn read(content: &[u8], wanted: Wanted) -> Result<Vec<String>, String> {
 
 /// Parses a file with this content, using the given command-line options.
 async fn read_with(content: &[u8], options: &str) -> Result<Vec<String>, String> {
-    read(content, with(options)).await
+    read(content, parse_options(options)).await
 }
 
-fn with(options: &str) -> Wanted {
+fn parse_options(options: &str) -> SourceOptions {
     use clap::Parser;
 
     use crate::args::ImportArgs;
@@ -39,41 +39,45 @@ fn with(options: &str) -> Wanted {
     let words = shlex::split(options).unwrap();
     let words = ["import", "f"].map(str::to_owned).into_iter().chain(words);
     let args = Import::parse_from(words).args;
-    Wanted {
-        reading: args.reading,
-        named: None,
-        is_tolerant: args.max_failures.is_some(),
+    SourceOptions {
+        reading: args.parsing,
+        extension_format: None,
+        allows_failures: args.max_failures.is_some(),
     }
 }
 
 #[track_caller]
-fn same(content: &[u8], found: Result<Vec<String>, String>, pairs: &[&str]) {
-    let shown = String::from_utf8_lossy(content);
+fn assert_records(content: &[u8], found: Result<Vec<String>, String>, pairs: &[&str]) {
+    let printable = String::from_utf8_lossy(content);
     let pairs: Vec<_> = pairs.iter().map(|pair| (*pair).to_owned()).collect();
-    assert_eq!(found, Ok(pairs), "{shown:?}");
+    assert_eq!(found, Ok(pairs), "{printable:?}");
 }
 
 async fn expect(content: impl AsRef<[u8]>, pairs: &[&str]) {
     let content = content.as_ref();
-    same(content, read(content, Wanted::default()).await, pairs);
+    assert_records(
+        content,
+        read(content, SourceOptions::default()).await,
+        pairs,
+    );
 }
 
 async fn expect_with(options: &str, content: impl AsRef<[u8]>, pairs: &[&str]) {
     let content = content.as_ref();
-    same(content, read_with(content, options).await, pairs);
+    assert_records(content, read_with(content, options).await, pairs);
 }
 
 /// Asserts that the entire file is rejected with an error message that contains `hint`.
-async fn refused(content: impl AsRef<[u8]>, options: &str, way: &str) {
+async fn expect_rejected(content: impl AsRef<[u8]>, options: &str, hint: &str) {
     let content = content.as_ref();
-    let why = read_with(content, options).await;
-    let shown = String::from_utf8_lossy(content);
-    let why = why.expect_err(&shown);
-    assert!(why.contains(way), "{shown:?}: {why}");
+    let message = read_with(content, options).await;
+    let printable = String::from_utf8_lossy(content);
+    let message = message.expect_err(&printable);
+    assert!(message.contains(hint), "{printable:?}: {message}");
 }
 
 #[tokio::test]
-async fn json_is_read_however_it_is_laid_out() {
+async fn json_is_parsed_in_any_layout() {
     let (one, two) = (
         r#"{"key":"a","value":"1"}"#,
         r#"{"key":"b","value":"]}\"{"}"#,
@@ -96,7 +100,7 @@ async fn json_is_read_however_it_is_laid_out() {
 }
 
 #[tokio::test]
-async fn exports_of_other_stores_are_read_as_they_are() {
+async fn exports_of_other_stores_are_parsed_without_options() {
     let etcd = r#"{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":3,"version":2,"value":"YmFy"}],"count":1}"#;
     expect(etcd, &["foo=bar"]).await;
     expect(r#"{"header":{"cluster_id":1,"revision":3}}"#, &[]).await;
@@ -113,38 +117,38 @@ async fn exports_of_other_stores_are_read_as_they_are() {
     let hash = r#"{"db":0,"key":"k","ttl":-1,"type":"hash","value":{"a":"b"},"size":1}"#;
     expect(hash, &[r#"k={"a":"b"}"#]).await;
     let list = r#"{"db":0,"key":"k","ttl":-1,"type":"list","value":["a"],"size":1}"#;
-    refused(list, "", "list").await;
+    expect_rejected(list, "", "list").await;
 }
 
 #[tokio::test]
-async fn a_plain_map_is_one_record_a_field() {
+async fn plain_json_object_yields_one_record_per_field() {
     expect("{\"a\":\"1\",\n\"b\":2.50}", &["a=1", "b=2.50"]).await;
     let nested = r#"{"a":"1","b":{ "c": 2 }}"#;
-    refused(nested, "", "--json-values").await;
+    expect_rejected(nested, "", "--json-values").await;
     expect_with("--json-values", nested, &["a=1", "b={\"c\":2}"]).await;
     let objects = "{\"id\":1,\"name\":\"x\"}\n{\"id\":2,\"name\":\"y\"}\n";
-    refused(objects, "", "--key").await;
+    expect_rejected(objects, "", "--key").await;
     expect_with("--key id --value name", objects, &["1=x", "2=y"]).await;
     let databases = r#"[{"a":"1"},{"b":"2"}]"#;
-    refused(databases, "", "--format map").await;
+    expect_rejected(databases, "", "--format map").await;
     expect_with("--format map", databases, &["a=1", "b=2"]).await;
 }
 
 #[tokio::test]
-async fn a_field_that_is_not_understood_refuses_the_whole_file() {
+async fn ambiguous_field_rejects_the_entire_file() {
     let good = "{\"key\":\"a\",\"value\":\"1\"}\n".repeat(3);
     let with_ttl = good.clone() + "{\"key\":\"b\",\"value\":\"1\",\"ttl\":60}\n";
-    refused(&with_ttl, "", "line 4").await;
+    expect_rejected(&with_ttl, "", "line 4").await;
     let found = read_with(with_ttl.as_bytes(), "--ttl-unit s").await;
     assert_eq!(found.unwrap().len(), 4);
     let deleted = good + "{\"key\":\"b\",\"deleted\":true}\n";
-    refused(&deleted, "", "--drop-marked deleted").await;
+    expect_rejected(&deleted, "", "--drop-marked deleted").await;
     let pairs = ["a=1", "a=1", "a=1", "passed over"];
     expect_with("--ignore deleted", deleted, &pairs).await;
 }
 
 #[tokio::test]
-async fn marks_and_utf_16_are_no_part_of_a_key() {
+async fn byte_order_marks_are_stripped_and_utf16_is_decoded() {
     let text = "key\tvalue\r\na\u{e4}\t1\r\nb\t2\r\n";
     let pairs = ["a\u{e4}=1", "b=2"];
     expect(format!("\u{feff}{text}"), &pairs).await;
@@ -157,7 +161,7 @@ async fn marks_and_utf_16_are_no_part_of_a_key() {
 }
 
 #[tokio::test]
-async fn spreadsheets_are_read_as_they_save() {
+async fn spreadsheet_exports_are_parsed() {
     expect("key,value\n\"a,b\",\"1\n\"\"2\"\"\"\n", &["a,b=1\n\"2\""]).await;
     expect("key;value\r\nA1;3,5\r\nB2;4\r\n", &["A1=3,5", "B2=4"]).await;
     expect("sep=;\r\nkey;value\r\na;1,5\r\n", &["a=1,5"]).await;
@@ -182,7 +186,7 @@ async fn spreadsheets_are_read_as_they_save() {
 }
 
 #[tokio::test]
-async fn a_pair_a_line_needs_no_option_as_it_is_what_exports_look_like() {
+async fn two_column_tsv_needs_no_options() {
     expect("a\t1\nb\t2\n", &["a=1", "b=2"]).await;
     expect("host\tdb1\nname\tx\n", &["host=db1", "name=x"]).await;
     expect(
@@ -197,7 +201,7 @@ async fn a_pair_a_line_needs_no_option_as_it_is_what_exports_look_like() {
 }
 
 #[tokio::test]
-async fn what_can_be_read_in_two_ways_is_refused_with_the_option_that_decides() {
+async fn ambiguous_file_is_rejected_with_the_option_that_resolves_it() {
     for (content, option) in [
         ("host,db1\nport,8080\n", "--header"),
         ("ann,rome\nbob,oslo\n", "--header"),
@@ -221,20 +225,20 @@ async fn what_can_be_read_in_two_ways_is_refused_with_the_option_that_decides() 
         ("A=1\nB=2\n", "--delimiter"),
         ("key,value\na,1\nkey,value\nb,2\n", "line 3"),
     ] {
-        refused(content, "", option).await;
+        expect_rejected(content, "", option).await;
     }
-    refused(
+    expect_rejected(
         "id,name\n7,ann\n",
         "--key nam",
         "available columns: id, name",
     )
     .await;
-    refused("Stock,\nsku,price\na,1\n", "--header yes", "--skip").await;
-    refused("Stock,\nkey,value\na,1\n", "--header yes", "--skip 1").await;
+    expect_rejected("Stock,\nsku,price\na,1\n", "--header yes", "--skip").await;
+    expect_rejected("Stock,\nkey,value\na,1\n", "--header yes", "--skip 1").await;
 }
 
 #[tokio::test]
-async fn a_row_that_does_not_fit_refuses_the_whole_file_with_its_line() {
+async fn malformed_row_rejects_the_entire_file_with_its_line_number() {
     for (content, line) in [
         ("key,value\nhq,Berlin, Mitte\n", "line 2"),
         ("key,value\na,1\rb\r\n", "line 3"),
@@ -242,29 +246,32 @@ async fn a_row_that_does_not_fit_refuses_the_whole_file_with_its_line() {
         ("key,value\na,\"1\" x\n", "line 2"),
         ("key,value\n,1\n", "line 2"),
     ] {
-        refused(content, "", line).await;
+        expect_rejected(content, "", line).await;
     }
     let latin = b"key\tvalue\nM\xfcller\t1\n";
-    refused(latin, "", "--encoding").await;
-    let broken = "key,value\na,1\nb\nc,3\n";
-    expect_with("--max-failures 9", broken, &["a=1", "!3", "c=3"]).await;
+    expect_rejected(latin, "", "--encoding").await;
+    let malformed = "key,value\na,1\nb\nc,3\n";
+    expect_with("--max-failures 9", malformed, &["a=1", "!3", "c=3"]).await;
 }
 
 #[tokio::test]
-async fn a_file_that_holds_no_records_is_told_once() {
-    refused("PK\x03\x04\0xl/workbook.xml", "", "xlsx").await;
-    let named = Wanted {
-        named: Some(Form::Jsonl),
-        ..Wanted::default()
+async fn file_without_records_produces_a_single_error() {
+    expect_rejected("PK\x03\x04\0xl/workbook.xml", "", "xlsx").await;
+    let options = SourceOptions {
+        extension_format: Some(ImportFormat::Jsonl),
+        ..SourceOptions::default()
     };
-    let why = read(b"one\ntwo\n", named).await.unwrap_err();
-    assert!(why.contains("line 1") && !why.contains("line 2"), "{why}");
+    let message = read(b"one\ntwo\n", options).await.unwrap_err();
+    assert!(
+        message.contains("line 1") && !message.contains("line 2"),
+        "{message}"
+    );
 }
 
 #[test]
-fn options_say_what_they_mean() {
-    let wanted = with("--encoding bytes --ttl-unit ms --ignore a,b").reading;
-    assert_eq!(wanted.encoding, Some(SavedIn::Bytes));
-    assert_eq!(wanted.ttl_unit, Some(TtlUnit::Ms));
-    assert_eq!(wanted.ignore, ["a", "b"]);
+fn command_line_options_are_parsed() {
+    let options = parse_options("--encoding bytes --ttl-unit ms --ignore a,b").reading;
+    assert_eq!(options.encoding, Some(InputEncoding::Bytes));
+    assert_eq!(options.ttl_unit, Some(TtlUnit::Ms));
+    assert_eq!(options.ignore, ["a", "b"]);
 }

@@ -3,66 +3,66 @@
 use std::io;
 use std::path::Path;
 
-use super::doubt::{Doubt, Way};
-use crate::args::{Form, ImportArgs, ReadingArgs};
+use super::doubt::{Ambiguity, Suggestion};
+use crate::args::{ImportArgs, ImportFormat, ParseArgs};
 use crate::exit::Failure;
-use crate::transfer::form_of;
+use crate::transfer::import_format_for;
 
 /// The settings from the command line that control how an import file is parsed.
 #[derive(Clone, Debug, Default)]
-pub(in crate::transfer) struct Wanted {
-    pub(in crate::transfer) reading: ReadingArgs,
+pub(in crate::transfer) struct SourceOptions {
+    pub(in crate::transfer) reading: ParseArgs,
     /// The format that the file's extension implies, if any.
-    pub(in crate::transfer) named: Option<Form>,
+    pub(in crate::transfer) extension_format: Option<ImportFormat>,
     /// Whether records that cannot be parsed are reported individually while the others are
     /// imported. Set by `--max-failures`.
-    pub(in crate::transfer) is_tolerant: bool,
+    pub(in crate::transfer) allows_failures: bool,
 }
 
-impl Wanted {
-    pub(in crate::transfer) fn of(args: &ImportArgs) -> Self {
+impl SourceOptions {
+    pub(in crate::transfer) fn from_args(args: &ImportArgs) -> Self {
         Self {
-            reading: args.reading.clone(),
-            named: form_of(&args.file),
-            is_tolerant: args.max_failures.is_some(),
+            reading: args.parsing.clone(),
+            extension_format: import_format_for(&args.file),
+            allows_failures: args.max_failures.is_some(),
         }
     }
 }
 
 /// The reason why an import file was rejected.
 #[derive(Debug)]
-pub(super) enum Refusal {
-    Unreadable(io::Error),
+pub(super) enum SourceError {
+    Io(io::Error),
     /// The file's type or format is ambiguous or unsupported. An option may resolve the problem.
-    Unclear(Doubt),
+    Ambiguous(Ambiguity),
     /// A record cannot be parsed.
-    Broken(Doubt),
+    Malformed(Ambiguity),
 }
 
-impl From<io::Error> for Refusal {
+impl From<io::Error> for SourceError {
     fn from(error: io::Error) -> Self {
-        Self::Unreadable(error)
+        Self::Io(error)
     }
 }
 
-impl Refusal {
-    pub(super) fn of(&self, path: &Path) -> Failure {
+impl SourceError {
+    pub(super) fn to_failure(&self, path: &Path) -> Failure {
         let path = path.display();
         match self {
-            Self::Unreadable(error) => Failure::other(format!("cannot import {path}: {error}")),
-            Self::Broken(Doubt { why, .. }) => {
-                Failure::other(format!("cannot import {path}: {why}"))
+            Self::Io(error) => Failure::other(format!("cannot import {path}: {error}")),
+            Self::Malformed(Ambiguity { message, .. }) => {
+                Failure::other(format!("cannot import {path}: {message}"))
             }
-            Self::Unclear(Doubt { why, .. }) => {
-                Failure::usage(format!("cannot import {path}: {why}"))
+            Self::Ambiguous(Ambiguity { message, .. }) => {
+                Failure::usage(format!("cannot import {path}: {message}"))
             }
         }
     }
 
-    pub(super) fn into_ways(self) -> Vec<Way> {
+    pub(super) fn into_suggestions(self) -> Vec<Suggestion> {
         match self {
-            Self::Unreadable(_) => Vec::new(),
-            Self::Unclear(doubt) | Self::Broken(doubt) => doubt.ways,
+            Self::Io(_) => Vec::new(),
+            Self::Ambiguous(ambiguity) | Self::Malformed(ambiguity) => ambiguity.suggestions,
         }
     }
 }

@@ -15,35 +15,35 @@ use meridian_client::proto::kv::v1 as kv;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::Node;
+use crate::support::MockNode;
 
-struct Bench {
-    node: Node,
-    folder: TempDir,
+struct Fixture {
+    node: MockNode,
+    dir: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         Self {
-            node: Node::start().await,
-            folder: tempfile::tempdir().unwrap(),
+            node: MockNode::start().await,
+            dir: tempfile::tempdir().unwrap(),
         }
     }
 
     /// Runs `kv` with the space-separated arguments in `line`, and asserts that it exits with
     /// `code`.
     async fn kv(&self, code: i32, line: &str) -> Output {
-        let words: Vec<_> = line.split(' ').collect();
-        let output = self.node.kv(self.folder.path(), &words).await;
-        let told = told(&output);
-        assert_eq!(output.status.code(), Some(code), "{line}: {told}");
+        let args: Vec<_> = line.split(' ').collect();
+        let output = self.node.kv(self.dir.path(), &args).await;
+        let stderr = stderr_text(&output);
+        assert_eq!(output.status.code(), Some(code), "{line}: {stderr}");
         output
     }
 
     /// Returns the versions in the restored keyspace `name`, formatted as `key=value`.
     fn restored(&self, name: &str) -> Vec<String> {
-        let kept = self.node.kept.lock().unwrap();
-        let keys = kept.backups.restored.get(name).unwrap().iter();
+        let state = self.node.state.lock().unwrap();
+        let keys = state.backups.restored.get(name).unwrap().iter();
         let pairs = keys.flat_map(|(key, versions)| {
             versions.iter().map(|version| {
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -54,26 +54,26 @@ impl Bench {
     }
 
     /// Returns the files in the destination `b` whose paths contain `pattern`.
-    fn files(&self, part: &str) -> Vec<PathBuf> {
+    fn files(&self, pattern: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
-        walk(&self.folder.path().join("b"), &mut found);
-        found.retain(|file| file.to_str().unwrap().contains(part));
+        collect_files(&self.dir.path().join("b"), &mut found);
+        found.retain(|file| file.to_str().unwrap().contains(pattern));
         found
     }
 }
 
-fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten() {
+fn collect_files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            walk(&path, found);
+            collect_files(&path, found);
         } else {
             found.push(path);
         }
     }
 }
 
-fn told(output: &Output) -> String {
+fn stderr_text(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
@@ -82,17 +82,17 @@ fn json(output: &Output) -> Value {
 }
 
 #[tokio::test]
-async fn the_second_backup_has_what_has_changed_and_each_is_restored_by_itself() {
-    let bench = Bench::new().await;
+async fn second_backup_is_incremental_and_each_backup_can_be_restored() {
+    let fixture = Fixture::new().await;
     for pair in ["a 1", "b 1", "c 1", "d 1"] {
-        bench.kv(0, &format!("put {pair}")).await;
+        fixture.kv(0, &format!("put {pair}")).await;
     }
-    let first = json(&bench.kv(0, "backup create b --json").await);
-    bench.kv(0, "put b 2").await;
-    bench.kv(0, "delete c").await;
-    bench.node.kept.lock().unwrap().backups.told = 0;
-    let second = json(&bench.kv(0, "backup create b --json").await);
-    assert_eq!(bench.node.kept.lock().unwrap().backups.told, 2);
+    let first = json(&fixture.kv(0, "backup create b --json").await);
+    fixture.kv(0, "put b 2").await;
+    fixture.kv(0, "delete c").await;
+    fixture.node.state.lock().unwrap().backups.entries_sent = 0;
+    let second = json(&fixture.kv(0, "backup create b --json").await);
+    assert_eq!(fixture.node.state.lock().unwrap().backups.entries_sent, 2);
     assert_eq!(
         (
             &second["keyspaces"][0]["keys"],
@@ -100,102 +100,112 @@ async fn the_second_backup_has_what_has_changed_and_each_is_restored_by_itself()
         ),
         (&1.into(), &1.into())
     );
-    bench.kv(0, "restore b --as new").await;
-    assert_eq!(bench.restored("new"), ["a=1", "b=2", "d=1"]);
+    fixture.kv(0, "restore b --as new").await;
+    assert_eq!(fixture.restored("new"), ["a=1", "b=2", "d=1"]);
     let id = first["id"].as_str().unwrap();
-    bench.kv(0, &format!("restore b --as old --at {id}")).await;
-    assert_eq!(bench.restored("old"), ["a=1", "b=1", "c=1", "d=1"]);
-    bench.kv(0, "backup verify b").await;
-    bench.kv(0, "backup prune b --keep 1").await;
-    assert_eq!(bench.files("manifest.json").len(), 1);
-    bench.kv(0, "restore b --as after").await;
-    assert_eq!(bench.restored("after"), ["a=1", "b=2", "d=1"]);
+    fixture
+        .kv(0, &format!("restore b --as old --at {id}"))
+        .await;
+    assert_eq!(fixture.restored("old"), ["a=1", "b=1", "c=1", "d=1"]);
+    fixture.kv(0, "backup verify b").await;
+    fixture.kv(0, "backup prune b --keep 1").await;
+    assert_eq!(fixture.files("manifest.json").len(), 1);
+    fixture.kv(0, "restore b --as after").await;
+    assert_eq!(fixture.restored("after"), ["a=1", "b=2", "d=1"]);
 }
 
 #[tokio::test]
-async fn of_a_cluster_that_is_being_upgraded_no_reader_sees_what_has_lost() {
-    let bench = Bench::new().await;
+async fn restore_during_an_upgrade_does_not_expose_lww_losers() {
+    let fixture = Fixture::new().await;
     let sibling = |value: &'static str, written_at_ms| kv::Sibling {
         value: value.into(),
         written_at_ms,
         ..kv::Sibling::default()
     };
     let both = vec![sibling("new", 7), sibling("old", 5)];
-    bench.node.kept.lock().unwrap().keys = [(b"k".to_vec(), both)].into();
-    bench.kv(0, "backup create b").await;
-    bench.kv(0, "restore b --as all --conflicts newest").await;
-    assert_eq!(bench.restored("all"), ["k=old", "k=new"]);
-    bench.node.kept.lock().unwrap().backups.is_old = true;
-    let done = bench.kv(0, "restore b --as shown --conflicts newest").await;
-    assert!(told(&done).contains("skipped 1 older conflicting values"));
-    assert_eq!(bench.restored("shown"), ["k=new"]);
-    let altered = &bench.node.kept.lock().unwrap().backups.altered;
+    fixture.node.state.lock().unwrap().keys = [(b"k".to_vec(), both)].into();
+    fixture.kv(0, "backup create b").await;
+    fixture.kv(0, "restore b --as all --conflicts newest").await;
+    assert_eq!(fixture.restored("all"), ["k=old", "k=new"]);
+    fixture.node.state.lock().unwrap().backups.is_old_release = true;
+    let output = fixture
+        .kv(0, "restore b --as shown --conflicts newest")
+        .await;
+    assert!(stderr_text(&output).contains("skipped 1 older conflicting values"));
+    assert_eq!(fixture.restored("shown"), ["k=new"]);
+    let altered = &fixture.node.state.lock().unwrap().backups.altered;
     assert_eq!(*altered, [("shown".to_owned(), "newest".to_owned())]);
 }
 
 #[tokio::test]
-async fn a_view_that_is_lost_is_a_base_for_the_next_and_no_part_of_it() {
-    let bench = Bench::new().await;
+async fn shards_of_a_lost_view_serve_only_as_bases_for_the_next_attempt() {
+    let fixture = Fixture::new().await;
     for pair in ["a 1", "b 1", "c 1", "d 1"] {
-        bench.kv(0, &format!("put {pair}")).await;
+        fixture.kv(0, &format!("put {pair}")).await;
     }
-    bench.node.kept.lock().unwrap().backups.views_lost = 1;
-    bench.kv(0, "backup create b").await;
-    let kept = bench.node.kept.lock().unwrap().backups.told;
-    assert_eq!(kept, 4, "the shard that had come is not read again");
-    bench.kv(0, "restore b --as new").await;
-    assert_eq!(bench.restored("new").len(), 4);
-    bench.node.kept.lock().unwrap().backups.views_lost = usize::MAX;
-    let refused = bench.kv(1, "backup create b --full").await;
+    fixture.node.state.lock().unwrap().backups.views_lost = 1;
+    fixture.kv(0, "backup create b").await;
+    let entries_sent = fixture.node.state.lock().unwrap().backups.entries_sent;
+    assert_eq!(entries_sent, 4, "the shard that had come is not read again");
+    fixture.kv(0, "restore b --as new").await;
+    assert_eq!(fixture.restored("new").len(), 4);
+    fixture.node.state.lock().unwrap().backups.views_lost = usize::MAX;
+    let rejected = fixture.kv(1, "backup create b --full").await;
     assert!(
-        told(&refused).contains("the nodes lost the snapshot"),
+        stderr_text(&rejected).contains("the nodes lost the snapshot"),
         "{}",
-        told(&refused)
+        stderr_text(&rejected)
     );
-    assert_eq!(bench.files("manifest.json").len(), 1);
-    assert!(bench.files("running").is_empty(), "it leaves nothing");
+    assert_eq!(fixture.files("manifest.json").len(), 1);
+    assert!(fixture.files("running").is_empty(), "it leaves nothing");
 }
 
 #[tokio::test]
-async fn versions_that_are_lost_on_their_way_are_sent_again() {
-    let bench = Bench::new().await;
-    bench.kv(0, "put a 1").await;
-    bench.kv(0, "backup create b").await;
-    bench.node.kept.lock().unwrap().backups.writes_lost = 1;
-    bench.kv(0, "restore b --as new").await;
-    assert_eq!(bench.restored("new"), ["a=1"]);
+async fn versions_lost_in_transit_are_resent() {
+    let fixture = Fixture::new().await;
+    fixture.kv(0, "put a 1").await;
+    fixture.kv(0, "backup create b").await;
+    fixture.node.state.lock().unwrap().backups.writes_lost = 1;
+    fixture.kv(0, "restore b --as new").await;
+    assert_eq!(fixture.restored("new"), ["a=1"]);
 }
 
 #[tokio::test]
-async fn a_damaged_object_is_named_and_what_was_begun_is_given_up() {
-    let bench = Bench::new().await;
-    bench.kv(0, "put a 1").await;
-    bench.kv(0, "backup create b").await;
-    let object = bench.files("default").remove(0);
+async fn damaged_object_is_reported_and_the_restore_is_aborted() {
+    let fixture = Fixture::new().await;
+    fixture.kv(0, "put a 1").await;
+    fixture.kv(0, "backup create b").await;
+    let object = fixture.files("default").remove(0);
     let mut bytes = std::fs::read(&object).unwrap();
     bytes[20] ^= 1;
     std::fs::write(&object, bytes).unwrap();
     for line in ["restore b --as new", "backup verify b"] {
-        let refused = told(&bench.kv(1, line).await);
+        let rejected = stderr_text(&fixture.kv(1, line).await);
         assert!(
-            refused.contains("/default/") && refused.contains("bytes"),
-            "{refused}"
+            rejected.contains("/default/") && rejected.contains("bytes"),
+            "{rejected}"
         );
     }
-    let kept = bench.node.kept.lock().unwrap();
-    assert_eq!((kept.backups.given_up, kept.backups.restored.len()), (1, 0));
+    let state = fixture.node.state.lock().unwrap();
+    assert_eq!(
+        (state.backups.aborted, state.backups.restored.len()),
+        (1, 0)
+    );
 }
 
 #[tokio::test]
-async fn a_name_that_is_taken_and_a_cluster_with_keys_are_refused_before_anything_is_written() {
-    let bench = Bench::new().await;
-    bench.kv(0, "put a 1").await;
-    bench.kv(0, "backup create b").await;
-    let refused = told(&bench.kv(1, "restore b --as default").await);
-    assert!(refused.contains("kv keyspace delete default"), "{refused}");
-    let refused = told(&bench.kv(1, "restore b --all").await);
-    assert!(refused.contains("--as NAME"), "{refused}");
-    bench.kv(0, "delete a").await;
-    bench.kv(0, "restore b --all").await;
-    assert_eq!(bench.restored("default"), ["a=1"]);
+async fn restore_rejects_an_existing_name_or_non_empty_keyspace_before_writing() {
+    let fixture = Fixture::new().await;
+    fixture.kv(0, "put a 1").await;
+    fixture.kv(0, "backup create b").await;
+    let rejected = stderr_text(&fixture.kv(1, "restore b --as default").await);
+    assert!(
+        rejected.contains("kv keyspace delete default"),
+        "{rejected}"
+    );
+    let rejected = stderr_text(&fixture.kv(1, "restore b --all").await);
+    assert!(rejected.contains("--as NAME"), "{rejected}");
+    fixture.kv(0, "delete a").await;
+    fixture.kv(0, "restore b --all").await;
+    assert_eq!(fixture.restored("default"), ["a=1"]);
 }

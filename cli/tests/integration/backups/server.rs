@@ -15,12 +15,12 @@ use tonic::codegen::http::{Extensions, HeaderMap, Method, Uri};
 
 /// Returns the error with which the server rejects a put with the given headers, or `None` to
 /// accept the put.
-pub(crate) type Refuses = fn(&HeaderMap) -> Option<S3ErrorCode>;
+pub(crate) type PutFilter = fn(&HeaderMap) -> Option<S3ErrorCode>;
 
-struct Refusing(Refuses);
+struct PutFilterRoute(PutFilter);
 
 #[async_trait]
-impl S3Route for Refusing {
+impl S3Route for PutFilterRoute {
     fn is_match(&self, method: &Method, _: &Uri, headers: &HeaderMap, _: &mut Extensions) -> bool {
         method == Method::PUT && (self.0)(headers).is_some()
     }
@@ -35,18 +35,18 @@ impl S3Route for Refusing {
 
 /// Starts an S3 server whose buckets are the subdirectories of `root`. Returns the environment
 /// variables that point `kv` to it.
-pub(crate) async fn serve(root: &Path, refuses: Refuses) -> Vec<(&'static str, String)> {
+pub(crate) async fn serve(root: &Path, filter: PutFilter) -> Vec<(&'static str, String)> {
     let mut service = S3ServiceBuilder::new(FileSystem::new(root).unwrap());
     service.set_auth(SimpleAuth::from_single("someone", "secret"));
-    service.set_route(Refusing(refuses));
+    service.set_route(PutFilterRoute(filter));
     let service = service.build();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             let server = Builder::new(TokioExecutor::new());
-            let serving = server.serve_connection(TokioIo::new(socket), service.clone());
-            tokio::spawn(serving.into_owned());
+            let connection = server.serve_connection(TokioIo::new(socket), service.clone());
+            tokio::spawn(connection.into_owned());
         }
     });
     vec![

@@ -10,55 +10,55 @@ use std::process::Output;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::support::Node;
+use crate::support::MockNode;
 
-struct Bench {
-    node: Node,
-    folder: TempDir,
+struct Fixture {
+    node: MockNode,
+    dir: TempDir,
 }
 
 /// The exit code and the output of a finished command.
 #[derive(Debug, PartialEq, Eq)]
-struct Said {
+struct CommandOutput {
     code: Option<i32>,
-    output: String,
-    messages: String,
+    stdout: String,
+    stderr: String,
 }
 
-impl From<Output> for Said {
+impl From<Output> for CommandOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code(),
-            output: String::from_utf8(output.stdout).unwrap(),
-            messages: String::from_utf8(output.stderr).unwrap(),
+            stdout: String::from_utf8(output.stdout).unwrap(),
+            stderr: String::from_utf8(output.stderr).unwrap(),
         }
     }
 }
 
-impl Bench {
+impl Fixture {
     /// Creates a fixture whose node stores the given keys and values.
-    async fn with(keys: &[(&str, &str)]) -> Self {
-        let bench = Self {
-            node: Node::start().await,
-            folder: tempfile::tempdir().unwrap(),
+    async fn with_keys(keys: &[(&str, &str)]) -> Self {
+        let fixture = Self {
+            node: MockNode::start().await,
+            dir: tempfile::tempdir().unwrap(),
         };
         for (key, value) in keys {
-            assert_eq!(bench.kv(&["put", key, value]).await.code, Some(0));
+            assert_eq!(fixture.kv(&["put", key, value]).await.code, Some(0));
         }
-        bench
+        fixture
     }
 
-    async fn kv(&self, arguments: &[&str]) -> Said {
-        self.node.kv(self.folder.path(), arguments).await.into()
+    async fn kv(&self, arguments: &[&str]) -> CommandOutput {
+        self.node.kv(self.dir.path(), arguments).await.into()
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        self.node.command(self.folder.path(), arguments)
+        self.node.command(self.dir.path(), arguments)
     }
 
     fn keys(&self) -> Vec<String> {
-        let kept = self.node.kept.lock().unwrap();
-        let keys = kept.keys.keys().cloned();
+        let state = self.node.state.lock().unwrap();
+        let keys = state.keys.keys().cloned();
         keys.map(|key| String::from_utf8(key).unwrap()).collect()
     }
 }

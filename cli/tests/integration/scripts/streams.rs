@@ -6,25 +6,25 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{Bench, Said};
+use super::{CommandOutput, Fixture};
 
 /// The revisions before the first change, after the first change, and after the second change.
 const REVISIONS: [&str; 3] = ["AA", "AQ", "Ag"];
 
-async fn with_changes() -> Bench {
-    let bench = Bench::with(&[]).await;
-    let mut kept = bench.node.kept.lock().unwrap();
-    kept.changes = vec![("a", "1"), ("b", "2")];
-    drop(kept);
-    bench
+async fn with_changes() -> Fixture {
+    let fixture = Fixture::with_keys(&[]).await;
+    let mut state = fixture.node.state.lock().unwrap();
+    state.changes = vec![("a", "1"), ("b", "2")];
+    drop(state);
+    fixture
 }
 
 /// Returns a copy of `command` that runs with the default signal handlers, because the test runner
 /// may have set some signals to be ignored.
-fn heeding(command: &Command) -> Command {
+fn with_default_signals(command: &Command) -> Command {
     let command = command.as_std();
-    let mut heeding = Command::new("env");
-    heeding
+    let mut wrapped = Command::new("env");
+    wrapped
         .arg("--default-signal")
         .arg(command.get_program())
         .args(command.get_args())
@@ -34,11 +34,11 @@ fn heeding(command: &Command) -> Command {
         .stderr(Stdio::piped());
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => heeding.env(name, value),
-            None => heeding.env_remove(name),
+            Some(value) => wrapped.env(name, value),
+            None => wrapped.env_remove(name),
         };
     }
-    heeding
+    wrapped
 }
 
 /// Reads the first line of the child's standard output, and leaves the pipe open.
@@ -50,57 +50,57 @@ async fn first_line(child: &mut Child) -> String {
     line
 }
 
-async fn ended(child: Child) -> Said {
+async fn wait_for_exit(child: Child) -> CommandOutput {
     let output: Output = child.wait_with_output().await.unwrap();
     output.into()
 }
 
 #[tokio::test]
-async fn whatever_signal_ends_a_watch_it_says_where_to_go_on() {
-    let bench = with_changes().await;
+async fn watch_prints_its_resume_revision_on_any_termination_signal() {
+    let fixture = with_changes().await;
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
-        let watch = bench.command(&["watch", "--prefix", "", "--from", REVISIONS[0]]);
-        let mut child = heeding(&watch).spawn().unwrap();
+        let watch = fixture.command(&["watch", "--prefix", "", "--from", REVISIONS[0]]);
+        let mut child = with_default_signals(&watch).spawn().unwrap();
         assert!(first_line(&mut child).await.starts_with("a  \"1\""));
         let pid = i32::try_from(child.id().unwrap()).unwrap();
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
-        let said = ended(child).await;
-        assert_eq!(said.code, Some(0), "{signal:?}");
-        let next = format!("to resume this watch, add --from {}\n", REVISIONS[2]);
-        assert_eq!(said.messages, next, "{signal:?}");
+        let output = wait_for_exit(child).await;
+        assert_eq!(output.code, Some(0), "{signal:?}");
+        let resume_hint = format!("to resume this watch, add --from {}\n", REVISIONS[2]);
+        assert_eq!(output.stderr, resume_hint, "{signal:?}");
     }
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_after_what_it_has_shown_and_not_after_what_had_come() {
-    let bench = with_changes().await;
+async fn watch_resumes_after_the_last_printed_event_not_the_last_received() {
+    let fixture = with_changes().await;
     let watch = ["watch", "--prefix", "", "--limit", "1", "--from"];
-    let first = bench.kv(&[&watch[..], &REVISIONS[..1]].concat()).await;
-    assert!(first.output.starts_with("a  \"1\""), "{}", first.output);
-    assert!(first.messages.ends_with(&format!("{}\n", REVISIONS[1])));
-    let second = bench.kv(&[&watch[..], &REVISIONS[1..2]].concat()).await;
-    assert!(second.output.starts_with("b  \"2\""), "{}", second.output);
+    let first = fixture.kv(&[&watch[..], &REVISIONS[..1]].concat()).await;
+    assert!(first.stdout.starts_with("a  \"1\""), "{}", first.stdout);
+    assert!(first.stderr.ends_with(&format!("{}\n", REVISIONS[1])));
+    let second = fixture.kv(&[&watch[..], &REVISIONS[1..2]].concat()).await;
+    assert!(second.stdout.starts_with("b  \"2\""), "{}", second.stdout);
 }
 
 #[tokio::test]
-async fn a_watch_ends_with_its_reader_while_nothing_comes() {
-    let bench = with_changes().await;
-    let mut child = bench
+async fn idle_watch_exits_when_its_stdout_is_closed() {
+    let fixture = with_changes().await;
+    let mut child = fixture
         .command(&["watch", "--prefix", "", "--json"])
         .spawn()
         .unwrap();
     assert!(first_line(&mut child).await.contains("watching"));
     drop(child.stdout.take());
-    let said = ended(child).await;
-    assert_eq!(said.code, Some(0));
-    assert!(said.messages.contains(REVISIONS[2]), "{}", said.messages);
+    let output = wait_for_exit(child).await;
+    assert_eq!(output.code, Some(0));
+    assert!(output.stderr.contains(REVISIONS[2]), "{}", output.stderr);
 }
 
 #[tokio::test]
-async fn a_scan_ends_with_its_reader_while_nobody_answers() {
-    let bench = Bench::with(&[]).await;
-    bench.node.kept.lock().unwrap().silent = true;
-    let mut child = bench.command(&["scan"]).spawn().unwrap();
+async fn scan_of_an_unresponsive_node_exits_when_its_stdout_is_closed() {
+    let fixture = Fixture::with_keys(&[]).await;
+    fixture.node.state.lock().unwrap().unresponsive = true;
+    let mut child = fixture.command(&["scan"]).spawn().unwrap();
     drop(child.stdout.take());
-    assert_eq!(ended(child).await.code, Some(0));
+    assert_eq!(wait_for_exit(child).await.code, Some(0));
 }

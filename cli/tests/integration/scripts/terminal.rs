@@ -5,24 +5,28 @@ use std::io::Write as _;
 
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
-use super::Bench;
+use super::Fixture;
 
 /// Runs `kv` on a pseudo-terminal with `typed` as keyboard input. Returns the exit code and the
 /// terminal's output.
-async fn at_terminal(bench: &Bench, arguments: &[&str], typed: &str) -> (Option<i32>, String) {
-    let mut command = bench.command(arguments);
+async fn run_interactively(
+    fixture: &Fixture,
+    arguments: &[&str],
+    typed: &str,
+) -> (Option<i32>, String) {
+    let mut command = fixture.command(arguments);
     // Start a new process group, as an interactive shell does for each command.
     command.process_group(0);
-    shown(command, typed).await
+    run_on_pty(command, typed).await
 }
 
-async fn shown(mut command: tokio::process::Command, typed: &str) -> (Option<i32>, String) {
+async fn run_on_pty(mut command: tokio::process::Command, typed: &str) -> (Option<i32>, String) {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
-    let screen = openpt(flags).unwrap();
-    unlockpt(&screen).unwrap();
-    let terminal = ioctl_tiocgptpeer(&screen, flags).unwrap();
-    let mut screen = File::from(screen);
-    screen.write_all(typed.as_bytes()).unwrap();
+    let master = openpt(flags).unwrap();
+    unlockpt(&master).unwrap();
+    let terminal = ioctl_tiocgptpeer(&master, flags).unwrap();
+    let mut master = File::from(master);
+    master.write_all(typed.as_bytes()).unwrap();
     command
         .stdin(terminal.try_clone().unwrap())
         .stdout(terminal.try_clone().unwrap())
@@ -31,94 +35,94 @@ async fn shown(mut command: tokio::process::Command, typed: &str) -> (Option<i32
     // Drop this process's handles to the terminal, so that it closes when the child exits.
     drop(command);
     let status = child.wait().await.unwrap();
-    let mut shown = Vec::new();
+    let mut output = Vec::new();
     // Reading a closed terminal ends with an error instead of EOF, so the result is ignored.
-    drop(std::io::copy(&mut screen, &mut shown));
-    (status.code(), String::from_utf8(shown).unwrap())
+    drop(std::io::copy(&mut master, &mut output));
+    (status.code(), String::from_utf8(output).unwrap())
 }
 
 #[tokio::test]
-async fn somebody_is_told_what_a_keyspace_holds_before_it_is_deleted() {
-    let bench = Bench::with(&[("a", "x"), ("b", "x")]).await;
+async fn keyspace_delete_prompt_includes_the_key_count() {
+    let fixture = Fixture::with_keys(&[("a", "x"), ("b", "x")]).await;
     let delete = ["keyspace", "delete", "default"];
-    let (code, shown) = at_terminal(&bench, &delete, "n\n").await;
-    assert_eq!(code, Some(1), "{shown}");
-    assert!(shown.contains("keyspace default (2 keys)"), "{shown}");
-    assert_eq!(bench.keys(), ["a", "b"]);
-    let (code, shown) = at_terminal(&bench, &delete, "y\n").await;
-    assert_eq!(code, Some(0), "{shown}");
-    assert!(bench.keys().is_empty());
+    let (code, output) = run_interactively(&fixture, &delete, "n\n").await;
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("keyspace default (2 keys)"), "{output}");
+    assert_eq!(fixture.keys(), ["a", "b"]);
+    let (code, output) = run_interactively(&fixture, &delete, "y\n").await;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(fixture.keys().is_empty());
 }
 
 #[tokio::test]
-async fn who_says_yes_at_once_is_not_asked() {
-    let bench = Bench::with(&[("a", "x")]).await;
+async fn yes_flag_skips_the_prompt() {
+    let fixture = Fixture::with_keys(&[("a", "x")]).await;
     let delete = ["keyspace", "delete", "default", "--yes"];
-    let (code, shown) = at_terminal(&bench, &delete, "").await;
-    assert_eq!((code, shown.contains("[y/N]")), (Some(0), false));
+    let (code, output) = run_interactively(&fixture, &delete, "").await;
+    assert_eq!((code, output.contains("[y/N]")), (Some(0), false));
 }
 
 #[tokio::test]
-async fn a_line_of_a_shell_script_that_is_run_from_a_terminal_is_not_asked_about() {
-    let bench = Bench::with(&[("a", "x")]).await;
-    let delete = bench.command(&["keyspace", "delete", "default"]);
-    let (code, screen) = shown(delete, "").await;
+async fn command_in_a_shell_script_run_from_a_terminal_does_not_prompt() {
+    let fixture = Fixture::with_keys(&[("a", "x")]).await;
+    let delete = fixture.command(&["keyspace", "delete", "default"]);
+    let (code, screen) = run_on_pty(delete, "").await;
     assert_eq!((code, screen.contains("[y/N]")), (Some(0), false));
 }
 
 #[tokio::test]
-async fn keys_that_begin_alike_are_counted_before_they_are_deleted() {
-    let bench = Bench::with(&[("a/1", "x"), ("a/2", "x"), ("b", "x")]).await;
+async fn prefix_delete_prompt_includes_the_key_count() {
+    let fixture = Fixture::with_keys(&[("a/1", "x"), ("a/2", "x"), ("b", "x")]).await;
     let delete = ["delete", "--prefix", "a/"];
-    let (code, shown) = at_terminal(&bench, &delete, "\n").await;
-    assert_eq!(code, Some(1), "{shown}");
+    let (code, output) = run_interactively(&fixture, &delete, "\n").await;
+    assert_eq!(code, Some(1), "{output}");
     assert!(
-        shown.contains("from keyspace default (to be deleted: 2 keys)"),
-        "{shown}"
+        output.contains("from keyspace default (to be deleted: 2 keys)"),
+        "{output}"
     );
-    at_terminal(&bench, &delete, "yes\n").await;
-    assert_eq!(bench.keys(), ["b"]);
+    run_interactively(&fixture, &delete, "yes\n").await;
+    assert_eq!(fixture.keys(), ["b"]);
 }
 
 #[tokio::test]
-async fn a_script_that_is_run_from_a_terminal_deletes_unasked() {
-    let bench = Bench::with(&[("a", "x")]).await;
-    let script = bench.folder.path().join("script");
+async fn kv_script_run_from_a_terminal_deletes_without_a_prompt() {
+    let fixture = Fixture::with_keys(&[("a", "x")]).await;
+    let script = fixture.dir.path().join("script");
     std::fs::write(script, "keyspace delete default\n").unwrap();
-    let (code, shown) = at_terminal(&bench, &["shell", "--script", "script"], "").await;
-    assert_eq!(code, Some(0), "{shown}");
-    assert!(bench.keys().is_empty());
+    let (code, output) = run_interactively(&fixture, &["shell", "--script", "script"], "").await;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(fixture.keys().is_empty());
 }
 
 #[tokio::test]
-async fn somebody_sees_where_a_value_comes_from_and_how_long_it_stays() {
-    let bench = Bench::with(&[]).await;
-    bench.kv(&["put", "k", "v", "--ttl", "1h"]).await;
-    let (code, shown) = at_terminal(&bench, &["get", "k"], "").await;
+async fn get_on_a_terminal_prints_the_origin_and_ttl() {
+    let fixture = Fixture::with_keys(&[]).await;
+    fixture.kv(&["put", "k", "v", "--ttl", "1h"]).await;
+    let (code, output) = run_interactively(&fixture, &["get", "k"], "").await;
     assert_eq!(code, Some(0));
-    assert!(shown.starts_with("v\r\n  a, "), "{shown}");
-    assert!(shown.contains("expires in"), "{shown}");
+    assert!(output.starts_with("v\r\n  a, "), "{output}");
+    assert!(output.contains("expires in"), "{output}");
 }
 
 #[tokio::test]
-async fn each_pasted_line_is_a_command_and_none_that_is_typed_ahead_is_lost() {
-    let bench = Bench::with(&[]).await;
+async fn each_pasted_line_is_a_command_and_type_ahead_is_not_lost() {
+    let fixture = Fixture::with_keys(&[]).await;
     // A terminal wraps pasted text in bracketed paste markers.
     let typed = "\x1b[200~put a 1\nput b 2\x1b[201~\nput c 3\nexit\n";
-    let (code, shown) = at_terminal(&bench, &["shell"], typed).await;
-    assert_eq!(code, Some(0), "{shown}");
-    assert_eq!(bench.keys(), ["a", "b", "c"], "{shown}");
+    let (code, output) = run_interactively(&fixture, &["shell"], typed).await;
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(fixture.keys(), ["a", "b", "c"], "{output}");
 }
 
 #[tokio::test]
-async fn somebody_chooses_how_a_file_is_read_and_any_other_key_stores_nothing() {
-    let bench = Bench::with(&[]).await;
-    std::fs::write(bench.folder.path().join("t"), "host,port\ndb1,80\n").unwrap();
-    let (code, shown) = at_terminal(&bench, &["import", "t"], "3\n").await;
-    assert_eq!(code, Some(2), "{shown}");
-    assert!(bench.keys().is_empty());
-    let (code, shown) = at_terminal(&bench, &["import", "t"], "2\n").await;
-    assert!(shown.contains(" import t --header no"), "{shown}");
-    assert_eq!(code, Some(0), "{shown}");
-    assert_eq!(bench.keys(), ["db1", "host"]);
+async fn import_prompts_for_the_format_and_an_invalid_choice_stores_nothing() {
+    let fixture = Fixture::with_keys(&[]).await;
+    std::fs::write(fixture.dir.path().join("t"), "host,port\ndb1,80\n").unwrap();
+    let (code, output) = run_interactively(&fixture, &["import", "t"], "3\n").await;
+    assert_eq!(code, Some(2), "{output}");
+    assert!(fixture.keys().is_empty());
+    let (code, output) = run_interactively(&fixture, &["import", "t"], "2\n").await;
+    assert!(output.contains(" import t --header no"), "{output}");
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(fixture.keys(), ["db1", "host"]);
 }

@@ -10,13 +10,13 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::routing::shard_of;
 use tonic::{Request, Response, Status};
 
-use super::{Kept, Node, Unary, refused};
+use super::{MockNode, NodeState, Unary, error_status};
 
 pub(crate) const SHARDS: u32 = 2;
 
 /// The mock node's state and injected faults for backups and restores.
 #[derive(Default)]
-pub(crate) struct BackedUp {
+pub(crate) struct BackupState {
     /// The keys that were written or deleted, in order.
     pub(crate) changes: Vec<Vec<u8>>,
     /// The number of upcoming requests for entries that fail with `VIEW_LOST`. Requests for shard 0
@@ -25,31 +25,31 @@ pub(crate) struct BackedUp {
     /// The number of upcoming restore batches to drop.
     pub(crate) writes_lost: usize,
     /// The number of entries that were returned to backups.
-    pub(crate) told: usize,
+    pub(crate) entries_sent: usize,
     /// A keyspace that appears in the topology, but is deleted before it can be read.
     pub(crate) deleted: Option<&'static str>,
     /// Whether the node simulates an earlier release, which cannot enable last-writer-wins during a
     /// restore.
-    pub(crate) is_old: bool,
+    pub(crate) is_old_release: bool,
     /// The keyspaces that were altered, each with the requested conflict policy.
     pub(crate) altered: Vec<(String, String)>,
-    filling: BTreeMap<u64, Filling>,
+    pending: BTreeMap<u64, PendingRestore>,
     /// The contents of the restored keyspaces, by name.
     pub(crate) restored: BTreeMap<String, Versions>,
-    pub(crate) given_up: usize,
+    pub(crate) aborted: usize,
 }
 
 type Versions = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 
 #[derive(Default)]
-struct Filling {
+struct PendingRestore {
     name: String,
     versions: Versions,
     /// The last sequence number received, by shard and origin zone.
     received: BTreeMap<(u32, String), u64>,
 }
 
-fn version(sibling: &kv::Sibling) -> admin::BackupVersion {
+fn to_backup_version(sibling: &kv::Sibling) -> admin::BackupVersion {
     admin::BackupVersion {
         value: sibling.value.clone(),
         zone: sibling.zone.clone(),
@@ -59,7 +59,7 @@ fn version(sibling: &kv::Sibling) -> admin::BackupVersion {
     }
 }
 
-impl Kept {
+impl NodeState {
     pub(super) fn keyspaces(&self) -> Vec<admin::Keyspace> {
         let names = self.backups.restored.keys().map(String::as_str);
         let keyspace = |name: &str| admin::Keyspace {
@@ -80,55 +80,58 @@ impl Kept {
             .collect()
     }
 
-    fn changed(&mut self, asked: &admin::ChangedRequest) -> Result<admin::ChangedResponse, Status> {
-        if self.backups.deleted == Some(&asked.keyspace) {
-            return Err(refused(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"));
+    fn changed_page(
+        &mut self,
+        params: &admin::ChangedRequest,
+    ) -> Result<admin::ChangedResponse, Status> {
+        if self.backups.deleted == Some(&params.keyspace) {
+            return Err(error_status(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"));
         }
         let index = u64::try_from(self.backups.changes.len()).unwrap();
         let mut page = admin::ChangedResponse {
             place: Some(admin::LogPlace { log: 7, index }),
-            full: asked.since.is_none(),
+            full: params.since.is_none(),
             ..admin::ChangedResponse::default()
         };
-        if asked.want() != admin::Want::Entries {
+        if params.want() != admin::Want::Entries {
             return Ok(page);
         }
-        if asked.shard > 0 && self.backups.views_lost > 0 {
+        if params.shard > 0 && self.backups.views_lost > 0 {
             self.backups.views_lost -= 1;
-            return Err(refused(tonic::Code::FailedPrecondition, "VIEW_LOST"));
+            return Err(error_status(tonic::Code::FailedPrecondition, "VIEW_LOST"));
         }
-        let keys: BTreeSet<Vec<u8>> = match asked.since {
+        let keys: BTreeSet<Vec<u8>> = match params.since {
             None => self.keys.keys().cloned().collect(),
-            Some(place) => {
-                let since = usize::try_from(place.index).unwrap();
+            Some(position) => {
+                let since = usize::try_from(position.index).unwrap();
                 self.backups.changes.iter().skip(since).cloned().collect()
             }
         };
-        let own = keys
+        let shard_keys = keys
             .into_iter()
-            .filter(|key| shard_of(key, SHARDS) == asked.shard);
-        page.entries = own
+            .filter(|key| shard_of(key, SHARDS) == params.shard);
+        page.entries = shard_keys
             .map(|key| admin::BackupEntry {
                 versions: self
                     .keys
                     .get(&key)
                     .into_iter()
                     .flatten()
-                    .map(version)
+                    .map(to_backup_version)
                     .collect(),
                 key: key.into(),
                 leased: 0,
             })
             .collect();
-        self.backups.told += page.entries.len();
+        self.backups.entries_sent += page.entries.len();
         Ok(page)
     }
 
-    fn restore(&mut self, write: admin::RestoreWriteRequest) -> Result<u64, Status> {
-        let filling = self.backups.filling.get_mut(&write.keyspace);
-        let filling =
-            filling.ok_or_else(|| refused(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"))?;
-        let received = filling
+    fn apply_restore_write(&mut self, write: admin::RestoreWriteRequest) -> Result<u64, Status> {
+        let pending = self.backups.pending.get_mut(&write.keyspace);
+        let pending =
+            pending.ok_or_else(|| error_status(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"))?;
+        let received = pending
             .received
             .entry((write.shard, write.zone.clone()))
             .or_default();
@@ -141,33 +144,33 @@ impl Kept {
             if number == *received + 1 {
                 let (key, mut version) = (sent.key.to_vec(), sent.version.unwrap());
                 version.zone.clone_from(&write.zone);
-                filling.versions.entry(key).or_default().push(version);
+                pending.versions.entry(key).or_default().push(version);
                 *received += 1;
             }
         }
         Ok(before)
     }
 
-    fn end(&mut self, end: &admin::RestoreEndRequest) {
-        let Some(filling) = self.backups.filling.remove(&end.keyspace) else {
+    fn end_restore(&mut self, end: &admin::RestoreEndRequest) {
+        let Some(pending) = self.backups.pending.remove(&end.keyspace) else {
             return;
         };
         if end.give_up {
-            self.backups.given_up += 1;
+            self.backups.aborted += 1;
         } else {
-            self.backups.restored.insert(filling.name, filling.versions);
+            self.backups.restored.insert(pending.name, pending.versions);
         }
     }
 }
 
 #[tonic::async_trait]
-impl Backups for Node {
+impl Backups for MockNode {
     async fn changed(
         &self,
         request: Request<admin::ChangedRequest>,
     ) -> Unary<admin::ChangedResponse> {
-        let mut kept = self.kept.lock().unwrap();
-        kept.changed(&request.into_inner()).map(Response::new)
+        let mut state = self.state.lock().unwrap();
+        state.changed_page(&request.into_inner()).map(Response::new)
     }
 
     async fn backup_begin(
@@ -188,21 +191,21 @@ impl Backups for Node {
         &self,
         request: Request<admin::RestoreBeginRequest>,
     ) -> Unary<admin::RestoreBeginResponse> {
-        let asked = request.into_inner();
-        let mut kept = self.kept.lock().unwrap();
-        let keyspace = u64::try_from(kept.backups.filling.len()).unwrap() + 9;
-        let filling = Filling {
-            name: asked.name,
-            ..Filling::default()
+        let params = request.into_inner();
+        let mut state = self.state.lock().unwrap();
+        let keyspace = u64::try_from(state.backups.pending.len()).unwrap() + 9;
+        let pending = PendingRestore {
+            name: params.name,
+            ..PendingRestore::default()
         };
-        kept.backups.filling.insert(keyspace, filling);
-        let mut policy = asked.policy.unwrap_or_default();
-        if kept.backups.is_old {
+        state.backups.pending.insert(keyspace, pending);
+        let mut policy = params.policy.unwrap_or_default();
+        if state.backups.is_old_release {
             "siblings".clone_into(&mut policy.conflicts);
         }
         Ok(Response::new(admin::RestoreBeginResponse {
             keyspace,
-            shards: asked.shards,
+            shards: params.shards,
             policy: Some(policy),
         }))
     }
@@ -213,7 +216,7 @@ impl Backups for Node {
     ) -> Unary<admin::RestoreWriteResponse> {
         let write = request.into_inner();
         let op_floor_ms = write.op_floor_ms;
-        let received = self.kept.lock().unwrap().restore(write)?;
+        let received = self.state.lock().unwrap().apply_restore_write(write)?;
         Ok(Response::new(admin::RestoreWriteResponse {
             received,
             op_floor_ms,
@@ -224,7 +227,10 @@ impl Backups for Node {
         &self,
         request: Request<admin::RestoreEndRequest>,
     ) -> Unary<admin::RestoreEndResponse> {
-        self.kept.lock().unwrap().end(&request.into_inner());
+        self.state
+            .lock()
+            .unwrap()
+            .end_restore(&request.into_inner());
         Ok(Response::new(admin::RestoreEndResponse::default()))
     }
 }

@@ -6,12 +6,12 @@ use futures::{StreamExt as _, stream};
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::kv::v1::kv_server::Kv;
 
-use super::{Kept, Node};
+use super::{MockNode, NodeState};
 
-impl Kept {
+impl NodeState {
     /// Returns a stream that yields all changes after revision `from` in one message, and then
     /// stays open without further messages.
-    pub(super) fn changes_after(&self, from: &[u8]) -> <Node as Kv>::WatchStream {
+    pub(super) fn changes_after(&self, from: &[u8]) -> <MockNode as Kv>::WatchStream {
         let from = from
             .first()
             .map_or(self.changes.len(), |from| (*from).into());

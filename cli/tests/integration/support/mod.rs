@@ -30,15 +30,15 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The data and the injected faults of the mock node.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct NodeState {
     pub(crate) keys: BTreeMap<Vec<u8>, Vec<kv::Sibling>>,
     /// Puts of this key fail with `NO_QUORUM`.
-    pub(crate) refused: Vec<u8>,
+    pub(crate) failing_key: Vec<u8>,
     /// Simulated writes of other clients, as keys and values. The next one is applied before each
     /// transaction.
-    pub(crate) meanwhile: Vec<(&'static str, &'static str)>,
+    pub(crate) concurrent_writes: Vec<(&'static str, &'static str)>,
     /// Whether transactions fail with an unknown outcome.
-    pub(crate) unknown: bool,
+    pub(crate) outcome_unknown: bool,
     pub(crate) views_open: usize,
     counter: u64,
     /// The currently held lease, if any.
@@ -48,51 +48,51 @@ pub(crate) struct Kept {
     /// The events that watches return, as keys and values.
     pub(crate) changes: Vec<(&'static str, &'static str)>,
     /// Whether the node ignores key operations instead of responding.
-    pub(crate) silent: bool,
-    pub(crate) backups: BackedUp,
+    pub(crate) unresponsive: bool,
+    pub(crate) backups: BackupState,
 }
 
-pub(crate) use backups::BackedUp;
+pub(crate) use backups::BackupState;
 
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct MockNode {
     addr: String,
     /// Additional environment variables for `kv`.
-    pub(crate) variables: Vec<(&'static str, String)>,
-    pub(crate) kept: Arc<Mutex<Kept>>,
+    pub(crate) env_vars: Vec<(&'static str, String)>,
+    pub(crate) state: Arc<Mutex<NodeState>>,
 }
 
-impl Node {
+impl MockNode {
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = Self {
             addr: listener.local_addr().unwrap().to_string(),
-            variables: Vec::new(),
-            kept: Arc::default(),
+            env_vars: Vec::new(),
+            state: Arc::default(),
         };
-        let serving = tonic::transport::Server::builder()
+        let server = tonic::transport::Server::builder()
             .add_service(KvServer::new(node.clone()))
             .add_service(AdminServer::new(node.clone()))
             .add_service(BackupsServer::new(node.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
-        tokio::spawn(serving);
+        tokio::spawn(server);
         node
     }
 
     /// Runs `kv` with `arguments` in the working directory `dir`.
-    pub(crate) async fn kv(&self, folder: &Path, arguments: &[&str]) -> Output {
-        self.kv_reading(folder, arguments, "").await
+    pub(crate) async fn kv(&self, dir: &Path, arguments: &[&str]) -> Output {
+        self.kv_with_stdin(dir, arguments, "").await
     }
 
     /// Runs `kv` with `arguments` in the working directory `dir`, and with `input` on standard
     /// input.
-    pub(crate) async fn kv_reading(
+    pub(crate) async fn kv_with_stdin(
         &self,
-        folder: &Path,
+        dir: &Path,
         arguments: &[&str],
         input: &str,
     ) -> Output {
-        let mut child = self.command(folder, arguments).spawn().unwrap();
+        let mut child = self.command(dir, arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         // A command that does not read its input may already have exited, so errors are ignored.
         drop(stdin.write_all(input.as_bytes()).await);
@@ -101,50 +101,50 @@ impl Node {
     }
 
     /// Builds the command that runs `kv` against this node.
-    pub(crate) fn command(&self, folder: &Path, arguments: &[&str]) -> Command {
+    pub(crate) fn command(&self, dir: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kv"));
         command
             .args(["--endpoints", &self.addr, "--timeout", "20s"])
             .args(arguments)
-            .env("XDG_CONFIG_HOME", folder)
-            .env("XDG_STATE_HOME", folder.join("state"))
+            .env("XDG_CONFIG_HOME", dir)
+            .env("XDG_STATE_HOME", dir.join("state"))
             .env_remove("KV_ENDPOINTS")
             .env_remove("KV_ZONE")
             .env_remove("KV_KEYSPACE")
             .env_remove("KV_TIMEOUT")
             .env_remove("AWS_ACCESS_KEY_ID")
             .env_remove("AWS_SECRET_ACCESS_KEY")
-            .envs(self.variables.clone())
-            .current_dir(folder)
+            .envs(self.env_vars.clone())
+            .current_dir(dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         command
     }
 
-    fn serve(&self, operation: kv::Operation) -> kv::Outcome {
+    fn execute(&self, operation: kv::Operation) -> kv::Outcome {
         use kv::operation::Operation;
-        let mut kept = self.kept.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
         let outcome = match operation.operation.unwrap() {
-            Operation::Get(get) => kv::outcome::Outcome::Get(kept.get(&get)),
-            Operation::Put(put) => kept.put(put),
+            Operation::Get(get) => kv::outcome::Outcome::Get(state.get(&get)),
+            Operation::Put(put) => state.put(put),
             Operation::Delete(delete)
-                if !kept.value_fits(&delete.key, delete.intent(), &delete.expected) =>
+                if !state.value_matches(&delete.key, delete.intent(), &delete.expected) =>
             {
-                transactions::failed("VERSION_MISMATCH", kv::Effect::None, 10)
+                transactions::error_outcome("VERSION_MISMATCH", kv::Effect::None, 10)
             }
             Operation::Delete(delete) => {
-                kept.keys.remove(delete.key.as_ref());
-                kept.backups.changes.push(delete.key.to_vec());
+                state.keys.remove(delete.key.as_ref());
+                state.backups.changes.push(delete.key.to_vec());
                 kv::outcome::Outcome::Write(kv::WriteResponse::default())
             }
-            Operation::Add(add) => kept.add(&add),
+            Operation::Add(add) => state.add(&add),
             Operation::Expire(_) | Operation::ChangeFields(_) => {
-                transactions::failed("UNSUPPORTED", kv::Effect::None, 12)
+                transactions::error_outcome("UNSUPPORTED", kv::Effect::None, 12)
             }
-            Operation::Scan(scan) => kv::outcome::Outcome::Scan(kept.scan(&scan)),
-            Operation::Transact(transact) => kept.transact(&transact),
-            Operation::Validate(validate) => kept.validate(&validate),
+            Operation::Scan(scan) => kv::outcome::Outcome::Scan(state.scan(&scan)),
+            Operation::Transact(transact) => state.transact(&transact),
+            Operation::Validate(validate) => state.validate(&validate),
         };
         kv::Outcome {
             id: operation.id,
@@ -152,32 +152,34 @@ impl Node {
         }
     }
 
-    async fn converse(
+    async fn serve_stream(
         self,
         mut requests: Streaming<kv::OperateRequest>,
-        answers: mpsc::Sender<Result<kv::OperateResponse, Status>>,
+        responses: mpsc::Sender<Result<kv::OperateResponse, Status>>,
     ) {
         while let Ok(Some(request)) = requests.message().await {
-            if self.kept.lock().unwrap().silent {
+            if self.state.lock().unwrap().unresponsive {
                 continue;
             }
             let operations = request.operations.into_iter().rev();
             let response = kv::OperateResponse {
-                outcomes: operations.map(|operation| self.serve(operation)).collect(),
+                outcomes: operations
+                    .map(|operation| self.execute(operation))
+                    .collect(),
                 stamp_ms: now_ms(),
                 served_by: Some(kv::ServedBy {
                     zone: "a".to_owned(),
                     node: "n1".to_owned(),
                 }),
             };
-            if answers.send(Ok(response)).await.is_err() {
+            if responses.send(Ok(response)).await.is_err() {
                 return;
             }
         }
     }
 }
 
-impl Kept {
+impl NodeState {
     fn get(&self, get: &kv::Get) -> kv::GetResponse {
         let siblings = self.keys.get(get.key.as_ref()).cloned().unwrap_or_default();
         kv::GetResponse {
@@ -192,11 +194,11 @@ impl Kept {
     /// Executes a put. In this mock, a context is the number of oldest siblings to replace. A put
     /// without a context replaces all siblings.
     fn put(&mut self, put: kv::Put) -> kv::outcome::Outcome {
-        if put.key == self.refused || put.key == "malformed" {
-            return kv::outcome::Outcome::Error(refusal(&put.key));
+        if put.key == self.failing_key || put.key == "malformed" {
+            return kv::outcome::Outcome::Error(put_error(&put.key));
         }
-        if !self.value_fits(&put.key, put.intent(), &put.expected) {
-            return transactions::failed("VERSION_MISMATCH", kv::Effect::None, 10);
+        if !self.value_matches(&put.key, put.intent(), &put.expected) {
+            return transactions::error_outcome("VERSION_MISMATCH", kv::Effect::None, 10);
         }
         self.counter += 1;
         self.backups.changes.push(put.key.to_vec());
@@ -271,7 +273,7 @@ fn context_of(siblings: &[kv::Sibling]) -> tonic::codegen::Bytes {
     vec![u8::try_from(siblings.len()).unwrap()].into()
 }
 
-fn refusal(key: &[u8]) -> kv::Error {
+fn put_error(key: &[u8]) -> kv::Error {
     let (reason, code) = if key == b"malformed" {
         ("VALUE_TOO_LARGE", 3)
     } else {
@@ -285,14 +287,14 @@ fn refusal(key: &[u8]) -> kv::Error {
     }
 }
 
-fn refused(code: tonic::Code, reason: &str) -> Status {
+fn error_status(code: tonic::Code, reason: &str) -> Status {
     let effect = HashMap::from([("effect".to_owned(), "none".to_owned())]);
     let details = ErrorDetails::with_error_info(reason, "meridian", effect);
     Status::with_error_details(code, "refused", details)
 }
 
 type Unary<T> = Result<Response<T>, Status>;
-type Answering<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
+type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
 
 /// Generates RPC methods that fail as unimplemented.
 ///
@@ -303,7 +305,7 @@ macro_rules! not_served {
         $(fn $name<'life0, 'async_trait>(
             &'life0 self,
             _: Request<$request>,
-        ) -> Answering<'async_trait, $response>
+        ) -> UnaryFuture<'async_trait, $response>
         where
             'life0: 'async_trait,
             Self: 'async_trait,
@@ -314,7 +316,7 @@ macro_rules! not_served {
 }
 
 #[tonic::async_trait]
-impl Kv for Node {
+impl Kv for MockNode {
     type OperateStream = Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
     type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
@@ -322,13 +324,13 @@ impl Kv for Node {
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
     ) -> Unary<Self::OperateStream> {
-        let (answers, answered) = mpsc::channel(64);
-        tokio::spawn(self.clone().converse(request.into_inner(), answers));
-        Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
+        let (responses, receiver) = mpsc::channel(64);
+        tokio::spawn(self.clone().serve_stream(request.into_inner(), responses));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
     async fn view_open(&self, _: Request<kv::ViewOpenRequest>) -> Unary<kv::ViewOpenResponse> {
-        self.kept.lock().unwrap().views_open += 1;
+        self.state.lock().unwrap().views_open += 1;
         Ok(Response::new(kv::ViewOpenResponse {
             view: b"view".to_vec().into(),
             ..kv::ViewOpenResponse::default()
@@ -336,7 +338,7 @@ impl Kv for Node {
     }
 
     async fn view_close(&self, _: Request<kv::ViewCloseRequest>) -> Unary<kv::ViewCloseResponse> {
-        self.kept.lock().unwrap().views_open -= 1;
+        self.state.lock().unwrap().views_open -= 1;
         Ok(Response::new(kv::ViewCloseResponse {}))
     }
 
@@ -351,20 +353,20 @@ impl Kv for Node {
         &self,
         request: Request<kv::LeaseAcquireRequest>,
     ) -> Unary<kv::LeaseResponse> {
-        let asked = request.into_inner();
-        let mut kept = self.kept.lock().unwrap();
-        if kept.lease.is_some() {
-            return Err(refused(tonic::Code::Aborted, "LEASE_HELD"));
+        let params = request.into_inner();
+        let mut state = self.state.lock().unwrap();
+        if state.lease.is_some() {
+            return Err(error_status(tonic::Code::Aborted, "LEASE_HELD"));
         }
-        kept.counter += 1;
+        state.counter += 1;
         let lease = kv::LeaseRef {
-            name: asked.name,
-            token: kept.counter,
+            name: params.name,
+            token: state.counter,
         };
-        kept.lease = Some(lease.clone());
+        state.lease = Some(lease.clone());
         Ok(Response::new(kv::LeaseResponse {
             lease: Some(lease),
-            ttl_ms: asked.ttl_ms,
+            ttl_ms: params.ttl_ms,
             ..kv::LeaseResponse::default()
         }))
     }
@@ -373,13 +375,13 @@ impl Kv for Node {
         &self,
         request: Request<kv::LeaseRenewRequest>,
     ) -> Unary<kv::LeaseResponse> {
-        let asked = request.into_inner().lease;
-        let kept = self.kept.lock().unwrap();
-        if kept.lease != asked {
-            return Err(refused(tonic::Code::Aborted, "LEASE_LOST"));
+        let lease = request.into_inner().lease;
+        let state = self.state.lock().unwrap();
+        if state.lease != lease {
+            return Err(error_status(tonic::Code::Aborted, "LEASE_LOST"));
         }
         Ok(Response::new(kv::LeaseResponse {
-            lease: asked,
+            lease,
             ttl_ms: 10_000,
             ..kv::LeaseResponse::default()
         }))
@@ -389,27 +391,27 @@ impl Kv for Node {
         &self,
         request: Request<kv::LeaseEndRequest>,
     ) -> Unary<kv::LeaseEndResponse> {
-        let asked = request.into_inner().lease;
-        let mut kept = self.kept.lock().unwrap();
-        if kept.lease != asked {
-            return Err(refused(tonic::Code::Aborted, "LEASE_LOST"));
+        let lease = request.into_inner().lease;
+        let mut state = self.state.lock().unwrap();
+        if state.lease != lease {
+            return Err(error_status(tonic::Code::Aborted, "LEASE_LOST"));
         }
-        kept.lease = None;
+        state.lease = None;
         Ok(Response::new(kv::LeaseEndResponse::default()))
     }
 
     async fn lease_get(&self, _: Request<kv::LeaseGetRequest>) -> Unary<kv::LeaseGetResponse> {
-        let kept = self.kept.lock().unwrap();
+        let state = self.state.lock().unwrap();
         Ok(Response::new(kv::LeaseGetResponse {
-            lease: kept.lease.clone(),
+            lease: state.lease.clone(),
             ttl_ms: 10_000,
             ..kv::LeaseGetResponse::default()
         }))
     }
 
     async fn watch(&self, request: Request<kv::WatchRequest>) -> Unary<Self::WatchStream> {
-        let kept = self.kept.lock().unwrap();
-        let changes = kept.changes_after(&request.into_inner().from);
+        let state = self.state.lock().unwrap();
+        let changes = state.changes_after(&request.into_inner().from);
         Ok(Response::new(changes))
     }
 
@@ -428,7 +430,7 @@ impl Kv for Node {
 }
 
 #[tonic::async_trait]
-impl Admin for Node {
+impl Admin for MockNode {
     async fn topology(&self, _: Request<admin::TopologyRequest>) -> Unary<admin::TopologyResponse> {
         Ok(Response::new(admin::TopologyResponse {
             zones: vec![admin::Zone {
@@ -441,7 +443,7 @@ impl Admin for Node {
                 addr: self.addr.clone(),
                 ..admin::Node::default()
             }],
-            keyspaces: self.kept.lock().unwrap().keyspaces(),
+            keyspaces: self.state.lock().unwrap().keyspaces(),
             zone: "a".to_owned(),
             node: "n1".to_owned(),
             ..admin::TopologyResponse::default()
@@ -452,15 +454,15 @@ impl Admin for Node {
         &self,
         request: Request<admin::KeyspaceCreateRequest>,
     ) -> Unary<admin::KeyspaceCreateResponse> {
-        let asked = request.into_inner();
-        let mut kept = self.kept.lock().unwrap();
-        kept.keyspace = admin::Keyspace {
-            name: asked.name,
+        let params = request.into_inner();
+        let mut state = self.state.lock().unwrap();
+        state.keyspace = admin::Keyspace {
+            name: params.name,
             mode: "async".to_owned(),
-            policy: asked.policy,
+            policy: params.policy,
             ..admin::Keyspace::default()
         };
-        let keyspace = Some(kept.keyspace.clone());
+        let keyspace = Some(state.keyspace.clone());
         Ok(Response::new(admin::KeyspaceCreateResponse { keyspace }))
     }
 
@@ -468,7 +470,7 @@ impl Admin for Node {
         &self,
         _: Request<admin::KeyspaceShowRequest>,
     ) -> Unary<admin::KeyspaceShowResponse> {
-        let keyspace = Some(self.kept.lock().unwrap().keyspace.clone());
+        let keyspace = Some(self.state.lock().unwrap().keyspace.clone());
         Ok(Response::new(admin::KeyspaceShowResponse { keyspace }))
     }
 
@@ -476,7 +478,7 @@ impl Admin for Node {
         &self,
         _: Request<admin::KeyspaceListRequest>,
     ) -> Unary<admin::KeyspaceListResponse> {
-        let keyspaces = vec![self.kept.lock().unwrap().keyspace.clone()];
+        let keyspaces = vec![self.state.lock().unwrap().keyspace.clone()];
         Ok(Response::new(admin::KeyspaceListResponse { keyspaces }))
     }
 
@@ -484,10 +486,10 @@ impl Admin for Node {
         &self,
         request: Request<admin::KeyspaceAlterRequest>,
     ) -> Unary<admin::KeyspaceAlterResponse> {
-        let asked = request.into_inner();
-        let policy = asked.policy.unwrap_or_default();
-        let mut kept = self.kept.lock().unwrap();
-        kept.backups.altered.push((asked.name, policy.conflicts));
+        let params = request.into_inner();
+        let policy = params.policy.unwrap_or_default();
+        let mut state = self.state.lock().unwrap();
+        state.backups.altered.push((params.name, policy.conflicts));
         Ok(Response::new(admin::KeyspaceAlterResponse::default()))
     }
 
@@ -495,9 +497,9 @@ impl Admin for Node {
         &self,
         _: Request<admin::KeyspaceDeleteRequest>,
     ) -> Unary<admin::KeyspaceDeleteResponse> {
-        let mut kept = self.kept.lock().unwrap();
-        kept.keyspace = admin::Keyspace::default();
-        kept.keys.clear();
+        let mut state = self.state.lock().unwrap();
+        state.keyspace = admin::Keyspace::default();
+        state.keys.clear();
         Ok(Response::new(admin::KeyspaceDeleteResponse {}))
     }
 

@@ -19,7 +19,7 @@ use crate::error::Error;
 
 /// Estimated memory overhead per key. `SIBLING_BYTES` and `FIELD_BYTES` are the overhead per
 /// sibling and per map field.
-const PLACE_BYTES: usize = 512;
+const SLOT_BYTES: usize = 512;
 const SIBLING_BYTES: usize = 320;
 const FIELD_BYTES: usize = 128;
 
@@ -35,19 +35,19 @@ pub struct CacheStats {
     pub bytes: usize,
 }
 
-pub(super) struct Held {
-    places: LruCache<Bytes, Place>,
+pub(super) struct CacheStore {
+    slots: LruCache<Bytes, Slot>,
     bytes_max: usize,
     max_age: Duration,
     /// The time before which invalidations have been received for all acknowledged writes. `None`
     /// while polling fails.
-    told_at: Option<Instant>,
+    synced_until: Option<Instant>,
     stats: CacheStats,
 }
 
-struct Place {
+struct Slot {
     /// An id that distinguishes this slot from a later slot for the same key.
-    number: u64,
+    id: u64,
     bytes: usize,
     /// The cached entry and the time its read was sent, or `None` while the first read is in
     /// flight.
@@ -56,25 +56,25 @@ struct Place {
 
 /// Identifies the slot that an in-flight read has reserved.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ticket {
-    number: u64,
-    asked_at: Instant,
+pub(super) struct Reservation {
+    slot_id: u64,
+    sent_at: Instant,
 }
 
 /// A cache hit.
-pub(super) struct Found {
+pub(super) struct CacheHit {
     entry: Arc<Entry>,
     since_read: Duration,
     age: Duration,
 }
 
-impl Held {
+impl CacheStore {
     pub(super) fn new(bytes_max: usize, max_age: Duration) -> Self {
         Self {
-            places: LruCache::unbounded(),
+            slots: LruCache::unbounded(),
             bytes_max,
             max_age,
-            told_at: None,
+            synced_until: None,
             stats: CacheStats::default(),
         }
     }
@@ -83,18 +83,18 @@ impl Held {
         self.stats
     }
 
-    pub(super) fn find(&mut self, key: &[u8], now: Instant) -> Option<Found> {
-        let told_at = self.told_at?;
-        let (entry, asked_at) = self.places.get(key)?.read.as_ref()?;
-        let since_read = now.saturating_duration_since(*asked_at);
-        let age = now.saturating_duration_since(told_at).min(since_read);
-        let mut ends = entry.expiries.iter().flatten();
-        if age > self.max_age || ends.any(|end| end.left <= since_read) {
+    pub(super) fn lookup(&mut self, key: &[u8], now: Instant) -> Option<CacheHit> {
+        let synced_until = self.synced_until?;
+        let (entry, sent_at) = self.slots.get(key)?.read.as_ref()?;
+        let since_read = now.saturating_duration_since(*sent_at);
+        let age = now.saturating_duration_since(synced_until).min(since_read);
+        let mut expiries = entry.expiries.iter().flatten();
+        if age > self.max_age || expiries.any(|expiry| expiry.left <= since_read) {
             return None;
         }
         self.stats.hits += 1;
         let entry = Arc::clone(entry);
-        Some(Found {
+        Some(CacheHit {
             entry,
             since_read,
             age,
@@ -103,97 +103,92 @@ impl Held {
 
     /// Records a miss and reserves a slot for the result. `key` is `None` if the key must not be
     /// cached.
-    pub(super) fn ask(&mut self, key: Option<&Bytes>, asked_at: Instant) -> Option<Ticket> {
+    pub(super) fn reserve(&mut self, key: Option<&Bytes>, sent_at: Instant) -> Option<Reservation> {
         self.stats.misses += 1;
         let key = key?;
-        if !self.places.contains(key) {
-            let (number, bytes) = (self.stats.misses, key.len() + PLACE_BYTES);
-            self.put(
+        if !self.slots.contains(key) {
+            let (id, bytes) = (self.stats.misses, key.len() + SLOT_BYTES);
+            self.put_slot(
                 key.clone(),
-                Place {
-                    number,
+                Slot {
+                    id,
                     bytes,
                     read: None,
                 },
             );
         }
-        let number = self.places.get(key)?.number;
-        Some(Ticket { number, asked_at })
+        let id = self.slots.get(key)?.id;
+        Some(Reservation {
+            slot_id: id,
+            sent_at,
+        })
     }
 
-    pub(super) fn keep(&mut self, ticket: Ticket, entry: Entry, bytes: usize) {
-        let (key, number) = (entry.key.clone(), ticket.number);
-        let is_newer = |place: &Place| {
-            place
-                .read
+    pub(super) fn fill(&mut self, reservation: Reservation, entry: Entry, bytes: usize) {
+        let (key, id) = (entry.key.clone(), reservation.slot_id);
+        let is_newer = |slot: &Slot| {
+            slot.read
                 .as_ref()
-                .is_none_or(|(_, at)| *at <= ticket.asked_at)
+                .is_none_or(|(_, previous_sent_at)| *previous_sent_at <= reservation.sent_at)
         };
-        let place = self.places.peek(&key);
-        if place.is_some_and(|place| place.number == number && is_newer(place)) {
+        let slot = self.slots.peek(&key);
+        if slot.is_some_and(|slot| slot.id == id && is_newer(slot)) {
             let (bytes, read) = (
-                bytes + key.len() + PLACE_BYTES,
-                Some((entry.into(), ticket.asked_at)),
+                bytes + key.len() + SLOT_BYTES,
+                Some((entry.into(), reservation.sent_at)),
             );
-            self.put(
-                key,
-                Place {
-                    number,
-                    bytes,
-                    read,
-                },
-            );
+            self.put_slot(key, Slot { id, bytes, read });
         }
     }
 
     /// Evicts the keys that changed before `until`, or all keys if `keys` is `None`.
-    pub(super) fn told(&mut self, keys: Option<&[Bytes]>, until: Instant) {
+    pub(super) fn invalidate(&mut self, keys: Option<&[Bytes]>, until: Instant) {
         if let Some(keys) = keys {
-            self.forget(keys);
+            self.evict(keys);
         } else {
-            self.places.clear();
+            self.slots.clear();
             self.stats.bytes = 0;
         }
-        self.told_at = Some(until);
+        self.synced_until = Some(until);
     }
 
     /// Disables cache hits until the next poll succeeds.
-    pub(super) const fn doubt(&mut self) {
-        self.told_at = None;
+    pub(super) const fn suspend_hits(&mut self) {
+        self.synced_until = None;
     }
 
-    pub(super) fn forget(&mut self, keys: &[Bytes]) {
+    pub(super) fn evict(&mut self, keys: &[Bytes]) {
         for key in keys {
-            self.stats.bytes -= self.places.pop(key).map_or(0, |place| place.bytes);
+            self.stats.bytes -= self.slots.pop(key).map_or(0, |slot| slot.bytes);
         }
     }
 
-    fn put(&mut self, key: Bytes, place: Place) {
-        self.forget(std::slice::from_ref(&key));
-        if place.bytes > self.bytes_max {
+    fn put_slot(&mut self, key: Bytes, slot: Slot) {
+        self.evict(std::slice::from_ref(&key));
+        if slot.bytes > self.bytes_max {
             return;
         }
-        self.stats.bytes += place.bytes;
-        self.places.put(key, place);
+        self.stats.bytes += slot.bytes;
+        self.slots.put(key, slot);
         while self.stats.bytes > self.bytes_max
-            && let Some((_, oldest)) = self.places.pop_lru()
+            && let Some((_, oldest)) = self.slots.pop_lru()
         {
             self.stats.bytes -= oldest.bytes;
         }
     }
 }
 
-impl Found {
+impl CacheHit {
     /// Returns the entry with its staleness, ages and remaining TTLs adjusted to the time of the
     /// lookup.
-    pub(super) fn shown(&self) -> Entry {
+    pub(super) fn to_entry(&self) -> Entry {
         let mut entry = Entry::clone(&self.entry);
         entry.versions.staleness = Some(self.age);
         for sibling in &mut entry.versions.siblings {
             sibling.age += self.since_read;
         }
-        for end in entry.expiries.iter_mut().flatten() {
-            end.left = end.left.saturating_sub(self.since_read);
+        for expiry in entry.expiries.iter_mut().flatten() {
+            expiry.left = expiry.left.saturating_sub(self.since_read);
         }
         entry
     }
@@ -202,7 +197,7 @@ impl Found {
 /// Copies a response into its own allocation, and returns the entry and its size.
 ///
 /// Without the copy, the entry would keep the buffer of a whole batch of responses alive.
-pub(super) fn apart(key: Bytes, get: &wire::GetResponse) -> Result<(Entry, usize), Error> {
+pub(super) fn copy_response(key: Bytes, get: &wire::GetResponse) -> Result<(Entry, usize), Error> {
     let copy = Bytes::from(get.encode_to_vec());
     let maps = get
         .siblings
@@ -211,7 +206,7 @@ pub(super) fn apart(key: Bytes, get: &wire::GetResponse) -> Result<(Entry, usize
     let fields: usize = maps.map(|map| map.fields.len() + map.lost.len()).sum();
     let bytes = copy.len() + get.siblings.len() * SIBLING_BYTES + fields * FIELD_BYTES;
     let get =
-        wire::GetResponse::decode(copy).map_err(|error| Error::bad_answer(error.to_string()))?;
+        wire::GetResponse::decode(copy).map_err(|error| Error::bad_response(error.to_string()))?;
     Ok((Entry::from_wire(key, get), bytes))
 }
 

@@ -1,16 +1,16 @@
 use super::*;
 
-const AGE: Duration = Duration::from_secs(1);
+const MAX_AGE: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
 /// Returns an empty store that has received all invalidations so far, and the current time.
-fn told(bytes_max: usize) -> (Held, Instant) {
-    let (mut held, begin) = (Held::new(bytes_max, AGE), Instant::now());
-    held.told(None, begin);
-    (held, begin)
+fn synced_store(bytes_max: usize) -> (CacheStore, Instant) {
+    let (mut store, start) = (CacheStore::new(bytes_max, MAX_AGE), Instant::now());
+    store.invalidate(None, start);
+    (store, start)
 }
 
-fn answer(held: &mut Held, ticket: Ticket, key: &str, value: &str, ttl_ms: u64) {
+fn respond(store: &mut CacheStore, reservation: Reservation, key: &str, value: &str, ttl_ms: u64) {
     let sibling = wire::Sibling {
         value: value.to_owned().into(),
         expires_at_ms: ttl_ms,
@@ -21,88 +21,98 @@ fn answer(held: &mut Held, ticket: Ticket, key: &str, value: &str, ttl_ms: u64) 
         siblings: vec![sibling],
         ..wire::GetResponse::default()
     };
-    let (entry, bytes) = apart(key.to_owned().into(), &get).unwrap();
-    held.keep(ticket, entry, bytes);
+    let (entry, bytes) = copy_response(key.to_owned().into(), &get).unwrap();
+    store.fill(reservation, entry, bytes);
 }
 
-fn ask(held: &mut Held, key: &str, now: Instant) -> Ticket {
-    held.ask(Some(&key.to_owned().into()), now).unwrap()
+fn reserve(store: &mut CacheStore, key: &str, now: Instant) -> Reservation {
+    store.reserve(Some(&key.to_owned().into()), now).unwrap()
 }
 
-fn read(held: &mut Held, key: &str, value: &str, now: Instant) {
-    let ticket = ask(held, key, now);
-    answer(held, ticket, key, value, 0);
+fn read(store: &mut CacheStore, key: &str, value: &str, now: Instant) {
+    let reservation = reserve(store, key, now);
+    respond(store, reservation, key, value, 0);
 }
 
-fn has(held: &mut Held, key: &str, now: Instant) -> bool {
-    held.find(key.as_bytes(), now).is_some()
-}
-
-#[test]
-fn a_key_stays_for_as_long_as_the_zone_tells_of_others_and_no_longer_than_the_bound_without() {
-    let (mut held, begin) = told(1 << 20);
-    read(&mut held, "k", "1", begin);
-    assert!(has(&mut held, "k", begin + AGE) && !has(&mut held, "k", begin + AGE + MS));
-    held.told(Some(&["other".into()]), begin + AGE * 9);
-    let shown = held.find(b"k", begin + AGE * 9 + MS).unwrap().shown();
-    assert_eq!(shown.staleness, Some(MS));
-    held.told(Some(&["k".into()]), begin + AGE * 9);
-    assert!(!has(&mut held, "k", begin + AGE * 9));
-    assert_eq!(held.stats().bytes, 0);
+fn is_hit(store: &mut CacheStore, key: &str, now: Instant) -> bool {
+    store.lookup(key.as_bytes(), now).is_some()
 }
 
 #[test]
-fn nothing_is_answered_between_a_failure_and_the_next_word_of_the_zone() {
-    let (mut held, begin) = told(1 << 20);
-    read(&mut held, "k", "1", begin);
-    held.doubt();
-    assert!(!has(&mut held, "k", begin));
-    held.told(Some(&[]), begin);
-    assert!(has(&mut held, "k", begin));
+fn entry_is_served_until_invalidated_or_max_age_after_the_last_poll() {
+    let (mut store, start) = synced_store(1 << 20);
+    read(&mut store, "k", "1", start);
+    assert!(
+        is_hit(&mut store, "k", start + MAX_AGE) && !is_hit(&mut store, "k", start + MAX_AGE + MS)
+    );
+    store.invalidate(Some(&["other".into()]), start + MAX_AGE * 9);
+    let entry = store
+        .lookup(b"k", start + MAX_AGE * 9 + MS)
+        .unwrap()
+        .to_entry();
+    assert_eq!(entry.staleness, Some(MS));
+    store.invalidate(Some(&["k".into()]), start + MAX_AGE * 9);
+    assert!(!is_hit(&mut store, "k", start + MAX_AGE * 9));
+    assert_eq!(store.stats().bytes, 0);
 }
 
 #[test]
-fn an_answer_that_a_change_has_overtaken_is_not_kept() {
+fn no_hits_between_a_failed_poll_and_the_next_successful_one() {
+    let (mut store, start) = synced_store(1 << 20);
+    read(&mut store, "k", "1", start);
+    store.suspend_hits();
+    assert!(!is_hit(&mut store, "k", start));
+    store.invalidate(Some(&[]), start);
+    assert!(is_hit(&mut store, "k", start));
+}
+
+#[test]
+fn response_is_not_cached_if_its_key_was_invalidated_in_flight() {
     for keys in [Some(&["k".into()][..]), None] {
-        let (mut held, begin) = told(1 << 20);
-        let slow = ask(&mut held, "k", begin);
-        held.told(keys, begin);
-        let later = ask(&mut held, "k", begin);
-        answer(&mut held, slow, "k", "old", 0);
-        assert!(!has(&mut held, "k", begin));
-        answer(&mut held, later, "k", "new", 0);
+        let (mut store, start) = synced_store(1 << 20);
+        let slow = reserve(&mut store, "k", start);
+        store.invalidate(keys, start);
+        let later = reserve(&mut store, "k", start);
+        respond(&mut store, slow, "k", "old", 0);
+        assert!(!is_hit(&mut store, "k", start));
+        respond(&mut store, later, "k", "new", 0);
         assert_eq!(
-            held.find(b"k", begin).unwrap().shown().value().unwrap(),
+            store
+                .lookup(b"k", start)
+                .unwrap()
+                .to_entry()
+                .value()
+                .unwrap(),
             "new"
         );
     }
 }
 
 #[test]
-fn what_expires_has_less_and_less_time_and_is_asked_for_when_it_has_none() {
-    let (mut held, begin) = told(1 << 20);
-    let ticket = ask(&mut held, "k", begin);
-    answer(&mut held, ticket, "k", "1", 100);
-    let shown = held.find(b"k", begin + MS * 60).unwrap().shown();
-    assert_eq!(shown.expiry(0).unwrap().left, MS * 40);
-    assert!(!has(&mut held, "k", begin + MS * 100));
+fn cached_ttl_counts_down_and_expired_entry_is_a_miss() {
+    let (mut store, start) = synced_store(1 << 20);
+    let reservation = reserve(&mut store, "k", start);
+    respond(&mut store, reservation, "k", "1", 100);
+    let entry = store.lookup(b"k", start + MS * 60).unwrap().to_entry();
+    assert_eq!(entry.expiry(0).unwrap().left, MS * 40);
+    assert!(!is_hit(&mut store, "k", start + MS * 100));
 }
 
 #[test]
-fn what_was_read_longest_ago_makes_room_and_what_is_larger_than_all_takes_none() {
-    let (mut held, begin) = told(2000);
-    read(&mut held, "a", "1", begin);
-    read(&mut held, "b", "1", begin);
-    assert!(has(&mut held, "a", begin));
-    read(&mut held, "c", "1", begin);
+fn least_recently_used_entry_is_evicted_and_oversized_entry_is_not_cached() {
+    let (mut store, start) = synced_store(2000);
+    read(&mut store, "a", "1", start);
+    read(&mut store, "b", "1", start);
+    assert!(is_hit(&mut store, "a", start));
+    read(&mut store, "c", "1", start);
     assert_eq!(
-        ["b", "a", "c"].map(|key| has(&mut held, key, begin)),
+        ["b", "a", "c"].map(|key| is_hit(&mut store, key, start)),
         [false, true, true]
     );
-    read(&mut held, "large", &"x".repeat(2000), begin);
-    assert!(!has(&mut held, "large", begin) && has(&mut held, "c", begin));
+    read(&mut store, "large", &"x".repeat(2000), start);
+    assert!(!is_hit(&mut store, "large", start) && is_hit(&mut store, "c", start));
     for key in 0..100 {
-        ask(&mut held, &format!("never answered {key}"), begin);
-        assert!(held.stats().bytes <= 2000);
+        reserve(&mut store, &format!("never answered {key}"), start);
+        assert!(store.stats().bytes <= 2000);
     }
 }

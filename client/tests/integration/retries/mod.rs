@@ -11,11 +11,11 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Client, Effect, Error, Intent, ReadOptions, ScanQuery, WriteOptions};
 use tokio::net::TcpListener;
 
-use crate::support::{Act, Node, cluster, error, refusals};
+use crate::support::{MockNode, Reaction, cluster, error, transient_rejections};
 
-async fn client(of: &Node, timeout: Duration) -> Client {
+async fn connect_with_timeout(node: &MockNode, timeout: Duration) -> Client {
     Client::builder()
-        .endpoints([of.addr.to_string()])
+        .endpoints([node.addr.to_string()])
         .zone("a")
         .timeout(timeout)
         .connect()
@@ -23,8 +23,8 @@ async fn client(of: &Node, timeout: Duration) -> Client {
         .unwrap()
 }
 
-async fn patient(of: &Node) -> Client {
-    client(of, Duration::from_secs(20)).await
+async fn connect(node: &MockNode) -> Client {
+    connect_with_timeout(node, Duration::from_secs(20)).await
 }
 
 async fn put(client: &Client) -> Result<(), Error> {
@@ -41,9 +41,11 @@ async fn put_if_absent(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-fn op_ids(node: &Node) -> Vec<Option<kv::OpId>> {
-    let asked = node.asked().into_iter();
-    asked.map(|asked| op_id(asked.operation.unwrap())).collect()
+fn op_ids(node: &MockNode) -> Vec<Option<kv::OpId>> {
+    let received = node.received().into_iter();
+    received
+        .map(|received| op_id(received.operation.unwrap()))
+        .collect()
 }
 
 fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
@@ -60,37 +62,37 @@ fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
 }
 
 #[tokio::test]
-async fn a_write_goes_to_the_leader_with_a_stamped_op_id() {
+async fn write_is_sent_to_the_leader_with_a_timestamped_op_id() {
     let [a1, a2, b1] = cluster(&[]).await;
-    put(&patient(&b1).await).await.unwrap();
+    put(&connect(&b1).await).await.unwrap();
     let ids = op_ids(&a1);
     assert_eq!(ids.len(), 1);
     let op_id = ids[0].as_ref().unwrap();
     assert!(op_id.stamp_ms >= 1_000_000);
     assert_eq!(op_id.id.len(), 16);
-    assert!(a2.asked().is_empty() && b1.asked().is_empty());
+    assert!(a2.received().is_empty() && b1.received().is_empty());
 }
 
 #[tokio::test]
-async fn an_operation_larger_than_any_node_takes_is_refused_without_being_sent() {
+async fn oversized_operation_is_rejected_without_being_sent() {
     let [a1, a2, b1] = cluster(&[]).await;
-    let client = patient(&a1).await;
+    let client = connect(&a1).await;
     let value = vec![0; 9 << 20];
-    let refused = client.put("k", value, &WriteOptions::default()).await;
-    let refused = refused.unwrap_err();
+    let rejected = client.put("k", value, &WriteOptions::default()).await;
+    let rejected = rejected.unwrap_err();
     assert_eq!(
-        (refused.reason(), refused.effect()),
+        (rejected.reason(), rejected.effect()),
         ("VALUE_TOO_LARGE", Effect::None)
     );
-    assert!([a1, a2, b1].iter().all(|node| node.asked().is_empty()));
+    assert!([a1, a2, b1].iter().all(|node| node.received().is_empty()));
 }
 
 #[tokio::test]
-async fn a_refused_write_is_retried_with_the_same_op_id() {
+async fn rejected_write_is_retried_with_the_same_op_id() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    let refusal = || Act::Fail(error("NOT_LEADER", kv::Effect::None, true));
-    a1.play([refusal(), refusal()]);
-    a2.play([refusal(), refusal()]);
+    let rejection = || Reaction::Fail(error("NOT_LEADER", kv::Effect::None, true));
+    a1.enqueue([rejection(), rejection()]);
+    a2.enqueue([rejection(), rejection()]);
     let client = Client::builder()
         .endpoints([a1.addr.to_string()])
         .zone("a")
@@ -109,23 +111,23 @@ async fn a_refused_write_is_retried_with_the_same_op_id() {
 }
 
 #[tokio::test]
-async fn a_refusal_that_passes_is_waited_for_however_often_it_comes() {
+async fn transient_rejection_is_retried_without_an_attempt_limit() {
     for reason in ["KEYSPACE_MOVING", "NOT_LEADER", "OVERLOADED"] {
         let [a1, _a2, _b1] = cluster(&["a2", "b1"]).await;
-        a1.play(refusals(reason, 40));
-        put(&patient(&a1).await).await.unwrap();
-        assert_eq!(a1.asked().len(), 41, "{reason}");
+        a1.enqueue(transient_rejections(reason, 40));
+        put(&connect(&a1).await).await.unwrap();
+        assert_eq!(a1.received().len(), 41, "{reason}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_that_lasts_is_what_the_deadline_ends_with() {
+async fn persistent_rejection_is_returned_at_the_deadline() {
     let [a1, _a2, _b1] = cluster(&["a2", "b1"]).await;
-    a1.play(refusals("KEYSPACE_MOVING", 10_000));
+    a1.enqueue(transient_rejections("KEYSPACE_MOVING", 10_000));
     // If an attempt is in flight when the deadline expires, its outcome is unknown. That can happen
     // on a busy machine, so try several times.
     for _ in 0..20 {
-        let error = put(&client(&a1, Duration::from_secs(1)).await).await;
+        let error = put(&connect_with_timeout(&a1, Duration::from_secs(1)).await).await;
         let error = error.unwrap_err();
         if error.reason() == "KEYSPACE_MOVING" {
             assert_eq!(error.effect(), Effect::None);
@@ -137,45 +139,45 @@ async fn a_refusal_that_lasts_is_what_the_deadline_ends_with() {
 }
 
 #[tokio::test]
-async fn a_broken_stream_is_followed_by_a_retry_with_the_same_op_id_elsewhere() {
+async fn write_on_a_broken_stream_is_retried_on_another_node_with_the_same_op_id() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.play([Act::Hang]);
-    put(&patient(&a1).await).await.unwrap();
+    a1.enqueue([Reaction::Disconnect]);
+    put(&connect(&a1).await).await.unwrap();
     assert_eq!(op_ids(&a1).len(), 1);
     assert_eq!(op_ids(&a1), op_ids(&a2));
 }
 
 #[tokio::test]
-async fn a_node_that_never_answers_leaves_time_for_another() {
+async fn unresponsive_node_leaves_time_to_retry_on_another_node() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.play([Act::Ignore]);
-    let client = client(&a1, Duration::from_secs(2)).await;
+    a1.enqueue([Reaction::Ignore]);
+    let client = connect_with_timeout(&a1, Duration::from_secs(2)).await;
     put(&client).await.unwrap();
     assert_eq!(op_ids(&a1), op_ids(&a2));
 }
 
 #[tokio::test]
-async fn a_zone_that_is_down_is_replaced_by_another_for_an_unconditional_write() {
+async fn unconditional_write_fails_over_to_another_zone() {
     let [_a1, _a2, b1] = cluster(&["a1", "a2"]).await;
-    put(&patient(&b1).await).await.unwrap();
-    assert_eq!(b1.asked().len(), 1);
+    put(&connect(&b1).await).await.unwrap();
+    assert_eq!(b1.received().len(), 1);
 }
 
 #[tokio::test]
-async fn a_conditional_write_fails_without_effect_when_its_zone_is_down() {
+async fn conditional_write_fails_without_effect_when_its_zone_is_down() {
     let [_a1, _a2, b1] = cluster(&["a1", "a2"]).await;
-    let client = client(&b1, Duration::from_secs(1)).await;
+    let client = connect_with_timeout(&b1, Duration::from_secs(1)).await;
     let error = put_if_absent(&client).await.unwrap_err();
     assert_eq!(error.reason(), "UNREACHABLE");
     assert_eq!(error.effect(), Effect::None);
-    assert!(b1.asked().is_empty());
+    assert!(b1.received().is_empty());
 }
 
 #[tokio::test]
-async fn a_conditional_write_that_broke_off_has_an_unknown_outcome_and_names_its_op_id() {
+async fn interrupted_conditional_write_reports_an_unknown_outcome_and_its_op_id() {
     let [a1, _a2, _b1] = cluster(&["a2"]).await;
-    a1.play(std::iter::repeat_n(Act::Hang, 64));
-    let client = client(&a1, Duration::from_secs(1)).await;
+    a1.enqueue(std::iter::repeat_n(Reaction::Disconnect, 64));
+    let client = connect_with_timeout(&a1, Duration::from_secs(1)).await;
     let error = put_if_absent(&client).await.unwrap_err();
     assert_eq!(error.effect(), Effect::Unknown);
     assert_eq!(error.reason(), "OUTCOME_UNKNOWN");
@@ -183,70 +185,70 @@ async fn a_conditional_write_that_broke_off_has_an_unknown_outcome_and_names_its
 }
 
 #[tokio::test]
-async fn an_error_that_no_retry_helps_is_final() {
+async fn non_retryable_error_is_returned_immediately() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.play([Act::Fail(error(
+    a1.enqueue([Reaction::Fail(error(
         "VERSION_MISMATCH",
         kv::Effect::None,
         false,
     ))]);
-    let error = put_if_absent(&patient(&a1).await).await.unwrap_err();
+    let error = put_if_absent(&connect(&a1).await).await.unwrap_err();
     assert_eq!(error.reason(), "VERSION_MISMATCH");
-    assert_eq!(a1.asked().len() + a2.asked().len(), 1);
+    assert_eq!(a1.received().len() + a2.received().len(), 1);
 }
 
 #[tokio::test]
-async fn a_write_that_stands_but_missed_its_level_is_not_repeated() {
+async fn applied_write_that_missed_its_write_level_is_not_retried() {
     let [a1, _a2, _b1] = cluster(&[]).await;
-    a1.play([Act::Fail(error(
+    a1.enqueue([Reaction::Fail(error(
         "LEVEL_NOT_REACHED",
         kv::Effect::Applied,
         true,
     ))]);
-    let error = put(&patient(&a1).await).await.unwrap_err();
+    let error = put(&connect(&a1).await).await.unwrap_err();
     assert_eq!(error.effect(), Effect::Applied);
-    assert_eq!(a1.asked().len(), 1);
+    assert_eq!(a1.received().len(), 1);
 }
 
 #[tokio::test]
-async fn a_read_without_an_answer_has_no_effect() {
+async fn read_without_a_response_reports_no_effect() {
     let [a1, _a2, _b1] = cluster(&["a2", "b1"]).await;
-    a1.play(std::iter::repeat_n(Act::Ignore, 64));
-    let client = client(&a1, Duration::from_millis(600)).await;
+    a1.enqueue(std::iter::repeat_n(Reaction::Ignore, 64));
+    let client = connect_with_timeout(&a1, Duration::from_millis(600)).await;
     let error = client.get("k", &ReadOptions::default()).await.unwrap_err();
     assert_eq!(error.effect(), Effect::None);
 }
 
 #[tokio::test]
-async fn the_node_that_served_is_asked_the_next_time() {
+async fn next_request_is_sent_to_the_node_that_served_the_last_one() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.play([Act::ServedBy("a2")]);
-    let client = patient(&a1).await;
+    a1.enqueue([Reaction::ServedBy("a2")]);
+    let client = connect(&a1).await;
     put(&client).await.unwrap();
     put(&client).await.unwrap();
-    assert_eq!((a1.asked().len(), a2.asked().len()), (1, 1));
+    assert_eq!((a1.received().len(), a2.received().len()), (1, 1));
 }
 
 #[tokio::test]
-async fn many_operations_share_messages_and_each_gets_its_own_answer() {
+async fn operations_are_batched_into_messages_and_each_gets_its_own_response() {
     let [a1, _a2, _b1] = cluster(&[]).await;
-    let client = patient(&a1).await;
+    let client = connect(&a1).await;
     let keys: Vec<_> = (0..1_000).map(|n| format!("key-{n}").into()).collect();
-    let answers = client
+    let responses = client
         .batch_get(keys.clone(), &ReadOptions::default())
         .await;
-    for (key, answer) in keys.iter().zip(answers) {
-        assert_eq!(answer.unwrap().value(), Some(key));
+    for (key, response) in keys.iter().zip(responses) {
+        assert_eq!(response.unwrap().value(), Some(key));
     }
     let script = a1.script.lock().unwrap();
-    assert_eq!(script.asked.len(), 1_000);
+    assert_eq!(script.received.len(), 1_000);
     assert!(script.messages < 500, "{} messages", script.messages);
 }
 
 #[tokio::test]
-async fn a_scan_reads_all_pages_in_order() {
+async fn scan_reads_all_pages_in_order() {
     let [a1, _a2, _b1] = cluster(&[]).await;
-    let mut scan = patient(&a1).await.scan(ScanQuery::default());
+    let mut scan = connect(&a1).await.scan(ScanQuery::default());
     let mut keys = Vec::new();
     while let Some(page) = scan.next_page().await.unwrap() {
         keys.extend(page.entries.into_iter().map(|entry| entry.key));
@@ -255,9 +257,9 @@ async fn a_scan_reads_all_pages_in_order() {
 }
 
 #[tokio::test]
-async fn one_node_of_each_zone_is_asked_and_a_dead_one_replaced() {
+async fn each_zone_queries_one_node_per_zone_and_skips_dead_nodes() {
     let [_a1, a2, _b1] = cluster(&["a1"]).await;
-    let admin = patient(&a2).await.admin();
+    let admin = connect(&a2).await.admin();
     let request = meridian_client::proto::admin::v1::LagRequest::default;
     let rows = admin
         .each_zone(|node| async move { node.lag(request()).await })
@@ -270,7 +272,7 @@ async fn one_node_of_each_zone_is_asked_and_a_dead_one_replaced() {
 }
 
 #[tokio::test]
-async fn nobody_at_the_endpoints_is_unreachable_without_effect() {
+async fn connect_fails_as_unreachable_when_no_endpoint_listens() {
     let [a1, _a2, _b1] = cluster(&["a1"]).await;
     let connecting = Client::builder()
         .endpoints([a1.addr.to_string()])
@@ -283,25 +285,25 @@ async fn nobody_at_the_endpoints_is_unreachable_without_effect() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_comes_to_serve_before_the_deadline_is_found() {
+async fn connect_succeeds_when_an_endpoint_starts_before_the_deadline() {
     let [a1, _a2, _b1] = cluster(&["a1"]).await;
-    let starting = TcpListener::bind(a1.addr).await.unwrap();
+    let listener = TcpListener::bind(a1.addr).await.unwrap();
     let serving = async {
         for _ in 0..3 {
             // Accept the connection and close it, like a node that is shutting down.
-            drop(starting.accept().await.unwrap());
+            drop(listener.accept().await.unwrap());
         }
-        a1.serve(starting);
+        a1.serve(listener);
     };
-    let (client, ()) = tokio::join!(patient(&a1), serving);
+    let (client, ()) = tokio::join!(connect(&a1), serving);
     put(&client).await.unwrap();
 }
 
 #[tokio::test]
-async fn without_a_zone_the_first_of_near_endpoints_gives_it_however_late_it_answers() {
+async fn default_zone_is_that_of_the_first_nearby_endpoint_even_if_it_responds_late() {
     let [a1, a2, b1] = cluster(&["a2"]).await;
     for node in [&a1, &b1] {
-        node.script.lock().unwrap().late = Duration::from_millis(100);
+        node.script.lock().unwrap().topology_delay = Duration::from_millis(100);
         let others = [&a1, &b1]
             .into_iter()
             .filter(|other| other.name != node.name);
@@ -309,17 +311,17 @@ async fn without_a_zone_the_first_of_near_endpoints_gives_it_however_late_it_ans
         let client = Client::builder()
             .endpoints(endpoints.map(|node| node.addr.to_string()))
             .connect();
-        let found = client.await.unwrap().nearest().unwrap();
-        assert_eq!(found.zone, node.zone);
-        node.script.lock().unwrap().late = Duration::ZERO;
+        let nearest = client.await.unwrap().nearest().unwrap();
+        assert_eq!(nearest.zone, node.zone);
+        node.script.lock().unwrap().topology_delay = Duration::ZERO;
     }
     let client = Client::builder().endpoints([a2, b1].map(|node| node.addr.to_string()));
-    let found = client.connect().await.unwrap().nearest().unwrap();
-    assert_eq!(found.zone, "b", "the first is down");
+    let nearest = client.connect().await.unwrap().nearest().unwrap();
+    assert_eq!(nearest.zone, "b", "the first is down");
 }
 
 #[tokio::test]
-async fn malformed_endpoints_are_refused() {
+async fn malformed_endpoints_are_rejected() {
     for endpoints in [vec![], vec!["not an address"]] {
         let connecting = Client::builder().endpoints(endpoints).connect().await;
         assert_eq!(connecting.err().unwrap().reason(), "INVALID_ARGUMENT");

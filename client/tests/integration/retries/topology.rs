@@ -7,25 +7,25 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, Effect, reason};
 use tokio::net::TcpListener;
 
-use super::{client, patient, put, put_if_absent};
-use crate::support::{Node, cluster};
+use super::{connect, connect_with_timeout, put, put_if_absent};
+use crate::support::{MockNode, cluster};
 
 /// The timeout for requests that are expected to fail.
-const SHORT: Duration = Duration::from_millis(500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn edit(node: &Node, change: impl FnOnce(&mut admin::TopologyResponse)) {
+fn edit_topology(node: &MockNode, change: impl FnOnce(&mut admin::TopologyResponse)) {
     change(&mut node.topology.lock().unwrap());
 }
 
-fn make_witness(node: &Node) {
-    edit(node, |topology| {
+fn make_witness(node: &MockNode) {
+    edit_topology(node, |topology| {
         for zone in &mut topology.zones {
             zone.witness = zone.name == node.zone;
         }
     });
 }
 
-async fn without_zone(endpoints: &[&Node]) -> Client {
+async fn connect_without_zone(endpoints: &[&MockNode]) -> Client {
     let endpoints = endpoints.iter().map(|node| node.addr.to_string());
     let builder = Client::builder().endpoints(endpoints);
     builder
@@ -36,12 +36,12 @@ async fn without_zone(endpoints: &[&Node]) -> Client {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_receives_nothing_and_its_topology_is_ignored() {
+async fn node_of_another_cluster_receives_nothing_and_its_topology_is_ignored() {
     let [a1, _, b1] = cluster(&["a1", "a2"]).await;
-    edit(&b1, |topology| topology.cluster_id = "ours".into());
-    let client = client(&b1, SHORT).await;
+    edit_topology(&b1, |topology| topology.cluster_id = "ours".into());
+    let client = connect_with_timeout(&b1, SHORT_TIMEOUT).await;
     let [foreign, ..] = cluster(&[]).await;
-    edit(&foreign, |topology| topology.cluster_id = "theirs".into());
+    edit_topology(&foreign, |topology| topology.cluster_id = "theirs".into());
     foreign.serve(TcpListener::bind(a1.addr).await.unwrap());
 
     client.admin().refresh().await.unwrap();
@@ -56,64 +56,66 @@ async fn a_node_of_another_cluster_receives_nothing_and_its_topology_is_ignored(
     let error = lag.unwrap_err();
     assert_eq!(error.reason(), reason::UNREACHABLE);
     assert!(error.message().contains("theirs"), "{error}");
-    assert!(foreign.asked().is_empty());
+    assert!(foreign.received().is_empty());
 }
 
 #[tokio::test]
-async fn another_node_of_the_cluster_is_not_taken_for_the_node_whose_address_it_has() {
+async fn node_that_reuses_an_address_is_not_mistaken_for_its_previous_owner() {
     let [a1, _, b1] = cluster(&["a1", "a2"]).await;
     b1.serve(TcpListener::bind(a1.addr).await.unwrap());
-    let client = client(&b1, SHORT).await;
+    let client = connect_with_timeout(&b1, SHORT_TIMEOUT).await;
     assert_eq!(
         put_if_absent(&client).await.unwrap_err().effect(),
         Effect::None
     );
-    assert!(b1.asked().is_empty());
+    assert!(b1.received().is_empty());
 
     let named = Client::builder().endpoints([format!("a1={}", a1.addr)]);
-    assert!(named.timeout(SHORT).connect().await.is_err());
+    assert!(named.timeout(SHORT_TIMEOUT).connect().await.is_err());
 }
 
 #[tokio::test]
-async fn a_server_that_reports_no_identity_is_accepted() {
+async fn server_that_reports_no_identity_is_accepted() {
     let [a1, _, b1] = cluster(&[]).await;
-    edit(&b1, |topology| topology.cluster_id = "ours".into());
-    let client = patient(&b1).await;
-    edit(&b1, |topology| topology.cluster_id.clear());
+    edit_topology(&b1, |topology| topology.cluster_id = "ours".into());
+    let client = connect(&b1).await;
+    edit_topology(&b1, |topology| topology.cluster_id.clear());
     put(&client).await.unwrap();
-    assert_eq!(a1.asked().len(), 1);
+    assert_eq!(a1.received().len(), 1);
 }
 
 #[tokio::test]
-async fn a_witness_is_never_chosen_as_the_zone() {
+async fn witness_is_never_chosen_as_the_client_zone() {
     let [a1, a2, b1] = cluster(&["a1"]).await;
     make_witness(&b1);
     for endpoints in [&[&a1, &b1, &a2][..], &[&b1]] {
-        let client = without_zone(endpoints).await;
+        let client = connect_without_zone(endpoints).await;
         assert_eq!(client.zone(), "a");
         put(&client).await.unwrap();
     }
-    assert!(b1.asked().is_empty());
+    assert!(b1.received().is_empty());
 }
 
 #[tokio::test]
-async fn with_only_a_witness_up_admin_calls_work_and_writes_do_not_go_there() {
+async fn witness_serves_admin_calls_but_gets_no_writes_when_other_zones_are_down() {
     let [_, _, b1] = cluster(&["a1", "a2"]).await;
     make_witness(&b1);
-    let witnessed = without_zone(&[&b1]).await;
-    assert_eq!(witnessed.zone(), "a");
-    witnessed.admin().refresh().await.unwrap();
-    let error = put(&client(&b1, SHORT).await).await.unwrap_err();
+    let via_witness = connect_without_zone(&[&b1]).await;
+    assert_eq!(via_witness.zone(), "a");
+    via_witness.admin().refresh().await.unwrap();
+    let error = put(&connect_with_timeout(&b1, SHORT_TIMEOUT).await)
+        .await
+        .unwrap_err();
     assert_eq!(error.reason(), reason::UNREACHABLE);
-    assert!(b1.asked().is_empty());
+    assert!(b1.received().is_empty());
 }
 
 #[tokio::test]
-async fn a_client_returns_to_its_zone_after_it_was_retired_and_rebuilt_at_a_new_address() {
+async fn client_returns_to_its_zone_after_the_zone_is_retired_and_rebuilt_elsewhere() {
     let [a1, _, b1] = cluster(&["a1", "a2"]).await;
-    let (conditional, unconditional) = (patient(&b1).await, patient(&b1).await);
+    let (conditional, unconditional) = (connect(&b1).await, connect(&b1).await);
     let before = b1.topology.lock().unwrap().clone();
-    edit(&b1, |topology| {
+    edit_topology(&b1, |topology| {
         topology.zones.retain(|zone| zone.name != "a");
         topology.nodes.retain(|node| node.zone != "a");
     });
@@ -126,14 +128,14 @@ async fn a_client_returns_to_its_zone_after_it_was_retired_and_rebuilt_at_a_new_
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     a1.serve(listener);
-    edit(&b1, |topology| {
+    edit_topology(&b1, |topology| {
         *topology = before;
         topology.nodes[0].addr = addr;
     });
     put_if_absent(&conditional).await.unwrap();
     // These writes never fail, because zone b accepts them.
     let returned = async {
-        while a1.asked().len() < 2 {
+        while a1.received().len() < 2 {
             put(&unconditional).await.unwrap();
         }
     };

@@ -10,8 +10,8 @@ use tokio::net::TcpListener;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::patient;
-use crate::support::{Node, cluster};
+use super::connect;
+use crate::support::{MockNode, cluster};
 
 #[expect(
     clippy::unnecessary_wraps,
@@ -32,8 +32,8 @@ fn message(values: &[&'static str], revision: &'static str) -> Result<kv::WatchR
 }
 
 fn failure(code: Code, reason: &str, retry: bool) -> Result<kv::WatchResponse, Status> {
-    let facts = HashMap::from([("effect".to_owned(), "none".to_owned())]);
-    let mut details = ErrorDetails::with_error_info(reason, "meridian", facts);
+    let metadata = HashMap::from([("effect".to_owned(), "none".to_owned())]);
+    let mut details = ErrorDetails::with_error_info(reason, "meridian", metadata);
     if retry {
         details.set_retry_info(Some(Duration::from_millis(1)));
     }
@@ -41,34 +41,38 @@ fn failure(code: Code, reason: &str, retry: bool) -> Result<kv::WatchResponse, S
 }
 
 /// Scripts every node to send `responses` to a watch that starts after the revision `from`.
-fn script(nodes: &[Node; 3], from: &'static str, said: &[Result<kv::WatchResponse, Status>]) {
+fn script_watch(
+    nodes: &[MockNode; 3],
+    from: &'static str,
+    responses: &[Result<kv::WatchResponse, Status>],
+) {
     for node in nodes {
         let mut script = node.script.lock().unwrap();
-        script.watches.insert(from.into(), said.to_vec());
+        script.watches.insert(from.into(), responses.to_vec());
     }
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_from_its_last_revision_when_a_node_ends_and_stops_when_the_past_is_gone() {
+async fn watch_resumes_after_a_node_stops_and_fails_when_its_revision_is_compacted() {
     let nodes = cluster(&[]).await;
     let draining = || failure(Code::Unavailable, "DRAINING", true);
-    script(
+    script_watch(
         &nodes,
         "",
         &[message(&[], "r1"), message(&["1", "2"], "r2")],
     );
-    script(&nodes, "r2", &[message(&[], "r2"), draining()]);
-    let mut watch = patient(&nodes[0]).await.watch(WatchQuery::key("k"));
+    script_watch(&nodes, "r2", &[message(&[], "r2"), draining()]);
+    let mut watch = connect(&nodes[0]).await.watch(WatchQuery::key("k"));
     let first = watch.next_batch().await.unwrap();
     assert!(first.events.is_empty() && watch.revision() == &first.revision);
     assert_eq!(watch.next_batch().await.unwrap().events.len(), 2);
 
-    script(
+    script_watch(
         &nodes,
         "r2",
         &[message(&[], "r2"), message(&["3"], "r3"), draining()],
     );
-    script(&nodes, "r3", &[message(&[], "r3"), gone()]);
+    script_watch(&nodes, "r3", &[message(&[], "r3"), compacted()]);
     let batch = watch.next_batch().await.unwrap();
     assert_eq!(batch.events[0].value.as_deref(), Some(&b"3"[..]));
     assert_eq!(watch.next_batch().await.unwrap_err().reason(), "COMPACTED");
@@ -76,65 +80,65 @@ async fn a_watch_goes_on_from_its_last_revision_when_a_node_ends_and_stops_when_
 }
 
 #[tokio::test]
-async fn who_refuses_a_watch_is_written_to_as_before() {
+async fn node_that_rejects_a_watch_still_receives_writes() {
     let nodes = cluster(&[]).await;
-    let unknown = || failure(Code::InvalidArgument, "BAD_TOKEN", false);
-    script(&nodes, "other", &[unknown()]);
-    let client = patient(&nodes[0]).await;
+    let bad_token = || failure(Code::InvalidArgument, "BAD_TOKEN", false);
+    script_watch(&nodes, "other", &[bad_token()]);
+    let client = connect(&nodes[0]).await;
     let other = Revision::from(bytes::Bytes::from("other"));
     let mut watch = client.watch(WatchQuery::key("k").after(other));
     assert_eq!(watch.next_batch().await.unwrap_err().reason(), "BAD_TOKEN");
     let put = client.put("k", "v", &WriteOptions::default()).await;
     put.unwrap();
-    assert_eq!(nodes[0].asked().len(), 1);
+    assert_eq!(nodes[0].received().len(), 1);
 }
 
 #[tokio::test]
-async fn a_watcher_that_was_too_slow_is_told_and_may_go_on() {
+async fn slow_watcher_gets_a_retryable_error_and_can_continue() {
     let nodes = cluster(&[]).await;
     let slow = || failure(Code::ResourceExhausted, "WATCH_TOO_SLOW", true);
-    script(&nodes, "r1", &[message(&["1"], "r2"), slow()]);
-    script(&nodes, "r2", &[message(&["2"], "r3")]);
+    script_watch(&nodes, "r1", &[message(&["1"], "r2"), slow()]);
+    script_watch(&nodes, "r2", &[message(&["2"], "r3")]);
     let query = WatchQuery::prefix("k").after(Revision::from(bytes::Bytes::from("r1")));
-    let mut watch = patient(&nodes[0]).await.watch(query);
+    let mut watch = connect(&nodes[0]).await.watch(query);
     assert_eq!(watch.next_batch().await.unwrap().events.len(), 1);
-    let told = watch.next_batch().await.unwrap_err();
-    assert!(told.is_retryable() && told.reason() == "WATCH_TOO_SLOW");
+    let error = watch.next_batch().await.unwrap_err();
+    assert!(error.is_retryable() && error.reason() == "WATCH_TOO_SLOW");
     assert_eq!(watch.next_batch().await.unwrap().events.len(), 1);
 }
 
-fn gone() -> Result<kv::WatchResponse, Status> {
+fn compacted() -> Result<kv::WatchResponse, Status> {
     failure(Code::OutOfRange, "COMPACTED", false)
 }
 
 #[tokio::test]
-async fn a_zone_that_is_down_is_waited_for_and_told_to_who_wants_to_know() {
+async fn watch_waits_for_a_zone_that_is_down_unless_its_patience_is_zero() {
     let nodes = cluster(&["a1", "a2"]).await;
-    script(&nodes, "", &[message(&[], "r1")]);
-    let client = patient(&nodes[2]).await;
+    script_watch(&nodes, "", &[message(&[], "r1")]);
+    let client = connect(&nodes[2]).await;
     let mut impatient = client.watch(WatchQuery::key("k")).patience(Duration::ZERO);
-    let told = impatient.next_batch().await.unwrap_err();
-    assert_eq!(told.reason(), "UNREACHABLE");
+    let error = impatient.next_batch().await.unwrap_err();
+    assert_eq!(error.reason(), "UNREACHABLE");
 
     let mut watch = client.watch(WatchQuery::key("k"));
-    let starting = TcpListener::bind(nodes[0].addr).await.unwrap();
+    let listener = TcpListener::bind(nodes[0].addr).await.unwrap();
     let serving = async {
         // Accept the connection and close it, like a node that is shutting down.
-        drop(starting.accept().await.unwrap());
-        nodes[0].serve(starting);
+        drop(listener.accept().await.unwrap());
+        nodes[0].serve(listener);
     };
-    let (begun, ()) = tokio::join!(watch.next_batch(), serving);
-    assert!(begun.unwrap().events.is_empty());
+    let (first_batch, ()) = tokio::join!(watch.next_batch(), serving);
+    assert!(first_batch.unwrap().events.is_empty());
 }
 
 #[tokio::test]
-async fn events_that_are_taken_slowly_go_on_and_end_when_the_past_is_gone() {
+async fn slowly_consumed_event_stream_resumes_and_ends_on_compaction() {
     let nodes = cluster(&[]).await;
     let slow = || failure(Code::ResourceExhausted, "WATCH_TOO_SLOW", true);
-    script(&nodes, "r1", &[message(&["1"], "r2"), slow()]);
-    script(&nodes, "r2", &[message(&["2"], "r3"), gone()]);
+    script_watch(&nodes, "r1", &[message(&["1"], "r2"), slow()]);
+    script_watch(&nodes, "r2", &[message(&["2"], "r3"), compacted()]);
     let query = WatchQuery::prefix("k").after(Revision::from(bytes::Bytes::from("r1")));
-    let mut events = patient(&nodes[0]).await.watch(query).events();
+    let mut events = connect(&nodes[0]).await.watch(query).events();
     for expected in ["1", "2"] {
         let event = events.next().await.unwrap().unwrap();
         assert_eq!(event.value.unwrap(), expected);
@@ -149,14 +153,14 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn who_follows_is_shown_what_is_there_then_changes_and_all_anew_when_some_are_gone() {
+async fn follow_yields_entries_then_changes_and_resets_after_compaction() {
     let nodes = cluster(&[]).await;
-    script(&nodes, "", &[message(&[], "r1")]);
-    let changes = [message(&[], "r1"), message(&["1", "2"], "r2"), gone()];
-    script(&nodes, "r1", &changes);
-    let mut shown = patient(&nodes[0]).await.open("default").follow("k");
+    script_watch(&nodes, "", &[message(&[], "r1")]);
+    let changes = [message(&[], "r1"), message(&["1", "2"], "r2"), compacted()];
+    script_watch(&nodes, "r1", &changes);
+    let mut events = connect(&nodes[0]).await.open("default").follow("k");
     for expected in ["k1", "k2", "k3", "ready", "1", "2", "reset", "k1"] {
-        let next = match shown.next().await.unwrap().unwrap() {
+        let next = match events.next().await.unwrap().unwrap() {
             Followed::Entry(entry) => text(&entry.key),
             Followed::Change(change) => text(&change.value.unwrap()),
             Followed::Ready => "ready".to_owned(),
@@ -168,19 +172,19 @@ async fn who_follows_is_shown_what_is_there_then_changes_and_all_anew_when_some_
 }
 
 #[tokio::test]
-async fn who_follows_is_told_when_the_past_is_gone_each_time_before_it_is_reached() {
+async fn follow_fails_when_every_attempt_is_compacted_before_it_catches_up() {
     let nodes = cluster(&[]).await;
-    script(&nodes, "", &[message(&[], "r1")]);
-    script(&nodes, "r1", &[gone()]);
-    let mut shown = patient(&nodes[0]).await.open("default").follow("k");
+    script_watch(&nodes, "", &[message(&[], "r1")]);
+    script_watch(&nodes, "r1", &[compacted()]);
+    let mut events = connect(&nodes[0]).await.open("default").follow("k");
     let mut resets = 0;
     let last = loop {
-        match shown.next().await.unwrap() {
+        match events.next().await.unwrap() {
             Ok(Followed::Reset) => resets += 1,
             Ok(_) => {}
             Err(error) => break error,
         }
     };
     assert_eq!((last.reason(), resets), ("COMPACTED", 8));
-    assert!(shown.next().await.is_none());
+    assert!(events.next().await.is_none());
 }

@@ -21,7 +21,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The scripted reaction of a mock node to one operation.
 #[derive(Clone, Debug)]
-pub(crate) enum Act {
+pub(crate) enum Reaction {
     /// Responds with success.
     Serve,
     /// Responds with success, and reports that the named node served the operation.
@@ -31,7 +31,7 @@ pub(crate) enum Act {
     /// Never responds.
     Ignore,
     /// Closes the stream without responding.
-    Hang,
+    Disconnect,
 }
 
 /// Builds an error as a node would return it.
@@ -48,43 +48,43 @@ pub(crate) fn error(reason: &str, effect: kv::Effect, retryable: bool) -> kv::Er
 
 /// Returns `count` retryable rejections that have no effect. Each requests a short delay before the
 /// retry.
-pub(crate) fn refusals(reason: &str, count: usize) -> Vec<Act> {
-    let refusal = kv::Error {
+pub(crate) fn transient_rejections(reason: &str, count: usize) -> Vec<Reaction> {
+    let rejection = kv::Error {
         retry_after_ms: 1,
         ..error(reason, kv::Effect::None, true)
     };
-    vec![Act::Fail(refusal); count]
+    vec![Reaction::Fail(rejection); count]
 }
 
 /// Converts `error` to the gRPC status with which a unary call reports it.
-fn status(error: kv::Error) -> Status {
+fn to_status(error: kv::Error) -> Status {
     if error.retry_after_ms == 0 {
         return Status::unavailable(error.message);
     }
     let mut details = ErrorDetails::new();
     let effect = ("effect".to_owned(), "none".to_owned());
     details.set_error_info(error.reason, "meridian", HashMap::from([effect]));
-    let pause = Duration::from_millis(error.retry_after_ms.into());
-    details.set_retry_info(Some(pause));
+    let retry_delay = Duration::from_millis(error.retry_after_ms.into());
+    details.set_retry_info(Some(retry_delay));
     Status::with_error_details(Code::Unavailable, error.message, details)
 }
 
-struct StreamEnds;
+struct StreamClosed;
 
 /// The scripted behavior of a mock node, and the record of the requests that it received.
 #[derive(Default)]
 pub(crate) struct Script {
     /// The reactions to the next operations. When the queue is empty, every operation is served.
-    pub(crate) acts: VecDeque<Act>,
+    pub(crate) reactions: VecDeque<Reaction>,
     /// The operations received so far.
-    pub(crate) asked: Vec<kv::Operation>,
+    pub(crate) received: Vec<kv::Operation>,
     /// Number of received messages that contained operations.
     pub(crate) messages: usize,
     /// The responses to send to a watch, keyed by the revision after which it starts. The stream
     /// ends after the last response.
     pub(crate) watches: BTreeMap<Bytes, Vec<Result<kv::WatchResponse, Status>>>,
     /// The delay before the node responds to a topology request.
-    pub(crate) late: Duration,
+    pub(crate) topology_delay: Duration,
     /// If set, operations are served from this store instead of with canned responses.
     pub(crate) store: Option<Arc<Mutex<dyn Backend>>>,
 }
@@ -105,7 +105,7 @@ impl Script {
 }
 
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct MockNode {
     pub(crate) zone: &'static str,
     pub(crate) name: &'static str,
     pub(crate) addr: SocketAddr,
@@ -113,13 +113,13 @@ pub(crate) struct Node {
     pub(crate) topology: Arc<Mutex<admin::TopologyResponse>>,
 }
 
-impl Node {
-    pub(crate) fn play(&self, acts: impl IntoIterator<Item = Act>) {
-        self.script.lock().unwrap().acts.extend(acts);
+impl MockNode {
+    pub(crate) fn enqueue(&self, reactions: impl IntoIterator<Item = Reaction>) {
+        self.script.lock().unwrap().reactions.extend(reactions);
     }
 
-    pub(crate) fn asked(&self) -> Vec<kv::Operation> {
-        self.script.lock().unwrap().asked.clone()
+    pub(crate) fn received(&self) -> Vec<kv::Operation> {
+        self.script.lock().unwrap().received.clone()
     }
 
     /// Starts serving the `Kv` and `Admin` gRPC services on `listener` in a background task.
@@ -140,32 +140,32 @@ impl Node {
 
     /// Records `operation` and applies the next scripted reaction to it. Returns the outcome to
     /// send, if any.
-    fn act(&self, operation: kv::Operation) -> Result<Option<kv::Outcome>, StreamEnds> {
+    fn react(&self, operation: kv::Operation) -> Result<Option<kv::Outcome>, StreamClosed> {
         let mut script = self.script.lock().unwrap();
-        let act = script.acts.pop_front().unwrap_or(Act::Serve);
+        let reaction = script.reactions.pop_front().unwrap_or(Reaction::Serve);
         let id = operation.id;
-        let outcome = match act {
-            Act::Serve if script.store.is_some() => script.serve_from_store(&operation),
-            Act::Serve => Some(serve(&operation, None)),
-            Act::ServedBy(node) => Some(serve(&operation, Some(node))),
-            Act::Fail(error) => Some(kv::outcome::Outcome::Error(error)),
-            Act::Ignore => None,
-            Act::Hang => {
-                script.asked.push(operation);
-                return Err(StreamEnds);
+        let outcome = match reaction {
+            Reaction::Serve if script.store.is_some() => script.serve_from_store(&operation),
+            Reaction::Serve => Some(serve(&operation, None)),
+            Reaction::ServedBy(node) => Some(serve(&operation, Some(node))),
+            Reaction::Fail(error) => Some(kv::outcome::Outcome::Error(error)),
+            Reaction::Ignore => None,
+            Reaction::Disconnect => {
+                script.received.push(operation);
+                return Err(StreamClosed);
             }
         };
-        script.asked.push(operation);
+        script.received.push(operation);
         Ok(outcome.map(|outcome| kv::Outcome {
             id,
             outcome: Some(outcome),
         }))
     }
 
-    async fn converse(
+    async fn serve_stream(
         self,
         mut requests: Streaming<kv::OperateRequest>,
-        answers: mpsc::Sender<Result<kv::OperateResponse, Status>>,
+        sender: mpsc::Sender<Result<kv::OperateResponse, Status>>,
     ) {
         while let Ok(Some(request)) = requests.message().await {
             if !request.operations.is_empty() {
@@ -173,9 +173,9 @@ impl Node {
             }
             let mut outcomes = Vec::new();
             for operation in request.operations {
-                match self.act(operation) {
+                match self.react(operation) {
                     Ok(outcome) => outcomes.extend(outcome),
-                    Err(StreamEnds) => return,
+                    Err(StreamClosed) => return,
                 }
             }
             let response = kv::OperateResponse {
@@ -183,7 +183,7 @@ impl Node {
                 stamp_ms: 1_000_000,
                 served_by: Some(self.served_by()),
             };
-            if answers.send(Ok(response)).await.is_err() {
+            if sender.send(Ok(response)).await.is_err() {
                 return;
             }
         }
@@ -249,7 +249,7 @@ fn not_scripted() -> Status {
 
 type Unary<T> = Result<Response<T>, Status>;
 
-type Answering<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
+type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
 
 /// Implements RPC methods that fail with `UNIMPLEMENTED`.
 ///
@@ -260,7 +260,7 @@ macro_rules! not_scripted {
         $(fn $name<'life0, 'async_trait>(
             &'life0 self,
             _: Request<$request>,
-        ) -> Answering<'async_trait, $response>
+        ) -> UnaryFuture<'async_trait, $response>
         where
             'life0: 'async_trait,
             Self: 'async_trait,
@@ -271,7 +271,7 @@ macro_rules! not_scripted {
 }
 
 #[tonic::async_trait]
-impl Kv for Node {
+impl Kv for MockNode {
     type OperateStream = Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
     type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
@@ -279,26 +279,26 @@ impl Kv for Node {
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
     ) -> Unary<Self::OperateStream> {
-        let (answers, answered) = mpsc::channel(64);
-        tokio::spawn(self.clone().converse(request.into_inner(), answers));
-        Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
+        let (sender, receiver) = mpsc::channel(64);
+        tokio::spawn(self.clone().serve_stream(request.into_inner(), sender));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
     async fn watch(&self, request: Request<kv::WatchRequest>) -> Unary<Self::WatchStream> {
         let from = request.into_inner().from;
-        let said = self.script.lock().unwrap().watches.get(&from).cloned();
-        let said = said.unwrap_or_default();
-        if let Some(Err(refusal)) = said.first() {
-            return Err(refusal.clone());
+        let responses = self.script.lock().unwrap().watches.get(&from).cloned();
+        let responses = responses.unwrap_or_default();
+        if let Some(Err(rejection)) = responses.first() {
+            return Err(rejection.clone());
         }
-        let said = futures::stream::iter(said);
-        Ok(Response::new(Box::pin(said)))
+        let responses = futures::stream::iter(responses);
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn view_open(&self, _: Request<kv::ViewOpenRequest>) -> Unary<kv::ViewOpenResponse> {
         let mut script = self.script.lock().unwrap();
-        if let Some(Act::Fail(error)) = script.acts.pop_front() {
-            return Err(status(error));
+        if let Some(Reaction::Fail(error)) = script.reactions.pop_front() {
+            return Err(to_status(error));
         }
         let store = script.store.as_mut().ok_or_else(not_scripted)?;
         Ok(Response::new(kv::ViewOpenResponse {
@@ -338,10 +338,10 @@ impl Kv for Node {
 }
 
 #[tonic::async_trait]
-impl Admin for Node {
+impl Admin for MockNode {
     async fn topology(&self, _: Request<admin::TopologyRequest>) -> Unary<admin::TopologyResponse> {
-        let late = self.script.lock().unwrap().late;
-        tokio::time::sleep(late).await;
+        let delay = self.script.lock().unwrap().topology_delay;
+        tokio::time::sleep(delay).await;
         let mut topology = self.topology.lock().unwrap().clone();
         self.zone.clone_into(&mut topology.zone);
         self.name.clone_into(&mut topology.node);
@@ -382,7 +382,7 @@ impl Admin for Node {
 /// keyspace with one shard, which `a1` leads.
 ///
 /// The nodes named in `down` are listed in the topology, but nothing listens at their addresses.
-pub(crate) async fn cluster(down: &[&str]) -> [Node; 3] {
+pub(crate) async fn cluster(down: &[&str]) -> [MockNode; 3] {
     let topology = Arc::new(Mutex::new(admin::TopologyResponse::default()));
     let mut nodes = Vec::new();
     for (id, (zone, name)) in [("a", "a1"), ("a", "a2"), ("b", "b1")]
@@ -390,7 +390,7 @@ pub(crate) async fn cluster(down: &[&str]) -> [Node; 3] {
         .enumerate()
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let node = Node {
+        let node = MockNode {
             zone,
             name,
             addr: listener.local_addr().unwrap(),
@@ -409,11 +409,11 @@ pub(crate) async fn cluster(down: &[&str]) -> [Node; 3] {
         }
         nodes.push(node);
     }
-    complete(&mut topology.lock().unwrap());
+    fill_topology(&mut topology.lock().unwrap());
     nodes.try_into().ok().unwrap()
 }
 
-fn complete(topology: &mut admin::TopologyResponse) {
+fn fill_topology(topology: &mut admin::TopologyResponse) {
     topology.zones = ["a", "b"]
         .map(|name| admin::Zone {
             name: name.to_owned(),

@@ -11,46 +11,46 @@ use meridian_client::proto::kv::v1 as kv;
 use crate::support::{Backend, error};
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct StoredValue {
     value: Bytes,
     stamp: u64,
 }
 
-type Keys = BTreeMap<Bytes, Kept>;
+type Keys = BTreeMap<Bytes, StoredValue>;
 
 /// A hook that can modify the store before an operation is served, to simulate a concurrent writer.
-pub(crate) type Meanwhile = Box<dyn FnMut(&kv::Operation, &mut Store) + Send>;
+pub(crate) type OperationHook = Box<dyn FnMut(&kv::Operation, &mut MockStore) + Send>;
 
 #[derive(Default)]
-pub(crate) struct Store {
+pub(crate) struct MockStore {
     keys: Keys,
-    changes: u64,
+    change_count: u64,
     /// The snapshots of the open views, keyed by view token.
     views: BTreeMap<Bytes, Keys>,
     pub(crate) views_opened: usize,
     pub(crate) views_closed: usize,
     /// The hook that runs before each operation is served.
-    pub(crate) meanwhile: Option<Meanwhile>,
+    pub(crate) hook: Option<OperationHook>,
     /// The maximum number of keys in one page of a scan.
-    pub(crate) page: usize,
+    pub(crate) page_size: usize,
 }
 
-impl Store {
+impl MockStore {
     pub(crate) fn put(&mut self, key: &str, value: &str) {
         let key = Bytes::copy_from_slice(key.as_bytes());
         self.set(key, Some(Bytes::copy_from_slice(value.as_bytes())));
     }
 
     pub(crate) fn value(&self, key: &str) -> Option<String> {
-        let kept = self.keys.get(key.as_bytes())?;
-        Some(String::from_utf8(kept.value.to_vec()).unwrap())
+        let stored = self.keys.get(key.as_bytes())?;
+        Some(String::from_utf8(stored.value.to_vec()).unwrap())
     }
 
     fn set(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.changes += 1;
-        let stamp = self.changes;
+        self.change_count += 1;
+        let stamp = self.change_count;
         match value {
-            Some(value) => self.keys.insert(key, Kept { value, stamp }),
+            Some(value) => self.keys.insert(key, StoredValue { value, stamp }),
             None => self.keys.remove(&key),
         };
     }
@@ -61,7 +61,10 @@ impl Store {
             Operation::Get(get) => self.get(get),
             Operation::Scan(scan) => self.scan(scan),
             Operation::Validate(validate) => Outcome::Validate(kv::ValidateResponse {
-                holds: validate.compare.iter().all(|one| self.holds(one)),
+                holds: validate
+                    .compare
+                    .iter()
+                    .all(|compare| self.evaluate_compare(compare)),
             }),
             Operation::Transact(transact) => self.transact(transact),
             Operation::Put(put) => {
@@ -80,7 +83,7 @@ impl Store {
 
     /// Returns the snapshot of `view`, or the current keys if `view` is empty. Returns `None` if
     /// the view is not open.
-    fn source(&self, view: &Bytes) -> Option<&Keys> {
+    fn keys_in_view(&self, view: &Bytes) -> Option<&Keys> {
         if view.is_empty() {
             Some(&self.keys)
         } else {
@@ -89,15 +92,15 @@ impl Store {
     }
 
     fn get(&self, get: &kv::Get) -> Outcome {
-        let Some(keys) = self.source(&get.view) else {
-            return lost();
+        let Some(keys) = self.keys_in_view(&get.view) else {
+            return view_lost();
         };
-        let kept = keys.get(&get.key);
+        let stored = keys.get(&get.key);
         Outcome::Get(kv::GetResponse {
-            found: kept.is_some(),
-            siblings: kept.map(sibling).into_iter().collect(),
+            found: stored.is_some(),
+            siblings: stored.map(sibling).into_iter().collect(),
             stamp: if get.stamped {
-                stamp_of(kept)
+                key_stamp(stored)
             } else {
                 Bytes::new()
             },
@@ -106,15 +109,15 @@ impl Store {
     }
 
     fn scan(&self, scan: &kv::Scan) -> Outcome {
-        let Some(keys) = self.source(&scan.view) else {
-            return lost();
+        let Some(keys) = self.keys_in_view(&scan.view) else {
+            return view_lost();
         };
         let from = scan.from.clone().max(scan.page_token.clone());
-        let end = |key: &Bytes| scan.to.is_empty() || *key < scan.to;
+        let is_before_end = |key: &Bytes| scan.to.is_empty() || *key < scan.to;
         let mut found = keys
             .range(from.clone()..)
-            .filter(|(key, _)| key.starts_with(&scan.prefix) && end(key));
-        let page: Vec<_> = found.by_ref().take(self.page.max(1)).collect();
+            .filter(|(key, _)| key.starts_with(&scan.prefix) && is_before_end(key));
+        let page: Vec<_> = found.by_ref().take(self.page_size.max(1)).collect();
         let next = found.next().map(|(key, _)| key.clone());
         let to = next.clone().unwrap_or_else(|| scan.to.clone());
         let range = kv::RangeStamp {
@@ -126,9 +129,9 @@ impl Store {
         Outcome::Scan(kv::ScanResponse {
             entries: page
                 .into_iter()
-                .map(|(key, kept)| kv::Entry {
+                .map(|(key, stored)| kv::Entry {
                     key: key.clone(),
-                    siblings: vec![sibling(kept)],
+                    siblings: vec![sibling(stored)],
                     ..kv::Entry::default()
                 })
                 .collect(),
@@ -138,24 +141,27 @@ impl Store {
         })
     }
 
-    fn holds(&self, compare: &kv::Compare) -> bool {
+    fn evaluate_compare(&self, compare: &kv::Compare) -> bool {
         use kv::compare::Compare;
-        let value = |key: &Bytes| self.keys.get(key).map(|kept| &kept.value);
+        let value = |key: &Bytes| self.keys.get(key).map(|stored| &stored.value);
         match compare.compare.as_ref().unwrap() {
-            Compare::Unchanged(read) => stamp_of(self.keys.get(&read.key)) == read.stamp,
+            Compare::Unchanged(read) => key_stamp(self.keys.get(&read.key)) == read.stamp,
             Compare::RangeUnchanged(range) => {
                 range_stamp(&self.keys, &range.from, &range.to) == range.stamp
             }
             Compare::Absent(key) => value(key).is_none(),
             Compare::Exists(key) => value(key).is_some(),
-            Compare::Value(is) => value(&is.key) == Some(&is.value),
+            Compare::Value(expected) => value(&expected.key) == Some(&expected.value),
             // This store does not track causal contexts.
             Compare::Context(_) => false,
         }
     }
 
     fn transact(&mut self, transact: &kv::Transact) -> Outcome {
-        let succeeded = transact.compare.iter().all(|one| self.holds(one));
+        let succeeded = transact
+            .compare
+            .iter()
+            .all(|compare| self.evaluate_compare(compare));
         let actions = if succeeded {
             &transact.then
         } else {
@@ -167,7 +173,7 @@ impl Store {
                 ..error("CONFLICT", kv::Effect::None, false)
             });
         }
-        let results = actions.iter().map(|action| self.act(action));
+        let results = actions.iter().map(|action| self.apply_action(action));
         Outcome::Transact(kv::TransactResponse {
             succeeded,
             results: results.collect(),
@@ -177,14 +183,14 @@ impl Store {
         })
     }
 
-    fn act(&mut self, action: &kv::Action) -> kv::ActionResult {
+    fn apply_action(&mut self, action: &kv::Action) -> kv::ActionResult {
         use kv::action::Action;
-        use kv::action_result::Result as Done;
-        let written = || Some(Done::Write(kv::Receipt::default()));
+        use kv::action_result::Result as ActionOutcome;
+        let written = || Some(ActionOutcome::Write(kv::Receipt::default()));
         let (key, result) = match action.action.clone().unwrap() {
             Action::Get(get) => {
                 let got = if let Outcome::Get(got) = self.get(&get) {
-                    Some(Done::Get(got))
+                    Some(ActionOutcome::Get(got))
                 } else {
                     None
                 };
@@ -199,11 +205,11 @@ impl Store {
                 (delete.key, written())
             }
             Action::Add(add) => {
-                let held = self.keys.get(&add.key);
-                let held = held.map_or(0, |kept| {
-                    std::str::from_utf8(&kept.value).unwrap().parse().unwrap()
+                let current = self.keys.get(&add.key);
+                let current = current.map_or(0, |stored| {
+                    std::str::from_utf8(&stored.value).unwrap().parse().unwrap()
                 });
-                self.set(add.key.clone(), Some((held + add.by).to_string().into()));
+                self.set(add.key.clone(), Some((current + add.by).to_string().into()));
                 (add.key, written())
             }
             Action::Expire(expire) => (expire.key, written()),
@@ -213,11 +219,11 @@ impl Store {
     }
 }
 
-impl Backend for Store {
+impl Backend for MockStore {
     fn serve(&mut self, operation: &kv::Operation) -> Outcome {
-        if let Some(mut meanwhile) = self.meanwhile.take() {
-            meanwhile(operation, self);
-            self.meanwhile = Some(meanwhile);
+        if let Some(mut hook) = self.hook.take() {
+            hook(operation, self);
+            self.hook = Some(hook);
         }
         self.serve_one(operation)
     }
@@ -234,27 +240,27 @@ impl Backend for Store {
     }
 }
 
-fn lost() -> Outcome {
+fn view_lost() -> Outcome {
     Outcome::Error(error("VIEW_LOST", kv::Effect::None, false))
 }
 
-fn sibling(kept: &Kept) -> kv::Sibling {
+fn sibling(stored: &StoredValue) -> kv::Sibling {
     kv::Sibling {
-        value: kept.value.clone(),
+        value: stored.value.clone(),
         ..kv::Sibling::default()
     }
 }
 
-fn stamp_of(kept: Option<&Kept>) -> Bytes {
-    kept.map_or_else(
+fn key_stamp(stored: Option<&StoredValue>) -> Bytes {
+    stored.map_or_else(
         || Bytes::from_static(b"absent"),
-        |kept| kept.stamp.to_string().into(),
+        |stored| stored.stamp.to_string().into(),
     )
 }
 
 fn range_stamp(keys: &Keys, from: &Bytes, to: &Bytes) -> Bytes {
-    let held = keys.range(from.clone()..);
-    let held = held.filter(|(key, _)| to.is_empty() || *key < to);
-    let stamps: Vec<_> = held.map(|(key, kept)| (key, kept.stamp)).collect();
+    let in_range = keys.range(from.clone()..);
+    let in_range = in_range.filter(|(key, _)| to.is_empty() || *key < to);
+    let stamps: Vec<_> = in_range.map(|(key, stored)| (key, stored.stamp)).collect();
     format!("{stamps:?}").into()
 }

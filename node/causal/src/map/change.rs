@@ -40,7 +40,7 @@ impl FieldChange {
 impl MapChange {
     /// Returns the name of the last field that the update increments. The response reports this
     /// field's new value.
-    pub fn added_to(&self) -> Option<&Bytes> {
+    pub fn last_incremented(&self) -> Option<&Bytes> {
         let mut fields = self.fields.iter().rev();
         fields.find_map(|(name, change)| matches!(change, FieldChange::Add(_)).then_some(name))
     }
@@ -52,7 +52,7 @@ impl MapChange {
     }
 
     /// Returns whether the update only deletes fields, and leaves the TTL unchanged.
-    pub fn only_deletes(&self) -> bool {
+    pub fn is_delete_only(&self) -> bool {
         let mut changes = self.fields.iter();
         !self.renews && changes.all(|(_, change)| *change == FieldChange::Delete)
     }

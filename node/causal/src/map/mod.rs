@@ -20,7 +20,7 @@ use std::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 pub use change::{FieldChange, MapChange};
-pub use parts::Gathering;
+pub use parts::MapBuilder;
 
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{CausalContext, Dot, Hlc, VersionVector};
@@ -41,7 +41,7 @@ pub struct Field {
     /// The field's value. For a counter, this is the sum as decimal text.
     pub value: Bytes,
     /// Whether the field is a counter.
-    pub is_count: bool,
+    pub is_counter: bool,
 }
 
 /// A map as readers see it, assembled from the subkeys of a key.
@@ -53,7 +53,7 @@ pub struct Field {
 #[derive(Clone, Debug)]
 pub struct Map {
     fields: Vec<Field>,
-    lost: Vec<Field>,
+    losers: Vec<Field>,
     /// The latest write of each actor in any subkey, including deletes. Map equality ignores this
     /// field, because zones drop tombstones at different times.
     seen: VersionVector,
@@ -62,17 +62,17 @@ pub struct Map {
 
 impl Map {
     /// Builds a map from all live versions of all fields. Returns `None` if there are none.
-    fn of(mut versions: Vec<Field>, seen: VersionVector) -> Option<Self> {
+    fn from_versions(mut versions: Vec<Field>, seen: VersionVector) -> Option<Self> {
         versions.sort_unstable();
-        let (mut fields, mut lost) = (Vec::<Field>::new(), Vec::new());
+        let (mut fields, mut losers) = (Vec::<Field>::new(), Vec::new());
         for version in versions {
-            lost.extend(fields.pop_if(|older| older.name == version.name));
+            losers.extend(fields.pop_if(|older| older.name == version.name));
             fields.push(version);
         }
-        let text = text::json(&fields);
+        let text = text::to_json(&fields);
         (!fields.is_empty()).then_some(Self {
             fields,
-            lost,
+            losers,
             seen,
             text,
         })
@@ -81,14 +81,14 @@ impl Map {
     /// Returns a map with the same context but no fields and no text, for scans that return only
     /// keys.
     #[must_use]
-    pub fn bare(&self) -> Self {
-        Self::bare_of(self.seen.clone())
+    pub fn without_fields(&self) -> Self {
+        Self::empty(self.seen.clone())
     }
 
-    const fn bare_of(seen: VersionVector) -> Self {
+    const fn empty(seen: VersionVector) -> Self {
         Self {
             fields: Vec::new(),
-            lost: Vec::new(),
+            losers: Vec::new(),
             seen,
             text: Bytes::new(),
         }
@@ -101,8 +101,8 @@ impl Map {
 
     /// Returns the LWW losers: field versions that are concurrent with the visible version, but
     /// older.
-    pub fn lost(&self) -> &[Field] {
-        &self.lost
+    pub fn losers(&self) -> &[Field] {
+        &self.losers
     }
 
     /// Returns the map formatted as a JSON object.
@@ -123,16 +123,16 @@ impl Map {
 
     /// Returns all field versions: first the visible ones, then the LWW losers.
     pub fn versions(&self) -> impl Iterator<Item = &Field> {
-        self.fields.iter().chain(&self.lost)
+        self.fields.iter().chain(&self.losers)
     }
 
     fn newest(&self) -> Option<&Field> {
-        let age = |field: &&Field| (field.written_at, field.dot);
-        self.fields.iter().max_by_key(age)
+        let lww_order = |field: &&Field| (field.written_at, field.dot);
+        self.fields.iter().max_by_key(lww_order)
     }
 
-    fn compared(&self) -> (&[Field], &[Field]) {
-        (&self.fields, &self.lost)
+    fn comparison_key(&self) -> (&[Field], &[Field]) {
+        (&self.fields, &self.losers)
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -143,11 +143,11 @@ impl Map {
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let seen = CausalContext::read(reader)?;
-        let count = reader.count(FIELD_BYTES_MIN)?;
+        let count = reader.item_count(FIELD_BYTES_MIN)?;
         let versions = (0..count).map(|_| Field::read(reader));
         let versions: Vec<Field> = versions.collect::<Result<_, _>>()?;
-        let map = Self::of(versions.clone(), seen.vector().clone());
-        let map = Some(map.unwrap_or_else(|| Self::bare_of(seen.vector().clone())));
+        let map = Self::from_versions(versions.clone(), seen.vector().clone());
+        let map = Some(map.unwrap_or_else(|| Self::empty(seen.vector().clone())));
         let map = map.filter(|map| seen.dots().is_empty() && map.versions().eq(&versions));
         map.ok_or(DecodeError::Malformed("inconsistent map state"))
     }
@@ -168,7 +168,7 @@ impl Field {
         put_incarnation(out, self.dot.incarnation);
         put_varint(out, self.dot.counter);
         out.extend_from_slice(&self.written_at.0.to_be_bytes());
-        out.push(self.is_count.into());
+        out.push(self.is_counter.into());
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -183,14 +183,14 @@ impl Field {
             written_at,
             dot: Dot::new(incarnation, counter),
             value,
-            is_count: kind == 1,
+            is_counter: kind == 1,
         })
     }
 }
 
 impl PartialEq for Map {
     fn eq(&self, other: &Self) -> bool {
-        self.compared() == other.compared()
+        self.comparison_key() == other.comparison_key()
     }
 }
 
@@ -204,13 +204,13 @@ impl PartialOrd for Map {
 
 impl Ord for Map {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.compared().cmp(&other.compared())
+        self.comparison_key().cmp(&other.comparison_key())
     }
 }
 
 impl Hash for Map {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.compared().hash(state);
+        self.comparison_key().hash(state);
     }
 }
 

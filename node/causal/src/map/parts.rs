@@ -14,51 +14,60 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Field, Map};
-use crate::version::{Sameness, Version};
-use crate::{CausalContext, Content, Dot, Label, Sibling, SiblingSet, VersionVector};
+use crate::version::{SiblingDedup, Version};
+use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, SubkeyKind, VersionVector};
 
 impl SiblingSet {
     /// For an expiry subkey, returns the cutoff in Unix milliseconds: fields that started before it
     /// have expired. Returns 0 if the map has not expired.
-    pub fn over_before_ms(&self) -> u64 {
+    pub fn expiry_cutoff_ms(&self) -> u64 {
         if self.has_live() {
             return 0;
         }
-        let ended = self.siblings().iter().filter(|one| one.is_expired());
-        ended
-            .filter_map(Sibling::ends_all_before_ms)
+        let expired = self
+            .siblings()
+            .iter()
+            .filter(|sibling| sibling.is_expired());
+        expired
+            .filter_map(Sibling::field_cutoff_ms)
             .max()
             .unwrap_or(0)
     }
 
     /// For an expiry subkey that has not yet expired, returns the cutoff that will apply once it
     /// does.
-    pub fn will_be_over_before_ms(&self) -> Option<u64> {
-        let live = self.siblings().iter().filter(|one| one.is_live());
-        let times: Option<Vec<u64>> = live.map(Sibling::ends_all_before_ms).collect();
+    pub fn pending_cutoff_ms(&self) -> Option<u64> {
+        let live = self.siblings().iter().filter(|sibling| sibling.is_live());
+        let times: Option<Vec<u64>> = live.map(Sibling::field_cutoff_ms).collect();
         times?.into_iter().max()
     }
 
     /// For an expiry subkey, returns the time at which the map will expire, if it has a pending
     /// expiry.
-    fn comes_at_ms(&self) -> Option<u64> {
-        let live = self.siblings().iter().filter(|one| one.is_live());
-        let times: Option<Vec<u64>> = live.map(|one| one.expires_at_ms).collect();
+    fn pending_expiry_ms(&self) -> Option<u64> {
+        let live = self.siblings().iter().filter(|sibling| sibling.is_live());
+        let times: Option<Vec<u64>> = live.map(|sibling| sibling.expires_at_ms).collect();
         times?.into_iter().max()
     }
 
     /// For a field subkey, returns the newest live version, unless that version started before
     /// `cutoff_ms`.
-    pub fn field_version(&self, over_before_ms: u64) -> Option<Version<'_>> {
-        let live = self.versions_by(Sameness::Value).into_iter();
-        let age = |version: &Version<'_>| version.newest().map(|one| (one.written_at, one.dot));
-        let newest = live.filter(Version::is_live).max_by_key(age)?;
-        (began_ms(&newest) >= over_before_ms).then_some(newest)
+    pub fn field_version(&self, cutoff_ms: u64) -> Option<Version<'_>> {
+        let live = self.versions_by(SiblingDedup::Value).into_iter();
+        let lww_order = |version: &Version<'_>| {
+            version
+                .newest()
+                .map(|sibling| (sibling.written_at, sibling.dot))
+        };
+        let newest = live.filter(Version::is_live).max_by_key(lww_order)?;
+        (start_time_ms(&newest) >= cutoff_ms).then_some(newest)
     }
 
     /// Returns the map among the siblings, if there is one.
     pub fn map(&self) -> Option<&Map> {
-        self.siblings().iter().find_map(|one| one.content.map())
+        self.siblings()
+            .iter()
+            .find_map(|sibling| sibling.content.map())
     }
 
     /// Returns whether `context` covers every sibling and, if there is a map, all of its subkeys.
@@ -66,17 +75,21 @@ impl SiblingSet {
         let covers_map = self
             .map()
             .is_none_or(|map| context.includes(&map.context()));
-        covers_map && self.siblings().iter().all(|one| context.covers(one.dot))
+        covers_map
+            && self
+                .siblings()
+                .iter()
+                .all(|sibling| context.covers(sibling.dot))
     }
 
     /// Returns the set with its context extended to cover all subkeys of its map, if it has one.
     #[must_use]
-    pub fn covering_map(self) -> Self {
+    pub fn with_map_context(self) -> Self {
         let Some(mut context) = self.map().map(Map::context) else {
             return self;
         };
         context.join(self.context());
-        Self::of_parts(context, self.siblings().to_vec())
+        Self::from_valid_parts(context, self.siblings().to_vec())
     }
 
     /// Returns the set with `map` added as a sibling. The key's tombstones had not seen the map's
@@ -85,10 +98,12 @@ impl SiblingSet {
         let mut context = self.context().clone();
         context.join(&map.context());
         let newest = map.newest().map(|field| (field.dot, field.written_at));
-        let is_kept = |one: &&Sibling| one.content.map().is_none() && self.has_plain();
+        let is_kept =
+            |sibling: &&Sibling| sibling.content.map().is_none() && self.has_live_non_map();
         let mut siblings: Vec<Sibling> = self.siblings().iter().filter(is_kept).cloned().collect();
         if let Some((dot, written_at)) = newest {
-            siblings.retain(|one| one.dot != dot && (one.is_live() || self.has_count()));
+            siblings
+                .retain(|sibling| sibling.dot != dot && (sibling.is_live() || self.has_counter()));
             context.insert(dot);
             siblings.push(Sibling {
                 dot,
@@ -99,14 +114,14 @@ impl SiblingSet {
                 transaction: None,
             });
         }
-        siblings.sort_unstable_by_key(|one| one.dot);
-        Self::of_parts(context, siblings)
+        siblings.sort_unstable_by_key(|sibling| sibling.dot);
+        Self::from_valid_parts(context, siblings)
     }
 
     /// Returns whether the set has a live sibling that is not a map.
-    pub fn has_plain(&self) -> bool {
-        let mut live = self.siblings().iter().filter(|one| one.is_live());
-        live.any(|one| one.content.map().is_none())
+    pub fn has_live_non_map(&self) -> bool {
+        let mut live = self.siblings().iter().filter(|sibling| sibling.is_live());
+        live.any(|sibling| sibling.content.map().is_none())
     }
 
     /// Merges two zones' read results for a key field by field, where at least one of them contains
@@ -116,57 +131,64 @@ impl SiblingSet {
     /// incremented it last.
     pub(crate) fn merge_maps(&mut self, other: &Self) {
         let sides = [(&*self, other), (other, &*self)];
-        let mut versions: Vec<Field> = sides.iter().flat_map(|(a, b)| a.left_beside(b)).collect();
+        let mut versions: Vec<Field> = sides
+            .iter()
+            .flat_map(|(a, b)| a.surviving_fields(b))
+            .collect();
         versions.sort_unstable();
         versions.dedup_by(|later, kept| {
-            let is_same = later.dot == kept.dot || (later.is_count && kept.is_count);
+            let is_same = later.dot == kept.dot || (later.is_counter && kept.is_counter);
             let is_same = is_same && later.name == kept.name;
             is_same.then(|| std::mem::swap(later, kept)).is_some()
         });
         let mut seen = VersionVector::new();
         let maps = [self.map(), other.map()].into_iter().flatten();
         maps.for_each(|map| seen.join(&map.seen));
-        let ends = [&*self, other].map(Self::map_ends_at_ms).into_iter().max();
+        let expiry = [&*self, other]
+            .map(Self::map_expires_at_ms)
+            .into_iter()
+            .max();
         let mut plain = self.without_map();
         plain.merge(&other.without_map());
-        *self = match Map::of(versions, seen) {
-            Some(map) => plain.with_map(map, ends.flatten()),
+        *self = match Map::from_versions(versions, seen) {
+            Some(map) => plain.with_map(map, expiry.flatten()),
             None => plain,
         };
     }
 
     /// Returns the field versions of this set that survive a merge with `other`: those that `other`
     /// also has, or has not seen.
-    fn left_beside(&self, other: &Self) -> Vec<Field> {
+    fn surviving_fields(&self, other: &Self) -> Vec<Field> {
         let versions = |set: &Self| -> Vec<Field> {
             let versions = set.map().into_iter().flat_map(Map::versions);
             versions.cloned().collect()
         };
         let mut theirs: Vec<Dot> = versions(other).iter().map(|field| field.dot).collect();
         theirs.sort_unstable();
-        let is_left = |dot: Dot| theirs.binary_search(&dot).is_ok() || !other.context().covers(dot);
+        let survives =
+            |dot: Dot| theirs.binary_search(&dot).is_ok() || !other.context().covers(dot);
         let ours = versions(self).into_iter();
-        ours.filter(|field| is_left(field.dot)).collect()
+        ours.filter(|field| survives(field.dot)).collect()
     }
 
-    fn map_ends_at_ms(&self) -> Option<u64> {
+    fn map_expires_at_ms(&self) -> Option<u64> {
         let mut siblings = self.siblings().iter();
         siblings
-            .find(|one| one.content.map().is_some())?
+            .find(|sibling| sibling.content.map().is_some())?
             .expires_at_ms
     }
 
     fn without_map(&self) -> Self {
         let plain = self.siblings().iter();
-        let plain = plain.filter(|one| one.content.map().is_none());
-        Self::of_parts(self.context().clone(), plain.cloned().collect())
+        let plain = plain.filter(|sibling| sibling.content.map().is_none());
+        Self::from_valid_parts(self.context().clone(), plain.cloned().collect())
     }
 }
 
 impl Sibling {
     /// Returns the cutoff that this version of an expiry subkey defines. The cutoff also covers
     /// every field that the write had seen, even one written by a clock that is far ahead.
-    fn ends_all_before_ms(&self) -> Option<u64> {
+    fn field_cutoff_ms(&self) -> Option<u64> {
         let seen_ms = self.written_at.wall_ms().saturating_add(1);
         Some(self.expires_at_ms?.max(seen_ms))
     }
@@ -177,63 +199,69 @@ impl Sibling {
 ///
 /// Without this rule, a zone that has not received the expiry would keep the counter alive by
 /// incrementing it, and a rate limit would never reset.
-fn began_ms(version: &Version<'_>) -> u64 {
-    let live = version.siblings().iter().filter(|one| one.is_live());
-    let began = |one: &&Sibling| match (one.content.tally(), one.content.value()) {
-        (Some(count), None) if count.life.is_known() => count.life.began_ms,
-        _ => one.written_at.wall_ms(),
-    };
-    live.map(began).max().unwrap_or(0)
+fn start_time_ms(version: &Version<'_>) -> u64 {
+    let live = version
+        .siblings()
+        .iter()
+        .filter(|sibling| sibling.is_live());
+    let start_ms =
+        |sibling: &&Sibling| match (sibling.content.counter_state(), sibling.content.value()) {
+            (Some(state), None) if state.lifetime.is_known() => state.lifetime.started_ms,
+            _ => sibling.written_at.wall_ms(),
+        };
+    live.map(start_ms).max().unwrap_or(0)
 }
 
 /// Builds a map from the subkeys of one key, which must be added in key order.
 #[derive(Debug, Default)]
-pub struct Gathering {
+pub struct MapBuilder {
     versions: Vec<Field>,
     seen: VersionVector,
-    over_before_ms: u64,
+    cutoff_ms: u64,
     expires_at_ms: Option<u64>,
 }
 
-impl Gathering {
+impl MapBuilder {
     /// Adds the next subkey.
-    pub fn take(&mut self, label: Label<'_>, set: &SiblingSet) {
+    pub fn add_subkey(&mut self, kind: SubkeyKind<'_>, set: &SiblingSet) {
         for sibling in set.siblings() {
             self.seen
                 .advance(sibling.dot.incarnation, sibling.dot.counter);
         }
-        match label {
-            Label::End => {
-                self.over_before_ms = set.over_before_ms();
-                self.expires_at_ms = set.comes_at_ms();
+        match kind {
+            SubkeyKind::Expiry => {
+                self.cutoff_ms = set.expiry_cutoff_ms();
+                self.expires_at_ms = set.pending_expiry_ms();
             }
-            Label::Field(name) if set.field_version(self.over_before_ms).is_some() => {
+            SubkeyKind::Field(name) if set.field_version(self.cutoff_ms).is_some() => {
                 let name = Bytes::copy_from_slice(name);
-                let versions = set.versions_by(Sameness::Value);
-                let live = versions.iter().filter_map(|version| field(&name, version));
+                let versions = set.versions_by(SiblingDedup::Value);
+                let live = versions
+                    .iter()
+                    .filter_map(|version| to_field(&name, version));
                 self.versions.extend(live);
             }
-            Label::Field(_) => {}
+            SubkeyKind::Field(_) => {}
         }
     }
 
     /// Returns the key as readers see it: the key's own sibling set `own`, plus the map if it has
     /// any visible fields.
-    pub fn beside(self, own: SiblingSet) -> SiblingSet {
-        match Map::of(self.versions, self.seen) {
+    pub fn finish(self, own: SiblingSet) -> SiblingSet {
+        match Map::from_versions(self.versions, self.seen) {
             Some(map) => own.with_map(map, self.expires_at_ms),
             None => own,
         }
     }
 }
 
-fn field(name: &Bytes, version: &Version<'_>) -> Option<Field> {
+fn to_field(name: &Bytes, version: &Version<'_>) -> Option<Field> {
     let newest = version.newest().filter(|_| version.is_live())?;
     Some(Field {
         name: name.clone(),
         written_at: newest.written_at,
         dot: newest.dot,
         value: version.value()?,
-        is_count: version.is_count(),
+        is_counter: version.is_counter(),
     })
 }

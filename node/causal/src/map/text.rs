@@ -9,53 +9,53 @@ use bytes::Bytes;
 
 use super::Field;
 
-pub(super) fn json(fields: &[Field]) -> Bytes {
+pub(super) fn to_json(fields: &[Field]) -> Bytes {
     let mut text = String::from("{");
-    for (place, field) in fields.iter().enumerate() {
-        if place > 0 {
+    for (index, field) in fields.iter().enumerate() {
+        if index > 0 {
             text.push(',');
         }
-        string(&field.name, &mut text);
+        push_string(&field.name, &mut text);
         text.push(':');
-        value(&field.value, &mut text);
+        push_value(&field.value, &mut text);
     }
     text.push('}');
     text.into()
 }
 
-fn value(bytes: &[u8], text: &mut String) {
+fn push_value(bytes: &[u8], text: &mut String) {
     if std::str::from_utf8(bytes).is_ok() {
-        return string(bytes, text);
+        return push_string(bytes, text);
     }
     text.push_str("{\"hex\":\"");
     for byte in bytes {
-        hex("", *byte, text);
+        push_hex("", *byte, text);
     }
     text.push_str("\"}");
 }
 
-fn string(bytes: &[u8], text: &mut String) {
+fn push_string(bytes: &[u8], text: &mut String) {
     text.push('"');
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|one| character(one, text));
+        chunk.valid().chars().for_each(|ch| push_char(ch, text));
         let invalid = chunk.invalid().iter();
-        invalid.for_each(|byte| hex("\\\\x", *byte, text));
+        invalid.for_each(|byte| push_hex("\\\\x", *byte, text));
     }
     text.push('"');
 }
 
-fn character(one: char, text: &mut String) {
-    match u8::try_from(one) {
-        Ok(b'"' | b'\\') => text.extend(['\\', one]),
+fn push_char(ch: char, text: &mut String) {
+    match u8::try_from(ch) {
+        Ok(b'"' | b'\\') => text.extend(['\\', ch]),
         Ok(b'\n') => text.push_str("\\n"),
-        Ok(control @ ..b' ') => hex("\\u00", control, text),
-        Ok(_) | Err(_) => text.push(one),
+        Ok(control @ ..b' ') => push_hex("\\u00", control, text),
+        Ok(_) | Err(_) => text.push(ch),
     }
 }
 
-fn hex(before: &str, byte: u8, text: &mut String) {
+fn push_hex(prefix: &str, byte: u8, text: &mut String) {
     // Writing to a `String` cannot fail.
-    let _written = write!(text, "{before}{byte:02x}");
+    let _written = write!(text, "{prefix}{byte:02x}");
 }
 
 #[cfg(test)]
@@ -63,26 +63,26 @@ mod tests {
     use super::*;
     use crate::{Dot, Hlc, Incarnation};
 
-    fn text_of(fields: &[(&'static [u8], &'static [u8])]) -> Bytes {
+    fn format_fields(fields: &[(&'static [u8], &'static [u8])]) -> Bytes {
         let field = |(name, value): &(&'static [u8], &'static [u8])| Field {
             name: Bytes::from_static(name),
             written_at: Hlc(1),
             dot: Dot::new(Incarnation::from_raw(1), 1),
             value: Bytes::from_static(value),
-            is_count: false,
+            is_counter: false,
         };
-        json(&fields.iter().map(field).collect::<Vec<_>>())
+        to_json(&fields.iter().map(field).collect::<Vec<_>>())
     }
 
     #[test]
-    fn texts_are_strings_with_what_json_escapes() {
-        let text = text_of(&[(b"", b"1"), ("é".as_bytes(), b"\"\\\n\x01")]);
+    fn utf8_is_written_as_escaped_json_strings() {
+        let text = format_fields(&[(b"", b"1"), ("é".as_bytes(), b"\"\\\n\x01")]);
         assert_eq!(text, r#"{"":"1","é":"\"\\\n\u0001"}"#);
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_shown_in_hex() {
-        let text = text_of(&[(b"a\xff", b"\xac\xed\x00")]);
+    fn invalid_utf8_is_written_in_hex() {
+        let text = format_fields(&[(b"a\xff", b"\xac\xed\x00")]);
         assert_eq!(text, r#"{"a\\xff":{"hex":"aced00"}}"#);
     }
 }

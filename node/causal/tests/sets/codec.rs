@@ -23,7 +23,7 @@ fn three_zones() -> SiblingSet {
 }
 
 #[test]
-fn a_key_of_one_version_costs_few_bytes_beside_its_value() {
+fn single_version_key_has_little_encoding_overhead() {
     let mut set = SiblingSet::new();
     let received = std::iter::once((dot(1, 1).incarnation, 1_000_000)).collect();
     let plain = Sibling {
@@ -38,20 +38,20 @@ fn a_key_of_one_version_costs_few_bytes_beside_its_value() {
 }
 
 #[test]
-fn every_truncation_and_every_trailing_byte_is_refused() {
-    let mut whole = bytes(&three_zones());
-    for end in 0..whole.len() {
-        assert!(SiblingSet::decode(&whole[..end]).is_err(), "{end} bytes");
+fn truncated_input_and_trailing_bytes_are_rejected() {
+    let mut encoded = bytes(&three_zones());
+    for end in 0..encoded.len() {
+        assert!(SiblingSet::decode(&encoded[..end]).is_err(), "{end} bytes");
     }
-    whole.push(0);
+    encoded.push(0);
     assert_eq!(
-        SiblingSet::decode(&whole),
+        SiblingSet::decode(&encoded),
         Err(DecodeError::Trailing { bytes: 1 })
     );
 }
 
 #[test]
-fn siblings_that_the_context_does_not_cover_or_out_of_order_are_refused() {
+fn uncovered_or_unsorted_siblings_are_rejected() {
     let mut header = Vec::new();
     context([dot(1, 1), dot(1, 2)]).encode(&mut header);
     let record = |counter: u8| [&[0, counter, 1][..], &[0; 8]].concat();
@@ -74,10 +74,10 @@ fn siblings_that_the_context_does_not_cover_or_out_of_order_are_refused() {
 }
 
 #[test]
-fn unknown_flags_and_incarnations_are_refused() {
+fn unknown_flags_and_incarnations_are_rejected() {
     let mut header = Vec::new();
     context([dot(1, 1)]).encode(&mut header);
-    let set = |place: u8, flags: u8| [header.as_slice(), &[1, place, 1, flags], &[0; 8]].concat();
+    let set = |index: u8, flags: u8| [header.as_slice(), &[1, index, 1, flags], &[0; 8]].concat();
     assert!(SiblingSet::decode(&set(0, 1)).is_ok());
     for bad in [set(1, 1), set(0, 0x41), set(0, 0x21)] {
         assert!(
@@ -88,7 +88,7 @@ fn unknown_flags_and_incarnations_are_refused() {
 }
 
 #[test]
-fn shared_values_lie_in_the_bytes_they_were_read_from() {
+fn decode_shared_does_not_copy_values() {
     let source = Bytes::from(bytes(&three_zones()));
     let set = SiblingSet::decode_shared(&source).unwrap();
     assert_eq!(set, three_zones());
@@ -98,7 +98,7 @@ fn shared_values_lie_in_the_bytes_they_were_read_from() {
 
 proptest! {
     #[test]
-    fn sets_read_back(set in any_set()) {
+    fn sets_round_trip(set in any_set()) {
         prop_assert_eq!(SiblingSet::decode(&bytes(&set)), Ok(set.clone()));
         let by_serde = postcard::to_stdvec(&set).unwrap();
         prop_assert_eq!(postcard::from_bytes::<SiblingSet>(&by_serde).unwrap(), set);
@@ -110,14 +110,14 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_are_refused_or_canonical(foreign in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_are_rejected_or_canonical(foreign in prop::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(set) = SiblingSet::decode(&foreign) {
             prop_assert_eq!(bytes(&set), foreign);
         }
     }
 
     #[test]
-    fn damaged_bytes_are_refused_or_canonical(set in any_set(), place in any::<prop::sample::Index>(), flip in 1..=255u8) {
+    fn damaged_bytes_are_rejected_or_canonical(set in any_set(), place in any::<prop::sample::Index>(), flip in 1..=255u8) {
         let mut damaged = bytes(&set);
         let place = place.index(damaged.len());
         damaged[place] ^= flip;
@@ -128,7 +128,7 @@ proptest! {
     }
 
     #[test]
-    fn siblings_read_back_through_serde(counter in 1..100u64, at: u64, stamp_ms: u64, id: u128) {
+    fn siblings_round_trip_through_serde(counter in 1..100u64, at: u64, stamp_ms: u64, id: u128) {
         let written = Sibling {
             written_at: Hlc(at),
             op_id: Some(OpId { stamp_ms, id }),

@@ -8,22 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, Renaming, Replace, Sameness, Sibling,
+    CausalContext, Content, Dot, Hlc, Incarnation, Renaming, Replace, Sibling, SiblingDedup,
     SiblingSet, VersionVector, ZoneId,
 };
 use proptest::prelude::*;
 
 #[derive(Clone, Copy, Debug)]
-enum Act {
+enum Action {
     Add(usize, i64),
     Set(usize, i64),
     Delete(usize),
-    Same(usize),
+    SetExpiry(usize),
     Deliver(usize, usize, usize),
     Join(usize, usize),
     /// The zone turns out to have run on an old copy of its store, so its writes since it last sent
     /// data move to a new actor.
-    Back(usize),
+    Rollback(usize),
 }
 
 #[derive(Clone)]
@@ -37,14 +37,14 @@ struct Effect {
 struct Write {
     /// The amount of an increment, or the value that a reset sets.
     by: i64,
-    adds: bool,
+    is_increment: bool,
     at: Hlc,
     seen: BTreeSet<Dot>,
 }
 
 #[derive(Clone)]
 struct Zone {
-    own: Incarnation,
+    incarnation: Incarnation,
     received: VersionVector,
     set: SiblingSet,
     seen: BTreeSet<Dot>,
@@ -61,7 +61,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let zone = |id| Zone {
-            own: Incarnation::new(ZoneId(id), 1),
+            incarnation: Incarnation::new(ZoneId(id), 1),
             received: VersionVector::new(),
             set: SiblingSet::new(),
             seen: BTreeSet::new(),
@@ -76,14 +76,16 @@ impl World {
         }
     }
 
-    fn write(&mut self, zone: usize, asked: &Content, by: i64) {
+    fn write(&mut self, zone: usize, requested: &Content, by: i64) {
         self.now += 1;
         let local = &mut self.zones[zone];
-        let dot = Dot::new(local.own, local.received.get(local.own) + 1);
-        let replaced = local
-            .set
-            .replaced_by(local.own.zone(), &Replace::All, Sameness::Content);
-        let Ok(content) = local.set.left_by(asked, &replaced, dot) else {
+        let dot = Dot::new(local.incarnation, local.received.get(local.incarnation) + 1);
+        let replaced = local.set.replaced_context(
+            local.incarnation.zone(),
+            &Replace::All,
+            SiblingDedup::Content,
+        );
+        let Ok(content) = local.set.resolve_write(requested, &replaced, dot) else {
             return;
         };
         local.received.advance(dot.incarnation, dot.counter);
@@ -100,31 +102,42 @@ impl World {
         local.seen.insert(dot);
         // `SetExpiry` leaves a counter's state unchanged, but writes a plain integer again, which
         // acts as a reset.
-        let resets = !matches!(sibling.content, Content::Count(_));
-        let by = if *asked == Content::Same && resets {
-            number(&self.zones[zone].set)
+        let is_reset = !matches!(sibling.content, Content::Counter(_));
+        let by = if *requested == Content::SetExpiry && is_reset {
+            counter_value(&self.zones[zone].set)
         } else {
             by
         };
-        let (adds, at) = (!resets, Hlc(self.now));
-        self.writes.insert(dot, Write { by, adds, at, seen });
+        let (is_increment, at) = (!is_reset, Hlc(self.now));
+        self.writes.insert(
+            dot,
+            Write {
+                by,
+                is_increment,
+                at,
+                seen,
+            },
+        );
         self.effects.insert(dot, Effect { sibling, replaced });
     }
 
-    fn deliver(&mut self, from: usize, to: usize, of: usize) -> bool {
-        let incarnations: Vec<Incarnation> =
-            self.zones[from].received.iter().map(|(of, _)| of).collect();
-        let Some(of) = incarnations.get(of % incarnations.len().max(1)).copied() else {
+    fn deliver(&mut self, from: usize, to: usize, actor: usize) -> bool {
+        let incarnations: Vec<Incarnation> = self.zones[from]
+            .received
+            .iter()
+            .map(|(actor, _)| actor)
+            .collect();
+        let Some(actor) = incarnations.get(actor % incarnations.len().max(1)).copied() else {
             return false;
         };
-        let next = Dot::new(of, self.zones[to].received.get(of) + 1);
-        let known = self.zones[from].received.covers(next) && of != self.zones[to].own;
+        let next = Dot::new(actor, self.zones[to].received.get(actor) + 1);
+        let known = self.zones[from].received.covers(next) && actor != self.zones[to].incarnation;
         let Some(effect) = self.effects.get(&next).filter(|_| known).cloned() else {
             return false;
         };
         let seen = self.seen_with(next);
         let local = &mut self.zones[to];
-        local.received.advance(of, next.counter);
+        local.received.advance(actor, next.counter);
         local
             .set
             .apply(effect.sibling, &effect.replaced, &local.received);
@@ -145,7 +158,7 @@ impl World {
     fn join(&mut self, from: usize, to: usize) {
         let theirs = self.zones[from].clone();
         let local = &mut self.zones[to];
-        if theirs.received.get(local.own) > local.received.get(local.own) {
+        if theirs.received.get(local.incarnation) > local.received.get(local.incarnation) {
             return;
         }
         local
@@ -158,57 +171,58 @@ impl World {
 
     /// Reassigns the writes that the zone made since it last sent data to a new actor, as if it had
     /// been running on an old copy of its store.
-    fn back(&mut self, zone: usize) {
-        let above = self.copies[zone].received.get(self.zones[zone].own);
-        let own = self.zones[zone].own;
+    fn roll_back(&mut self, zone: usize) {
+        let above = self.copies[zone].received.get(self.zones[zone].incarnation);
+        let own = self.zones[zone].incarnation;
         let to = Incarnation::new(own.zone(), own.nonce() + 1);
         let renaming = Renaming {
             from: own,
             above,
             to,
         };
-        let mine: Vec<Dot> = self.effects.keys().copied().collect();
-        let mine = mine
+        let renamed: Vec<Dot> = self.effects.keys().copied().collect();
+        let renamed = renamed
             .into_iter()
             .filter(|dot| dot.incarnation == own && dot.counter > above);
-        let mine: Vec<Dot> = mine.collect();
-        let first = mine.first().and_then(|first| self.effects.get(first));
-        let parted = first.and_then(|first| renaming.parted(&first.sibling.content));
-        for dot in mine {
+        let renamed: Vec<Dot> = renamed.collect();
+        let first = renamed.first().and_then(|first| self.effects.get(first));
+        let split = first.and_then(|first| renaming.find_split(&first.sibling.content));
+        for dot in renamed {
             let mut effect = self.effects.remove(&dot).unwrap();
-            effect.sibling.dot = renaming.dot(dot);
-            effect.sibling.content = renaming.content(&effect.sibling.content, parted);
-            effect.replaced = renaming.context(&effect.replaced);
-            self.effects.insert(renaming.dot(dot), effect);
+            effect.sibling.dot = renaming.rename_dot(dot);
+            effect.sibling.content = renaming.rename_content(&effect.sibling.content, split);
+            effect.replaced = renaming.rename_context(&effect.replaced);
+            self.effects.insert(renaming.rename_dot(dot), effect);
             if let Some(write) = self.writes.remove(&dot) {
-                self.writes.insert(renaming.dot(dot), write);
+                self.writes.insert(renaming.rename_dot(dot), write);
             }
         }
-        let rename = |seen: &BTreeSet<Dot>| seen.iter().map(|dot| renaming.dot(*dot)).collect();
+        let rename =
+            |seen: &BTreeSet<Dot>| seen.iter().map(|dot| renaming.rename_dot(*dot)).collect();
         for write in self.writes.values_mut() {
             write.seen = rename(&write.seen);
         }
         let local = &mut self.zones[zone];
-        local.own = to;
-        local.received = renaming.vector(&local.received);
+        local.incarnation = to;
+        local.received = renaming.rename_vector(&local.received);
         local.seen = rename(&local.seen);
-        local.set = renaming.set(&local.set, parted);
+        local.set = renaming.rename_set(&local.set, split);
         self.copies[zone] = local.clone();
     }
 
-    fn act(&mut self, act: Act) {
-        match act {
-            Act::Add(zone, by) => self.write(zone, &Content::Add(by), by),
-            Act::Set(zone, to) => {
+    fn step(&mut self, action: Action) {
+        match action {
+            Action::Add(zone, by) => self.write(zone, &Content::Add(by), by),
+            Action::Set(zone, to) => {
                 let value = Bytes::from(to.to_string());
                 self.write(zone, &Content::Value(value), to);
             }
-            Act::Delete(zone) => self.write(zone, &Content::Tombstone, 0),
-            Act::Same(zone) => self.write(zone, &Content::Same, 0),
-            Act::Deliver(from, to, of) if from != to => drop(self.deliver(from, to, of)),
-            Act::Join(from, to) if from != to => self.join(from, to),
-            Act::Back(zone) => self.back(zone),
-            Act::Deliver(..) | Act::Join(..) => {}
+            Action::Delete(zone) => self.write(zone, &Content::Tombstone, 0),
+            Action::SetExpiry(zone) => self.write(zone, &Content::SetExpiry, 0),
+            Action::Deliver(from, to, actor) if from != to => drop(self.deliver(from, to, actor)),
+            Action::Join(from, to) if from != to => self.join(from, to),
+            Action::Rollback(zone) => self.roll_back(zone),
+            Action::Deliver(..) | Action::Join(..) => {}
         }
     }
 
@@ -217,8 +231,8 @@ impl World {
     fn settle(&mut self) {
         for _ in 0..4 {
             for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
-                for of in 0..12 {
-                    while self.deliver(from, to, of) {}
+                for actor in 0..12 {
+                    while self.deliver(from, to, actor) {}
                 }
                 self.join(from, to);
             }
@@ -226,57 +240,57 @@ impl World {
     }
 
     fn expected(&self) -> i64 {
-        let resets = self.writes.values().filter(|write| !write.adds);
-        let gone: BTreeSet<Dot> = resets
+        let reset_writes = self.writes.values().filter(|write| !write.is_increment);
+        let cancelled: BTreeSet<Dot> = reset_writes
             .clone()
             .flat_map(|reset| reset.seen.clone())
             .collect();
-        let newest = self.writes.iter().filter(|(_, write)| !write.adds);
+        let newest = self.writes.iter().filter(|(_, write)| !write.is_increment);
         let newest = newest.max_by_key(|(dot, write)| (write.at, **dot));
         let base = newest.map_or(0, |(_, write)| write.by);
         let adds = self
             .writes
             .iter()
-            .filter(|(dot, write)| write.adds && !gone.contains(dot));
+            .filter(|(dot, write)| write.is_increment && !cancelled.contains(dot));
         base + adds.map(|(_, write)| write.by).sum::<i64>()
     }
 }
 
 /// Returns the set's counter value, even if a read would not return the set as a counter.
-fn number(set: &SiblingSet) -> i64 {
+fn counter_value(set: &SiblingSet) -> i64 {
     let (all, dot) = (set.read_context(), Dot::new(Incarnation::from_raw(7), 1));
-    let counted = set.left_by(&Content::Add(0), &all, dot).unwrap();
+    let counted = set.resolve_write(&Content::Add(0), &all, dot).unwrap();
     counted
-        .shown()
-        .and_then(|text| meridian_causal::number_of(&text))
+        .visible_value()
+        .and_then(|text| meridian_causal::parse_integer(&text))
         .unwrap()
 }
 
-fn acts() -> impl Strategy<Value = Vec<Act>> {
+fn any_actions() -> impl Strategy<Value = Vec<Action>> {
     let zone = 0..3_usize;
-    let act = prop_oneof![
-        6 => (zone.clone(), prop_oneof![Just(1), Just(2), Just(5), Just(-3)]).prop_map(|(zone, by)| Act::Add(zone, by)),
-        1 => (zone.clone(), 10..12_i64).prop_map(|(zone, to)| Act::Set(zone, to)),
-        1 => zone.clone().prop_map(Act::Delete),
-        1 => zone.clone().prop_map(Act::Same),
-        7 => (zone.clone(), zone.clone(), 0..9_usize).prop_map(|(from, to, of)| Act::Deliver(from, to, of)),
-        1 => (zone.clone(), zone.clone()).prop_map(|(from, to)| Act::Join(from, to)),
-        1 => zone.prop_map(Act::Back),
+    let action = prop_oneof![
+        6 => (zone.clone(), prop_oneof![Just(1), Just(2), Just(5), Just(-3)]).prop_map(|(zone, by)| Action::Add(zone, by)),
+        1 => (zone.clone(), 10..12_i64).prop_map(|(zone, to)| Action::Set(zone, to)),
+        1 => zone.clone().prop_map(Action::Delete),
+        1 => zone.clone().prop_map(Action::SetExpiry),
+        7 => (zone.clone(), zone.clone(), 0..9_usize).prop_map(|(from, to, actor)| Action::Deliver(from, to, actor)),
+        1 => (zone.clone(), zone.clone()).prop_map(|(from, to)| Action::Join(from, to)),
+        1 => zone.prop_map(Action::Rollback),
     ];
-    prop::collection::vec(act, 1..28)
+    prop::collection::vec(action, 1..28)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3_000))]
     #[test]
-    fn adds_of_all_zones_sum_up_and_a_reset_ends_what_it_has_seen(acts in acts()) {
+    fn increments_of_all_zones_are_summed_and_reset_cancels_only_those_it_saw(acts in any_actions()) {
         let mut world = World::new();
         for act in &acts {
-            world.act(*act);
+            world.step(*act);
         }
         world.settle();
         for zone in &world.zones {
-            prop_assert_eq!(number(&zone.set), world.expected(), "{:?}", zone.set);
+            prop_assert_eq!(counter_value(&zone.set), world.expected(), "{:?}", zone.set);
             let mut bytes = Vec::new();
             zone.set.encode(&mut bytes);
             prop_assert_eq!(&SiblingSet::decode(&bytes).unwrap(), &zone.set);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sameness, Sibling, SiblingSet,
-    TransactionTag, VersionVector, ZoneId, put_context,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    SiblingSet, TransactionTag, VersionVector, ZoneId, put_context,
 };
 use proptest::prelude::*;
 
@@ -61,7 +61,7 @@ pub(crate) fn any_set() -> impl Strategy<Value = SiblingSet> {
         prop::collection::btree_map(any_dot(), any::<bool>(), 0..8),
     )
         .prop_map(|(superseded, siblings)| {
-            let mut set = nothing_left_of(&superseded);
+            let mut set = empty_set_covering(&superseded);
             for (dot, expired) in siblings {
                 set.apply(sibling(dot), &CausalContext::new(), &VersionVector::new());
                 if expired {
@@ -74,7 +74,7 @@ pub(crate) fn any_set() -> impl Strategy<Value = SiblingSet> {
 
 /// Builds a set that has seen `superseded` but has no siblings, by merging two writes that cover
 /// `superseded` and each other.
-fn nothing_left_of(superseded: &CausalContext) -> SiblingSet {
+fn empty_set_covering(superseded: &CausalContext) -> SiblingSet {
     let (mut one, mut other) = (SiblingSet::new(), SiblingSet::new());
     if !superseded.is_empty() {
         let (left, right) = (dot(1, 1), dot(1, 2));
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn merge_keeps_what_both_hold_and_what_one_has_not_seen(a in any_set(), b in any_set()) {
+    fn merge_keeps_siblings_that_are_shared_or_unseen_by_the_other_side(a in any_set(), b in any_set()) {
         let holds = |set: &SiblingSet, dot| set.siblings().iter().any(|sibling| sibling.dot == dot);
         let joined = merged(&a, &b);
         for dot in (1..4).flat_map(|zone| (1..10).map(move |counter| dot(zone, counter))) {
@@ -129,12 +129,12 @@ proptest! {
     }
 
     #[test]
-    fn a_write_with_a_context_removes_exactly_what_it_covers(
+    fn write_with_a_context_removes_exactly_the_covered_siblings(
         before in any_set(), given in any_context(), zone in 1..4u16,
     ) {
         let written = dot(zone, 50);
         let replace = Replace::Exactly(given.clone());
-        let replaced = before.replaced_by(ZoneId(zone), &replace, Sameness::Content);
+        let replaced = before.replaced_context(ZoneId(zone), &replace, SiblingDedup::Content);
         let mut after = before.clone();
         after.apply(sibling(written), &replaced, &VersionVector::new());
         let kept = before.siblings().iter().map(|sibling| sibling.dot).filter(|dot| !given.covers(*dot));
@@ -147,13 +147,13 @@ proptest! {
     }
 
     #[test]
-    fn a_condensed_context_covers_no_sibling_that_the_exact_one_does_not(
+    fn condensed_context_covers_the_same_siblings_as_the_exact_one(
         before in any_set(), given in any_context(), zone in 1..4u16,
     ) {
         let mut after = before;
         after.apply(sibling(dot(zone, 50)), &given, &VersionVector::new());
         let exact = put_context(&given, dot(zone, 50));
-        let condensed = after.condensed(exact.clone());
+        let condensed = after.condense_context(exact.clone());
         prop_assert!(condensed.includes(&exact));
         for sibling in after.siblings() {
             prop_assert_eq!(condensed.covers(sibling.dot), exact.covers(sibling.dot));

@@ -14,7 +14,7 @@ const ZONES: usize = 3;
 const CLIENTS: usize = 3;
 
 fn any_mode() -> impl Strategy<Value = Mode> {
-    prop_oneof![3 => Just(Mode::Newest), 1 => Just(Mode::All), 1 => Just(Mode::Unread), 4 => Just(Mode::Held)]
+    prop_oneof![3 => Just(Mode::Newest), 1 => Just(Mode::All), 1 => Just(Mode::EmptyContext), 4 => Just(Mode::ClientContext)]
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
@@ -26,17 +26,17 @@ fn any_action() -> impl Strategy<Value = Action> {
             .prop_map(|(a, b, key)| Action::WriteInTwoZones { zones: [a, b], key }),
         3 => (zone(), 0..KEYS, 0..CLIENTS).prop_map(|(zone, key, client)| Action::Read { zone, key, client }),
         8 => (zone(), zone(), 0..8usize, 0..3u64, 1..5usize)
-            .prop_map(|(from, to, incarnation, again, count)| Action::Deliver(Shipment { from, to, incarnation, again, count })),
+            .prop_map(|(from, to, incarnation, again, count)| Action::Deliver(Shipment { from, to, incarnation, resend: again, count })),
         1 => zone().prop_map(|zone| Action::Reincarnate { zone }),
         1 => (zone(), zone()).prop_map(|(from, to)| Action::BeginAntiEntropy { from, to }),
-        2 => zone().prop_map(|zone| Action::CompareOneKey { zone }),
+        2 => zone().prop_map(|zone| Action::RepairOneKey { zone }),
         1 => zone().prop_map(|zone| Action::AbandonAntiEntropy { zone }),
     ]
 }
 
 proptest! {
     #[test]
-    fn zones_that_have_replicated_everything_hold_the_same_and_have_lost_nothing(
+    fn fully_replicated_zones_converge_without_losing_writes(
         actions in prop::collection::vec(any_action(), 1..80), absent_is_received: bool,
     ) {
         let mut world = World::new(3, absent_is_received);
@@ -47,12 +47,12 @@ proptest! {
         }
         for (key, set) in world.sets(0) {
             let dots: BTreeSet<_> = set.siblings().iter().map(|sibling| sibling.dot).collect();
-            prop_assert_eq!(dots, world.must_live(key), "key {}", key);
+            prop_assert_eq!(dots, world.expected_survivors(key), "key {}", key);
         }
     }
 
     #[test]
-    fn comparing_gives_what_ordered_delivery_gives(
+    fn anti_entropy_gives_the_same_state_as_ordered_delivery(
         actions in prop::collection::vec(any_action(), 1..60), from in 0..ZONES, to in 0..ZONES,
     ) {
         let mut ordered = World::new(3, false);
@@ -60,7 +60,7 @@ proptest! {
         ordered.run(&actions.into_iter().filter(ships).collect::<Vec<_>>());
         let mut compared = ordered.clone();
         ordered.deliver_all(from, to);
-        compared.compare_all(from, to);
+        compared.run_anti_entropy(from, to);
         prop_assert_eq!(ordered.stored(to), compared.stored(to));
     }
 }

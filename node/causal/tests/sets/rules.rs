@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sameness, Sibling, SiblingSet,
-    VersionVector, ZoneId, put_context,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    SiblingSet, VersionVector, ZoneId, put_context,
 };
 
 const A: ZoneId = ZoneId(1);
@@ -59,11 +59,11 @@ fn concurrent(siblings: impl IntoIterator<Item = Sibling>) -> SiblingSet {
 /// the client would receive.
 fn write(set: &mut SiblingSet, sibling: Sibling, replace: &Replace) -> CausalContext {
     let dot = sibling.dot;
-    let replaced = set.replaced_by(dot.zone(), replace, Sameness::Content);
+    let replaced = set.replaced_context(dot.zone(), replace, SiblingDedup::Content);
     let mut received = set.context().vector().clone();
     received.advance(dot.incarnation, dot.counter);
     set.apply(sibling, &replaced, &received);
-    set.condensed(put_context(&replaced, dot))
+    set.condense_context(put_context(&replaced, dot))
 }
 
 #[track_caller]
@@ -73,7 +73,7 @@ fn expect(set: &SiblingSet, dots: &[Dot]) {
 }
 
 #[test]
-fn rule_1_a_stale_writer_that_writes_twice_erases_nothing_it_has_not_read() {
+fn rule_1_stale_writer_that_writes_twice_erases_no_unread_sibling() {
     let mut set = concurrent([value(dot(A, 5), "x"), value(dot(B, 3), "y")]);
     let returned = write(
         &mut set,
@@ -90,7 +90,7 @@ fn rule_1_a_stale_writer_that_writes_twice_erases_nothing_it_has_not_read() {
 }
 
 #[test]
-fn rule_1_folding_what_is_stored_leaves_what_is_returned_alone() {
+fn rule_1_folding_the_stored_context_does_not_affect_the_returned_context() {
     let mut set = concurrent([value(dot(A, 5), "x")]);
     let replaced = CausalContext::new();
     set.apply(value(dot(A, 6), "y"), &replaced, &received(&[(A, 6)]));
@@ -99,25 +99,29 @@ fn rule_1_folding_what_is_stored_leaves_what_is_returned_alone() {
 }
 
 #[test]
-fn rule_1_a_writer_alone_on_its_key_carries_no_dot_more_with_each_put() {
+fn rule_1_context_of_a_sole_writer_does_not_grow_with_each_put() {
     let mut set = SiblingSet::new();
-    let mut held = CausalContext::new();
+    let mut client_context = CausalContext::new();
     for n in 1..200 {
-        held = write(&mut set, value(dot(A, n * 3), "v"), &Replace::Exactly(held));
-        assert!(held.dots().is_empty());
+        client_context = write(
+            &mut set,
+            value(dot(A, n * 3), "v"),
+            &Replace::Exactly(client_context),
+        );
+        assert!(client_context.dots().is_empty());
     }
     expect(&set, &[dot(A, 597)]);
 }
 
 #[test]
-fn rule_2_a_blind_write_replaces_the_only_version_whoever_wrote_it() {
+fn rule_2_blind_write_replaces_the_only_version_from_any_zone() {
     let mut set = concurrent([value(dot(B, 3), "y")]);
     write(&mut set, value(dot(A, 6), "z"), &Replace::Newest);
     expect(&set, &[dot(A, 6)]);
 }
 
 #[test]
-fn rule_2_a_blind_write_in_conflict_replaces_the_newest_of_its_own_zone_in_any_incarnation() {
+fn rule_2_blind_write_in_conflict_replaces_own_zones_newest_version_in_any_incarnation() {
     let old = Dot::new(Incarnation::new(A, 99), 2);
     let newest = Sibling {
         written_at: Hlc::new(9_999, 0),
@@ -130,7 +134,7 @@ fn rule_2_a_blind_write_in_conflict_replaces_the_newest_of_its_own_zone_in_any_i
 }
 
 #[test]
-fn rule_2_a_blind_write_of_a_zone_without_a_sibling_joins_the_conflict() {
+fn rule_2_blind_write_from_a_zone_without_a_sibling_joins_the_conflict() {
     let mut set = concurrent([value(dot(A, 5), "x"), value(dot(B, 3), "y")]);
     write(&mut set, value(dot(C, 1), "z"), &Replace::Newest);
     expect(&set, &[dot(A, 5), dot(B, 3), dot(C, 1)]);
@@ -148,7 +152,7 @@ fn rule_2_writing_with_an_empty_context_replaces_nothing() {
 }
 
 #[test]
-fn rule_2_an_explicit_overwrite_replaces_everything() {
+fn rule_2_explicit_overwrite_replaces_all_siblings() {
     let mut set = concurrent([
         value(dot(A, 5), "x"),
         value(dot(B, 3), "y"),
@@ -159,7 +163,7 @@ fn rule_2_an_explicit_overwrite_replaces_everything() {
 }
 
 #[test]
-fn rule_3_a_blind_delete_of_one_of_two_siblings_leaves_a_conflict() {
+fn rule_3_blind_delete_of_one_of_two_siblings_leaves_a_conflict() {
     let mut set = concurrent([value(dot(A, 5), "x"), value(dot(B, 3), "y")]);
     write(&mut set, deleted(dot(A, 6)), &Replace::Newest);
     expect(&set, &[dot(A, 6), dot(B, 3)]);
@@ -169,18 +173,18 @@ fn rule_3_a_blind_delete_of_one_of_two_siblings_leaves_a_conflict() {
 }
 
 #[test]
-fn rule_3_a_delete_that_a_stale_writer_has_not_seen_shows_beside_its_write() {
+fn rule_3_stale_write_conflicts_with_a_delete_it_has_not_seen() {
     let mut set = concurrent([value(dot(A, 5), "x")]);
     let read = set.read_context();
     write(&mut set, deleted(dot(A, 6)), &Replace::Newest);
-    assert!(set.all_tombstones() && !set.is_conflict());
+    assert!(set.has_only_tombstones() && !set.is_conflict());
     write(&mut set, value(dot(A, 7), "y"), &Replace::Exactly(read));
     expect(&set, &[dot(A, 6), dot(A, 7)]);
     assert!(set.is_conflict());
 }
 
 #[test]
-fn rule_3_tombstones_alone_are_no_conflict_and_give_way_to_a_blind_write() {
+fn rule_3_tombstones_alone_do_not_conflict_and_a_blind_write_replaces_them() {
     let mut set = concurrent([deleted(dot(A, 5)), deleted(dot(B, 3))]);
     assert!(!set.is_conflict());
     write(&mut set, value(dot(C, 1), "z"), &Replace::Newest);
@@ -188,7 +192,7 @@ fn rule_3_tombstones_alone_are_no_conflict_and_give_way_to_a_blind_write() {
 }
 
 #[test]
-fn rule_4_an_expired_version_keeps_its_dot_and_wins_over_the_live_one() {
+fn rule_4_expired_version_keeps_its_dot_and_wins_over_the_live_copy() {
     let lease = Sibling {
         expires_at_ms: Some(50),
         ..value(dot(A, 5), "x")
@@ -206,7 +210,7 @@ fn rule_4_an_expired_version_keeps_its_dot_and_wins_over_the_live_one() {
 }
 
 #[test]
-fn rule_8_a_write_that_arrives_after_its_successor_stays_superseded() {
+fn rule_8_write_that_arrives_after_its_successor_stays_superseded() {
     let mut set = SiblingSet::new();
     let seen = put_context(&CausalContext::new(), dot(B, 3));
     set.apply(value(dot(A, 5), "successor"), &seen, &received(&[(A, 5)]));
@@ -223,12 +227,12 @@ fn rule_8_a_write_that_arrives_after_its_successor_stays_superseded() {
 }
 
 #[test]
-fn rule_9_an_absent_key_has_seen_what_its_shard_has_received() {
-    let held = concurrent([
+fn rule_9_absent_key_covers_all_writes_that_its_shard_has_received() {
+    let stored = concurrent([
         value(dot(A, 5), "deleted and dropped there"),
         value(dot(B, 3), "unknown there"),
     ]);
-    let mut joined = held.clone();
+    let mut joined = stored.clone();
     joined.join_at(
         &SiblingSet::new(),
         &received(&[(A, 5), (B, 3)]),
@@ -236,52 +240,52 @@ fn rule_9_an_absent_key_has_seen_what_its_shard_has_received() {
     );
     expect(&joined, &[dot(B, 3)]);
     let mut reverse = SiblingSet::new();
-    reverse.join_at(&held, &received(&[(A, 9)]), &received(&[(A, 5), (B, 3)]));
+    reverse.join_at(&stored, &received(&[(A, 9)]), &received(&[(A, 5), (B, 3)]));
     assert_eq!(reverse, joined);
 }
 
 #[test]
-fn rule_11_a_write_joined_out_of_order_is_not_brought_back_after_anti_entropy_is_abandoned() {
+fn rule_11_superseded_write_is_not_resurrected_after_abandoned_anti_entropy() {
     // On the remote replica, (A, 9) has replaced (B, 3). The local replica has received neither
     // through ordered replication.
-    let mut there = concurrent([value(dot(B, 3), "old")]);
-    let replaced = there.read_context();
-    there.apply(
+    let mut remote = concurrent([value(dot(B, 3), "old")]);
+    let replaced = remote.read_context();
+    remote.apply(
         value(dot(A, 9), "new"),
         &replaced,
         &received(&[(A, 9), (B, 3)]),
     );
-    let mut here = SiblingSet::new();
-    here.join_at(&there, &VersionVector::new(), &received(&[(A, 9), (B, 3)]));
-    here.apply(
+    let mut local = SiblingSet::new();
+    local.join_at(&remote, &VersionVector::new(), &received(&[(A, 9), (B, 3)]));
+    local.apply(
         value(dot(B, 3), "old"),
         &CausalContext::new(),
         &received(&[(B, 3)]),
     );
-    expect(&here, &[dot(A, 9)]);
+    expect(&local, &[dot(A, 9)]);
 }
 
 #[test]
-fn rule_11_a_key_emptied_by_anti_entropy_is_kept_until_the_vector_covers_it() {
-    let mut here = concurrent([value(dot(A, 5), "joined out of order from a third zone")]);
-    here.join_at(
+fn rule_11_key_emptied_by_anti_entropy_is_kept_until_the_vector_covers_it() {
+    let mut local = concurrent([value(dot(A, 5), "joined out of order from a third zone")]);
+    local.join_at(
         &SiblingSet::new(),
         &VersionVector::new(),
         &received(&[(A, 9)]),
     );
-    assert!(here.is_empty());
-    assert!(!here.context().within(&VersionVector::new()));
-    assert!(here.context().within(&received(&[(A, 9)])));
-    here.apply(
+    assert!(local.is_empty());
+    assert!(!local.context().is_within(&VersionVector::new()));
+    assert!(local.context().is_within(&received(&[(A, 9)])));
+    local.apply(
         value(dot(A, 5), "late"),
         &CausalContext::new(),
         &received(&[(A, 5)]),
     );
-    expect(&here, &[]);
+    expect(&local, &[]);
 }
 
 #[test]
-fn rule_12_a_digest_covers_key_dots_and_values_and_no_context() {
+fn rule_12_digest_covers_key_dots_and_values_but_not_the_context() {
     let set = concurrent([value(dot(A, 5), "x"), deleted(dot(B, 3))]);
     let mut folded = SiblingSet::new();
     folded.apply(
@@ -312,7 +316,7 @@ fn rule_12_a_digest_covers_key_dots_and_values_and_no_context() {
 }
 
 #[test]
-fn rule_12_a_key_without_a_live_sibling_has_no_digest() {
+fn rule_12_key_without_a_live_sibling_has_no_digest() {
     assert_eq!(
         concurrent([deleted(dot(A, 5)), deleted(dot(B, 3))]).digest(b"k"),
         None
@@ -321,16 +325,17 @@ fn rule_12_a_key_without_a_live_sibling_has_no_digest() {
 }
 
 #[test]
-fn rule_13_a_write_where_a_tombstone_was_dropped_replaces_it_where_it_was_not() {
+fn rule_13_write_after_a_dropped_tombstone_replaces_it_in_other_zones() {
     let seen = received(&[(A, 5), (B, 3)]);
-    let still_there = concurrent([deleted(dot(B, 3))]);
+    let remote = concurrent([deleted(dot(B, 3))]);
     for replace in [
         Replace::Newest,
         Replace::All,
         Replace::Exactly(CausalContext::new()),
     ] {
-        let replaced = SiblingSet::absent(&seen).replaced_by(A, &replace, Sameness::Content);
-        let mut set = still_there.clone();
+        let replaced =
+            SiblingSet::absent(&seen).replaced_context(A, &replace, SiblingDedup::Content);
+        let mut set = remote.clone();
         set.apply(
             value(dot(A, 6), "new"),
             &replaced,
@@ -341,7 +346,7 @@ fn rule_13_a_write_where_a_tombstone_was_dropped_replaces_it_where_it_was_not() 
 }
 
 #[test]
-fn rule_17_one_operation_that_landed_in_two_zones_is_one_version() {
+fn rule_17_operation_applied_in_two_zones_is_one_version() {
     let set = concurrent([
         operation(dot(A, 5), "x", 1),
         operation(dot(B, 3), "x", 1),
@@ -359,7 +364,7 @@ fn rule_17_one_operation_that_landed_in_two_zones_is_one_version() {
 }
 
 #[test]
-fn rule_17_a_doubled_operation_alone_is_no_conflict_and_goes_with_one_blind_write() {
+fn rule_17_duplicated_operation_does_not_conflict_and_one_blind_write_replaces_it() {
     let mut set = concurrent([operation(dot(A, 5), "x", 1), operation(dot(B, 3), "x", 1)]);
     assert!(!set.is_conflict());
     write(&mut set, value(dot(C, 1), "z"), &Replace::Newest);
@@ -367,30 +372,30 @@ fn rule_17_a_doubled_operation_alone_is_no_conflict_and_goes_with_one_blind_writ
 }
 
 #[test]
-fn rule_17_in_a_conflict_a_doubled_operation_is_replaced_whole() {
-    let doubled = [operation(dot(A, 5), "x", 1), operation(dot(B, 3), "x", 1)];
-    let mut set = concurrent(doubled.into_iter().chain([value(dot(C, 2), "y")]));
+fn rule_17_duplicated_operation_in_a_conflict_is_replaced_as_a_unit() {
+    let duplicated = [operation(dot(A, 5), "x", 1), operation(dot(B, 3), "x", 1)];
+    let mut set = concurrent(duplicated.into_iter().chain([value(dot(C, 2), "y")]));
     write(&mut set, value(dot(A, 6), "z"), &Replace::Newest);
     expect(&set, &[dot(A, 6), dot(C, 2)]);
 }
 
 #[test]
-fn rule_17_two_zones_that_settle_a_conflict_alike_have_settled_it() {
+fn rule_17_identical_resolutions_in_two_zones_do_not_conflict() {
     let until = |dot, ms| Sibling {
         expires_at_ms: Some(ms),
         ..value(dot, "x")
     };
     let mut set = concurrent([value(dot(A, 5), "x"), value(dot(B, 3), "x")]);
-    assert!(!set.is_conflict() && set.is_conflict_by(Sameness::Operation));
+    assert!(!set.is_conflict() && set.is_conflict_by(SiblingDedup::Operation));
     let versions = set.versions();
     let dots: Vec<Dot> = versions[0].dots().collect();
     assert_eq!((versions.len(), dots), (1, vec![dot(A, 5), dot(B, 3)]));
     write(&mut set, value(dot(C, 1), "z"), &Replace::Newest);
     expect(&set, &[dot(C, 1)]);
 
-    let alike = concurrent([until(dot(A, 5), 50), until(dot(B, 3), 50)]);
-    assert_eq!(alike.versions()[0].expires_at_ms(), Some(50));
-    assert!(!alike.is_conflict());
+    let identical = concurrent([until(dot(A, 5), 50), until(dot(B, 3), 50)]);
+    assert_eq!(identical.versions()[0].expires_at_ms(), Some(50));
+    assert!(!identical.is_conflict());
     for other in [
         until(dot(B, 3), 60),
         value(dot(B, 3), "x"),
@@ -401,24 +406,24 @@ fn rule_17_two_zones_that_settle_a_conflict_alike_have_settled_it() {
 }
 
 #[test]
-fn rule_17_in_a_conflict_what_says_the_same_goes_with_one_blind_write() {
-    let alike = [value(dot(A, 5), "x"), value(dot(B, 3), "x")];
-    let mut set = concurrent(alike.into_iter().chain([value(dot(C, 2), "y")]));
+fn rule_17_equal_values_in_a_conflict_are_replaced_by_one_blind_write() {
+    let identical = [value(dot(A, 5), "x"), value(dot(B, 3), "x")];
+    let mut set = concurrent(identical.into_iter().chain([value(dot(C, 2), "y")]));
     write(&mut set, value(dot(A, 6), "z"), &Replace::Newest);
     expect(&set, &[dot(A, 6), dot(C, 2)]);
 }
 
 #[test]
-fn rule_17_an_operation_superseded_in_one_zone_stays_visible_from_the_other() {
-    let mut here = concurrent([operation(dot(A, 5), "x", 1)]);
-    write(&mut here, value(dot(A, 6), "z"), &Replace::Newest);
-    here.merge(&concurrent([operation(dot(B, 3), "x", 1)]));
-    expect(&here, &[dot(A, 6), dot(B, 3)]);
-    assert!(here.is_conflict());
+fn rule_17_operation_superseded_in_one_zone_stays_visible_from_the_other() {
+    let mut local = concurrent([operation(dot(A, 5), "x", 1)]);
+    write(&mut local, value(dot(A, 6), "z"), &Replace::Newest);
+    local.merge(&concurrent([operation(dot(B, 3), "x", 1)]));
+    expect(&local, &[dot(A, 6), dot(B, 3)]);
+    assert!(local.is_conflict());
 }
 
 #[test]
-fn rule_17_one_op_id_on_two_values_hides_neither() {
+fn rule_17_two_values_with_one_op_id_are_both_visible() {
     let set = concurrent([
         operation(dot(A, 5), "x", 1),
         operation(dot(B, 3), "other", 1),
@@ -428,7 +433,7 @@ fn rule_17_one_op_id_on_two_values_hides_neither() {
 }
 
 #[test]
-fn rule_17_a_version_lives_until_each_of_its_dots_has_expired() {
+fn rule_17_version_is_live_until_all_of_its_dots_have_expired() {
     let leased = |dot| Sibling {
         expires_at_ms: Some(50),
         ..operation(dot, "x", 1)

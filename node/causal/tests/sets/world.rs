@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sameness, Sibling, SiblingSet,
-    VersionVector, ZoneId, put_context,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    SiblingSet, VersionVector, ZoneId, put_context,
 };
 
 pub(crate) type Key = u8;
@@ -26,13 +26,13 @@ struct Effect {
     key: Key,
     sibling: Sibling,
     replaced: CausalContext,
-    truth: Truth,
+    observed: Observed,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Truth {
+struct Observed {
     seen: Dots,
-    shown: Dots,
+    returned: Dots,
 }
 
 #[derive(Clone)]
@@ -59,8 +59,8 @@ struct AntiEntropy {
 pub(crate) enum Mode {
     Newest,
     All,
-    Unread,
-    Held,
+    EmptyContext,
+    ClientContext,
 }
 
 /// The zone, key, client and mode of a simulated write.
@@ -72,7 +72,7 @@ pub(crate) struct Write {
     pub(crate) mode: Mode,
 }
 
-pub(crate) type Deletes = bool;
+pub(crate) type IsDelete = bool;
 
 /// A delivery of up to `count` effects of one incarnation, starting with a repeat of the last
 /// `resend` effects that the receiver already has.
@@ -81,13 +81,13 @@ pub(crate) struct Shipment {
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) incarnation: usize,
-    pub(crate) again: u64,
+    pub(crate) resend: u64,
     pub(crate) count: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
-    Write(Write, Deletes),
+    Write(Write, IsDelete),
     WriteInTwoZones {
         zones: [usize; 2],
         key: Key,
@@ -105,7 +105,7 @@ pub(crate) enum Action {
         from: usize,
         to: usize,
     },
-    CompareOneKey {
+    RepairOneKey {
         zone: usize,
     },
     AbandonAntiEntropy {
@@ -118,7 +118,7 @@ pub(crate) struct World {
     zones: Vec<Zone>,
     incarnations: Vec<Incarnation>,
     effects: BTreeMap<Incarnation, Vec<Effect>>,
-    held: BTreeMap<(usize, Key), (CausalContext, Truth)>,
+    client_contexts: BTreeMap<(usize, Key), (CausalContext, Observed)>,
     /// Whether an absent key counts as having seen all received writes, as it does when tombstones
     /// are dropped.
     absent_is_received: bool,
@@ -138,12 +138,12 @@ impl World {
             anti_entropy: None,
         };
         let zones = incarnations.iter().map(zone).collect();
-        let (effects, held) = (BTreeMap::new(), BTreeMap::new());
+        let (effects, client_contexts) = (BTreeMap::new(), BTreeMap::new());
         Self {
             zones,
             incarnations,
             effects,
-            held,
+            client_contexts,
             absent_is_received,
             now: 0,
         }
@@ -159,9 +159,9 @@ impl World {
     fn step(&mut self, action: Action) {
         self.now += 1;
         match action {
-            Action::Write(write, deletes) => {
+            Action::Write(write, is_delete) => {
                 let value = Bytes::from(format!("value {}", self.now));
-                let content = if deletes {
+                let content = if is_delete {
                     Content::Tombstone
                 } else {
                     Content::Value(value)
@@ -185,12 +185,13 @@ impl World {
                 }
             }
             Action::Read { zone, key, client } => {
-                let truth = Truth {
+                let observed = Observed {
                     seen: self.everything_known(zone, key),
-                    shown: self.live(zone, key),
+                    returned: self.live(zone, key),
                 };
                 let context = self.set(zone, key).read_context();
-                self.held.insert((client, key), (context, truth));
+                self.client_contexts
+                    .insert((client, key), (context, observed));
             }
             Action::Deliver(shipment) => self.deliver(shipment),
             Action::Reincarnate { zone } => {
@@ -200,7 +201,7 @@ impl World {
                 self.incarnations.push(fresh);
             }
             Action::BeginAntiEntropy { from, to } => self.begin_anti_entropy(from, to),
-            Action::CompareOneKey { zone } => self.compare_one_key(zone),
+            Action::RepairOneKey { zone } => self.repair_one_key(zone),
             Action::AbandonAntiEntropy { zone } => self.zones[zone].anti_entropy = None,
         }
     }
@@ -242,7 +243,7 @@ impl World {
             .map(|effect| effect.sibling.dot)
             .collect();
         for effect in self.known_effects(zone, key) {
-            live.retain(|dot| !effect.truth.seen.contains(dot));
+            live.retain(|dot| !effect.observed.seen.contains(dot));
         }
         live
     }
@@ -252,7 +253,7 @@ impl World {
         effects
             .flat_map(|effect| {
                 effect
-                    .truth
+                    .observed
                     .seen
                     .iter()
                     .copied()
@@ -263,7 +264,7 @@ impl World {
 
     /// Computes the writes that a blind write replaces (rule 2), by brute force over the live
     /// effects.
-    fn replaced_when_blind(&self, zone: usize, key: Key) -> Truth {
+    fn replaced_when_blind(&self, zone: usize, key: Key) -> Observed {
         let live = self.live(zone, key);
         let siblings: Vec<&Sibling> = self
             .known_effects(zone, key)
@@ -274,16 +275,16 @@ impl World {
             .filter(|sibling| live.contains(&sibling.dot))
             .collect();
         // Attempts of one operation have equal content, so grouping by content also covers retries.
-        let name = |sibling: &Sibling| sibling.content.clone();
-        let versions: BTreeSet<_> = siblings.iter().map(|sibling| name(sibling)).collect();
+        let content_of = |sibling: &Sibling| sibling.content.clone();
+        let versions: BTreeSet<_> = siblings.iter().map(|sibling| content_of(sibling)).collect();
         if versions.len() < 2
             || siblings
                 .iter()
                 .all(|sibling| sibling.content == Content::Tombstone)
         {
-            return Truth {
+            return Observed {
                 seen: self.everything_known(zone, key),
-                shown: live,
+                returned: live,
             };
         }
         let own_zone = self.zones[zone].incarnation.zone();
@@ -292,15 +293,15 @@ impl World {
             .filter(|sibling| sibling.dot.zone() == own_zone);
         let newest = own
             .max_by_key(|sibling| (sibling.written_at, sibling.dot))
-            .map(|sibling| name(sibling));
+            .map(|sibling| content_of(sibling));
         let dots = siblings
             .iter()
-            .filter(|sibling| Some(name(sibling)) == newest)
+            .filter(|sibling| Some(content_of(sibling)) == newest)
             .map(|sibling| sibling.dot);
         let dots: Dots = dots.collect();
-        Truth {
+        Observed {
             seen: dots.clone(),
-            shown: dots,
+            returned: dots,
         }
     }
 
@@ -312,21 +313,25 @@ impl World {
             mode,
         } = write;
         let mut set = self.set(zone, key);
-        let held = self.held.get(&(client, key)).cloned().unwrap_or_default();
-        let (replace, mut truth) = match mode {
+        let previous = self
+            .client_contexts
+            .get(&(client, key))
+            .cloned()
+            .unwrap_or_default();
+        let (replace, mut observed) = match mode {
             Mode::Newest => (Replace::Newest, self.replaced_when_blind(zone, key)),
             Mode::All => {
-                let truth = Truth {
+                let observed = Observed {
                     seen: self.everything_known(zone, key),
-                    shown: self.live(zone, key),
+                    returned: self.live(zone, key),
                 };
-                (Replace::All, truth)
+                (Replace::All, observed)
             }
-            Mode::Unread => (Replace::Exactly(CausalContext::new()), Truth::default()),
-            Mode::Held => (Replace::Exactly(held.0), held.1),
+            Mode::EmptyContext => (Replace::Exactly(CausalContext::new()), Observed::default()),
+            Mode::ClientContext => (Replace::Exactly(previous.0), previous.1),
         };
         let incarnation = self.zones[zone].incarnation;
-        let replaced = set.replaced_by(incarnation.zone(), &replace, Sameness::Content);
+        let replaced = set.replaced_context(incarnation.zone(), &replace, SiblingDedup::Content);
         let dot = Dot::new(incarnation, self.zones[zone].received.get(incarnation) + 1);
         let written_at = Hlc::new(self.now, 0);
         let sibling = Sibling {
@@ -341,20 +346,21 @@ impl World {
             key,
             sibling: sibling.clone(),
             replaced: replaced.clone(),
-            truth: truth.clone(),
+            observed: observed.clone(),
         };
         self.effects.entry(incarnation).or_default().push(effect);
 
         self.zones[zone].received.advance(incarnation, dot.counter);
         set.apply(sibling, &replaced, &self.zones[zone].received);
-        let returned = set.condensed(put_context(&replaced, dot));
+        let returned = set.condense_context(put_context(&replaced, dot));
         self.zones[zone].sets.insert(key, set);
-        truth.shown.insert(dot);
-        truth.seen.insert(dot);
-        if truth.seen.is_superset(&self.live(zone, key)) {
-            truth.seen = self.everything_known(zone, key);
+        observed.returned.insert(dot);
+        observed.seen.insert(dot);
+        if observed.seen.is_superset(&self.live(zone, key)) {
+            observed.seen = self.everything_known(zone, key);
         }
-        self.held.insert((client, key), (returned, truth));
+        self.client_contexts
+            .insert((client, key), (returned, observed));
     }
 
     /// Delivers the effects of `shipment` that the sender has. Delivers nothing while the receiver
@@ -364,25 +370,25 @@ impl World {
             from,
             to,
             incarnation,
-            again,
+            resend,
             count,
         } = shipment;
         let incarnation = self.incarnations[incarnation % self.incarnations.len()];
-        let has = self.zones[to].received.get(incarnation);
-        let compared = self.zones[to]
+        let receiver_seq = self.zones[to].received.get(incarnation);
+        let round_seq = self.zones[to]
             .anti_entropy
             .as_ref()
             .map_or(0, |anti_entropy| anti_entropy.seen.get(incarnation));
-        if compared > has {
+        if round_seq > receiver_seq {
             return;
         }
-        let holds = self.zones[from].received.get(incarnation);
+        let sender_seq = self.zones[from].received.get(incarnation);
         let zone = &mut self.zones[to];
         let effects = self.effects.get(&incarnation).into_iter().flatten();
         let next = effects
-            .filter(|effect| effect.sibling.dot.counter + again > has)
+            .filter(|effect| effect.sibling.dot.counter + resend > receiver_seq)
             .take(count);
-        for effect in next.take_while(|effect| effect.sibling.dot.counter <= holds) {
+        for effect in next.take_while(|effect| effect.sibling.dot.counter <= sender_seq) {
             let dot = effect.sibling.dot;
             let repeated = zone.received.covers(dot);
             zone.received.advance(incarnation, dot.counter);
@@ -408,7 +414,7 @@ impl World {
         });
     }
 
-    fn compare_one_key(&mut self, zone: usize) {
+    fn repair_one_key(&mut self, zone: usize) {
         let zone = &mut self.zones[zone];
         let Some(anti_entropy) = &mut zone.anti_entropy else {
             return;
@@ -465,16 +471,16 @@ impl World {
                 from,
                 to,
                 incarnation,
-                again: 0,
+                resend: 0,
                 count: usize::MAX,
             });
         }
     }
 
-    pub(crate) fn compare_all(&mut self, from: usize, to: usize) {
+    pub(crate) fn run_anti_entropy(&mut self, from: usize, to: usize) {
         self.begin_anti_entropy(from, to);
         for _key in 0..KEYS {
-            self.compare_one_key(to);
+            self.repair_one_key(to);
         }
     }
 
@@ -503,19 +509,19 @@ impl World {
 
     /// Returns the writes of `key`, from all zones, that must survive: those not replaced by a
     /// writer to which they had been returned.
-    pub(crate) fn must_live(&self, key: Key) -> Dots {
+    pub(crate) fn expected_survivors(&self, key: Key) -> Dots {
         let of_key = || {
             self.effects
                 .values()
                 .flatten()
                 .filter(move |effect| effect.key == key)
         };
-        let shown: Dots = of_key()
-            .flat_map(|effect| effect.truth.shown.iter().copied())
+        let returned: Dots = of_key()
+            .flat_map(|effect| effect.observed.returned.iter().copied())
             .collect();
         of_key()
             .map(|effect| effect.sibling.dot)
-            .filter(|dot| !shown.contains(dot))
+            .filter(|dot| !returned.contains(dot))
             .collect()
     }
 }

@@ -26,54 +26,54 @@ pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
         },
         // The original sender of a relayed message has already added its core index.
         PeerMessage::Raft { .. }
-        | PeerMessage::Forwarded { .. }
+        | PeerMessage::ForwardResponse { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::Admission(_)
-        | PeerMessage::Detour(_) => message,
+        | PeerMessage::Relayed(_) => message,
     }
 }
 
 /// Returns the index of the core, out of `cores`, that must handle `message`, and the message with
 /// the core index removed from its request id.
 pub fn incoming(message: PeerMessage, catalog: &Catalog, cores: usize) -> (usize, PeerMessage) {
-    let index = core_of(&message, catalog, cores.max(1));
-    (index, as_known(message))
+    let index = target_core(&message, catalog, cores.max(1));
+    (index, strip_core_index(message))
 }
 
-fn core_of(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize {
+fn target_core(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize {
     match message {
-        PeerMessage::Forwarded { id, .. } => {
+        PeerMessage::ForwardResponse { id, .. } => {
             usize::try_from(id.0 >> CORE_SHIFT).unwrap_or(0) % cores
         }
         PeerMessage::Raft { group, .. } | PeerMessage::RaftSnapshot { group, .. } => {
-            owner(group.shard, cores)
+            core_for_shard(group.shard, cores)
         }
-        PeerMessage::Replication { shard, .. } => owner(*shard, cores),
-        PeerMessage::Forward { request, .. } => owner(request.shard(catalog), cores),
+        PeerMessage::Replication { shard, .. } => core_for_shard(*shard, cores),
+        PeerMessage::Forward { request, .. } => core_for_shard(request.shard(catalog), cores),
         PeerMessage::Admission(_) => 0,
-        PeerMessage::Detour(detour) => core_of(&detour.message, catalog, cores),
+        PeerMessage::Relayed(relayed) => target_core(&relayed.message, catalog, cores),
     }
 }
 
 /// Removes the core index that [`outgoing`] added from the id in the response to a forwarded
 /// request. Other messages are unchanged.
-pub(crate) fn as_known(message: PeerMessage) -> PeerMessage {
+pub(crate) fn strip_core_index(message: PeerMessage) -> PeerMessage {
     match message {
-        PeerMessage::Forwarded { id, result } => {
+        PeerMessage::ForwardResponse { id, result } => {
             let id = RequestId(id.0 & ((1 << CORE_SHIFT) - 1));
-            PeerMessage::Forwarded { id, result }
+            PeerMessage::ForwardResponse { id, result }
         }
         PeerMessage::Raft { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::Admission(_)
-        | PeerMessage::Detour(_) => message,
+        | PeerMessage::Relayed(_) => message,
     }
 }
 
-fn owner(shard: ShardId, cores: usize) -> usize {
+fn core_for_shard(shard: ShardId, cores: usize) -> usize {
     usize::from(shard.0).checked_rem(cores).unwrap_or(0)
 }
 
@@ -85,7 +85,7 @@ mod tests {
     use crate::ids::GroupId;
 
     #[test]
-    fn an_answer_to_a_forward_finds_the_core_that_sent_it() {
+    fn response_to_forwarded_request_is_routed_to_the_sending_core() {
         let forward = PeerMessage::Forward {
             id: RequestId(77),
             deadline_ms: 1,
@@ -94,15 +94,15 @@ mod tests {
         let PeerMessage::Forward { id, .. } = outgoing(forward, 3) else {
             panic!("another message")
         };
-        let answer = PeerMessage::Forwarded {
+        let response = PeerMessage::ForwardResponse {
             id,
             result: Box::new(Err(Error::NoQuorum)),
         };
-        let (index, own) = incoming(answer, &Catalog::default(), 4);
+        let (index, routed) = incoming(response, &Catalog::default(), 4);
         assert_eq!(index, 3);
         assert!(matches!(
-            own,
-            PeerMessage::Forwarded {
+            routed,
+            PeerMessage::ForwardResponse {
                 id: RequestId(77),
                 ..
             }
@@ -110,12 +110,12 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_does_not_exist_is_never_named() {
-        let answer = PeerMessage::Forwarded {
+    fn core_index_is_always_in_range() {
+        let response = PeerMessage::ForwardResponse {
             id: RequestId(u64::MAX),
             result: Box::new(Err(Error::NoQuorum)),
         };
-        assert!(incoming(answer, &Catalog::default(), 2).0 < 2);
+        assert!(incoming(response, &Catalog::default(), 2).0 < 2);
         let group = GroupId {
             shard: ShardId(u16::MAX),
             ..GroupId::default()

@@ -1,17 +1,17 @@
 //! Requests and responses with which a backup reads shards and a restore writes them.
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, Part, SiblingSet};
+use meridian_causal::{Incarnation, SiblingSet, Subkey};
 use serde::{Deserialize, Serialize};
 
 use crate::api::request::KeyspaceCreate;
 use crate::api::write::Effect;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
 
 /// A position in the Raft log of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogPlace {
+pub struct LogPosition {
     /// The incarnation of the group, which identifies the log.
     pub log: Incarnation,
     /// The log index.
@@ -20,35 +20,35 @@ pub struct LogPlace {
 
 /// A backup's query for the changes to one shard of a view since an earlier position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct BackupQuery {
     /// The shard.
     pub shard: ShardId,
     /// The shard's log position at the previous query. `None` selects the entire shard.
-    pub since: Option<LogPlace>,
+    pub since: Option<LogPosition>,
     /// The pagination cursor, from [`BackupPage::next`]. Empty for the first page.
     pub from: Bytes,
     /// The kind of data to return.
-    pub want: Want,
+    pub selection: BackupSelection,
 }
 
 /// The kind of data that a `BackupQuery` returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Want {
+pub enum BackupSelection {
     /// The keys that have changed, with their versions.
     Entries,
     /// No data. The query only keeps the view open.
-    Nothing,
+    KeepAlive,
     /// A digest of the shard's entire content.
     Digest,
     /// The keys whose records have been removed.
-    Gone,
+    RemovedKeys,
 }
 
 /// One page of the result of a `BackupQuery`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ChangedPage {
+pub struct BackupPage {
     /// The shard's log position in the view.
-    pub place: LogPlace,
+    pub position: LogPosition,
     /// Whether the result is the shard's entire content, because the changes since the requested
     /// position cannot be determined.
     pub full: bool,
@@ -74,23 +74,23 @@ pub struct ChangedKey {
 
 /// A request that a backup or a restore sends to a group's leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum BackupAsk {
+pub enum BackupRequest {
     /// Reports that a backup has started, so that the shard records from now on which keys it
     /// removes.
-    Begins {
+    Started {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
     },
     /// Reports that a backup is complete.
-    Whole {
+    Completed {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
         /// The shard's log position in the backup.
-        place: LogPlace,
+        position: LogPosition,
         /// The time of the backup's cut, in milliseconds since 1970.
         cut_ms: u64,
     },
@@ -98,20 +98,20 @@ pub enum BackupAsk {
     /// under the same name. Handled by the control group.
     RestoreBegin(Box<KeyspaceCreate>),
     /// Writes versions to a keyspace that is being restored.
-    RestoreWrite(Box<Restored>),
+    RestoreWrite(Box<RestoreBatch>),
     /// Finishes a restore, which gives the keyspace its name, or aborts the restore. Handled by the
     /// control group.
     RestoreEnd {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// Whether to abort the restore and delete the keyspace.
-        give_up: bool,
+        abort: bool,
     },
 }
 
 /// A batch of versions for a shard that is being restored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Restored {
+pub struct RestoreBatch {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard.
@@ -128,7 +128,7 @@ pub struct Restored {
 
 /// The progress of a restore in one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Received {
+pub struct RestoreProgress {
     /// The dot counter up to which the shard has received all versions. 0 in the response to a
     /// request that writes no versions.
     pub through: u64,
@@ -136,28 +136,28 @@ pub struct Received {
     pub op_floor_ms: u64,
 }
 
-impl BackupAsk {
+impl BackupRequest {
     /// Returns the feature level that this request requires.
-    pub(crate) fn level(&self) -> Level {
-        let is_part = |effect: &Effect| Part::named(&effect.key).is_some();
+    pub(crate) fn required_level(&self) -> FeatureLevel {
+        let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
         match self {
-            Self::RestoreWrite(restored) if restored.effects.iter().any(is_part) => Level::MAPS,
-            Self::Begins { .. }
-            | Self::Whole { .. }
+            Self::RestoreWrite(batch) if batch.effects.iter().any(is_subkey) => FeatureLevel::MAPS,
+            Self::Started { .. }
+            | Self::Completed { .. }
             | Self::RestoreBegin(_)
             | Self::RestoreWrite(_)
-            | Self::RestoreEnd { .. } => Level::BACKUPS,
+            | Self::RestoreEnd { .. } => FeatureLevel::BACKUPS,
         }
     }
 
     /// Returns the keyspace and shard that handle this request, or `None` for the control group.
-    pub const fn place(&self) -> Option<(KeyspaceId, ShardId)> {
+    pub const fn target_shard(&self) -> Option<(KeyspaceId, ShardId)> {
         match self {
-            Self::Begins { keyspace, shard }
-            | Self::Whole {
+            Self::Started { keyspace, shard }
+            | Self::Completed {
                 keyspace, shard, ..
             } => Some((*keyspace, *shard)),
-            Self::RestoreWrite(restored) => Some((restored.keyspace, restored.shard)),
+            Self::RestoreWrite(batch) => Some((batch.keyspace, batch.shard)),
             Self::RestoreBegin(_) | Self::RestoreEnd { .. } => None,
         }
     }

@@ -18,13 +18,13 @@ use crate::ids::{GroupId, KeyspaceId, NodeId};
 
 /// A report on the state of replicas, from one core or from all cores of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copies {
+pub struct ReplicaHealth {
     /// The catalog revision on which the report is based, or 0 if there is no catalog yet.
     pub revision: u64,
     /// The number of groups that the reporter leads.
     pub led: usize,
     /// The number of led groups that have all their replicas.
-    pub whole: usize,
+    pub complete: usize,
     /// The number of missing replicas by keyspace and node, as far as the reporter's leaders and
     /// mirror coordinators know.
     pub missing: BTreeMap<(KeyspaceId, NodeId), usize>,
@@ -38,24 +38,24 @@ pub struct Copies {
     pub reached_by_peers: BTreeSet<NodeId>,
 }
 
-impl Copies {
+impl ReplicaHealth {
     /// Combines the reports of two cores of one node. The result has the older of the two catalog
     /// revisions.
     #[must_use]
-    pub fn and(mut self, other: Self) -> Self {
+    pub fn merge(mut self, other: Self) -> Self {
         self.revision = self.revision.min(other.revision);
         self.led = self.led.saturating_add(other.led);
-        self.whole = self.whole.saturating_add(other.whole);
+        self.complete = self.complete.saturating_add(other.complete);
         self.fragile = self.fragile.saturating_add(other.fragile);
         self.reached_by_peers.extend(other.reached_by_peers);
         for ((keyspace, node), count) in other.missing {
-            self.lack(keyspace, node, count);
+            self.add_missing(keyspace, node, count);
         }
         self
     }
 
     /// Records that `count` more replicas of `keyspace` are missing on `node`.
-    pub(crate) fn lack(&mut self, keyspace: KeyspaceId, node: NodeId, count: usize) {
+    pub(crate) fn add_missing(&mut self, keyspace: KeyspaceId, node: NodeId, count: usize) {
         let missing = self.missing.entry((keyspace, node)).or_default();
         *missing = missing.saturating_add(count);
     }
@@ -65,14 +65,14 @@ impl Copies {
 ///
 /// These are the control group and all data groups, including those of keyspaces that are being
 /// altered.
-pub fn wanted(catalog: &Catalog) -> usize {
+pub fn expected_groups(catalog: &Catalog) -> usize {
     let keyspaces = catalog.keyspaces.values();
     let groups = keyspaces.map(|keyspace| keyspace.groups.len());
     groups.sum::<usize>().saturating_add(1)
 }
 
 /// Returns whether the group is one of those that `expected_groups` counts.
-pub(crate) fn is_wanted(catalog: &Catalog, id: GroupId) -> bool {
+pub(crate) fn is_expected_group(catalog: &Catalog, id: GroupId) -> bool {
     let placed = catalog.group_of(id.keyspace, id.shard, id.zone);
     id == GroupId::CONTROL || placed.is_some_and(|group| group.id == id)
 }
@@ -80,19 +80,19 @@ pub(crate) fn is_wanted(catalog: &Catalog, id: GroupId) -> bool {
 /// Returns whether every replica of every shard is present and any one disk may be replaced.
 ///
 /// All nodes must have reported, based on the revision of `catalog`.
-pub fn are_all_there(catalog: &Catalog, said: &BTreeMap<NodeId, Copies>) -> bool {
-    let come = catalog.nodes.iter();
-    let come = come.filter(|(_, record)| !record.is_awaited());
-    let nodes: BTreeSet<NodeId> = come.map(|(node, _)| *node).collect();
-    let all_said = nodes.iter().all(|node| {
-        let copies = said.get(node);
-        copies.is_some_and(|copies| copies.revision == catalog.revision)
+pub fn is_fully_replicated(catalog: &Catalog, reports: &BTreeMap<NodeId, ReplicaHealth>) -> bool {
+    let joined = catalog.nodes.iter();
+    let joined = joined.filter(|(_, record)| !record.is_pending_join());
+    let nodes: BTreeSet<NodeId> = joined.map(|(node, _)| *node).collect();
+    let all_reported = nodes.iter().all(|node| {
+        let report = reports.get(node);
+        report.is_some_and(|report| report.revision == catalog.revision)
     });
-    let whole = said.values().map(|copies| copies.whole);
-    let is_well = |copies: &Copies| copies.missing.is_empty() && copies.fragile == 0;
-    let none_missing = said.values().all(is_well);
-    all_said
+    let complete = reports.values().map(|report| report.complete);
+    let is_healthy = |report: &ReplicaHealth| report.missing.is_empty() && report.fragile == 0;
+    let none_missing = reports.values().all(is_healthy);
+    all_reported
         && none_missing
-        && catalog.on_the_move() == 0
-        && whole.sum::<usize>() == wanted(catalog)
+        && catalog.pending_moves() == 0
+        && complete.sum::<usize>() == expected_groups(catalog)
 }

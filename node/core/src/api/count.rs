@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflicts::Conflicts;
+use crate::catalog::conflicts::ConflictPolicy;
 
 /// The kind of item that a count query counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Counted {
+pub enum CountKind {
     /// The keys that a read returns under this conflict policy.
-    Keys(Conflicts),
+    Keys(ConflictPolicy),
     /// One page of the entries of the expiry index.
-    Ends {
+    Expiries {
         /// The cursor that the previous page returned. Empty for the first page.
         from: Bytes,
     },
@@ -19,11 +19,11 @@ pub enum Counted {
 
 /// The result of a count query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Count {
+pub enum KeyCount {
     /// The count. No further page follows.
-    All(u64),
+    Complete(u64),
     /// The count for this page, and the cursor for the next page.
     Page(u64, Bytes),
     /// An exact count would read too many keys for one response. The caller must scan instead.
-    Doubtful,
+    NeedsScan,
 }

@@ -6,17 +6,17 @@ use crate::api::message::PeerMessage;
 use crate::ids::NodeId;
 
 /// Maps each node that this node cannot reach to a node that can reach it and relays messages.
-pub type Detours = BTreeMap<NodeId, NodeId>;
+pub type RelayRoutes = BTreeMap<NodeId, NodeId>;
 
 /// A message that travels through one or two relay nodes.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Detour {
+pub struct RelayedMessage {
     /// The original sender.
     pub from: NodeId,
     /// The final recipient.
     pub to: NodeId,
     /// Whether a relay node that cannot reach the recipient either may use a second relay.
-    pub again: bool,
+    pub can_relay_again: bool,
     /// The message, as it would be sent on a direct link. Never itself a relayed message.
     pub message: Box<PeerMessage>,
 }

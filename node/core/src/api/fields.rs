@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use meridian_causal::{Content, MapChange, PARTS_FROM};
+use meridian_causal::{Content, MapChange, SUBKEY_PREFIX};
 
 use crate::error::Error;
 use crate::limits::{FIELD_SIZE_BYTES_MAX, MAP_BYTES_MAX, MAP_FIELDS_MAX};
 
 /// Rejects a key that starts with the prefix reserved for subkeys.
 pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
-    if key.starts_with(PARTS_FROM) {
-        let begins = PARTS_FROM.escape_ascii();
+    if key.starts_with(SUBKEY_PREFIX) {
+        let prefix = SUBKEY_PREFIX.escape_ascii();
         return Err(invalid(format!(
-            "keys that start with {begins} are reserved for internal use"
+            "keys that start with {prefix} are reserved for internal use"
         )));
     }
     Ok(())
@@ -32,19 +32,19 @@ fn check_change(change: &MapChange) -> Result<(), Error> {
     }
     // The limits are doubled because one update may delete all fields of a full map and add as
     // many.
-    within(
+    check_limit(
         "the number of fields in the map update",
         change.fields.len(),
         2 * MAP_FIELDS_MAX,
     )?;
-    within(
+    check_limit(
         "the size of the map update in bytes",
         change.size_bytes(),
         2 * MAP_BYTES_MAX,
     )?;
     let mut names = BTreeSet::new();
     for (name, _) in &change.fields {
-        within(
+        check_limit(
             "the length of a field name in bytes",
             name.len(),
             FIELD_SIZE_BYTES_MAX,
@@ -59,9 +59,9 @@ fn check_change(change: &MapChange) -> Result<(), Error> {
     Ok(())
 }
 
-fn within(what: &str, found: usize, limit: usize) -> Result<(), Error> {
-    if found > limit {
-        return Err(Error::too_large(what, found, limit));
+fn check_limit(quantity: &str, actual: usize, limit: usize) -> Result<(), Error> {
+    if actual > limit {
+        return Err(Error::too_large(quantity, actual, limit));
     }
     Ok(())
 }

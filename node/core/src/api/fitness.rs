@@ -10,16 +10,16 @@ use crate::ids::NodeId;
 
 /// The condition of a node: healthy, short of disk space, stopping or damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fitness {
+pub enum NodeCondition {
     /// The node has no known problem.
     #[default]
-    Fit,
+    Healthy,
     /// The disk has enough free space for deletes, replication and repairs, but not for client
     /// puts.
-    Low,
+    DiskLow,
     /// The disk has no free space for any write. The node still serves reads, votes and receives
     /// messages.
-    Full,
+    DiskFull,
     /// The node is about to shut down.
     Stopping,
     /// The store contains a damaged value. The node accepts all requests, but other nodes should
@@ -28,13 +28,13 @@ pub enum Fitness {
 }
 
 /// The nodes that are not healthy, each with its condition.
-pub(crate) type Unfit = BTreeMap<NodeId, Fitness>;
+pub(crate) type IneligibleNodes = BTreeMap<NodeId, NodeCondition>;
 
 /// Returns whether any of the actions puts a value, and so increases disk usage.
-pub(crate) fn take_room<'a>(actions: impl IntoIterator<Item = &'a Action>) -> bool {
-    let puts = |action: &Action| match action {
+pub(crate) fn needs_disk_space<'a>(actions: impl IntoIterator<Item = &'a Action>) -> bool {
+    let is_put = |action: &Action| match action {
         Action::Get { .. } => false,
         Action::Write { content, .. } => *content != Content::Tombstone,
     };
-    actions.into_iter().any(puts)
+    actions.into_iter().any(is_put)
 }

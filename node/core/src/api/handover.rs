@@ -112,7 +112,8 @@ impl HandoverPage {
         let operations = self.operations.iter().map(|(_, record)| record.len());
         let leases = self.leases.iter().map(|(name, _)| name.len());
         let attached = self.attached_keys.iter();
-        let attached = attached.map(|one| one.lease.name.len() + one.key.len());
+        let attached =
+            attached.map(|attached_key| attached_key.lease.name.len() + attached_key.key.len());
         let records = operations.chain(leases).chain(attached);
         let records = records.chain([self.next.variable_bytes()]);
         records.map(|bytes| bytes + RECORD_OVERHEAD_BYTES).sum()

@@ -10,15 +10,17 @@ use meridian_causal::{Incarnation, OpId, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::handover::{HandoverPage, HandoverRequest};
-use crate::api::levels::Held;
-use crate::api::mirror::{Cut, MirrorPage, MirrorPointer, Order, PartReport, ZoneReport};
+use crate::api::levels::ZoneKeyState;
+use crate::api::mirror::{
+    Cut, MirrorPage, MirrorPointer, ReceiveOrder, ShardMirrorReport, ZoneReport,
+};
 use crate::api::request::{Read, Request, Response};
-use crate::api::transaction::{Part, TransactionId, Verdict, Vote};
+use crate::api::transaction::{TransactionId, TransactionPart, TxnDecision, Vote};
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
 /// A request from one core to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum InnerRequest {
+pub enum InternalRequest {
     /// Prepares a shard's part of a transaction.
     Prepare(Prepare),
     /// Sends the outcome of a transaction to a shard that prepared a part of it.
@@ -30,10 +32,10 @@ pub enum InnerRequest {
         /// The id of the transaction attempt.
         id: TransactionId,
         /// The outcome of the attempt.
-        verdict: Verdict,
+        verdict: TxnDecision,
     },
     /// Queries the anchor shard for the outcome of a transaction.
-    Inquire {
+    QueryOutcome {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The anchor shard.
@@ -80,7 +82,7 @@ pub enum InnerRequest {
     },
     /// Queries a node for its zone's state of a key, in a keyspace whose zones all follow one log
     /// (`sync` or `snapshot`).
-    Held {
+    ZoneKeyState {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
@@ -117,9 +119,9 @@ pub enum InnerRequest {
         /// The shard.
         shard: ShardId,
         /// The generation to receive, if any.
-        order: Option<Order>,
+        order: Option<ReceiveOrder>,
         /// The generation that the zone serves.
-        pointed: u64,
+        served_generation: u64,
     },
     /// Queries the mirror coordinator for the generation that its zone serves. Sent within a mirror
     /// zone.
@@ -151,7 +153,7 @@ pub struct MirrorFetch {
     /// the end of the shard) and the hash of the zone's data in it.
     ///
     /// Used by a zone that has no generation yet, but has data of the predecessor keyspace.
-    pub known: Vec<(Bytes, u128)>,
+    pub range_hashes: Vec<(Bytes, u128)>,
 }
 
 /// A request to prepare one shard's part of a transaction that has a different anchor shard.
@@ -170,20 +172,20 @@ pub struct Prepare {
     /// The number of participating shards.
     pub parts: u16,
     /// The comparisons and actions for this shard.
-    pub part: Part,
+    pub part: TransactionPart,
     /// Whether a failed comparison rejects the transaction, because it has no `otherwise` actions.
-    pub refuse: bool,
+    pub reject_on_mismatch: bool,
 }
 
 /// The response to an [`InternalRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum InnerResponse {
+pub enum InternalResponse {
     /// The shard has prepared its part of the transaction, and returns its vote.
     Voted(Vote),
     /// The shard has applied the outcome of the transaction.
     Resolved,
     /// The outcome of the transaction, or `None` while it is undecided.
-    Inquired(Option<Verdict>),
+    Outcome(Option<TxnDecision>),
     /// The shard is pinned for the view.
     ViewPinned {
         /// The log index at which the shard was pinned.
@@ -202,7 +204,7 @@ pub enum InnerResponse {
         ages: Vec<(ZoneId, u64)>,
     },
     /// A replica's state of the key.
-    Held(Box<Held>),
+    ZoneKeyState(Box<ZoneKeyState>),
     /// The newest cut that the requesting zone does not serve yet.
     MirrorCut {
         /// The cut and its age in milliseconds, or `None` if there is no such cut.
@@ -213,29 +215,29 @@ pub enum InnerResponse {
     /// The shard has a prepared transaction that is not resolved yet. The caller must retry later.
     MirrorWait,
     /// The progress of one shard's mirror.
-    MirrorPart(PartReport),
+    MirrorProgress(ShardMirrorReport),
     /// The generation that the zone serves, and an upper bound of its age in milliseconds, if
     /// known.
-    MirrorPointed(Option<(MirrorPointer, Option<u64>)>),
+    MirrorPointer(Option<(MirrorPointer, Option<u64>)>),
     /// A page of an old group's transaction op ids and leases.
     HandoverPage(Box<HandoverPage>),
 }
 
-impl InnerRequest {
+impl InternalRequest {
     /// Returns whether this request helps to finish a transaction whose parts are prepared.
     pub const fn ends_transaction(&self) -> bool {
-        matches!(self, Self::Resolve { .. } | Self::Inquire { .. })
+        matches!(self, Self::Resolve { .. } | Self::QueryOutcome { .. })
     }
 
     /// Returns the keyspace and shard that this request addresses.
-    pub fn place(&self) -> (KeyspaceId, ShardId) {
+    pub fn target_shard(&self) -> (KeyspaceId, ShardId) {
         match self {
             Self::Prepare(prepare) => (prepare.keyspace, prepare.shard),
             Self::Read { shard, read } => (read.keyspace, *shard),
             Self::Resolve {
                 keyspace, shard, ..
             }
-            | Self::Inquire {
+            | Self::QueryOutcome {
                 keyspace, shard, ..
             }
             | Self::ViewPin {
@@ -245,7 +247,7 @@ impl InnerRequest {
                 keyspace, shard, ..
             }
             | Self::Measure { keyspace, shard }
-            | Self::Held {
+            | Self::ZoneKeyState {
                 keyspace, shard, ..
             }
             | Self::ViewDrop {
@@ -254,7 +256,7 @@ impl InnerRequest {
             | Self::MirrorReceive {
                 keyspace, shard, ..
             } => (*keyspace, *shard),
-            Self::MirrorFetch(fetch) => fetch.place(),
+            Self::MirrorFetch(fetch) => fetch.keyspace_and_shard(),
             Self::Handover(request) => (request.source.keyspace, request.source.shard),
             Self::MirrorCut { keyspace, .. } | Self::MirrorPointer { keyspace } => {
                 (*keyspace, ShardId(0))
@@ -263,14 +265,14 @@ impl InnerRequest {
     }
 }
 
-impl From<InnerRequest> for Request {
-    fn from(inner: InnerRequest) -> Self {
-        Self::Inner(Box::new(inner))
+impl From<InternalRequest> for Request {
+    fn from(internal: InternalRequest) -> Self {
+        Self::Internal(Box::new(internal))
     }
 }
 
-impl From<InnerResponse> for Response {
-    fn from(inner: InnerResponse) -> Self {
-        Self::Inner(Box::new(inner))
+impl From<InternalResponse> for Response {
+    fn from(internal: InternalResponse) -> Self {
+        Self::Internal(Box::new(internal))
     }
 }

@@ -57,7 +57,7 @@ impl LeaseAcquire {
     ///
     /// A cancellation is encoded as a TTL of 0, which nodes of older releases reject.
     #[must_use]
-    pub fn withdrawn(self) -> Self {
+    pub fn into_cancellation(self) -> Self {
         Self {
             ttl_ms: 0,
             wait: false,
@@ -65,14 +65,14 @@ impl LeaseAcquire {
         }
     }
 
-    pub(crate) const fn is_withdrawn(&self) -> bool {
+    pub(crate) const fn is_cancellation(&self) -> bool {
         self.ttl_ms == 0
     }
 }
 
 /// A lease that has been granted to a holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
+pub struct LeaseGrant {
     /// The lease.
     pub lease: LeaseRef,
     /// The time after which the lease expires unless it is renewed.
@@ -96,9 +96,9 @@ pub struct AcquireOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseOutcome {
     /// The owner holds the lease, through this attempt or an earlier one.
-    Granted(Holding),
+    Granted(LeaseGrant),
     /// Another owner holds the lease.
-    Held,
+    HeldByOther,
     /// The lease has ended.
     Ended,
     /// The lease could not be ended because it was not held.
@@ -111,16 +111,16 @@ pub enum LeaseOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
     /// The lease is held.
-    Granted(Holding),
+    Granted(LeaseGrant),
     /// The lease has ended.
-    Gone(LeaseRef),
+    Ended(LeaseRef),
 }
 
 /// Returns the fencing token of a group's `counter`-th acquisition.
 ///
 /// Successive groups of one shard and zone have increasing epochs, so tokens increase across groups
 /// too.
-pub(crate) const fn token(epoch: u32, counter: u64) -> u64 {
+pub(crate) const fn fencing_token(epoch: u32, counter: u64) -> u64 {
     let (epoch, limit) = (epoch as u64, 1 << COUNTER_BITS);
     (epoch << COUNTER_BITS) | (counter & (limit - 1))
 }
@@ -140,11 +140,11 @@ pub struct LeaseRecord {
 
 #[cfg(test)]
 mod tests {
-    use super::token;
+    use super::fencing_token;
 
     #[test]
-    fn tokens_of_a_later_group_are_greater_than_all_of_an_earlier_one() {
-        assert!(token(0, 1) < token(0, 2));
-        assert!(token(0, (1 << 48) - 1) < token(1, 1));
+    fn tokens_of_later_epoch_exceed_all_tokens_of_earlier_epoch() {
+        assert!(fencing_token(0, 1) < fencing_token(0, 2));
+        assert!(fencing_token(0, (1 << 48) - 1) < fencing_token(1, 1));
     }
 }

@@ -5,7 +5,7 @@ use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::mirror::MirrorStamp;
-use crate::api::request::Answer;
+use crate::api::request::ReadResult;
 use crate::ids::{GroupId, NodeId};
 
 /// The part of a client's session that concerns the shard being read.
@@ -15,7 +15,7 @@ pub struct Session {
     /// replica that has received all of them serves the read.
     pub after: VersionVector,
     /// The action to take if the local replica is behind the session.
-    pub behind: OnBehind,
+    pub on_behind: OnBehind,
 }
 
 /// The action to take if the local replica has not received the writes that a read requires.
@@ -32,11 +32,11 @@ pub enum OnBehind {
 
 /// A read result with metadata about the state from which it was read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Shown {
+pub struct AnnotatedRead {
     /// The result of the read.
-    pub answer: Answer,
+    pub result: ReadResult,
     /// The node that served the read.
-    pub by: NodeId,
+    pub served_by: NodeId,
     /// A lower bound of the writes that the serving replica had received. A replica that has
     /// received these has received every write in the result.
     pub seen: VersionVector,
@@ -46,22 +46,22 @@ pub struct Shown {
     /// For [`ReadLevel::Zones`], the zones that responded.
     pub zones: Vec<ZoneId>,
     /// For [`ReadLevel::Zones`], the responding zones that store each sibling.
-    pub held: Vec<(Dot, Vec<ZoneId>)>,
+    pub sibling_zones: Vec<(Dot, Vec<ZoneId>)>,
     /// For [`ReadLevel::Zones`], the generation that each responding mirror serves.
     pub mirrors: Vec<(ZoneId, MirrorStamp)>,
 }
 
 /// The group, node and staleness of the state from which a read is served.
 #[derive(Clone, Debug)]
-pub(crate) struct ShownOf {
+pub(crate) struct ReadMetadata {
     pub(crate) group: GroupId,
-    pub(crate) by: NodeId,
+    pub(crate) served_by: NodeId,
     pub(crate) age_ms: Option<u64>,
 }
 
 /// The state of one key in one zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct ZoneKeyState {
     /// Orders the states of different zones: it increases with the log position. The home zone
     /// ranks above all its mirrors.
     pub rank: u64,

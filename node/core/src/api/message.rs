@@ -6,11 +6,11 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 use raft::eraftpb;
 
-use crate::api::detour::Detour;
+use crate::api::detour::RelayedMessage;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::ids::{Generation, GroupId, NodeId, RequestId, ShardId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide, RequestId, ShardId, StoreGeneration};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +33,7 @@ pub enum PeerMessage {
         request: Box<Request>,
     },
     /// The response to a [`PeerMessage::Forward`].
-    Forwarded {
+    ForwardResponse {
         /// The id of the forwarded request.
         id: RequestId,
         /// The result of the request.
@@ -45,14 +45,14 @@ pub enum PeerMessage {
         /// The shard.
         shard: ShardId,
         /// The sending group.
-        from: Side,
+        from: ReplicationSide,
         /// The destination group. A node that does not lead this group forwards the message to the
         /// leader, at most once.
-        to: Side,
+        to: ReplicationSide,
         /// The node to respond to, which is the leader that created the message.
         reply_to: NodeId,
         /// Whether the message has already been forwarded once.
-        passed: bool,
+        forwarded: bool,
         /// The message.
         body: Replication,
     },
@@ -68,7 +68,7 @@ pub enum PeerMessage {
     /// A message between two nodes that cannot reach each other, relayed by a node that both can
     /// reach (see `membership::relay`). Requires
     /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
-    Detour(Detour),
+    Relayed(RelayedMessage),
 }
 
 /// The messages of replication between zones, which the receiver drives. See
@@ -95,7 +95,7 @@ pub enum Replication {
         incarnation: Incarnation,
         /// A time, in milliseconds since 1970, by which no live version in the receiving shard
         /// expires, given all writes in `received`. `None` if the receiver does not report it.
-        nothing_ends_by_ms: Option<u64>,
+        no_expiry_by_ms: Option<u64>,
     },
     /// From the sender: effects of `incarnation` with counters `first, first + 1, …`.
     Effects {
@@ -110,28 +110,28 @@ pub enum Replication {
     },
     /// From the sender: it no longer keeps the effects that the receiver is missing, so the
     /// receiver must use anti-entropy.
-    MustCompare,
+    NeedsAntiEntropy,
     /// From the receiver: requests that the sender open a view for an anti-entropy round.
-    CompareOpen {
+    AntiEntropyOpen {
         /// The id of the anti-entropy round.
         session: u64,
     },
     /// From the sender: the view is open.
-    CompareOpened {
+    AntiEntropyOpened {
         /// The id of the anti-entropy round.
         session: u64,
         /// The version vector of the view.
         snapshot: VersionVector,
     },
     /// From the receiver: requests the hashes of key ranges.
-    CompareHashes {
+    AntiEntropyHashes {
         /// The id of the anti-entropy round.
         session: u64,
         /// The first key of the first range.
         from: Bytes,
     },
     /// From the sender: the hashes of consecutive key ranges that start at `from`.
-    CompareRanges {
+    AntiEntropyRanges {
         /// The id of the anti-entropy round.
         session: u64,
         /// The first key of the first range.
@@ -141,7 +141,7 @@ pub enum Replication {
         ranges: Vec<(Bytes, u128)>,
     },
     /// From the receiver: requests the key states in a range whose hashes differ.
-    CompareFetch {
+    AntiEntropyFetch {
         /// The id of the anti-entropy round.
         session: u64,
         /// The first key of the range.
@@ -151,7 +151,7 @@ pub enum Replication {
     },
     /// From the sender: the complete states of the keys in `[from, to)`. `to` may be before the
     /// requested end.
-    CompareStates {
+    AntiEntropyStates {
         /// The id of the anti-entropy round.
         session: u64,
         /// The first key of the range.
@@ -166,7 +166,7 @@ pub enum Replication {
     ///
     /// The key states do not contain all op ids, because a replaced version leaves no trace in
     /// them.
-    CompareRecall {
+    AntiEntropyFetchOpIds {
         /// The id of the anti-entropy round.
         session: u64,
         /// The cursor that the previous response returned. Empty for the first page.
@@ -175,7 +175,7 @@ pub enum Replication {
         received: VersionVector,
     },
     /// From the sender: one page of the view's op id records.
-    CompareRecalled {
+    AntiEntropyOpIds {
         /// The id of the anti-entropy round.
         session: u64,
         /// The cursor from the request.
@@ -189,7 +189,7 @@ pub enum Replication {
     },
     /// From the sender: the round is unknown or no longer exists, so the receiver must start a new
     /// one.
-    CompareLost {
+    AntiEntropyLost {
         /// The id of the anti-entropy round.
         session: u64,
     },
@@ -237,11 +237,11 @@ pub enum Admission {
         /// The random identity of the sender's store.
         store: u128,
         /// The sender's own view of its bootstrap state.
-        standing: Standing,
+        state: BootstrapState,
         /// The nodes that do not respond to the sender. `None` if the sender does not report them,
         /// as below
         /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
-        unheard: Option<Vec<NodeId>>,
+        unreachable: Option<Vec<NodeId>>,
         /// For the nodes in `unreachable` that the sender has reached recently, the age of that
         /// contact. Empty below
         /// [`FeatureLevel::CONTACT_AGES`](crate::catalog::feature_level::FeatureLevel::CONTACT_AGES).
@@ -253,7 +253,7 @@ pub enum Admission {
         run: u64,
     },
     /// Responds to a `Hello` with the responder's records about the requesting node.
-    Known {
+    HelloResponse {
         /// The `store` from the `Hello`.
         store: u128,
         /// The first store identity that the responder ever received from the requesting node.
@@ -261,24 +261,24 @@ pub enum Admission {
         on_record: u128,
         /// The requesting node's storage generation, if the responder's catalog has `store` on
         /// record.
-        admitted: Option<Generation>,
+        admitted: Option<StoreGeneration>,
         /// The storage generation of a different store, if the responder's catalog has that one on
         /// record instead. Nodes of release `b61ec86` and earlier do not report it.
-        instead: Option<Generation>,
+        replaced_by: Option<StoreGeneration>,
         /// The `run` from the `Hello`.
         run: u64,
         /// The highest progress that the responder has received for this store from other runs of
         /// the requesting node. 0 if not reported.
-        earlier: u64,
+        earlier_progress: u64,
     },
 }
 
 /// A node's own view of its state in the bootstrap protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum BootstrapState {
     /// The store is empty, and the node is checking whether the cluster knows an earlier store of
     /// it.
-    Asking,
+    Checking,
     /// The store is empty, and the cluster knows an earlier store of the node.
     Wiped,
     /// The node is a member of the cluster.

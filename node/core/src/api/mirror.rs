@@ -53,10 +53,10 @@ pub struct ZoneReport {
 
 /// A node's report on its mirror of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartReport {
+pub struct ShardMirrorReport {
     /// The newest generation that is durable on the node, and the id of its view. 0 if there is
     /// none.
-    pub have: (u64, u64),
+    pub durable: (u64, u64),
     /// The generation that the node is receiving, and the id of its view.
     pub receiving: Option<(u64, u64)>,
     /// The bytes and keys received for the newer of these two generations.
@@ -65,17 +65,17 @@ pub struct PartReport {
     pub lost: bool,
 }
 
-impl PartReport {
+impl ShardMirrorReport {
     /// Returns the highest generation number on the node, whether durable or being received.
-    pub(crate) fn greatest(&self) -> u64 {
+    pub(crate) fn max_generation(&self) -> u64 {
         let receiving = self.receiving.map_or(0, |(generation, _)| generation);
-        receiving.max(self.have.0)
+        receiving.max(self.durable.0)
     }
 }
 
 /// An instruction to the nodes of a mirror zone to receive a cut as a new generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
+pub struct ReceiveOrder {
     /// The number of the new generation.
     pub generation: u64,
     /// The cut.
@@ -99,14 +99,14 @@ pub struct MirrorPage {
     pub records: Bytes,
     /// The subranges, as first key and end, that match the hashes in the request and are therefore
     /// omitted.
-    pub same: Vec<(Bytes, Bytes)>,
+    pub unchanged: Vec<(Bytes, Bytes)>,
     /// The end of the range. `None` means the end of the shard.
     pub next: Option<Bytes>,
 }
 
 /// An upper bound of the fixed overhead of a page's message: numbers, length prefixes and
 /// envelopes.
-pub(crate) const PAGE_BYTES: usize = 64;
+pub(crate) const PAGE_OVERHEAD_BYTES: usize = 64;
 
 /// The maximum encoded size of one entry of a version vector.
 const VECTOR_ENTRY_BYTES: usize = 20;
@@ -116,22 +116,30 @@ impl MirrorPage {
     /// actual size by less than [`PAGE_OVERHEAD_BYTES`].
     pub fn shipped_bytes(&self) -> usize {
         let next = self.next.as_ref().map_or(0, Bytes::len);
-        let same = self.same.iter().map(|(from, to)| from.len() + to.len() + 2);
+        let unchanged = self
+            .unchanged
+            .iter()
+            .map(|(from, to)| from.len() + to.len() + 2);
         let vector = self.received.len() * VECTOR_ENTRY_BYTES;
-        self.records.len() + same.sum::<usize>() + vector + self.from.len() + next + PAGE_BYTES
+        self.records.len()
+            + unchanged.sum::<usize>()
+            + vector
+            + self.from.len()
+            + next
+            + PAGE_OVERHEAD_BYTES
     }
 }
 
 /// An operator's or client's request about the mirrors of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MirrorWant {
+pub enum MirrorRequest {
     /// Returns the generation that the receiving node would serve now. Handled immediately and
     /// never forwarded.
-    Shown,
+    CurrentGeneration,
     /// Returns the status of all mirrors, as known to the home zone.
     Status,
     /// Takes a cut immediately, and responds when every mirror zone serves that cut or a later one.
-    Now,
+    CutNow,
 }
 
 /// The status of a keyspace's mirrors, as known to its home zone.
@@ -157,7 +165,7 @@ pub struct ZoneMirror {
     pub age_ms: Option<u64>,
     /// The time since the current leader last received a message from the zone, or `None` if it
     /// never has.
-    pub heard_ms: Option<u64>,
+    pub since_contact_ms: Option<u64>,
 }
 
 /// The record of the generation that a mirror zone serves.

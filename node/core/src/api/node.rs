@@ -3,12 +3,12 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::level::Level;
-use crate::ids::{Generation, NodeId};
+use crate::catalog::level::FeatureLevel;
+use crate::ids::{NodeId, StoreGeneration};
 
 /// A change to the cluster's nodes or zones. A caller that gets no response may safely retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NodeAsk {
+pub enum NodeRequest {
     /// Adds a node to the catalog, which allows it to join.
     Add(NodeAdd),
     /// Changes the addresses of a node. An address that is `None` stays unchanged.
@@ -49,7 +49,7 @@ pub enum NodeAsk {
         wiped: bool,
         /// The node's generation in the catalog at the time of the report. The report is outdated
         /// once the catalog has a different one.
-        generation: Generation,
+        generation: StoreGeneration,
     },
     /// Adds a zone, initially without nodes.
     ZoneAdd {
@@ -75,19 +75,19 @@ pub enum NodeAsk {
     },
 }
 
-impl NodeAsk {
+impl NodeRequest {
     /// Returns the feature level that this request requires.
-    pub(crate) const fn level(&self) -> Level {
+    pub(crate) const fn required_level(&self) -> FeatureLevel {
         match self {
-            Self::ZoneRemove { .. } => Level::ZONES_GO,
-            Self::WitnessAdd { .. } | Self::ZoneRetire { .. } => Level::AGREED_TIME,
+            Self::ZoneRemove { .. } => FeatureLevel::ZONE_REMOVAL,
+            Self::WitnessAdd { .. } | Self::ZoneRetire { .. } => FeatureLevel::AGREED_TIME,
             Self::Add(_)
             | Self::Address { .. }
             | Self::Drain { .. }
             | Self::Resume { .. }
             | Self::Remove { .. }
             | Self::Admit { .. }
-            | Self::ZoneAdd { .. } => Level::MEMBERS,
+            | Self::ZoneAdd { .. } => FeatureLevel::MEMBERS,
         }
     }
 }

@@ -13,7 +13,7 @@ pub(crate) enum Origin {
     /// succeeded.
     Core,
     /// The core itself, on behalf of another request that waits under this id.
-    Inner(RequestId),
+    Internal(RequestId),
 }
 
 /// The sender of a request, and how long it waits for the response.

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use meridian_causal::{Dot, OpId};
 use meridian_storage::{Batch, Durability, View};
 
-use crate::api::clearance::Clearance;
-use crate::api::detour::Detours;
-use crate::api::fitness::Fitness;
-use crate::api::levels::{Session, ShownOf};
+use crate::api::clearance::StoreValidity;
+use crate::api::detour::RelayRoutes;
+use crate::api::fitness::NodeCondition;
+use crate::api::levels::{ReadMetadata, Session};
 use crate::api::message::PeerMessage;
 use crate::api::mirror::MirrorStamp;
 use crate::api::request::{Query, ReadLevel, Request, Response};
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
-use crate::catalog::level::Announcement;
+use crate::catalog::level::VersionAnnouncement;
 use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
@@ -53,26 +53,26 @@ pub enum Input {
     Catalog(Arc<Catalog>),
     /// The condition of a node. Another node reports its own condition, and the driver determines
     /// that of this node.
-    Fitness {
+    NodeCondition {
         /// The node.
         node: NodeId,
         /// The node's condition.
-        fitness: Fitness,
+        condition: NodeCondition,
     },
     /// Whether the node may serve from its store. The other cores receive core 0's result, and core
     /// 0 receives the notification that the node was removed.
-    Clearance(Clearance),
+    StoreValidity(StoreValidity),
     /// The relay routes to unreachable nodes, as determined by core 0, for the other cores.
-    Detours(Arc<Detours>),
+    RelayRoutes(Arc<RelayRoutes>),
     /// Notifies the other cores that core 0 has detected that the store was rolled back to an old
     /// copy.
-    OldCopy,
+    StoreRolledBack,
     /// The version information that another node announced when its link connected. Sent to core 0.
     Announced {
         /// The node.
         node: NodeId,
         /// The announcement, or `None` if the link has disconnected.
-        said: Option<Announcement>,
+        announcement: Option<VersionAnnouncement>,
     },
 }
 
@@ -92,12 +92,12 @@ pub struct Outputs {
     /// The new users and roles, if they changed. For the server.
     pub users: Option<Arc<Users>>,
     /// The new validity of the store, if it changed. For the other cores and the server.
-    pub clearance: Option<Clearance>,
+    pub store_validity: Option<StoreValidity>,
     /// The new relay routes, if they changed. For the other cores.
-    pub detours: Option<Arc<Detours>>,
+    pub relay_routes: Option<Arc<RelayRoutes>>,
     /// Whether the store was found to be rolled back to an old copy. The other cores must receive
     /// this before they learn that the store is valid.
-    pub is_old_copy: bool,
+    pub is_rolled_back: bool,
     /// Events for the simulator's checkers. Empty unless observation is enabled in the core's
     /// configuration.
     pub observations: Vec<Observation>,
@@ -110,13 +110,13 @@ pub struct Outputs {
 impl Outputs {
     /// Returns the result of a background task's read, or reports its error and returns `None`. The
     /// task retries later.
-    pub(crate) fn reported<T>(&mut self, read: Result<T, Error>) -> Option<T> {
-        read.inspect_err(|error| self.unreadable(error)).ok()
+    pub(crate) fn ok_or_report<T>(&mut self, read: Result<T, Error>) -> Option<T> {
+        read.inspect_err(|error| self.report_read_error(error)).ok()
     }
 
     /// Reports a failed read as a notice: either the stored bytes are corrupt, or the disk has
     /// failed.
-    pub(crate) fn unreadable(&mut self, error: &Error) {
+    pub(crate) fn report_read_error(&mut self, error: &Error) {
         let detail = error.to_string();
         self.notices.push(if *error == Error::Poisoned {
             Notice::StoreFailed
@@ -136,14 +136,14 @@ pub struct ReleasedRead {
     /// The query to run.
     pub query: Query,
     /// The snapshot to read, if the read must not see a later state of the engine.
-    pub pinned: Option<Pinned>,
+    pub pinned: Option<PinnedState>,
     /// The group's applied index when it released the read. 0 for a read of a view.
     pub(crate) applied: u64,
     /// Versions that expire by this time are hidden, even if their expiry is not logged yet. With
     /// `None`, the stored state is returned as it is.
-    pub(crate) ended_by_ms: Option<u64>,
+    pub(crate) expired_by_ms: Option<u64>,
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
-    pub(crate) shown: Option<ShownOf>,
+    pub(crate) metadata: Option<ReadMetadata>,
     /// The generation to read, for a read of a mirror.
     pub(crate) mirror: Option<MirrorStamp>,
     /// The level and the session of the request, if another replica can serve it.
@@ -152,17 +152,17 @@ pub struct ReleasedRead {
 
 /// An immutable snapshot of the engine, with records that override those in the snapshot.
 #[derive(Clone)]
-pub struct Pinned {
+pub struct PinnedState {
     pub(crate) view: Arc<dyn View>,
     /// The records of transactions that belong to this snapshot but were resolved after it was
     /// taken.
-    pub(crate) over: Vec<(Bytes, Option<Bytes>)>,
+    pub(crate) overlay: Vec<(Bytes, Option<Bytes>)>,
 }
 
-impl std::fmt::Debug for Pinned {
+impl std::fmt::Debug for PinnedState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pinned")
-            .field("over", &self.over.len())
+        f.debug_struct("PinnedState")
+            .field("over", &self.overlay.len())
             .finish_non_exhaustive()
     }
 }

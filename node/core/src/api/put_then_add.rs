@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::{Content, FieldChange, number_of};
+use meridian_causal::{Content, FieldChange, parse_integer};
 
 use super::transaction::Action;
 use super::write::WriteIntent;
@@ -53,18 +53,18 @@ fn adds_to(add: &Action, put: &Action) -> bool {
     else {
         return false;
     };
-    let fits = |value: Option<&Bytes>, by: i64| {
-        let number = value.and_then(|value| number_of(value));
-        number.is_some_and(|number| number.checked_add(by).is_some())
+    let fits = |value: Option<&Bytes>, delta: i64| {
+        let number = value.and_then(|value| parse_integer(value));
+        number.is_some_and(|number| number.checked_add(delta).is_some())
     };
     put.key() == add.key()
         && match (put_content, add_content) {
-            (Content::Value(value), Content::Add(by)) => fits(Some(value), *by),
+            (Content::Value(value), Content::Add(delta)) => fits(Some(value), *delta),
             (Content::Fields(puts), Content::Fields(adds)) => {
                 let puts = puts.fields.iter();
                 let values: BTreeMap<_, _> = puts.map(|(name, put)| (name, put.value())).collect();
                 adds.fields.iter().all(|(name, change)| {
-                    matches!(change, FieldChange::Add(by) if fits(values.get(name).copied().flatten(), *by))
+                    matches!(change, FieldChange::Add(delta) if fits(values.get(name).copied().flatten(), *delta))
                 })
             }
             _ => false,
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_add_may_follow_the_put_of_a_number() {
+    fn add_may_follow_the_put_of_a_number() {
         for list in [
             [put("a", "100"), write("a", Content::Add(-1))],
             [

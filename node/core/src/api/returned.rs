@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The totals of the writes that a shard has recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReturnedCounts {
+pub struct RecoveredCounts {
     /// The number of recovered writes, including those that the deposed home zone had itself
     /// replaced before it delivered them.
     pub writes: u64,
@@ -18,16 +18,16 @@ pub struct ReturnedCounts {
 
 /// A write that was recovered from a deposed home zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReturnedWrite {
+pub struct RecoveredWrite {
     /// The write's dot.
     pub dot: Dot,
     /// The outcome of merging the write when it arrived.
-    pub became: Became,
+    pub outcome: RecoveryOutcome,
 }
 
 /// The outcome of merging a recovered write into its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Became {
+pub enum RecoveryOutcome {
     /// The write became the only version, because the new home zone had not changed the key.
     Newest,
     /// The write became one of several siblings.

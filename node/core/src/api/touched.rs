@@ -7,7 +7,7 @@ use crate::ids::ShardId;
 
 /// A position in a shard's sequence of changes, up to which a reader has seen them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Position {
+pub struct ChangePosition {
     /// The lower half of the incarnation of the group that numbered the change. Under another
     /// incarnation, the same numbers refer to different changes.
     pub incarnation: u32,
@@ -17,20 +17,20 @@ pub struct Position {
 
 /// A query for the keys of a shard that may have changed since a position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Touched {
+pub struct Invalidation {
     /// The shard.
     pub shard: ShardId,
     /// Restricts the query to keys with this prefix.
     pub prefix: Bytes,
     /// The position that the previous response returned, if there was one.
-    pub after: Option<Position>,
+    pub after: Option<ChangePosition>,
 }
 
 /// The keys that a cache must invalidate, in response to an `Invalidation` query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TouchedKeys {
+pub struct InvalidatedKeys {
     /// The shard's current position.
-    pub through: Position,
+    pub through: ChangePosition,
     /// The keys that may have changed, sorted. `None` means that any key may have changed.
     pub keys: Option<Vec<Bytes>>,
 }

@@ -132,7 +132,7 @@ pub enum Action {
 
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Transacted {
+pub struct TransactionResult {
     /// Whether all comparisons held. If so, `then` was executed, and if not, `otherwise`.
     pub succeeded: bool,
     /// The result of each executed action, in order. Empty if `repeated` is set.
@@ -155,7 +155,7 @@ pub struct Transacted {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ActionResult {
     /// The siblings that a read returned.
-    Got(SiblingSet),
+    Read(SiblingSet),
     /// The write took effect. In the anchor shard, this has the write's dot and the context for the
     /// next write. In other shards it is `None`: the write is certain, but gets its dot shortly
     /// afterwards.
@@ -230,7 +230,7 @@ impl Transaction {
 
 /// The comparisons and actions of a transaction that belong to one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct TransactionPart {
     /// The comparisons to evaluate in this shard.
     pub compare: Vec<Compare>,
     /// The actions to execute if all comparisons in all shards hold.
@@ -239,7 +239,7 @@ pub struct Part {
     pub otherwise: Vec<Action>,
 }
 
-impl Part {
+impl TransactionPart {
     /// Returns every key that the part compares, reads or writes, possibly with duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let actions = self.then.iter().chain(&self.otherwise).map(Action::key);
@@ -249,13 +249,13 @@ impl Part {
 
 /// The outcome of a multi-shard transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum TxnDecision {
     /// The transaction took effect.
     Committed {
         /// Whether all comparisons held.
         succeeded: bool,
         /// The index of the decision's entry in the log of the anchor shard.
-        at: u64,
+        index: u64,
     },
     /// The transaction did not take effect and never will.
     Aborted,

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::users::Right;
+use crate::catalog::users::Permission;
 
 /// The scope of a grant as a request specifies it, with the keyspace given by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Where {
+pub enum GrantScopeByName {
     /// The cluster and all keyspaces.
     Everything,
     /// One keyspace.
@@ -20,18 +20,18 @@ pub enum Where {
 
 /// Permissions to grant to a role or to revoke from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleRights {
+pub struct RoleGrant {
     /// The role's name.
     pub role: String,
     /// The permissions.
-    pub rights: BTreeSet<Right>,
+    pub permissions: BTreeSet<Permission>,
     /// The scope to which the permissions apply.
-    pub on: Where,
+    pub scope: GrantScopeByName,
 }
 
 /// A change to users or roles. A caller that gets no response may safely retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UsersAsk {
+pub enum UsersRequest {
     /// Creates a role without permissions.
     RoleCreate {
         /// The role's name.
@@ -43,9 +43,9 @@ pub enum UsersAsk {
         role: String,
     },
     /// Grants permissions to a role.
-    Grant(RoleRights),
+    Grant(RoleGrant),
     /// Revokes permissions from a role in the given scope and in every scope that it contains.
-    Revoke(RoleRights),
+    Revoke(RoleGrant),
     /// Creates a user with the given roles.
     UserCreate {
         /// The user's name.
@@ -70,12 +70,12 @@ pub enum UsersAsk {
         hash: Option<String>,
     },
     /// Revokes a user's certificates that carry the given revocation number or a lower one.
-    EndCertificates {
+    RevokeCertificates {
         /// The user's name.
         user: String,
         /// The revocation number that becomes invalid. It is explicit so that a retried request
         /// does not increase the number a second time.
-        life: u32,
+        revocation_number: u32,
     },
     /// Deletes a user.
     UserDelete {

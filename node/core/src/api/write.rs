@@ -38,7 +38,7 @@ pub enum WriteIntent {
 impl WriteIntent {
     /// Returns whether the write is conditional, so that its outcome reveals information about the
     /// key's state.
-    pub const fn tells(&self) -> bool {
+    pub const fn is_conditional(&self) -> bool {
         match self {
             Self::Blind | Self::Context(_) | Self::Overwrite => false,
             Self::IfAbsent | Self::IfContext(_) | Self::IfValue(_) => true,
@@ -68,7 +68,7 @@ pub struct Effect {
 
 /// The per-key limit that a write would exceed, with the offending amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Crowding {
+pub enum SiblingOverflow {
     /// The key has too many siblings: this number.
     Number(usize),
     /// The values of the key's siblings would total this many bytes.

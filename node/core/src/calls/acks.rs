@@ -26,91 +26,94 @@
 
 use meridian_causal::ZoneId;
 
-use crate::api::inner::InnerResponse;
+use crate::api::inner::InternalResponse;
 use crate::api::request::{Response, Write};
 use crate::api::write::Waiter as ProposalWaiter;
 use crate::calls::{answers, writable};
 use crate::catalog::policy::Mode;
 use crate::consensus::{Group, Outcome, Proposer};
 use crate::core::Core;
-use crate::desk::pending::What;
+use crate::desk::pending::WaitReason;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Routed};
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::lead::zone_progress::ZoneProgress;
-use crate::node::Node;
+use crate::node::NodeContext;
 
 impl Core {
     /// Responds with an outcome that has passed the view barrier, either now or once the write is
     /// durable in enough zones.
-    pub(crate) fn said(&mut self, id: GroupId, said: Outcome) {
-        let (proposer, result) = match said {
-            Outcome::Control(proposer, result) => (proposer, result),
-            Outcome::Write(proposer, op_id, outcome) => {
-                (proposer, answers::written(op_id, outcome))
+    pub(crate) fn deliver_outcome(&mut self, id: GroupId, applied: Outcome) {
+        let (proposal, result) = match applied {
+            Outcome::Control(proposal, result) => (proposal, result),
+            Outcome::Write(proposal, op_id, outcome) => {
+                (proposal, answers::write_response(op_id, outcome))
             }
-            Outcome::Lease(proposer, outcome) => {
-                if let Some(waiter) = self.proposed_by(proposer) {
-                    self.in_group(id, |replica, node, desk| {
-                        let leases = &mut replica.lead.leases;
-                        leases.lease_outcome(&replica.group, node, desk, waiter, outcome);
+            Outcome::Lease(proposal, outcome) => {
+                if let Some(waiter) = self.take_proposal_waiter(proposal) {
+                    self.with_group(id, |replica, node, tracker| {
+                        let leases = &mut replica.leader_state.leases;
+                        leases.handle_outcome(&replica.group, node, tracker, waiter, outcome);
                     });
                 }
                 return;
             }
         };
-        let Some(waiter) = self.proposed_by(proposer) else {
+        let Some(waiter) = self.take_proposal_waiter(proposal) else {
             return;
         };
         match result {
             // Internal waiters, such as a transaction's coordinator, continue without waiting for
             // zones.
-            Ok(response) if took_effect(&response) && !matches!(waiter.what, What::Own(_)) => {
-                let zones = if let What::Write(_, _, zones) = waiter.what {
+            Ok(response)
+                if needs_zone_acks(&response)
+                    && !matches!(waiter.reason, WaitReason::Internal(_)) =>
+            {
+                let zones = if let WaitReason::Write(_, _, zones) = waiter.reason {
                     zones
                 } else {
                     1
                 };
                 let (origin, deadline_ns) = (waiter.origin, waiter.deadline_ns);
-                self.in_group(id, |replica, node, desk| {
+                self.with_group(id, |replica, node, tracker| {
                     let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
-                    let acks = &mut replica.lead.zone_acks;
-                    acks.say_reached(&progress, desk, origin, deadline_ns, zones, response);
+                    let acks = &mut replica.leader_state.zone_acks;
+                    acks.respond_or_wait(&progress, tracker, origin, deadline_ns, zones, response);
                 });
             }
-            result => self.conclude(waiter, result),
+            result => self.complete_waiter(waiter, result),
         }
     }
 
     /// Removes and returns the waiter for a proposal, if this core made the proposal since its last
     /// start.
-    fn proposed_by(&mut self, proposer: ProposalWaiter) -> Option<Waiter> {
-        let is_own = self.node.proposer(proposer.ticket) == proposer;
-        is_own.then(|| self.desk.waiting.take(proposer.ticket))?
+    fn take_proposal_waiter(&mut self, proposal: ProposalWaiter) -> Option<Waiter> {
+        let is_own = self.node.proposal_waiter(proposal.ticket) == proposal;
+        is_own.then(|| self.tracker.waiters.take(proposal.ticket))?
     }
 }
 
 /// Proposes a write that must be durable in `zones` zones before it is acknowledged, or rejects it.
-pub(super) fn write_at(
+pub(super) fn propose_write_with_level(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
     write: Write,
     zones: u16,
 ) {
-    match check_reach(proposer.group(), node, zones) {
+    match check_write_level(proposer.group(), node, zones) {
         Ok(()) => {
-            writable::write(proposer, node, desk, routed, write, zones);
+            writable::propose_write(proposer, node, tracker, routed, write, zones);
         }
-        Err(error) => desk.answer(routed.origin, Err(error)),
+        Err(error) => tracker.respond(routed.origin, Err(error)),
     }
 }
 
 /// Checks that the keyspace supports the write level `zones` and, for a multi-zone group, that
 /// enough zones are reachable.
-fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
+fn check_write_level(group: &Group, node: &NodeContext, zones: u16) -> Result<(), Error> {
     let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
     let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
     if policy.mode == Mode::Snapshot && zones > 1 {
@@ -127,12 +130,12 @@ fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
         );
         return Err(Error::InvalidArgument { message });
     }
-    let missing = group.missing_zones();
-    let heard = policy.zones.iter().filter(|zone| !missing.contains(zone));
-    let heard: Vec<ZoneId> = heard.copied().collect();
-    if group.id.spans_zones() && heard.len() < usize::from(zones) {
+    let missing = group.unreachable_zones();
+    let reachable = policy.zones.iter().filter(|zone| !missing.contains(zone));
+    let reachable: Vec<ZoneId> = reachable.copied().collect();
+    if group.id.spans_zones() && reachable.len() < usize::from(zones) {
         return Err(Error::ZonesShort {
-            zones: heard,
+            zones: reachable,
             need: zones,
         });
     }
@@ -141,9 +144,9 @@ fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
 
 /// Returns whether `response` reports a write or transaction that took effect, and may therefore
 /// have to wait for other zones.
-fn took_effect(response: &Response) -> bool {
-    if let Response::Inner(inner) = response {
-        return matches!(**inner, InnerResponse::Voted(_));
+fn needs_zone_acks(response: &Response) -> bool {
+    if let Response::Internal(inner) = response {
+        return matches!(**inner, InternalResponse::Voted(_));
     }
     matches!(response, Response::Written(_) | Response::Transacted(_))
 }

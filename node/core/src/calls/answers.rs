@@ -6,87 +6,109 @@
 
 use meridian_causal::OpId;
 
-use crate::api::inner::InnerResponse;
+use crate::api::inner::InternalResponse;
 use crate::api::origin::Origin;
 use crate::api::output::ReleasedRead;
-use crate::api::request::{Answer, Receipt, Response};
+use crate::api::request::{ReadResult, Receipt, Response};
 use crate::api::write::Waiter as ProposalWaiter;
 use crate::core::Core;
-use crate::desk::Ready;
-use crate::desk::pending::What;
+use crate::desk::ReadyRead;
+use crate::desk::pending::WaitReason;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
-use crate::lead::decisions::verdict;
-use crate::lead::lease_attachments::leases_checked;
+use crate::lead::decisions::find_verdict;
+use crate::lead::lease_attachments::handle_check_response;
 use crate::log::command::WriteOutcome;
-use crate::store::record_cache::Recent;
+use crate::store::record_cache::CachedReader;
 
 impl Core {
     /// Fails the request whose proposal Raft did not append to the log.
-    pub(crate) fn refused(&mut self, proposer: ProposalWaiter) {
-        if let Some(waiter) = self.desk.waiting.take(proposer.ticket) {
+    pub(crate) fn fail_rejected_proposal(&mut self, proposal: ProposalWaiter) {
+        if let Some(waiter) = self.tracker.waiters.take(proposal.ticket) {
             let what = "the buffer of uncommitted Raft entries".to_owned();
-            self.conclude(waiter, Err(Error::Overloaded { what }));
+            self.complete_waiter(waiter, Err(Error::Overloaded { what }));
         }
     }
 
     /// Serves the linearizable read, or other request, that waited under `ticket` for a read index
     /// of `group`.
-    pub(crate) fn release(&mut self, ticket: RequestId, group: GroupId) {
-        let Some(waiter) = self.desk.waiting.take(ticket) else {
+    pub(crate) fn on_read_index_ready(&mut self, ticket: RequestId, group: GroupId) {
+        let Some(waiter) = self.tracker.waiters.take(ticket) else {
             return;
         };
-        let Some(local) = self.groups.get_mut(&group) else {
+        let Some(replica) = self.groups.get_mut(&group) else {
             return;
         };
         let origin = waiter.origin;
-        let answer = match waiter.what {
-            What::Read(..) => {
-                if let Some(ready) =
-                    self.views
-                        .release(&self.node, &mut self.desk, &local.group, ticket, waiter)
-                {
-                    self.serve(ready);
+        let result = match waiter.reason {
+            WaitReason::Read(..) => {
+                if let Some(ready) = self.views.release_read(
+                    &self.node,
+                    &mut self.tracker,
+                    &replica.group,
+                    ticket,
+                    waiter,
+                ) {
+                    self.execute_read(ready);
                 }
                 return;
             }
-            What::Inquire(_, id) => {
-                let is_coordinated = self.coordinations.has(id);
-                Ok(InnerResponse::Inquired(verdict(&local.group, id, is_coordinated)).into())
+            WaitReason::TxnInquiry(_, id) => {
+                let is_coordinated = self.coordinations.contains(id);
+                Ok(
+                    InternalResponse::Outcome(find_verdict(&replica.group, id, is_coordinated))
+                        .into(),
+                )
             }
-            What::Confirm(_, term) if local.group.leads() && local.group.term() == term => {
-                Ok(InnerResponse::ViewConfirmed.into())
+            WaitReason::ViewConfirm(_, term)
+                if replica.group.is_leader() && replica.group.term() == term =>
+            {
+                Ok(InternalResponse::ViewConfirmed.into())
             }
-            What::Confirm(..) => Err(Error::ViewLost),
-            What::Pin(_, view) => self.views.pinned_at(&self.node, &self.desk, group, view),
-            What::Renew(_, lease) => local.lead.leases.renewed(&local.group, &self.node, &lease),
-            What::LeaseCheck(check) => {
-                let answer = self.node.check_leases(&check);
-                self.with_proposer(check.asking, |proposer, _, _| {
-                    leases_checked(proposer, *check, answer);
+            WaitReason::ViewConfirm(..) => Err(Error::ViewLost),
+            WaitReason::ViewPin(_, view) => {
+                self.views
+                    .pin_response(&self.node, &self.tracker, group, view)
+            }
+            WaitReason::LeaseRenew(_, lease) => {
+                replica
+                    .leader_state
+                    .leases
+                    .complete_renewal(&replica.group, &self.node, &lease)
+            }
+            WaitReason::LeaseCheck(check) => {
+                let result = self.node.serve_lease_check(&check);
+                self.with_proposer(check.requester, |proposer, _, _| {
+                    handle_check_response(proposer, *check, result);
                 });
                 return;
             }
-            What::Measure(_) => local.ages.measure_answer(&local.group, &self.node),
-            What::Write(..)
-            | What::Reach(_)
-            | What::Level(_)
-            | What::Control
-            | What::Forwarded(_)
-            | What::Mirrored
-            | What::Own(_)
-            | What::Acquire(..)
-            | What::EndLease(_) => return,
+            WaitReason::StalenessProbe(_) => replica
+                .staleness
+                .respond_to_probe(&replica.group, &self.node),
+            WaitReason::Write(..)
+            | WaitReason::ZoneAcks(_)
+            | WaitReason::Level(_)
+            | WaitReason::Control
+            | WaitReason::Forwarded(_)
+            | WaitReason::MirrorCut
+            | WaitReason::Internal(_)
+            | WaitReason::LeaseAcquire(..)
+            | WaitReason::LeaseEnd(_) => return,
         };
-        self.desk.answer(origin, answer);
+        self.tracker.respond(origin, result);
     }
 
     /// Serves a read that this core has released. Recently written records come from the record
     /// cache, and all others from the engine.
-    pub fn read_released(&self, released: &ReleasedRead, shards: u16) -> Result<Answer, Error> {
+    pub fn serve_released_read(
+        &self,
+        released: &ReleasedRead,
+        shards: u16,
+    ) -> Result<ReadResult, Error> {
         let engine = &*self.node.engine;
-        if self.writing.is_empty() {
-            return released.serve(&Recent::of(engine, &self.records), shards);
+        if self.groups_in_turn.is_empty() {
+            return released.serve(&CachedReader::new(engine, &self.record_cache), shards);
         }
         // The cache already contains the current turn's batch, which may not be written yet.
         released.serve(engine, shards)
@@ -94,31 +116,31 @@ impl Core {
 
     /// Executes a read that is ready. A read from the local driver is released to the driver, which
     /// serves it. A read from another node or from the core itself is served here.
-    pub(crate) fn serve(&mut self, (origin, read, (pinned, applied)): Ready) {
-        let shown = self.shown(&read);
+    pub(crate) fn execute_read(&mut self, (origin, read, (pinned, applied)): ReadyRead) {
+        let metadata = self.read_metadata(&read);
         // A view reflects one point in time, so later expiries do not apply to it.
         let is_view = pinned.is_some() && applied == 0;
-        let ended_by_ms = self.node.certain_ms().filter(|_| !is_view);
+        let expire_at_ms = self.node.agreed_time_ms().filter(|_| !is_view);
         let released = |id| ReleasedRead {
             id,
             keyspace: read.keyspace,
             query: read.query,
             pinned,
             applied,
-            ended_by_ms,
-            shown,
+            expired_by_ms: expire_at_ms,
+            metadata,
             mirror: None,
             request: Some((read.level, read.session)),
         };
         match origin {
-            Origin::Driver(id) => self.desk.out.reads.push(released(id)),
+            Origin::Driver(id) => self.tracker.out.reads.push(released(id)),
             Origin::Core => {}
-            Origin::Peer(_, id) | Origin::Inner(id) => {
-                let shards = self.node.shards_of(read.keyspace);
+            Origin::Peer(_, id) | Origin::Internal(id) => {
+                let shards = self.node.shard_count(read.keyspace);
                 let released = released(id);
-                match self.read_released(&released, shards) {
-                    Ok(answer) => self.desk.answer(origin, Ok(Response::Read(answer))),
-                    Err(error) => self.read_failed(origin, released, error),
+                match self.serve_released_read(&released, shards) {
+                    Ok(result) => self.tracker.respond(origin, Ok(Response::Read(result))),
+                    Err(error) => self.handle_failed_read(origin, released, error),
                 }
             }
         }
@@ -126,15 +148,15 @@ impl Core {
 
     /// Returns the leader of the group that serves a shard, if this core has a replica of the group
     /// and knows its leader. The server uses it for the topology that it sends to clients.
-    pub fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
-        let group = self.node.group_at(keyspace, shard).ok()?;
+    pub fn shard_leader(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
+        let group = self.node.group_for_shard(keyspace, shard).ok()?;
         self.groups.group(group)?.leader()
     }
 }
 
 /// Converts the outcome of an applied write into its response. The receipt's list of zones is
 /// filled in later.
-pub(crate) fn written(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Error> {
+pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Error> {
     match outcome {
         WriteOutcome::Written {
             dot,
@@ -157,8 +179,8 @@ pub(crate) fn written(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Er
             what: "the queue of writes waiting for a transaction to unlock the key".to_owned(),
         }),
         WriteOutcome::LeaseNotFound => Err(Error::LeaseNotFound),
-        WriteOutcome::Moving => Err(Error::KeyspaceMoving),
-        WriteOutcome::Crowded(crowding) => Err(crowding.into()),
-        WriteOutcome::NotCounted(why) => Err(why.into()),
+        WriteOutcome::Sealed => Err(Error::KeyspaceMoving),
+        WriteOutcome::SiblingOverflow(overflow) => Err(overflow.into()),
+        WriteOutcome::UpdateFailed(error) => Err(error.into()),
     }
 }

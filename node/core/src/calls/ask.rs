@@ -6,63 +6,63 @@
 
 use meridian_causal::OpId;
 
-use crate::api::fitness::take_room;
-use crate::api::inner::{InnerRequest, Prepare};
+use crate::api::fitness::needs_disk_space;
+use crate::api::inner::{InternalRequest, Prepare};
 use crate::api::origin::{Origin, Requester};
 use crate::api::request::{Request, Response};
-use crate::api::transaction::{TransactionId, Verdict};
+use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::calls::handover::serve_handover_page;
-use crate::calls::writable::may_begin;
+use crate::calls::writable::admit_transaction;
 use crate::consensus::Proposer;
 use crate::core::Core;
-use crate::desk::pending::{Own, What};
-use crate::desk::send::Away;
+use crate::desk::pending::{InternalWait, WaitReason};
+use crate::desk::send::ForwardedRequest;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Question, Routed, To};
+use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
-use crate::lead::decisions::inquired;
-use crate::lead::lease_attachments::leases_checked;
+use crate::lead::decisions::handle_inquiry_response;
+use crate::lead::lease_attachments::handle_check_response;
 use crate::limits::PREPARE_MS_MAX;
 use crate::log::command::Op;
 use crate::log::two_phase::{PrepareOp, ResolveOp};
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// The timeout of a request that a data group sends to the control group.
-const ASK_CONTROL_MS: u64 = 1_000;
+const CONTROL_REQUEST_TIMEOUT_MS: u64 = 1_000;
 
 impl Core {
     /// Sends an internal request to its target, which may be this core.
-    pub(crate) fn ask(&mut self, question: Question) {
-        let Question { to, request, own } = question;
+    pub(crate) fn send_internal(&mut self, call: InternalCall) {
+        let InternalCall { to, request, wait } = call;
         let node = match to {
-            To::Node(node) => Some(node),
-            To::Leader(group) => self.desk.leader(&self.node, group),
+            CallTarget::Node(node) => Some(node),
+            CallTarget::Leader(group) => self.tracker.presumed_leader(&self.node, group),
         };
-        let Some((own, deadline_ns)) = own else {
+        let Some((wait, deadline_ns)) = wait else {
             if let Some(node) = node {
-                self.tell(node, request);
+                self.send_one_way(node, request);
             }
             return;
         };
-        let mut waiter = Waiter::own(own, deadline_ns);
+        let mut waiter = Waiter::internal(wait, deadline_ns);
         let Some(node) = node else {
-            self.conclude(waiter, Err(Error::NotLeader { leader: None }));
+            self.complete_waiter(waiter, Err(Error::NotLeader { leader: None }));
             return;
         };
-        if let To::Leader(group) = to {
-            waiter.away = Some(Away {
+        if let CallTarget::Leader(group) = to {
+            waiter.forwarded = Some(ForwardedRequest {
                 group,
-                asked: node,
-                again: None,
+                target: node,
+                retry: None,
             });
         }
-        if !self.node.is_here(node, &request) {
-            self.desk.send(&self.node, node, request, waiter);
-        } else if let Some(ticket) = self.desk.enter(waiter) {
-            self.request(
+        if !self.node.is_for_this_core(node, &request) {
+            self.tracker.send_request(&self.node, node, request, waiter);
+        } else if let Some(ticket) = self.tracker.register_waiter(waiter) {
+            self.handle_request(
                 Requester {
-                    origin: Origin::Inner(ticket),
+                    origin: Origin::Internal(ticket),
                     deadline_ns,
                 },
                 request,
@@ -70,325 +70,364 @@ impl Core {
         }
     }
 
-    fn tell(&mut self, node: NodeId, request: Request) {
-        if self.node.is_here(node, &request) {
-            let asker = Requester {
+    fn send_one_way(&mut self, node: NodeId, request: Request) {
+        if self.node.is_for_this_core(node, &request) {
+            let sender = Requester {
                 origin: Origin::Core,
                 deadline_ns: self.node.now.after_ms(PREPARE_MS_MAX),
             };
-            self.request(asker, request);
+            self.handle_request(sender, request);
         } else {
-            self.desk.post(node, RequestId(0), PREPARE_MS_MAX, request);
+            self.tracker
+                .push_request(node, RequestId(0), PREPARE_MS_MAX, request);
         }
     }
 
-    pub(crate) fn ask_all(&mut self, questions: Vec<Question>) {
-        for question in questions {
-            self.ask(question);
+    pub(crate) fn send_all_internal(&mut self, calls: Vec<InternalCall>) {
+        for call in calls {
+            self.send_internal(call);
         }
     }
 
     /// Sends a data group's request to the control group. The response is ignored, because the
     /// result appears in the catalog. Core 0 knows the control group's leader. The other cores try
     /// the other nodes round-robin, selected by `attempt`.
-    pub(crate) fn ask_control(&mut self, attempt: usize, request: Request) {
+    pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
         let routed = Routed {
             origin: Origin::Core,
-            deadline_ns: self.node.now.after_ms(ASK_CONTROL_MS),
-            bounded: false,
+            deadline_ns: self.node.now.after_ms(CONTROL_REQUEST_TIMEOUT_MS),
+            deadline_capped: false,
             group: GroupId::CONTROL,
         };
         if self.groups.contains_key(&GroupId::CONTROL) {
             self.dispatch(routed, request);
             return;
         }
-        let own = self.node.config.node;
-        let others = self.node.catalog.nodes.keys().filter(|node| **node != own);
+        let this_node = self.node.config.node;
+        let others = self
+            .node
+            .catalog
+            .nodes
+            .keys()
+            .filter(|node| **node != this_node);
         let next = attempt.checked_rem(others.clone().count());
         if let Some(node) = next.and_then(|next| others.copied().nth(next)) {
-            let waiter = Waiter::of(&routed, What::Control);
-            self.desk.send(&self.node, node, request, waiter);
+            let waiter = Waiter::for_request(&routed, WaitReason::Control);
+            self.tracker.send_request(&self.node, node, request, waiter);
         }
     }
 
     /// Requests a new incarnation from the control group, if group `id` is quarantined and a
     /// request is due.
-    pub(crate) fn seek_incarnation(&mut self, id: GroupId) {
+    pub(crate) fn request_incarnation(&mut self, id: GroupId) {
         let Some((incarnation, attempt)) = self
             .groups
             .group_mut(id)
-            .and_then(|group| group.history.take_wish())
+            .and_then(|group| group.rollback_detector.take_incarnation_request())
         else {
             return;
         };
         let request = Request::Reincarnate {
             group: id,
             incarnation,
-            passed: false,
+            forwarded: false,
         };
-        self.ask_control(attempt, request);
+        self.send_to_control_group(attempt, request);
     }
 
     /// Serves an internal request for this node's mirrors or replicas, which needs no leader.
     /// Returns any other request unchanged.
-    pub(super) fn inner_to_node(&mut self, from: Requester, request: Request) -> Option<Request> {
-        let Request::Inner(inner) = request else {
+    pub(super) fn handle_internal_on_node(
+        &mut self,
+        from: Requester,
+        request: Request,
+    ) -> Option<Request> {
+        let Request::Internal(inner) = request else {
             return Some(request);
         };
-        let answer = match *inner {
-            InnerRequest::MirrorFetch(fetch) => self.serve_mirror_fetch(fetch),
-            InnerRequest::MirrorReceive {
+        let result = match *inner {
+            InternalRequest::MirrorFetch(fetch) => self.serve_mirror_fetch(fetch),
+            InternalRequest::MirrorReceive {
                 keyspace,
                 shard,
                 order,
-                pointed,
+                served_generation: pointed,
             } => self
                 .mirrors
-                .receive(&self.node, keyspace, shard, order, pointed),
-            InnerRequest::MirrorPointer { keyspace } => {
-                Ok(self.mirrors.pointed(&self.node, keyspace))
+                .handle_receive_order(&self.node, keyspace, shard, order, pointed),
+            InternalRequest::MirrorPointer { keyspace } => {
+                Ok(self.mirrors.pointer_response(&self.node, keyspace))
             }
-            InnerRequest::Held {
+            InternalRequest::ZoneKeyState {
                 keyspace,
                 shard,
                 key,
             } => {
-                self.held_asked(from, keyspace, shard, key);
+                self.handle_key_state_request(from, keyspace, shard, key);
                 return None;
             }
-            InnerRequest::Prepare(_)
-            | InnerRequest::Resolve { .. }
-            | InnerRequest::Inquire { .. }
-            | InnerRequest::ViewPin { .. }
-            | InnerRequest::ViewConfirm { .. }
-            | InnerRequest::ViewDrop { .. }
-            | InnerRequest::Measure { .. }
-            | InnerRequest::Read { .. }
-            | InnerRequest::Handover(_)
-            | InnerRequest::MirrorCut { .. } => return Some(Request::Inner(inner)),
+            InternalRequest::Prepare(_)
+            | InternalRequest::Resolve { .. }
+            | InternalRequest::QueryOutcome { .. }
+            | InternalRequest::ViewPin { .. }
+            | InternalRequest::ViewConfirm { .. }
+            | InternalRequest::ViewDrop { .. }
+            | InternalRequest::Measure { .. }
+            | InternalRequest::Read { .. }
+            | InternalRequest::Handover(_)
+            | InternalRequest::MirrorCut { .. } => return Some(Request::Internal(inner)),
         };
-        self.desk.answer(from.origin, answer.map(Into::into));
+        self.tracker.respond(from.origin, result.map(Into::into));
         None
     }
 
     /// Serves an internal request, from this or another core, for a group that this core leads.
-    pub(super) fn inner(&mut self, routed: &Routed, request: InnerRequest) {
-        let of = routed.group;
-        let waits_for = match request {
-            InnerRequest::Prepare(part) => {
-                self.with_proposer(of, |proposer, node, desk| {
-                    prepare(proposer, node, desk, routed, part);
+    pub(super) fn handle_internal_at_leader(&mut self, routed: &Routed, request: InternalRequest) {
+        let group_id = routed.group;
+        let reason = match request {
+            InternalRequest::Prepare(part) => {
+                self.with_proposer(group_id, |proposer, node, tracker| {
+                    propose_prepare(proposer, node, tracker, routed, part);
                 });
                 return;
             }
-            InnerRequest::Resolve { id, verdict, .. } => {
-                self.with_proposer(of, |proposer, node, desk| {
-                    resolve(proposer, node, desk, routed, id, verdict);
+            InternalRequest::Resolve { id, verdict, .. } => {
+                self.with_proposer(group_id, |proposer, node, tracker| {
+                    propose_resolve(proposer, node, tracker, routed, id, verdict);
                 });
                 return;
             }
-            InnerRequest::Read { read, .. } => {
+            InternalRequest::Read { read, .. } => {
                 self.read_at_leader(routed, *read);
                 return;
             }
-            InnerRequest::Handover(request) => {
-                return self.in_group(of, |replica, node, desk| {
-                    let page = serve_handover_page(&replica.group, node, desk, &request);
-                    desk.answer(routed.origin, page);
+            InternalRequest::Handover(request) => {
+                return self.with_group(group_id, |replica, node, tracker| {
+                    let page = serve_handover_page(&replica.group, node, tracker, &request);
+                    tracker.respond(routed.origin, page);
                 });
             }
-            InnerRequest::Inquire { id, .. } => What::Inquire(of, id),
-            InnerRequest::Measure { .. } => What::Measure(of),
-            InnerRequest::ViewPin { id, .. } => {
-                return self
-                    .views
-                    .pin(&self.node, &mut self.desk, &mut self.groups, routed, id);
+            InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
+            InternalRequest::Measure { .. } => WaitReason::StalenessProbe(group_id),
+            InternalRequest::ViewPin { id, .. } => {
+                return self.views.handle_pin(
+                    &self.node,
+                    &mut self.tracker,
+                    &mut self.groups,
+                    routed,
+                    id,
+                );
             }
-            InnerRequest::ViewConfirm { id, pins, .. } => {
+            InternalRequest::ViewConfirm { id, pins, .. } => {
                 let groups = &mut self.groups;
-                return self
-                    .views
-                    .confirm(&self.node, &mut self.desk, groups, routed, id, pins);
+                return self.views.handle_confirm(
+                    &self.node,
+                    &mut self.tracker,
+                    groups,
+                    routed,
+                    id,
+                    pins,
+                );
             }
-            InnerRequest::ViewDrop { id, .. } => {
+            InternalRequest::ViewDrop { id, .. } => {
                 return self.views.drop_view(&mut self.groups, id);
             }
-            InnerRequest::MirrorCut { zone, report, .. } => {
-                let said = self
-                    .mirrors
-                    .hear_zone(&self.node, &mut self.desk, routed, zone, report);
-                return self.ask_all(said);
+            InternalRequest::MirrorCut { zone, report, .. } => {
+                let calls = self.mirrors.handle_cut_request(
+                    &self.node,
+                    &mut self.tracker,
+                    routed,
+                    zone,
+                    report,
+                );
+                return self.send_all_internal(calls);
             }
             // `handle_internal_on_node` serves these before a group is looked up.
-            InnerRequest::MirrorFetch(_)
-            | InnerRequest::MirrorReceive { .. }
-            | InnerRequest::MirrorPointer { .. }
-            | InnerRequest::Held { .. } => return,
+            InternalRequest::MirrorFetch(_)
+            | InternalRequest::MirrorReceive { .. }
+            | InternalRequest::MirrorPointer { .. }
+            | InternalRequest::ZoneKeyState { .. } => return,
         };
-        self.await_index(routed, waits_for);
+        self.await_read_index(routed, reason);
     }
 
     /// Delivers `result` to a waiter: as the response to its request, or to the component of the
     /// core that is waiting.
-    pub(crate) fn conclude(&mut self, waiter: Waiter, result: Result<Response, Error>) {
-        match waiter.what {
-            What::Own(own) => self.own(own, result),
+    pub(crate) fn complete_waiter(&mut self, waiter: Waiter, result: Result<Response, Error>) {
+        match waiter.reason {
+            WaitReason::Internal(wait) => self.on_internal_response(wait, result),
             // No replica that could serve the read was reachable, so report the staleness of this
             // one.
-            What::Level(_) if matches!(result, Err(Error::DeadlineExceeded { .. })) => {
-                let stale = self.unseen(&waiter);
-                self.desk.answer(waiter.origin, Err(stale));
+            WaitReason::Level(_) if matches!(result, Err(Error::DeadlineExceeded { .. })) => {
+                let stale = self.error_for_unresolved_wait(&waiter);
+                self.tracker.respond(waiter.origin, Err(stale));
             }
-            What::LeaseCheck(check) => {
-                self.with_proposer(check.asking, |proposer, _, _| {
-                    leases_checked(proposer, *check, result);
+            WaitReason::LeaseCheck(check) => {
+                self.with_proposer(check.requester, |proposer, _, _| {
+                    handle_check_response(proposer, *check, result);
                 });
             }
-            What::Write(..)
-            | What::Reach(_)
-            | What::Read(..)
-            | What::Measure(_)
-            | What::Level(_)
-            | What::Control
-            | What::Forwarded(_)
-            | What::Inquire(..)
-            | What::Confirm(..)
-            | What::Pin(..)
-            | What::Mirrored
-            | What::Acquire(..)
-            | What::Renew(..)
-            | What::EndLease(_) => self.desk.answer(waiter.origin, result),
+            WaitReason::Write(..)
+            | WaitReason::ZoneAcks(_)
+            | WaitReason::Read(..)
+            | WaitReason::StalenessProbe(_)
+            | WaitReason::Level(_)
+            | WaitReason::Control
+            | WaitReason::Forwarded(_)
+            | WaitReason::TxnInquiry(..)
+            | WaitReason::ViewConfirm(..)
+            | WaitReason::ViewPin(..)
+            | WaitReason::MirrorCut
+            | WaitReason::LeaseAcquire(..)
+            | WaitReason::LeaseRenew(..)
+            | WaitReason::LeaseEnd(_) => self.tracker.respond(waiter.origin, result),
         }
     }
 
     /// Delivers the responses to requests that the core sent to itself, until none are left.
-    pub(crate) fn take_inner(&mut self) {
+    pub(crate) fn drain_internal_responses(&mut self) {
         loop {
-            let answers = self.desk.take_inner();
-            if answers.is_empty() {
+            let responses = self.tracker.take_internal_responses();
+            if responses.is_empty() {
                 return;
             }
-            for (ticket, result) in answers {
-                if let Some(waiter) = self.desk.waiting.take(ticket) {
-                    self.conclude(waiter, result);
+            for (ticket, result) in responses {
+                if let Some(waiter) = self.tracker.waiters.take(ticket) {
+                    self.complete_waiter(waiter, result);
                 }
             }
         }
     }
 
-    fn own(&mut self, own: Own, result: Result<Response, Error>) {
-        match own {
-            Own::Vote {
+    fn on_internal_response(&mut self, wait: InternalWait, result: Result<Response, Error>) {
+        match wait {
+            InternalWait::Vote {
                 id,
                 shard,
                 attempts,
-            } => self.voted(id, shard, attempts, result),
-            Own::Decision { id, group } => self.decided(id, group, result),
-            Own::Settle { anchor, id, shard } => {
-                self.in_group(anchor, |replica, node, desk| {
-                    let (decisions, proposer) =
-                        (&mut replica.lead.decisions, &mut replica.group.proposer());
-                    decisions.followed(proposer, node, desk, id, shard, &result);
+            } => self.handle_vote(id, shard, attempts, result),
+            InternalWait::Decision { id, group } => self.handle_decision(id, group, result),
+            InternalWait::DecisionAck { anchor, id, shard } => {
+                self.with_group(anchor, |replica, node, tracker| {
+                    let (decisions, proposer) = (
+                        &mut replica.leader_state.decisions,
+                        &mut replica.group.proposer(),
+                    );
+                    decisions.handle_resolve_response(proposer, node, tracker, id, shard, &result);
                 });
             }
-            Own::Inquiry { group, id } => {
-                self.with_proposer(group, |proposer, _, _| inquired(proposer, id, &result));
+            InternalWait::Inquiry { group, id } => {
+                self.with_proposer(group, |proposer, _, _| {
+                    handle_inquiry_response(proposer, id, &result)
+                });
             }
-            Own::Pin(target) => {
-                let questions =
-                    self.views
-                        .pinned(&self.node, &mut self.desk, &mut self.rng, target, result);
-                self.ask_all(questions);
-            }
-            Own::Confirm { view, shard } => {
-                let questions = self.views.confirmed(
+            InternalWait::ViewPin(target) => {
+                let calls = self.views.handle_pin_response(
                     &self.node,
-                    &mut self.desk,
+                    &mut self.tracker,
+                    &mut self.rng,
+                    target,
+                    result,
+                );
+                self.send_all_internal(calls);
+            }
+            InternalWait::ViewConfirm { view, shard } => {
+                let calls = self.views.handle_confirm_response(
+                    &self.node,
+                    &mut self.tracker,
                     &mut self.rng,
                     view,
                     shard,
                     result,
                 );
-                self.ask_all(questions);
+                self.send_all_internal(calls);
             }
-            Own::Measure(asked) => {
-                let group = asked.group;
-                if self
-                    .groups
-                    .at(group, |replica| replica.ages.measured(asked, result))
-                {
-                    self.level_reads(group);
+            InternalWait::StalenessProbe(probe) => {
+                let group = probe.group;
+                if self.groups.with_replica(group, |replica| {
+                    replica.staleness.handle_probe_response(probe, result)
+                }) {
+                    self.serve_waiting_reads(group);
                 }
             }
-            Own::ZoneRead(answer) => {
-                if let Some(again) =
+            InternalWait::ZoneRead(source) => {
+                if let Some(retry) =
                     self.zone_reads
-                        .answered(&self.node, &mut self.desk, answer, result)
+                        .handle_response(&self.node, &mut self.tracker, source, result)
                 {
-                    self.ask(again);
+                    self.send_internal(retry);
                 }
             }
-            Own::Handover(successor, request) => {
-                self.in_group(successor, |replica, node, _| {
+            InternalWait::Handover(successor, request) => {
+                self.with_group(successor, |replica, node, _| {
                     let (polls, proposer) = (
-                        &mut replica.lead.handover_polls,
+                        &mut replica.leader_state.handover_polls,
                         &mut replica.group.proposer(),
                     );
                     polls.receive_handover_page(proposer, node, *request, result);
                 });
             }
-            Own::Mirror { keyspace, ask } => {
-                let said = self
-                    .mirrors
-                    .answered(&self.node, &mut self.desk, keyspace, ask, result);
-                self.ask_all(said);
+            InternalWait::Mirror {
+                keyspace,
+                call: call_kind,
+            } => {
+                let said = self.mirrors.handle_response(
+                    &self.node,
+                    &mut self.tracker,
+                    keyspace,
+                    call_kind,
+                    result,
+                );
+                self.send_all_internal(said);
             }
         }
     }
 }
 
 /// Proposes to prepare this shard's part of a transaction that another shard decides.
-fn prepare(
+fn propose_prepare(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
     prepare: Prepare,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-    let takes_room = take_room(actions);
-    if !may_begin(proposer.group(), node, desk, routed, takes_room) {
+    let needs_space = needs_disk_space(actions);
+    if !admit_transaction(proposer.group(), node, tracker, routed, needs_space) {
         return;
     }
-    let what = What::Write(proposer.id(), prepare.op_id, 1);
-    if let Some(ticket) = desk.ticket(routed, what) {
+    let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);
+    if let Some(ticket) = tracker.register_request(routed, reason) {
         proposer.enqueue(Op::Prepare(Box::new(PrepareOp {
             id: prepare.id,
             op_id: prepare.op_id,
             anchor: prepare.anchor,
             parts: prepare.parts,
             part: prepare.part,
-            refuse: prepare.refuse,
-            waiter: node.proposer(ticket),
+            abort_on_mismatch: prepare.reject_on_mismatch,
+            waiter: node.proposal_waiter(ticket),
         })));
     }
 }
 
 /// Proposes to commit or abort this shard's prepared part of a transaction, according to `verdict`.
-fn resolve(
+fn propose_resolve(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
     id: TransactionId,
-    verdict: Verdict,
+    verdict: TxnDecision,
 ) {
     let op_id = OpId {
         stamp_ms: 0,
         id: id.0,
     };
-    if let Some(ticket) = desk.ticket(routed, What::Write(proposer.id(), op_id, 1)) {
-        let waiter = node.proposer(ticket);
+    if let Some(ticket) =
+        tracker.register_request(routed, WaitReason::Write(proposer.id(), op_id, 1))
+    {
+        let waiter = node.proposal_waiter(ticket);
         proposer.enqueue(Op::Resolve(ResolveOp {
             id,
             verdict,

@@ -8,99 +8,116 @@
 //! Backup pages are read from a view in `reads::backup_delta`. A restored keyspace gets its name in
 //! `control::restore`.
 
-use crate::api::backup::{BackupAsk, Received, Restored};
+use crate::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
 use crate::api::request::Response;
 use crate::consensus::Proposer;
-use crate::consensus::gate::Asked;
+use crate::consensus::gate::AccessKind;
 use crate::control::{ControlOp, RestoreOp};
 use crate::core::Core;
 use crate::desk::Routed;
 use crate::error::Error;
-use crate::log::command::{BackupNote, Op};
-use crate::node::Node;
+use crate::log::command::{BackupEvent, Op};
+use crate::node::NodeContext;
 use crate::replication::Replicator;
 
 impl Core {
     /// Serves a backup or restore request at the leader.
-    pub(super) fn backup_asked(&mut self, routed: &Routed, ask: BackupAsk) {
-        let op = match ask {
-            BackupAsk::Begins { .. } | BackupAsk::Whole { .. } | BackupAsk::RestoreWrite(_) => {
-                let restores = matches!(ask, BackupAsk::RestoreWrite(_));
-                let is_done = self.in_group(routed.group, |replica, node, desk| {
+    pub(super) fn handle_backup_request(&mut self, routed: &Routed, request: BackupRequest) {
+        let op = match request {
+            BackupRequest::Started { .. }
+            | BackupRequest::Completed { .. }
+            | BackupRequest::RestoreWrite(_) => {
+                let is_restore = matches!(request, BackupRequest::RestoreWrite(_));
+                let succeeded = self.with_group(routed.group, |replica, node, tracker| {
                     let proposer = &mut replica.group.proposer();
-                    let answer = back_up(proposer, &mut replica.replication, node, ask);
-                    let is_done = answer.is_ok();
-                    desk.answer(routed.origin, answer.map(Response::Backup));
-                    is_done
+                    let result =
+                        handle_shard_request(proposer, &mut replica.replication, node, request);
+                    let succeeded = result.is_ok();
+                    tracker.respond(routed.origin, result.map(Response::Backup));
+                    succeeded
                 });
-                if restores && is_done {
+                if is_restore && succeeded {
                     // Activate the group so that followers soon learn the last commit, even if this
                     // request added nothing.
                     self.groups.active.insert(routed.group);
                 }
                 return;
             }
-            BackupAsk::RestoreBegin(mut create) => {
+            BackupRequest::RestoreBegin(mut create) => {
                 create.shards.get_or_insert(self.node.config.default_shards);
                 let nonce = rand::Rng::random(&mut self.rng);
                 RestoreOp::Begin { create, nonce }
             }
-            BackupAsk::RestoreEnd { keyspace, give_up } => RestoreOp::End { keyspace, give_up },
+            BackupRequest::RestoreEnd {
+                keyspace,
+                abort: give_up,
+            } => RestoreOp::End {
+                keyspace,
+                abort: give_up,
+            },
         };
-        self.control(routed, ControlOp::Restore(op));
+        self.propose_control_op(routed, ControlOp::Restore(op));
     }
 }
 
-fn back_up(
+fn handle_shard_request(
     proposer: &mut Proposer<'_>,
     replication: &mut Replicator,
-    node: &Node,
-    ask: BackupAsk,
-) -> Result<Received, Error> {
-    match ask {
-        BackupAsk::Begins { .. } => note_backup(proposer, node, BackupNote::Begins),
-        BackupAsk::Whole { place, cut_ms, .. } => {
-            let log = proposer.shard().map(|shard| shard.meta().incarnation);
+    node: &NodeContext,
+    request: BackupRequest,
+) -> Result<RestoreProgress, Error> {
+    match request {
+        BackupRequest::Started { .. } => propose_backup_note(proposer, node, BackupEvent::Started),
+        BackupRequest::Completed {
+            position, cut_ms, ..
+        } => {
+            let incarnation = proposer.shard().map(|shard| shard.meta().incarnation);
             // An index into another incarnation's log is meaningless here, so only the time is
             // recorded.
-            let same = log == Some(place.log);
-            let through = if same { place.index } else { 0 };
-            note_backup(proposer, node, BackupNote::Whole { through, cut_ms })
+            let is_same_log = incarnation == Some(position.log);
+            let through = if is_same_log { position.index } else { 0 };
+            propose_backup_note(proposer, node, BackupEvent::Completed { through, cut_ms })
         }
-        BackupAsk::RestoreWrite(restored) => take_restored(proposer, replication, node, *restored),
+        BackupRequest::RestoreWrite(restored) => {
+            propose_restored_versions(proposer, replication, node, *restored)
+        }
         // These change the catalog, and are proposed to the control group.
-        BackupAsk::RestoreBegin(_) | BackupAsk::RestoreEnd { .. } => Ok(Received::default()),
+        BackupRequest::RestoreBegin(_) | BackupRequest::RestoreEnd { .. } => {
+            Ok(RestoreProgress::default())
+        }
     }
 }
 
-fn note_backup(
+fn propose_backup_note(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    note: BackupNote,
-) -> Result<Received, Error> {
-    proposer.group().gate(node, Asked::Newest)?;
-    let is_noted = proposer
+    node: &NodeContext,
+    note: BackupEvent,
+) -> Result<RestoreProgress, Error> {
+    proposer
+        .group()
+        .check_preconditions(node, AccessKind::LinearizableRead)?;
+    let is_logging_deletions = proposer
         .shard()
-        .is_some_and(|shard| shard.meta().gone.noted);
-    if note != BackupNote::Begins || !is_noted {
+        .is_some_and(|shard| shard.meta().deletion_log.is_enabled);
+    if note != BackupEvent::Started || !is_logging_deletions {
         proposer.enqueue(Op::Backup(note));
     }
-    Ok(Received::default())
+    Ok(RestoreProgress::default())
 }
 
-fn take_restored(
+fn propose_restored_versions(
     proposer: &mut Proposer<'_>,
     replication: &mut Replicator,
-    node: &Node,
-    restored: Restored,
-) -> Result<Received, Error> {
+    node: &NodeContext,
+    restored: RestoreBatch,
+) -> Result<RestoreProgress, Error> {
     let keyspace = node.catalog.keyspaces.get(&restored.keyspace);
-    let keyspace = keyspace.filter(|keyspace| keyspace.restores().is_some());
+    let keyspace = keyspace.filter(|keyspace| keyspace.restore_target().is_some());
     let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
-    let asked = Asked::Write {
-        takes_room: true,
-        heeds_past: true,
+    let access = AccessKind::Write {
+        needs_space: true,
+        depends_on_prior_state: true,
     };
-    proposer.group().gate(node, asked)?;
-    Ok(replication.restore(proposer, restored, node.catalog.conflicts_of(keyspace)))
+    proposer.group().check_preconditions(node, access)?;
+    Ok(replication.restore(proposer, restored, node.catalog.conflict_policy(keyspace)))
 }

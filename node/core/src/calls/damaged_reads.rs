@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use meridian_storage::Read as _;
 
-use crate::api::inner::InnerRequest;
+use crate::api::inner::InternalRequest;
 use crate::api::origin::Origin;
 use crate::api::output::ReleasedRead;
 use crate::api::request::{ReadLevel, Request};
@@ -18,75 +18,75 @@ use crate::catalog::shard_of;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::desk::Routed;
-use crate::desk::pending::What;
+use crate::desk::pending::WaitReason;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::shard::damaged_values::needs_value;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 use crate::store::keys::VersionKey;
-use crate::store::record_cache::Recent;
+use crate::store::record_cache::CachedReader;
 
 /// Maximum time that a failed read waits for the next leader and for its response. A transfer takes
 /// at most two election timeouts.
 const REROUTE_MS_MAX: u64 = 4_000;
 
 /// The values that an operation reads when it is applied.
-enum Needed<'a> {
+enum NeededValues<'a> {
     /// The values of the key itself, but not those of its fields.
-    Own(&'a Bytes),
+    KeyOnly(&'a Bytes),
     /// The values of the key and of its fields.
-    All(&'a Bytes),
+    WithFields(&'a Bytes),
 }
 
-impl<'a> Needed<'a> {
-    fn by_write(key: &'a Bytes, intent: &WriteIntent) -> Self {
+impl<'a> NeededValues<'a> {
+    fn for_write(key: &'a Bytes, intent: &WriteIntent) -> Self {
         if matches!(intent, WriteIntent::IfValue(_)) {
-            Self::All(key)
+            Self::WithFields(key)
         } else {
-            Self::Own(key)
+            Self::KeyOnly(key)
         }
     }
 
-    fn by_transaction(compare: &'a [Compare], lists: [&'a [Action]; 2]) -> Vec<Self> {
+    fn for_transaction(compare: &'a [Compare], branches: [&'a [Action]; 2]) -> Vec<Self> {
         let compared = compare
             .iter()
-            .filter(|one| matches!(one, Compare::Value { .. }));
-        let compared = compared.filter_map(Compare::key).map(Self::All);
-        let read = lists
+            .filter(|comparison| matches!(comparison, Compare::Value { .. }));
+        let compared = compared.filter_map(Compare::key).map(Self::WithFields);
+        let read = branches
             .into_iter()
             .flatten()
             .filter_map(|action| match action {
-                Action::Get { key } => Some(Self::All(key)),
+                Action::Get { key } => Some(Self::WithFields(key)),
                 Action::Write {
                     key,
                     content,
                     intent,
                     ..
-                } => needs_value(intent, content).then(|| Self::by_write(key, intent)),
+                } => needs_value(intent, content).then(|| Self::for_write(key, intent)),
             });
         compared.chain(read).collect()
     }
 
-    fn by_request(request: &'a Request) -> Vec<Self> {
+    fn for_request(request: &'a Request) -> Vec<Self> {
         if let Request::Write(write)
         | Request::WriteAt { write, .. }
         | Request::LeasedWrite { write, .. } = request
             && needs_value(&write.intent, &write.content)
         {
-            vec![Self::by_write(&write.key, &write.intent)]
-        } else if let Request::Transact(whole) = request {
+            vec![Self::for_write(&write.key, &write.intent)]
+        } else if let Request::Transact(transaction) = request {
             // Redis' DEL has this shape. The key is read only if it has no value, so damage must
             // not prevent the delete.
-            let otherwise = match (&*whole.compare, &*whole.otherwise) {
+            let otherwise = match (&*transaction.compare, &*transaction.otherwise) {
                 ([Compare::Exists { key }], [Action::Get { key: read }]) if key == read => &[],
                 (_, otherwise) => otherwise,
             };
-            Self::by_transaction(&whole.compare, [&whole.then, otherwise])
-        } else if let Request::Inner(inner) = request
-            && let InnerRequest::Prepare(prepare) = &**inner
+            Self::for_transaction(&transaction.compare, [&transaction.then, otherwise])
+        } else if let Request::Internal(inner) = request
+            && let InternalRequest::Prepare(prepare) = &**inner
         {
             let part = &prepare.part;
-            Self::by_transaction(&part.compare, [&part.then, &part.otherwise])
+            Self::for_transaction(&part.compare, [&part.then, &part.otherwise])
         } else {
             Vec::new()
         }
@@ -105,10 +105,10 @@ impl Core {
         let Err(error) = self.read_needed_values(id, request) else {
             return Ok(());
         };
-        self.desk.out.unreadable(&error);
-        let successor = self.groups.at(id, |replica| {
-            replica.group.note_failed_read(&error);
-            replica.group.gives_way_to()
+        self.tracker.out.report_read_error(&error);
+        let successor = self.groups.with_replica(id, |replica| {
+            replica.group.record_failed_read(&error);
+            replica.group.transfer_target()
         });
         Err(successor.map_or(error, |next| Error::NotLeader {
             leader: Some(next.node()),
@@ -116,15 +116,17 @@ impl Core {
     }
 
     fn read_needed_values(&self, id: GroupId, request: &Request) -> Result<(), Error> {
-        let store = Recent::of(&*self.node.engine, &self.records);
-        for needed in Needed::by_request(request) {
-            let (Needed::Own(key) | Needed::All(key)) = needed;
-            if shard_of(key, self.node.shards_of(id.keyspace)) != id.shard {
+        let store = CachedReader::new(&*self.node.engine, &self.record_cache);
+        for needed in NeededValues::for_request(request) {
+            let (NeededValues::KeyOnly(key) | NeededValues::WithFields(key)) = needed;
+            if shard_of(key, self.node.shard_count(id.keyspace)) != id.shard {
                 continue;
             }
             match needed {
-                Needed::Own(_) => drop(store.get(&VersionKey::encode(id.into(), key))?),
-                Needed::All(_) => drop(Whole::logged(&store, id.into()).load(key)?),
+                NeededValues::KeyOnly(_) => drop(store.get(&VersionKey::encode(id.into(), key))?),
+                NeededValues::WithFields(_) => {
+                    drop(LogicalKeyReader::as_logged(&store, id.into()).load(key)?)
+                }
             }
         }
         Ok(())
@@ -132,8 +134,13 @@ impl Core {
 
     /// Handles a released read that the store could not serve: sends it to another replica, or
     /// returns the error.
-    pub(crate) fn read_failed(&mut self, origin: Origin, released: ReleasedRead, error: Error) {
-        self.desk.out.unreadable(&error);
+    pub(crate) fn handle_failed_read(
+        &mut self,
+        origin: Origin,
+        released: ReleasedRead,
+        error: Error,
+    ) {
+        self.tracker.out.report_read_error(&error);
         let is_damage = matches!(error, Error::Corruption { .. });
         let read = released.into_request().filter(|_| is_damage);
         let group = read.as_ref().and_then(|read| {
@@ -141,19 +148,22 @@ impl Core {
             self.groups.group_mut(id)
         });
         let Some((read, group)) = read.zip(group) else {
-            return self.desk.answer(origin, Err(error));
+            return self.tracker.respond(origin, Err(error));
         };
-        group.note_failed_read(&error);
+        group.record_failed_read(&error);
         if !has_other_reader(group) {
-            return self.desk.answer(origin, Err(error));
+            return self.tracker.respond(origin, Err(error));
         }
         let routed = Routed {
             origin,
             deadline_ns: self.node.now.after_ms(REROUTE_MS_MAX),
-            bounded: false,
+            deadline_capped: false,
             group: group.id,
         };
-        if let Some(ticket) = self.desk.ticket(&routed, What::Forwarded(error)) {
+        if let Some(ticket) = self
+            .tracker
+            .register_request(&routed, WaitReason::Forwarded(error))
+        {
             group.damage.reads.push((ticket, read));
         }
         self.reroute_failed_reads(routed.group);
@@ -164,37 +174,37 @@ impl Core {
         let Some(group) = self.groups.group_mut(id) else {
             return;
         };
-        if group.leads() || group.leader().is_none() {
-            let waiting = &self.desk.waiting;
+        if group.is_leader() || group.leader().is_none() {
+            let waiters = &self.tracker.waiters;
             group
                 .damage
                 .reads
-                .retain(|(ticket, _)| waiting.get(*ticket).is_some());
+                .retain(|(ticket, _)| waiters.get(*ticket).is_some());
             return;
         }
         for (ticket, read) in std::mem::take(&mut group.damage.reads) {
-            let Some(waiter) = self.desk.waiting.take(ticket) else {
+            let Some(waiter) = self.tracker.waiters.take(ticket) else {
                 continue;
             };
             if matches!(read.level, ReadLevel::View { .. }) {
                 // Only this node holds the view. The client opens a new one, at the new leader.
-                self.desk.answer(waiter.origin, Err(Error::ViewLost));
+                self.tracker.respond(waiter.origin, Err(Error::ViewLost));
                 continue;
             }
             let routed = Routed {
                 origin: waiter.origin,
                 deadline_ns: waiter.deadline_ns,
-                bounded: waiter.bounded,
+                deadline_capped: waiter.deadline_capped,
                 group: id,
             };
-            let what = What::Forwarded(Error::NoQuorum);
-            self.desk
-                .forward_to_leader(&self.node, &routed, what, Request::Read(read));
+            let reason = WaitReason::Forwarded(Error::NoQuorum);
+            self.tracker
+                .forward_to_leader(&self.node, &routed, reason, Request::Read(read));
         }
     }
 }
 
 /// Returns whether another replica leads the group, or is about to.
 fn has_other_reader(group: &Group) -> bool {
-    !group.alone() && (!group.leads() || group.gives_way_to().is_some())
+    !group.is_only_voter() && (!group.is_leader() || group.transfer_target().is_some())
 }

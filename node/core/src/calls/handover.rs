@@ -5,35 +5,35 @@
 //! reports until it has them.
 
 use crate::api::handover::HandoverRequest;
-use crate::api::inner::InnerResponse;
+use crate::api::inner::InternalResponse;
 use crate::api::request::Response;
 use crate::consensus::Group;
-use crate::consensus::gate::Asked;
-use crate::desk::Desk;
+use crate::consensus::gate::AccessKind;
+use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::handover::read_page;
 
 /// Serves a page of this old group. It needs no read index: any applied state is a prefix of the
 /// log, and a state that is sealed in the requested round is final for that round.
 pub(super) fn serve_handover_page(
     group: &Group,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     request: &HandoverRequest,
 ) -> Result<Response, Error> {
-    if request.source != group.id || !group.is_current() {
+    if request.source != group.id || !group.has_applied_in_term() {
         return Err(Error::NotLeader { leader: None });
     }
-    group.gate(node, Asked::Held)?;
-    if group.quarantined() {
+    group.check_preconditions(node, AccessKind::LocalRead)?;
+    if group.is_quarantined() {
         return Err(Error::Quarantined);
     }
     let page = read_page(&*node.engine, request);
     let page = page.inspect_err(|error| {
         if matches!(error, Error::Corruption { .. }) {
-            desk.out.unreadable(error);
+            tracker.out.report_read_error(error);
         }
     })?;
-    Ok(InnerResponse::HandoverPage(Box::new(page)).into())
+    Ok(InternalResponse::HandoverPage(Box::new(page)).into())
 }

@@ -11,7 +11,7 @@ use crate::api::request::Request;
 use crate::calls::writable;
 use crate::core::Core;
 use crate::desk::Routed;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::Replica;
 use crate::shard::damaged_values::needs_value;
 
@@ -32,31 +32,32 @@ impl Core {
         // can encounter damaged data.
         let is_plain = matches!(write.content, Content::Value(_))
             && !needs_value(&write.intent, &write.content);
-        if !is_plain || node.mirrors(write.keyspace) {
+        if !is_plain || node.has_mirror_of(write.keyspace) {
             return Some(Request::Write(write));
         }
-        let id = node.group_for(write.keyspace, &write.key).ok();
+        let id = node.group_for_key(write.keyspace, &write.key).ok();
         let replica = id.and_then(|id| self.groups.all.get_mut(&id));
         // While other zones lag too far, backpressure queues or rejects the write.
-        let is_open = |replica: &&mut Replica| {
-            replica.group.leads() && replica.lead.backpressure.breach_ms.is_none()
+        let accepts_writes = |replica: &&mut Replica| {
+            replica.group.is_leader() && replica.leader_state.backpressure.breach_ms.is_none()
         };
-        let Some(Replica { group, .. }) = replica.filter(is_open) else {
+        let Some(Replica { group, .. }) = replica.filter(accepts_writes) else {
             return Some(Request::Write(write));
         };
 
-        let (deadline_ns, bounded) = Node::bound_deadline(node.now, group.id, deadline_ns);
+        let (deadline_ns, deadline_capped) =
+            NodeContext::cap_deadline(node.now, group.id, deadline_ns);
         let routed = Routed {
             origin,
             deadline_ns,
-            bounded,
+            deadline_capped,
             group: group.id,
         };
         group.count_write(node, origin);
-        if writable::write(
+        if writable::propose_write(
             &mut group.proposer(),
             node,
-            &mut self.desk,
+            &mut self.tracker,
             &routed,
             write,
             1,

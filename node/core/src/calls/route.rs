@@ -8,26 +8,26 @@ use rand::Rng;
 use crate::api::lease::LeaseRef;
 use crate::api::origin::Requester;
 use crate::api::request::{
-    GroupStatus, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, Query, Read, ReadLevel, Request,
-    Response,
+    GroupStatus, KeyspaceAlter, KeyspaceConflicts, KeyspaceRequest, Query, Read, ReadLevel,
+    Request, Response,
 };
 use crate::calls::{acks, writable};
 use crate::catalog::shard_of;
-use crate::consensus::gate::Asked;
+use crate::consensus::gate::AccessKind;
 use crate::consensus::{Group, Proposer};
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
-use crate::desk::pending::What;
-use crate::desk::{Desk, Routed};
+use crate::desk::pending::WaitReason;
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::lead::backpressure::is_new_write;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::Replica;
 
 impl Core {
     /// Handles a request from a client, from another node, or from the core itself.
-    pub(crate) fn request(
+    pub(crate) fn handle_request(
         &mut self,
         Requester {
             origin,
@@ -35,14 +35,14 @@ impl Core {
         }: Requester,
         request: Request,
     ) {
-        if !self.members.may_take(&self.node, origin, &request) {
-            self.desk.answer(origin, Err(Error::NotAdmitted));
+        if !self.members.can_accept(&self.node, origin, &request) {
+            self.tracker.respond(origin, Err(Error::NotAdmitted));
             return;
         }
         let Some(request) = self.try_local_put(origin, deadline_ns, request) else {
             return;
         };
-        let Some(request) = self.own_affair(
+        let Some(request) = self.handle_node_local(
             Requester {
                 origin,
                 deadline_ns,
@@ -51,16 +51,17 @@ impl Core {
         ) else {
             return;
         };
-        let checked = self.members.check_level_of(&self.node, &request);
-        let group = match checked.and_then(|()| self.node.group_of(&request)) {
+        let checked = self.members.check_feature_level(&self.node, &request);
+        let group = match checked.and_then(|()| self.node.group_for_request(&request)) {
             Ok(group) => group,
-            Err(error) => return self.desk.answer(origin, Err(error)),
+            Err(error) => return self.tracker.respond(origin, Err(error)),
         };
-        let (deadline_ns, bounded) = Node::timeout_of(self.node.now, group, &request, deadline_ns);
+        let (deadline_ns, deadline_capped) =
+            NodeContext::request_deadline(self.node.now, group, &request, deadline_ns);
         let routed = Routed {
             origin,
             deadline_ns,
-            bounded,
+            deadline_capped,
             group,
         };
         self.dispatch(routed, request);
@@ -68,48 +69,48 @@ impl Core {
 
     /// Serves a request that is addressed to this node or to one of its mirrors. Returns any other
     /// request for routing to its group, with an `AtHome` wrapper removed.
-    fn own_affair(&mut self, from: Requester, request: Request) -> Option<Request> {
+    fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::AtHome(inner) = request {
             *inner
         } else {
-            let request = self.inner_to_node(from, request)?;
+            let request = self.handle_internal_on_node(from, request)?;
             self.mirrors
-                .take(&self.node, &mut self.desk, from, request)?
+                .intercept_request(&self.node, &mut self.tracker, from, request)?
         };
-        let answer = if let Request::ViewOpen { keyspace } = request {
-            let questions =
+        let response = if let Request::ViewOpen { keyspace } = request {
+            let calls =
                 self.views
-                    .open(&self.node, &mut self.desk, &mut self.rng, from, keyspace);
-            self.ask_all(questions);
+                    .open(&self.node, &mut self.tracker, &mut self.rng, from, keyspace);
+            self.send_all_internal(calls);
             return None;
         } else if let Request::ViewClose { view } = request {
-            self.ask_all(view.closing().collect());
+            self.send_all_internal(view.drop_calls().collect());
             Response::ViewClosed
         } else if matches!(request, Request::Groups) {
-            Response::Groups(self.statuses())
-        } else if matches!(request, Request::Copies) {
-            Response::Copies(Box::new(self.copies()))
+            Response::Groups(self.group_statuses())
+        } else if matches!(request, Request::ReplicaHealth) {
+            Response::ReplicaHealth(Box::new(self.replica_health()))
         } else {
             return Some(request);
         };
-        self.desk.answer(from.origin, Ok(answer));
+        self.tracker.respond(from.origin, Ok(response));
         None
     }
 
-    fn statuses(&self) -> Vec<GroupStatus> {
+    fn group_statuses(&self) -> Vec<GroupStatus> {
         let replicas = self.groups.values();
         replicas.map(|replica| replica.status(&self.node)).collect()
     }
 
     /// Runs `action` on the replica of group `id`, with the node context and the request tracker.
     /// Returns the default value if this core has no such replica.
-    pub(crate) fn in_group<T: Default>(
+    pub(crate) fn with_group<T: Default>(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Replica, &Node, &mut Desk) -> T,
+        action: impl FnOnce(&mut Replica, &NodeContext, &mut RequestTracker) -> T,
     ) -> T {
         self.groups
-            .at(id, |replica| act(replica, &self.node, &mut self.desk))
+            .with_replica(id, |replica| action(replica, &self.node, &mut self.tracker))
     }
 
     /// Like [`Core::with_group`], for code that needs no component of the replica and only queues
@@ -117,10 +118,10 @@ impl Core {
     pub(crate) fn with_proposer<T: Default>(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Proposer<'_>, &Node, &mut Desk) -> T,
+        action: impl FnOnce(&mut Proposer<'_>, &NodeContext, &mut RequestTracker) -> T,
     ) -> T {
-        self.groups.at(id, |replica| {
-            act(&mut replica.group.proposer(), &self.node, &mut self.desk)
+        self.groups.with_replica(id, |replica| {
+            action(&mut replica.group.proposer(), &self.node, &mut self.tracker)
         })
     }
 
@@ -133,116 +134,123 @@ impl Core {
                 if node == self.node.config.node {
                     self.read_view(&routed, read.clone(), id);
                 } else {
-                    self.desk
+                    self.tracker
                         .forward_to(&self.node, &routed, Some(node), request);
                 }
                 return;
             }
-            let held = local.map_or(Ok(()), |group| group.gate(&self.node, Asked::Held));
-            if let Err(error) = held {
-                self.desk.answer(routed.origin, Err(error));
+            let access = local.map_or(Ok(()), |group| {
+                group.check_preconditions(&self.node, AccessKind::LocalRead)
+            });
+            if let Err(error) = access {
+                self.tracker.respond(routed.origin, Err(error));
                 return;
             }
-            if read.level.is_leveled() {
-                self.read_leveled(routed, read.clone());
+            if read.level.needs_level_check() {
+                self.start_leveled_read(routed, read.clone());
                 return;
             }
-            let whole = local.is_some_and(|group| group.log().is_whole());
-            if read.level == ReadLevel::Eventual && whole {
-                self.read_here(&routed, read.clone());
+            let is_complete = local.is_some_and(|group| group.log().is_complete());
+            if read.level == ReadLevel::Eventual && is_complete {
+                self.read_local_replica(&routed, read.clone());
                 return;
             }
         }
-        if !local.is_some_and(Group::leads) {
-            self.desk.forward(&self.node, &routed, request);
+        if !local.is_some_and(Group::is_leader) {
+            self.tracker.forward(&self.node, &routed, request);
             return;
         }
-        let passed = self.in_group(routed.group, |replica, node, desk| {
+        let admitted = self.with_group(routed.group, |replica, node, tracker| {
             if is_new_write(&request) {
                 replica.group.count_write(node, routed.origin);
             }
-            let backpressure = &mut replica.lead.backpressure;
-            backpressure.hold_back(desk, routed, request)
+            let backpressure = &mut replica.leader_state.backpressure;
+            backpressure.admit(tracker, routed, request)
         });
-        if let Some((routed, request)) = passed {
-            self.dispatch_now(routed, request);
+        if let Some((routed, request)) = admitted {
+            self.dispatch_at_leader(routed, request);
         }
     }
 
     /// Serves a read from a view of which this core has pinned a shard. If disk space is low, a
     /// backup's view is dropped, because it keeps old versions on disk.
     fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
-        if matches!(read.query, Query::Changed(_)) {
-            if self.members.has_little_room(&self.node) {
+        if matches!(read.query, Query::BackupDelta(_)) {
+            if self.members.is_low_on_disk(&self.node) {
                 self.views.drop_view(&mut self.groups, id);
             }
-            self.views.keep_for_backup(self.node.now, id);
+            self.views.extend_for_backup(self.node.now, id);
         }
-        if let Some(ready) = self.views.read(&mut self.desk, routed, read, id) {
-            self.serve(ready);
+        if let Some(ready) = self
+            .views
+            .read_from_view(&mut self.tracker, routed, read, id)
+        {
+            self.execute_read(ready);
         }
     }
 
     /// Executes a request at the leader of its group, after it has passed backpressure.
-    pub(crate) fn dispatch_now(&mut self, routed: Routed, request: Request) {
+    pub(crate) fn dispatch_at_leader(&mut self, routed: Routed, request: Request) {
         let id = routed.group;
         if let Err(error) = self.check_needed_values(id, &request) {
-            return self.desk.answer(routed.origin, Err(error));
+            return self.tracker.respond(routed.origin, Err(error));
         }
         match request {
             Request::Write(write) => {
-                self.with_proposer(id, |proposer, node, desk| {
-                    writable::write(proposer, node, desk, &routed, write, 1);
+                self.with_proposer(id, |proposer, node, tracker| {
+                    writable::propose_write(proposer, node, tracker, &routed, write, 1);
                 });
             }
             Request::WriteAt { write, zones } => {
-                self.with_proposer(id, |proposer, node, desk| {
-                    acks::write_at(proposer, node, desk, &routed, write, zones);
+                self.with_proposer(id, |proposer, node, tracker| {
+                    acks::propose_write_with_level(proposer, node, tracker, &routed, write, zones);
                 });
             }
             Request::LeasedWrite { lease, write } => {
-                self.with_proposer(id, |proposer, node, desk| {
-                    writable::leased_write(proposer, node, desk, &routed, lease, write);
+                self.with_proposer(id, |proposer, node, tracker| {
+                    writable::propose_leased_write(proposer, node, tracker, &routed, lease, write);
                 });
             }
             Request::Read(read) => self.read_at_leader(&routed, read),
             Request::Lag { .. } => {
-                self.in_group(id, |replica, node, desk| {
+                self.with_group(id, |replica, node, tracker| {
                     let lag = replica.zone_progress(node).lag();
-                    desk.answer(routed.origin, lag.map(Response::Lag));
+                    tracker.respond(routed.origin, lag.map(Response::Lag));
                 });
             }
-            Request::Transact(transaction) => self.transact(routed, *transaction),
-            Request::Inner(inner) => self.inner(&routed, *inner),
-            Request::LeaseAcquire(acquire) => self.lease_acquire(&routed, acquire),
-            Request::LeaseRenew { lease, .. } => self.await_index(&routed, What::Renew(id, lease)),
-            Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
-            Request::Mirrors { want, .. } => {
-                self.mirrors
-                    .asked(&self.node, &mut self.desk, &routed, want);
+            Request::Transact(transaction) => self.handle_transaction(routed, *transaction),
+            Request::Internal(inner) => self.handle_internal_at_leader(&routed, *inner),
+            Request::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
+            Request::LeaseRenew { lease, .. } => {
+                self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease))
             }
-            Request::Backup(ask) => self.backup_asked(&routed, ask),
+            Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
+            Request::Mirrors { request: want, .. } => {
+                self.mirrors
+                    .handle_mirror_request(&self.node, &mut self.tracker, &routed, want);
+            }
+            Request::Backup(change) => self.handle_backup_request(&routed, change),
             Request::KeyspaceCreate(mut create) => {
                 create.shards.get_or_insert(self.node.config.default_shards);
                 let nonce = self.rng.random();
-                self.control(&routed, ControlOp::KeyspaceCreate { create, nonce });
+                self.propose_control_op(&routed, ControlOp::KeyspaceCreate { create, nonce });
             }
-            Request::KeyspaceAlter(alter) => self.alter(&routed, alter),
+            Request::KeyspaceAlter(alter) => self.alter_keyspace(&routed, alter),
             Request::KeyspaceDelete { name } => {
-                self.control(&routed, ControlOp::KeyspaceDelete { name });
+                self.propose_control_op(&routed, ControlOp::KeyspaceDelete { name });
             }
             Request::UpgradeFinish => self.finish_upgrade(&routed),
-            Request::Nodes(ask) => self.change_nodes(&routed, ask),
-            Request::Users(ask) => self.control(&routed, ControlOp::Users(ask)),
-            Request::Conflicts(ask) => self.change_conflicts(&routed, ask),
+            Request::Nodes(change) => self.handle_node_request(&routed, change),
+            Request::Users(change) => self.propose_control_op(&routed, ControlOp::Users(change)),
+            Request::SetConflictPolicy(change) => self.change_conflict_policy(&routed, change),
             Request::AlterReport { group, report, .. } => {
-                self.hear_report(&routed, group, report);
+                self.handle_group_report(&routed, group, report);
             }
             Request::Reincarnate {
                 group, incarnation, ..
-            } => self.reincarnate(&routed, group, incarnation),
+            } => self.propose_incarnation(&routed, group, incarnation),
             Request::Groups
-            | Request::Copies
+            | Request::ReplicaHealth
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. }
             | Request::AtHome(_) => {}
@@ -251,98 +259,110 @@ impl Core {
 
     /// Starts a linearizable read at the leader.
     pub(super) fn read_at_leader(&mut self, routed: &Routed, read: Read) {
-        let Some(read) = self.heed_session(routed, read) else {
+        let Some(read) = self.enforce_session(routed, read) else {
             return;
         };
-        self.with_proposer(routed.group, |proposer, node, desk| {
-            match proposer.group().gate(node, Asked::Newest) {
+        self.with_proposer(routed.group, |proposer, node, tracker| {
+            match proposer
+                .group()
+                .check_preconditions(node, AccessKind::LinearizableRead)
+            {
                 Ok(()) => {
-                    let what = What::Read(routed.group, Box::new(read));
-                    proposer.await_index(desk, routed, what);
+                    let reason = WaitReason::Read(routed.group, Box::new(read));
+                    proposer.await_read_index(tracker, routed, reason);
                 }
-                Err(error) => desk.answer(routed.origin, Err(error)),
+                Err(error) => tracker.respond(routed.origin, Err(error)),
             }
         });
     }
 
     /// Registers a request and queues it for the next read index of its group.
-    pub(crate) fn await_index(&mut self, routed: &Routed, what: What) {
-        self.with_proposer(routed.group, |proposer, _, desk| {
-            proposer.await_index(desk, routed, what);
+    pub(crate) fn await_read_index(&mut self, routed: &Routed, reason: WaitReason) {
+        self.with_proposer(routed.group, |proposer, _, tracker| {
+            proposer.await_read_index(tracker, routed, reason);
         });
     }
 
     fn end_lease(&mut self, routed: &Routed, lease: LeaseRef) {
-        self.in_group(routed.group, |replica, node, desk| {
-            let (leases, proposer) = (&mut replica.lead.leases, &mut replica.group.proposer());
-            leases.end_lease(proposer, node, desk, routed, lease);
+        self.with_group(routed.group, |replica, node, tracker| {
+            let (leases, proposer) = (
+                &mut replica.leader_state.leases,
+                &mut replica.group.proposer(),
+            );
+            leases.propose_release(proposer, node, tracker, routed, lease);
         });
     }
 
-    fn reincarnate(&mut self, routed: &Routed, group: GroupId, old: Incarnation) {
+    fn propose_incarnation(&mut self, routed: &Routed, group: GroupId, old: Incarnation) {
         let nonce = self.rng.random();
-        self.control(routed, ControlOp::Reincarnate { group, old, nonce });
+        self.propose_control_op(routed, ControlOp::Reincarnate { group, old, nonce });
     }
 
-    fn alter(&mut self, routed: &Routed, alter: Box<KeyspaceAlter>) {
-        if let Err(refused) = self.members.check_alter(&self.node, &alter) {
-            return self.desk.answer(routed.origin, Err(refused));
+    fn alter_keyspace(&mut self, routed: &Routed, alter: Box<KeyspaceAlter>) {
+        if let Err(error) = self.members.check_alter(&self.node, &alter) {
+            return self.tracker.respond(routed.origin, Err(error));
         }
         let nonce = self.rng.random();
-        self.control(routed, ControlOp::KeyspaceAlter { alter, nonce });
+        self.propose_control_op(routed, ControlOp::KeyspaceAlter { alter, nonce });
     }
 
-    fn change_conflicts(&mut self, routed: &Routed, mut ask: Box<KeyspaceConflicts>) {
-        if let Some(KeyspaceAsk::Alter(alter)) = &ask.with
-            && let Err(refused) = self.members.check_alter(&self.node, alter)
+    fn change_conflict_policy(&mut self, routed: &Routed, mut change: Box<KeyspaceConflicts>) {
+        if let Some(KeyspaceRequest::Alter(alter)) = &change.combined_with
+            && let Err(error) = self.members.check_alter(&self.node, alter)
         {
-            return self.desk.answer(routed.origin, Err(refused));
+            return self.tracker.respond(routed.origin, Err(error));
         }
-        ask.fill_in(self.node.config.default_shards);
+        change.set_default_shards(self.node.config.default_shards);
         let nonce = self.rng.random();
-        self.control(routed, ControlOp::Conflicts { ask, nonce });
+        self.propose_control_op(
+            routed,
+            ControlOp::SetConflictPolicy {
+                request: change,
+                nonce,
+            },
+        );
     }
 
     /// Proposes a catalog change at the leader of the control group.
-    pub(crate) fn control(&mut self, routed: &Routed, op: ControlOp) {
-        self.with_proposer(GroupId::CONTROL, |proposer, node, desk| {
-            if let Some(ticket) = desk.ticket(routed, What::Control) {
-                let waiter = node.proposer(ticket);
+    pub(crate) fn propose_control_op(&mut self, routed: &Routed, op: ControlOp) {
+        self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
+            if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {
+                let waiter = node.proposal_waiter(ticket);
                 proposer.enqueue_control(ControlCommand { waiter, op });
             }
         });
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns the group that must serve `request`.
-    fn group_of(&self, request: &Request) -> Result<GroupId, Error> {
+    fn group_for_request(&self, request: &Request) -> Result<GroupId, Error> {
         match request {
             Request::Write(write)
             | Request::WriteAt { write, .. }
-            | Request::LeasedWrite { write, .. } => self.group_for(write.keyspace, &write.key),
+            | Request::LeasedWrite { write, .. } => self.group_for_key(write.keyspace, &write.key),
             Request::Read(read) => self.group_for_read(read),
-            Request::Lag { keyspace, shard } => self.group_at(*keyspace, *shard),
-            Request::Mirrors { keyspace, .. } => self.group_at(*keyspace, ShardId(0)),
-            Request::LeaseAcquire(acquire) => self.group_for(acquire.keyspace, &acquire.name),
+            Request::Lag { keyspace, shard } => self.group_for_shard(*keyspace, *shard),
+            Request::Mirrors { keyspace, .. } => self.group_for_shard(*keyspace, ShardId(0)),
+            Request::LeaseAcquire(acquire) => self.group_for_key(acquire.keyspace, &acquire.name),
             Request::LeaseRenew { keyspace, lease } | Request::LeaseEnd { keyspace, lease } => {
-                self.group_for(*keyspace, &lease.name)
+                self.group_for_key(*keyspace, &lease.name)
             }
             Request::Transact(transaction) => {
-                let shards = self.shards_of(transaction.keyspace);
+                let shards = self.shard_count(transaction.keyspace);
                 let anchor = transaction.anchor(|key| shard_of(key, shards));
-                self.group_at(transaction.keyspace, anchor)
+                self.group_for_shard(transaction.keyspace, anchor)
             }
-            Request::Inner(inner) => {
-                let (keyspace, shard) = inner.place();
+            Request::Internal(inner) => {
+                let (keyspace, shard) = inner.target_shard();
                 if inner.ends_transaction() {
-                    self.group_of_any(keyspace, shard)
+                    self.group_even_if_moved(keyspace, shard)
                 } else {
-                    self.group_at(keyspace, shard)
+                    self.group_for_shard(keyspace, shard)
                 }
             }
-            Request::Backup(ask) => match ask.place() {
-                Some((keyspace, shard)) => self.group_at(keyspace, shard),
+            Request::Backup(change) => match change.target_shard() {
+                Some((keyspace, shard)) => self.group_for_shard(keyspace, shard),
                 None => Ok(GroupId::CONTROL),
             },
             Request::KeyspaceCreate(_)
@@ -352,12 +372,12 @@ impl Node {
             | Request::UpgradeFinish
             | Request::Nodes(_)
             | Request::Users(_)
-            | Request::Conflicts(_)
+            | Request::SetConflictPolicy(_)
             | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
             // A node serves these itself, and no request is forwarded more than once.
             Request::AtHome(_)
             | Request::Groups
-            | Request::Copies
+            | Request::ReplicaHealth
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. } => {
                 let message = "internal error: received a forwarded request that would have to be forwarded again".to_owned();

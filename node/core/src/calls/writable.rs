@@ -8,45 +8,45 @@ use crate::api::lease::LeaseRef;
 use crate::api::request::Write;
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
-use crate::consensus::gate::Asked;
+use crate::consensus::gate::AccessKind;
 use crate::consensus::{Group, Proposer};
-use crate::desk::pending::What;
-use crate::desk::{Desk, Routed};
+use crate::desk::pending::WaitReason;
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::lead::lease_requests::check_name;
 use crate::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use crate::log::command::{Op, WriteOp};
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::versions;
 
 /// Validates and queues a write whose response waits until the requested number of zones store it.
 /// Returns `true` if it was queued; otherwise the client has received an error.
-pub(super) fn write(
+pub(super) fn propose_write(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
     write: Write,
     zones: u16,
 ) -> bool {
     if let Err(error) = check_writable(proposer.group(), node, &write) {
-        desk.answer(routed.origin, Err(error));
+        tracker.respond(routed.origin, Err(error));
         return false;
     }
-    let what = What::Write(proposer.id(), write.op_id, zones);
-    let Some(ticket) = desk.ticket(routed, what) else {
+    let reason = WaitReason::Write(proposer.id(), write.op_id, zones);
+    let Some(ticket) = tracker.register_request(routed, reason) else {
         return false;
     };
-    proposer.enqueue(Op::Write(WriteOp::of(write, node.proposer(ticket))));
+    proposer.enqueue(Op::Write(WriteOp::new(write, node.proposal_waiter(ticket))));
     true
 }
 
 /// Validates and queues a put whose key is deleted when `lease` ends.
-pub(super) fn leased_write(
+pub(super) fn propose_leased_write(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
     lease: LeaseRef,
     write: Write,
@@ -54,81 +54,94 @@ pub(super) fn leased_write(
     let checked =
         check_name(&lease.name).and_then(|()| check_writable(proposer.group(), node, &write));
     if let Err(error) = checked {
-        desk.answer(routed.origin, Err(error));
+        tracker.respond(routed.origin, Err(error));
         return;
     }
     let keyspace = node.catalog.keyspaces.get(&write.keyspace);
-    let home = keyspace.is_some_and(|found| found.shard_of(&lease.name) == proposer.id().shard);
-    if let Some(ticket) = desk.ticket(routed, What::Write(proposer.id(), write.op_id, 1)) {
-        let write = WriteOp::of(write, node.proposer(ticket));
-        proposer.enqueue(Op::LeasedWrite { lease, home, write });
+    let is_local_lease =
+        keyspace.is_some_and(|record| record.shard_of(&lease.name) == proposer.id().shard);
+    if let Some(ticket) =
+        tracker.register_request(routed, WaitReason::Write(proposer.id(), write.op_id, 1))
+    {
+        let write = WriteOp::new(write, node.proposal_waiter(ticket));
+        proposer.enqueue(Op::LeasedWrite {
+            lease,
+            is_local_lease,
+            write,
+        });
     }
 }
 
 /// Checks that a write is valid and that its group accepts it.
-pub(crate) fn check_writable(group: &Group, node: &Node, write: &Write) -> Result<(), Error> {
-    Node::check_write(write)?;
-    let heeds_past = node.heeds_past(write);
-    let passes = |takes_room| {
-        let asked = Asked::Write {
-            takes_room,
-            heeds_past,
+pub(crate) fn check_writable(
+    group: &Group,
+    node: &NodeContext,
+    write: &Write,
+) -> Result<(), Error> {
+    NodeContext::check_write(write)?;
+    let depends_on_prior_state = node.depends_on_prior_state(write);
+    let check = |needs_space| {
+        let access = AccessKind::Write {
+            needs_space,
+            depends_on_prior_state,
         };
-        group.gate(node, asked)
+        group.check_preconditions(node, access)
     };
-    let puts = !write.content.only_deletes();
-    match passes(puts) {
-        Err(Error::DiskFull) if puts && node.resolves_with_less(group.id, write) => passes(false),
+    let is_put = !write.content.is_delete_only();
+    match check(is_put) {
+        Err(Error::DiskFull) if is_put && node.is_shrinking_resolution(group.id, write) => {
+            check(false)
+        }
         checked => checked,
     }
 }
 
 /// Returns whether a transaction, or one part of it, may be proposed. If not, sends the error
 /// response.
-pub(crate) fn may_begin(
+pub(crate) fn admit_transaction(
     group: &Group,
-    node: &Node,
-    desk: &mut Desk,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
     routed: &Routed,
-    takes_room: bool,
+    needs_space: bool,
 ) -> bool {
-    let asked = Asked::Write {
-        takes_room,
-        heeds_past: true,
+    let access = AccessKind::Write {
+        needs_space,
+        depends_on_prior_state: true,
     };
-    let passed = group.gate(node, asked);
-    let may_begin = passed.is_ok();
-    if let Err(error) = passed {
-        desk.answer(routed.origin, Err(error));
+    let checked = group.check_preconditions(node, access);
+    let is_admitted = checked.is_ok();
+    if let Err(error) = checked {
+        tracker.respond(routed.origin, Err(error));
     }
-    may_begin
+    is_admitted
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether a write depends on data that its group may have lost.
     ///
     /// An unconditional write does not: it becomes a sibling of the lost data once that is
     /// recovered from another zone. The home zone of a `snapshot` keyspace never recovers data in
     /// that way, so all of its writes depend on prior state.
-    fn heeds_past(&self, write: &Write) -> bool {
+    fn depends_on_prior_state(&self, write: &Write) -> bool {
         let keyspace = self.catalog.keyspaces.get(&write.keyspace);
         let is_home = keyspace.is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot);
-        let of_fields = write
+        let has_field_condition = write
             .content
             .fields()
             .is_some_and(MapChange::is_conditional);
-        is_home || of_fields || write.intent.is_conditional()
+        is_home || has_field_condition || write.intent.is_conditional()
     }
 
     /// Returns whether a put replaces several versions with a value that is smaller than their
     /// total size. Such a put frees disk space, as a delete does.
-    fn resolves_with_less(&self, group: GroupId, write: &Write) -> bool {
+    fn is_shrinking_resolution(&self, group: GroupId, write: &Write) -> bool {
         let (WriteIntent::Context(context) | WriteIntent::IfContext(context)) = &write.intent
         else {
             return false;
         };
         let set = versions::load_tolerant(&*self.engine, group.into(), &write.key);
-        let Some(set) = self.reported(set) else {
+        let Some(set) = self.ok_or_report(set) else {
             return false;
         };
         let bytes = Content::size_bytes;
@@ -153,7 +166,7 @@ impl Node {
                 KEY_SIZE_BYTES_MAX,
             ));
         }
-        if !write.content.may_be_asked() {
+        if !write.content.is_client_writable() {
             return Err(Error::InvalidArgument {
                 message: "this type of write is internal and cannot be sent by a client".to_owned(),
             });

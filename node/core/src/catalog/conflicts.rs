@@ -7,17 +7,17 @@
 
 use std::borrow::Cow;
 
-use meridian_causal::{Sameness, SiblingSet};
+use meridian_causal::{SiblingDedup, SiblingSet};
 use serde::{Deserialize, Serialize};
 
-use super::level::Level;
+use super::level::FeatureLevel;
 use super::{Catalog, Keyspace};
 use crate::error::Error;
 use crate::limits::KEEP_LOSERS_MS_MAX;
 
 /// Specifies which of a key's concurrent versions are visible to clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Conflicts {
+pub enum ConflictPolicy {
     /// All siblings are visible.
     #[default]
     Siblings,
@@ -29,16 +29,16 @@ pub enum Conflicts {
     },
 }
 
-impl Conflicts {
+impl ConflictPolicy {
     /// Returns the set without its LWW losers. With `Siblings`, the set is unchanged.
-    pub fn shown(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
-        self.shown_by(set, Sameness::Value)
+    pub fn without_losers(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
+        self.without_losers_by(set, SiblingDedup::Value)
     }
 
     /// Returns the versions that a client reads. With `Newest` this is never a conflict, so every
     /// read path must go through it.
     pub fn read(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
-        self.read_by(set, Sameness::Value)
+        self.read_by(set, SiblingDedup::Value)
     }
 
     /// Returns the versions against which the condition of a write or a transaction is checked.
@@ -46,11 +46,15 @@ impl Conflicts {
     ///
     /// Groups at earlier feature levels also see a concurrent delete, or equal values with
     /// different expiry times, because every replica must apply an entry in the same way.
-    pub(crate) fn compared(self, set: &SiblingSet, level: Level) -> Cow<'_, SiblingSet> {
-        if level < Level::AGREED_TIME {
-            self.shown(set)
-        } else if level < Level::SINGLE_VERSION && self.shows_newest() {
-            set.newest_alone(Sameness::Value)
+    pub(crate) fn for_condition(
+        self,
+        set: &SiblingSet,
+        level: FeatureLevel,
+    ) -> Cow<'_, SiblingSet> {
+        if level < FeatureLevel::AGREED_TIME {
+            self.without_losers(set)
+        } else if level < FeatureLevel::SINGLE_VERSION && self.is_lww() {
+            set.lww_live_view(SiblingDedup::Value)
         } else {
             self.read(set)
         }
@@ -58,19 +62,19 @@ impl Conflicts {
 
     /// Like `read`, but with the given rule for identifying duplicate siblings. Used for sets that
     /// were loaded without their values.
-    pub fn read_by(self, set: &SiblingSet, sameness: Sameness) -> Cow<'_, SiblingSet> {
+    pub fn read_by(self, set: &SiblingSet, dedup: SiblingDedup) -> Cow<'_, SiblingSet> {
         match self {
             Self::Siblings => Cow::Borrowed(set),
-            Self::Newest { .. } => set.newest_only(sameness),
+            Self::Newest { .. } => set.lww_winner(dedup),
         }
     }
 
     /// Like `without_losers`, but with the given rule for identifying duplicate siblings. Used for
     /// sets that were loaded without their values, whose versions are distinguished by op id.
-    pub fn shown_by(self, set: &SiblingSet, sameness: Sameness) -> Cow<'_, SiblingSet> {
+    pub fn without_losers_by(self, set: &SiblingSet, dedup: SiblingDedup) -> Cow<'_, SiblingSet> {
         match self {
             Self::Siblings => Cow::Borrowed(set),
-            Self::Newest { .. } => set.newest(sameness),
+            Self::Newest { .. } => set.lww_view(dedup),
         }
     }
 
@@ -83,12 +87,12 @@ impl Conflicts {
     }
 
     /// Returns whether the policy is last-writer-wins.
-    pub const fn shows_newest(self) -> bool {
+    pub const fn is_lww(self) -> bool {
         matches!(self, Self::Newest { .. })
     }
 
     /// Rejects a retention time above the limit.
-    pub(crate) fn check(self) -> Result<(), Error> {
+    pub(crate) fn validate(self) -> Result<(), Error> {
         match self {
             Self::Newest { keep_ms } if keep_ms > KEEP_LOSERS_MS_MAX => {
                 Err(Error::InvalidArgument {
@@ -105,8 +109,8 @@ impl Conflicts {
 
 impl Catalog {
     /// Returns the conflict policy of a keyspace.
-    pub fn conflicts_of(&self, keyspace: &Keyspace) -> Conflicts {
-        self.conflicts
+    pub fn conflict_policy(&self, keyspace: &Keyspace) -> ConflictPolicy {
+        self.conflict_policies
             .get(&keyspace.lineage)
             .copied()
             .unwrap_or_default()
@@ -118,8 +122,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn losers_are_kept_for_a_time_that_can_be() {
-        assert!(Conflicts::Newest { keep_ms: 0 }.check().is_ok());
-        assert!(Conflicts::Newest { keep_ms: u64::MAX }.check().is_err());
+    fn loser_retention_above_the_limit_is_rejected() {
+        assert!(ConflictPolicy::Newest { keep_ms: 0 }.validate().is_ok());
+        assert!(
+            ConflictPolicy::Newest { keep_ms: u64::MAX }
+                .validate()
+                .is_err()
+        );
     }
 }

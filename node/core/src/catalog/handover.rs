@@ -6,7 +6,7 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use super::level::Level;
+use super::level::FeatureLevel;
 use super::{Catalog, Keyspace, Mode, Policy};
 use crate::ids::KeyspaceId;
 
@@ -43,9 +43,9 @@ impl Catalog {
     /// Returns the keyspace that is currently handing over to `successor`, if any. A promotion has
     /// no handover, because its old groups are unreachable.
     pub(crate) fn handover_source(&self, successor: KeyspaceId) -> Option<&Keyspace> {
-        let before = self.keyspaces.get(&successor)?.before?;
-        let old = self.keyspaces.get(&before)?;
-        let is_handing_over = self.level >= Level::HANDOVER
+        let predecessor = self.keyspaces.get(&successor)?.predecessor?;
+        let old = self.keyspaces.get(&predecessor)?;
+        let is_handing_over = self.level >= FeatureLevel::HANDOVER
             && !old.moved
             && old.alter.is_some()
             && old.promotion().is_none();

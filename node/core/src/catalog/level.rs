@@ -22,9 +22,9 @@ use crate::error::Error;
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub struct Level(pub u32);
+pub struct FeatureLevel(pub u32);
 
-impl Level {
+impl FeatureLevel {
     /// The formats of commit `bbf6d31`.
     pub const FIRST: Self = Self(0);
 
@@ -41,10 +41,10 @@ impl Level {
     pub const LOST_GROUPS: Self = Self(4);
 
     /// An empty zone can be removed.
-    pub const ZONES_GO: Self = Self(5);
+    pub const ZONE_REMOVAL: Self = Self(5);
 
     /// Versions that one zone expired too early are repaired from another zone.
-    pub const EARLY_ENDS: Self = Self(6);
+    pub const EARLY_EXPIRY_REPAIR: Self = Self(6);
 
     /// Shards record removed keys for incremental backups, and keyspaces can be restored.
     pub const BACKUPS: Self = Self(7);
@@ -53,20 +53,20 @@ impl Level {
     pub const USERS: Self = Self(8);
 
     /// Counters and the last-writer-wins conflict policy are available.
-    pub const COUNTS: Self = Self(9);
+    pub const COUNTERS: Self = Self(9);
 
     /// Log entries carry the agreed time, and writes treat versions that expire by that time as
     /// expired.
     pub const AGREED_TIME: Self = Self(10);
 
     /// Nodes store large values in a value log. Same level as `AGREED_TIME`.
-    pub const VALUES_APART: Self = Self::AGREED_TIME;
+    pub const VALUE_LOG: Self = Self::AGREED_TIME;
 
     /// Shards support key counts and directory listings. Same level as `AGREED_TIME`.
-    pub const SURVEYS: Self = Self::AGREED_TIME;
+    pub const KEY_COUNTS: Self = Self::AGREED_TIME;
 
     /// Nodes forward Pub/Sub messages to each other. Same level as `AGREED_TIME`.
-    pub const CHANNELS: Self = Self::AGREED_TIME;
+    pub const PUBSUB: Self = Self::AGREED_TIME;
 
     /// Keys can have subkeys, which store the fields of maps. Same level as `AGREED_TIME`.
     pub const MAPS: Self = Self::AGREED_TIME;
@@ -100,7 +100,7 @@ impl Level {
 
     /// Returns the level if this release supports it, or an error if the data was written by a
     /// newer release.
-    pub fn check_known(self) -> Result<Self, Error> {
+    pub fn check_supported(self) -> Result<Self, Error> {
         if self <= Self::NEWEST {
             return Ok(self);
         }
@@ -114,7 +114,7 @@ impl Level {
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -122,19 +122,19 @@ impl fmt::Display for Level {
 
 /// The version information that a node announces to the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Announcement {
+pub struct VersionAnnouncement {
     /// The newest feature level that the node supports.
-    pub level: Level,
+    pub level: FeatureLevel,
     /// Whether only an operator may raise the cluster's feature level, which disables the automatic
     /// upgrade.
-    pub by_hand: bool,
+    pub manual_upgrade: bool,
 }
 
-impl Default for Announcement {
+impl Default for VersionAnnouncement {
     fn default() -> Self {
         Self {
-            level: Level::NEWEST,
-            by_hand: false,
+            level: FeatureLevel::NEWEST,
+            manual_upgrade: false,
         }
     }
 }

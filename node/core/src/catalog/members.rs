@@ -16,14 +16,14 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, GroupRecord, NodeRecord};
-use crate::catalog::level::Level;
-use crate::catalog::mirrors::Mirror;
-use crate::ids::{Generation, GroupId, KeyspaceId, NodeId, ReplicaId};
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::mirrors::MirrorPlacement;
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, StoreGeneration};
 
 /// The state of membership changes and the placement of mirrors. Stored from
 /// [`FeatureLevel::MEMBERS`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Members {
+pub struct MemberStates {
     /// The high-water mark of node ids. No node has ever had an id above the maximum of this value
     /// and the ids of the current nodes.
     pub last_node: NodeId,
@@ -31,16 +31,16 @@ pub struct Members {
     /// replicas move to other nodes.
     pub draining: BTreeSet<NodeId>,
     /// For each node, the newest generation that was used in the id of a replica placed on it.
-    pub placed: BTreeMap<NodeId, Generation>,
+    pub last_placed_generation: BTreeMap<NodeId, StoreGeneration>,
     /// The groups that have not yet reported that they have their target members.
-    pub moving: BTreeMap<GroupId, Moving>,
+    pub reconfigurations: BTreeMap<GroupId, Reconfiguration>,
     /// The mirror placement for each keyspace and each zone that mirrors it or will mirror it.
-    pub mirrors: BTreeMap<(KeyspaceId, ZoneId), Mirror>,
+    pub mirrors: BTreeMap<(KeyspaceId, ZoneId), MirrorPlacement>,
 }
 
 /// A change of a group's members that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moving {
+pub struct Reconfiguration {
     /// The replicas that must leave the group.
     pub leaving: BTreeSet<ReplicaId>,
     /// The catalog revision that set the target members.
@@ -49,53 +49,53 @@ pub struct Moving {
 
 impl Catalog {
     /// Returns whether the cluster's feature level allows adding and removing nodes.
-    pub fn has_members(&self) -> bool {
-        self.level >= Level::MEMBERS
+    pub fn supports_membership_changes(&self) -> bool {
+        self.level >= FeatureLevel::MEMBERS
     }
 
     /// Returns whether a node has been removed from the cluster. This follows from its id, because
     /// ids are assigned in ascending order and never reused.
     pub fn has_removed(&self, node: NodeId) -> bool {
-        let greatest = self.nodes.keys().next_back().copied();
-        let last = greatest.unwrap_or_default().max(self.members.last_node);
+        let highest = self.nodes.keys().next_back().copied();
+        let last = highest.unwrap_or_default().max(self.members.last_node);
         self.revision > 0 && !self.nodes.contains_key(&node) && node <= last
     }
 
     /// Returns the nodes of a zone on which replicas and mirrors may be placed: those that have
     /// joined and are not draining.
-    pub fn takers(&self, zone: ZoneId) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+    pub fn eligible_nodes(&self, zone: ZoneId) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         let nodes = self.nodes.iter().map(|(id, record)| (*id, record));
         nodes.filter(move |(id, record)| {
-            record.zone == zone && !record.is_awaited() && !self.members.draining.contains(id)
+            record.zone == zone && !record.is_pending_join() && !self.members.draining.contains(id)
         })
     }
 
     /// Returns the zones that can store data: those that are not witnesses and have an eligible
     /// node.
-    pub fn peopled_zones(&self) -> impl Iterator<Item = ZoneId> {
+    pub fn data_zones(&self) -> impl Iterator<Item = ZoneId> {
         let zones = self.zones.keys().copied();
         let zones = zones.filter(|zone| !self.zone_states.witnesses.contains(zone));
-        zones.filter(|zone| self.nodes.is_empty() || self.takers(*zone).next().is_some())
+        zones.filter(|zone| self.nodes.is_empty() || self.eligible_nodes(*zone).next().is_some())
     }
 
     /// Returns the number of groups and mirrors that have not reached their target placement yet.
-    pub fn on_the_move(&self) -> usize {
+    pub fn pending_moves(&self) -> usize {
         let mirrors = self.members.mirrors.values();
         let moving = mirrors.filter(|mirror| mirror.next.is_some()).count();
-        self.members.moving.len().saturating_add(moving)
+        self.members.reconfigurations.len().saturating_add(moving)
     }
 
     /// Returns whether the replica was on a disk that its node has since lost. Returns `false` for
     /// a node that is not in this catalog, because that node may be new.
-    pub(crate) fn is_of_former_disk(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_on_lost_disk(&self, replica: ReplicaId) -> bool {
         let record = self.nodes.get(&replica.node());
         record.is_some_and(|record| replica.generation() < record.generation)
     }
 
     /// Returns the replicas that must leave a group, according to this catalog.
-    pub fn leaving(&self, group: GroupId) -> impl Iterator<Item = ReplicaId> {
-        let moving = self.members.moving.get(&group).into_iter();
-        moving.flat_map(|moving| &moving.leaving).copied()
+    pub fn leaving_replicas(&self, group: GroupId) -> impl Iterator<Item = ReplicaId> {
+        let change = self.members.reconfigurations.get(&group).into_iter();
+        change.flat_map(|change| &change.leaving).copied()
     }
 
     /// Returns the newest replica that `node` has in a group, as a target voter or as a leaving
@@ -104,18 +104,22 @@ impl Catalog {
         &self,
         group: &GroupRecord,
         node: NodeId,
-        generation: Generation,
+        generation: StoreGeneration,
     ) -> Option<ReplicaId> {
-        let members = group.voters.iter().copied().chain(self.leaving(group.id));
-        let own =
+        let members = group
+            .voters
+            .iter()
+            .copied()
+            .chain(self.leaving_replicas(group.id));
+        let on_node =
             members.filter(|member| member.node() == node && member.generation() >= generation);
-        own.max()
+        on_node.max()
     }
 
     /// Allocates the id for a new replica on `node`. No group has seen this id before.
-    pub(crate) fn next_replica(&mut self, node: NodeId) -> Option<ReplicaId> {
+    pub(crate) fn allocate_replica_id(&mut self, node: NodeId) -> Option<ReplicaId> {
         let generation = self.nodes.get(&node)?.generation;
-        let placed = self.members.placed.entry(node).or_default();
+        let placed = self.members.last_placed_generation.entry(node).or_default();
         *placed = generation.max(*placed).saturating_add(1);
         Some(ReplicaId::new(node, *placed))
     }
@@ -123,7 +127,7 @@ impl Catalog {
 
 impl NodeRecord {
     /// Returns whether the node was added to an existing cluster and has not joined yet.
-    pub const fn is_awaited(&self) -> bool {
+    pub const fn is_pending_join(&self) -> bool {
         self.generation > 0 && self.store.is_none()
     }
 }

@@ -13,7 +13,7 @@ use crate::ids::{KeyspaceId, NodeId, ShardId};
 /// adding a node would reassign half of the shards to nodes that do not have them. If the home zone
 /// were lost at that time, no zone would have a complete mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mirror {
+pub struct MirrorPlacement {
     /// The node that stores each shard.
     pub nodes: Vec<NodeId>,
     /// The move to other nodes, if one is in progress.
@@ -34,26 +34,26 @@ pub struct MirrorMove {
     pub is_sealed: bool,
 }
 
-impl Mirror {
+impl MirrorPlacement {
     /// Returns the target node of each shard, which is the current node unless the mirror is
     /// moving.
-    pub fn wanted(&self) -> &[NodeId] {
+    pub fn target_nodes(&self) -> &[NodeId] {
         self.next.as_ref().map_or(&self.nodes, |next| &next.nodes)
     }
 
     /// Returns the number of the mirror's shards for which `node` is the current or the target
     /// node.
     pub fn shards_on(&self, node: NodeId) -> usize {
-        let both = self.nodes.iter().zip(self.wanted());
-        both.filter(|(now, next)| [*now, *next].contains(&&node))
+        let both = self.nodes.iter().zip(self.target_nodes());
+        both.filter(|(current, next)| [*current, *next].contains(&&node))
             .count()
     }
 
     /// Returns the shards that are moving, each with its target node.
-    pub fn moving(&self) -> impl Iterator<Item = (ShardId, NodeId)> {
+    pub fn moving_shards(&self) -> impl Iterator<Item = (ShardId, NodeId)> {
         let next = self.next.iter().flat_map(|next| &next.nodes);
-        let places = (0..).map(ShardId).zip(self.nodes.iter().zip(next));
-        let moving = places.filter(|(_, (now, next))| now != next);
+        let placements = (0..).map(ShardId).zip(self.nodes.iter().zip(next));
+        let moving = placements.filter(|(_, (current, next))| current != next);
         moving.map(|(shard, (_, next))| (shard, *next))
     }
 }
@@ -65,14 +65,14 @@ pub fn mirror_node(
     (keyspace, shard): (KeyspaceId, ShardId),
     zone: ZoneId,
 ) -> Option<NodeId> {
-    let of = |nodes: &[NodeId], place: usize| nodes.get(place).copied();
+    let node_at = |nodes: &[NodeId], index: usize| nodes.get(index).copied();
     if let Some(mirror) = catalog.members.mirrors.get(&(keyspace, zone)) {
-        return of(&mirror.nodes, usize::from(shard.0));
+        return node_at(&mirror.nodes, usize::from(shard.0));
     }
     let nodes = catalog.nodes.iter();
-    let own = nodes.filter(|(_, record)| record.zone == zone);
-    let nodes: Vec<NodeId> = own.map(|(id, _)| *id).collect();
-    of(&nodes, usize::from(shard.0).checked_rem(nodes.len())?)
+    let in_zone = nodes.filter(|(_, record)| record.zone == zone);
+    let nodes: Vec<NodeId> = in_zone.map(|(id, _)| *id).collect();
+    node_at(&nodes, usize::from(shard.0).checked_rem(nodes.len())?)
 }
 
 /// Returns whether a node stores the mirror of a shard, or is the target of its move.
@@ -83,7 +83,7 @@ pub(crate) fn has_mirror(
     node: NodeId,
 ) -> bool {
     let mirror = catalog.members.mirrors.get(&(place.0, zone));
-    let next = mirror.and_then(|mirror| mirror.wanted().get(usize::from(place.1.0)));
+    let next = mirror.and_then(|mirror| mirror.target_nodes().get(usize::from(place.1.0)));
     mirror_node(catalog, place, zone) == Some(node) || next == Some(&node)
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn zones_to_mirror(keyspace: &Keyspace) -> impl Iterator<Item = ZoneI
 /// Returns the zones that mirror a keyspace. Empty unless the keyspace is open.
 pub(crate) fn mirror_zones(catalog: &Catalog, keyspace: KeyspaceId) -> Vec<ZoneId> {
     // A keyspace that is not open yet is still being filled, so it has no useful cut.
-    let found = catalog.keyspaces.get(&keyspace);
-    let open = found.filter(|found| found.is_open());
+    let record = catalog.keyspaces.get(&keyspace);
+    let open = record.filter(|record| record.is_open());
     open.into_iter().flat_map(zones_to_mirror).collect()
 }

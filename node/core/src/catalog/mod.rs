@@ -21,19 +21,20 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::leases::Leases;
-use crate::catalog::level::Level;
-use crate::catalog::members::Members;
-use crate::catalog::zones::Zones;
-use crate::ids::{Generation, GroupId, KeyspaceId, NodeId, ReplicaId, ShardId};
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::leases::LeaseGrace;
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::members::MemberStates;
+use crate::catalog::zones::ZoneStates;
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
 pub use moving::{
-    Alter, AlterReport, Divergence, LeaseReport, MirrorStep, Promotion, Returned, Shown,
+    Alter, AlterReport, Divergence, LeaseReport, MirrorStep, Promotion, PromotionPoint,
+    RecoveryStatus,
 };
 
 pub use crate::catalog::policy::{
-    Ack, DefaultLevel, Mode, OnBreach, OnZoneLoss, Policy, PolicyChange,
+    Ack, DefaultReadLevel, Mode, OnBreach, OnZoneLoss, Policy, PolicyChange,
 };
 
 /// The cluster's metadata: zones, nodes, keyspaces and replica placement.
@@ -65,23 +66,23 @@ pub struct Catalog {
     /// The cluster's feature level. Not part of the first stored format (see
     /// `store::keys::catalog`).
     #[serde(skip)]
-    pub level: Level,
+    pub level: FeatureLevel,
     /// The state of membership changes and the placement of mirrors. Not part of the earliest
     /// stored formats.
     #[serde(skip)]
-    pub members: Members,
+    pub members: MemberStates,
     /// The conflict policy of each keyspace lineage that does not use the default of returning all
     /// siblings. Not part of the stored formats below [`FeatureLevel::COUNTERS`].
     #[serde(skip)]
-    pub conflicts: BTreeMap<KeyspaceId, Conflicts>,
+    pub conflict_policies: BTreeMap<KeyspaceId, ConflictPolicy>,
     /// Tracks the groups that have lost their lease records. Not part of the stored formats below
     /// [`FeatureLevel::AGREED_TIME`].
     #[serde(skip)]
-    pub leases: Leases,
+    pub lease_grace: LeaseGrace,
     /// The witness zones and the zones that are being retired. Not part of the stored formats below
     /// `FeatureLevel::AGREED_TIME`.
     #[serde(skip)]
-    pub zone_states: Zones,
+    pub zone_states: ZoneStates,
 }
 
 /// The catalog's record of a node.
@@ -98,7 +99,7 @@ pub struct NodeRecord {
     /// The identity of the node's store. `None` until the node has reported it.
     pub store: Option<u128>,
     /// The generation of the node's storage, which increases by one after every wipe.
-    pub generation: Generation,
+    pub generation: StoreGeneration,
 }
 
 /// The catalog's record of a keyspace.
@@ -122,7 +123,7 @@ pub struct Keyspace {
     pub lineage: KeyspaceId,
     /// The keyspace from which this one is taking over, as long as this one has not received all
     /// its data.
-    pub before: Option<KeyspaceId>,
+    pub predecessor: Option<KeyspaceId>,
     /// The progress of the alter. Set while the keyspace is being altered, and while it is deposed
     /// and still has to deliver its last writes.
     pub alter: Option<Alter>,
@@ -141,7 +142,7 @@ pub struct GroupRecord {
     /// The group's incarnation, which is the actor in its dots.
     pub incarnation: Incarnation,
     /// The initial members of the group. Each of them starts with this list as its voters.
-    pub founders: Vec<ReplicaId>,
+    pub initial_voters: Vec<ReplicaId>,
     /// The group's current target voters.
     pub voters: Vec<ReplicaId>,
     /// Whether the group was recreated after its only replica lost its disk, and is still missing
@@ -151,7 +152,7 @@ pub struct GroupRecord {
 }
 
 /// The first byte of a keyspace's name while the keyspace is being restored.
-const RESTORES: u8 = b'~';
+const RESTORE_PREFIX: u8 = b'~';
 
 impl Catalog {
     /// Returns the open keyspace with the given name.
@@ -181,7 +182,7 @@ impl Catalog {
 
     /// Returns the group that serves a shard to the clients in `zone`. Its location depends on the
     /// keyspace's mode.
-    pub fn serving(
+    pub fn serving_group(
         &self,
         keyspace: KeyspaceId,
         shard: ShardId,
@@ -209,7 +210,7 @@ impl Keyspace {
             shards,
             groups: Vec::new(),
             lineage: id,
-            before: None,
+            predecessor: None,
             alter: None,
             moved: false,
             divergence: None,
@@ -231,14 +232,14 @@ impl Keyspace {
     /// Returns whether the keyspace is visible to clients: it has a name, and serves requests or
     /// soon will.
     pub const fn is_open(&self) -> bool {
-        !self.name.is_empty() && !self.moved && self.restores().is_none()
+        !self.name.is_empty() && !self.moved && self.restore_target().is_none()
     }
 
     /// If the keyspace is being restored from a backup, returns the name that it gets when the
     /// restore completes. Regular keyspace names contain no `~`.
-    pub const fn restores(&self) -> Option<&str> {
+    pub const fn restore_target(&self) -> Option<&str> {
         match self.name.as_bytes() {
-            [RESTORES, name @ ..] => match std::str::from_utf8(name) {
+            [RESTORE_PREFIX, name @ ..] => match std::str::from_utf8(name) {
                 Ok(name) => Some(name),
                 Err(_) => None,
             },

@@ -26,7 +26,7 @@ pub struct Alter {
     pub sealing: u64,
     /// The final version vector of each old group that is sealed and has no open transaction. Any
     /// write that such a group receives later was made earlier by another old group.
-    pub finals: BTreeMap<GroupId, VersionVector>,
+    pub final_vectors: BTreeMap<GroupId, VersionVector>,
     /// The successor's groups that have received all writes.
     pub ready: BTreeSet<GroupId>,
     /// Set if the successor is created from a mirror, and therefore opens without the old groups.
@@ -41,13 +41,13 @@ pub struct Promotion {
     pub zone: ZoneId,
     /// The generation that becomes the new keyspace. `None` until the zone has reported the
     /// generation and has frozen its mirror at it.
-    pub shown: Option<Shown>,
+    pub point: Option<PromotionPoint>,
 }
 
 /// The generation at which a promoted mirror is frozen, with the zone's information about later
 /// writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shown {
+pub struct PromotionPoint {
     /// The number of the generation in the zone.
     pub generation: u64,
     /// The id of the cut's view.
@@ -57,12 +57,12 @@ pub struct Shown {
     /// The time of the old home zone's last response, by the wall clock of the mirror's zone. The
     /// old home zone may have acknowledged writes at least until then. 0 if it has not responded
     /// since the zone's node started.
-    pub heard_ms: u64,
+    pub last_contact_ms: u64,
     /// The time at which the zone froze its mirror at this generation, by its own wall clock.
     pub stopped_ms: u64,
     /// The number of changed keys that the zone had received of a later, incomplete cut. These
     /// writes are known to be missing.
-    pub lacking_keys: u64,
+    pub missing_keys: u64,
 }
 
 /// The known information about acknowledged writes that a promoted mirror was missing, and the
@@ -72,20 +72,20 @@ pub struct Divergence {
     /// The former home zone.
     pub old_home: ZoneId,
     /// The generation that the mirror had.
-    pub shown: Shown,
+    pub point: PromotionPoint,
     /// Whether the missing writes have been recovered.
-    pub returned: Returned,
+    pub recovery: RecoveryStatus,
 }
 
 /// The status of recovering the last writes of a deposed home zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Returned {
+pub enum RecoveryStatus {
     /// Some writes have not been recovered yet.
-    Awaited,
+    Pending,
     /// All writes have been recovered.
-    Whole,
+    Complete,
     /// The recovery was abandoned. Writes that had not been recovered are lost.
-    GivenUp,
+    Abandoned,
 }
 
 /// The progress of a mirror's move to other nodes.
@@ -124,12 +124,12 @@ pub enum AlterReport {
     Mirrored,
     /// A mirror that is being promoted is frozen and has no write in progress. The zone's mirror
     /// coordinator sends this report on behalf of a group of the successor.
-    Shown(Shown),
+    MirrorFrozen(PromotionPoint),
     /// The zone that is being promoted has no generation of the keyspace, and will not get one
     /// during the promotion. Sent in the same way as `MirrorFrozen`.
-    NothingShown,
+    MirrorEmpty,
     /// A group that was recreated after losing its disk has recovered the data of another zone.
-    Refilled,
+    Rebuilt,
     /// According to its own log, a group that is being reconfigured has these voters and no other
     /// members.
     Settled {
@@ -173,7 +173,7 @@ pub enum AlterReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseReport {
     /// A client has requested the first lease in the group's keyspace.
-    Wanted,
+    FirstRequested,
     /// All leases whose records the group lost have expired.
-    Over,
+    GraceEnded,
 }

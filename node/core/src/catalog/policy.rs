@@ -45,7 +45,7 @@ impl Mode {
     }
 
     /// Returns the mode with the given name, if there is one.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         [Self::Async, Self::Sync, Self::Snapshot]
             .into_iter()
             .find(|mode| mode.name() == name)
@@ -88,7 +88,7 @@ pub enum OnBreach {
 /// The read level for reads that do not specify one. It is limited to the levels that a client may
 /// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DefaultLevel {
+pub enum DefaultReadLevel {
     /// Selects [`ReadLevel::Linearizable`].
     #[default]
     Linearizable,
@@ -133,7 +133,7 @@ pub struct Policy {
     /// limit.
     pub on_breach: OnBreach,
     /// The level for reads that do not specify one. It does not affect the groups.
-    pub read_level: DefaultLevel,
+    pub read_level: DefaultReadLevel,
     /// Increases with each alter, failover and promotion. Receipts, tokens and revisions are
     /// compared by epoch first.
     pub epoch: u64,
@@ -142,9 +142,9 @@ pub struct Policy {
 impl Policy {
     /// Fills in the defaults for unspecified options and rejects an invalid policy. `local_zone` is
     /// the zone of the node that received the request.
-    pub(crate) fn settle(mut self, catalog: &Catalog, near: ZoneId) -> Result<Self, Error> {
+    pub(crate) fn resolve(mut self, catalog: &Catalog, local_zone: ZoneId) -> Result<Self, Error> {
         if self.zones.is_empty() {
-            self.zones = catalog.peopled_zones().collect();
+            self.zones = catalog.data_zones().collect();
         }
         self.zones.sort();
         self.zones.dedup();
@@ -153,101 +153,101 @@ impl Policy {
             .iter()
             .find(|zone| !catalog.zones.contains_key(zone))
         {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "the cluster has no zone with id {unknown}"
             )));
         }
         let witnesses = &catalog.zone_states.witnesses;
         if let Some(witness) = self.zones.iter().find(|zone| witnesses.contains(zone)) {
             let name = catalog.zones.get(witness).map_or("", String::as_str);
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "zone {name} is a witness (a tiebreaker zone that only votes) and cannot store keys; remove it from --zones"
             )));
         }
-        let peopled: Vec<ZoneId> = catalog.peopled_zones().collect();
-        if let Some(empty) = self.zones.iter().find(|zone| !peopled.contains(zone)) {
+        let data_zones: Vec<ZoneId> = catalog.data_zones().collect();
+        if let Some(empty) = self.zones.iter().find(|zone| !data_zones.contains(zone)) {
             let empty = catalog.zones.get(empty).map_or("", String::as_str);
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "zone {empty} has no node that can store replicas; add a node to it (kv node add) or remove it from --zones"
             )));
         }
         if let Some(home) = self.home.filter(|home| !self.zones.contains(home)) {
             let home = catalog.zones.get(&home).map_or("", String::as_str);
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "the home zone {home} is not one of the keyspace's zones; include it in --zones or choose another --home"
             )));
         }
         self.check_read_level()?;
         match self.mode {
-            Mode::Async => self.settle_async()?,
-            Mode::Sync => self.settle_sync()?,
-            Mode::Snapshot => self.settle_snapshot(near)?,
+            Mode::Async => self.validate_async()?,
+            Mode::Sync => self.validate_sync()?,
+            Mode::Snapshot => self.resolve_snapshot(local_zone)?,
         }
         Ok(self)
     }
 
     fn check_read_level(&self) -> Result<(), Error> {
         match self.read_level {
-            DefaultLevel::Zones { count }
+            DefaultReadLevel::Zones { count }
                 if count == 0 || usize::from(count) > self.zones.len() =>
             {
-                Err(refused(format!(
+                Err(invalid_policy(format!(
                     "invalid read level zones:{count}: the number must be between 1 and {}, the number of zones of the keyspace",
                     self.zones.len()
                 )))
             }
-            DefaultLevel::Bounded { max_age_ms: 0 } => Err(refused(
+            DefaultReadLevel::Bounded { max_age_ms: 0 } => Err(invalid_policy(
                 "the read level `bounded` needs a maximum staleness above 0 ms; to always read the latest data, use the level \
                  `linearizable`",
             )),
-            DefaultLevel::Linearizable
-            | DefaultLevel::Session
-            | DefaultLevel::Bounded { .. }
-            | DefaultLevel::Eventual
-            | DefaultLevel::Zones { .. } => Ok(()),
+            DefaultReadLevel::Linearizable
+            | DefaultReadLevel::Session
+            | DefaultReadLevel::Bounded { .. }
+            | DefaultReadLevel::Eventual
+            | DefaultReadLevel::Zones { .. } => Ok(()),
         }
     }
 
-    fn settle_async(&self) -> Result<(), Error> {
-        self.only_sync()?;
-        self.only_snapshot()?;
+    fn validate_async(&self) -> Result<(), Error> {
+        self.reject_sync_options()?;
+        self.reject_snapshot_options()?;
         if self.home.is_some() {
-            return Err(refused(
+            return Err(invalid_policy(
                 "--home does not apply to async keyspaces, because every zone accepts writes",
             ));
         }
         match self.max_lag_ms {
-            Some(bound) if bound < MAX_LAG_MS_MIN => Err(refused(format!(
+            Some(bound) if bound < MAX_LAG_MS_MIN => Err(invalid_policy(format!(
                 "--max-lag of {bound} ms is too low: the minimum is {MAX_LAG_MS_MIN} ms"
             ))),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn settle_sync(&self) -> Result<(), Error> {
-        self.only_async()?;
-        self.only_snapshot()?;
+    fn validate_sync(&self) -> Result<(), Error> {
+        self.reject_async_options()?;
+        self.reject_snapshot_options()?;
         if self.zones.len() < SYNC_ZONES_MIN {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "a sync keyspace needs at least {SYNC_ZONES_MIN} zones, but this one would have {}; with fewer zones, a single zone \
                  could form a quorum",
                 self.zones.len()
             )));
         }
         if self.on_zone_loss == OnZoneLoss::Degrade && self.ack != Ack::All {
-            return Err(refused("--on-zone-loss degrade requires --ack all"));
+            return Err(invalid_policy("--on-zone-loss degrade requires --ack all"));
         }
         Ok(())
     }
 
-    fn settle_snapshot(&mut self, near: ZoneId) -> Result<(), Error> {
-        self.only_async()?;
-        self.only_sync()?;
+    fn resolve_snapshot(&mut self, local_zone: ZoneId) -> Result<(), Error> {
+        self.reject_async_options()?;
+        self.reject_sync_options()?;
         if self.home.is_none() {
             self.home = self
                 .zones
                 .iter()
-                .find(|zone| **zone == near)
+                .find(|zone| **zone == local_zone)
                 .or(self.zones.first())
                 .copied();
         }
@@ -255,7 +255,7 @@ impl Policy {
             self.interval_ms = INTERVAL_MS_DEFAULT;
         }
         if !(MIRROR_INTERVAL_MS_MIN..=MIRROR_INTERVAL_MS_MAX).contains(&self.interval_ms) {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "--interval of {} ms is out of range: it must be between {MIRROR_INTERVAL_MS_MIN} and {MIRROR_INTERVAL_MS_MAX} ms",
                 self.interval_ms
             )));
@@ -263,9 +263,9 @@ impl Policy {
         Ok(())
     }
 
-    fn only_sync(&self) -> Result<(), Error> {
+    fn reject_sync_options(&self) -> Result<(), Error> {
         if self.ack != Ack::default() || self.on_zone_loss != OnZoneLoss::default() {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "--ack and --on-zone-loss apply only to sync keyspaces, but the mode is {}",
                 self.mode.name()
             )));
@@ -273,9 +273,9 @@ impl Policy {
         Ok(())
     }
 
-    fn only_async(&self) -> Result<(), Error> {
+    fn reject_async_options(&self) -> Result<(), Error> {
         if self.max_lag_ms.is_some() || self.on_breach != OnBreach::default() {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "--max-lag and --on-breach apply only to async keyspaces, but the mode is {}",
                 self.mode.name()
             )));
@@ -283,9 +283,9 @@ impl Policy {
         Ok(())
     }
 
-    fn only_snapshot(&self) -> Result<(), Error> {
+    fn reject_snapshot_options(&self) -> Result<(), Error> {
         if self.interval_ms != 0 {
-            return Err(refused(format!(
+            return Err(invalid_policy(format!(
                 "--interval applies only to snapshot keyspaces, but the mode is {}",
                 self.mode.name()
             )));
@@ -295,20 +295,20 @@ impl Policy {
 
     /// Returns whether both policies place their groups in the same zones, so that changing from
     /// one to the other moves no group.
-    pub(crate) fn same_walls(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_placement(&self, other: &Self) -> bool {
         let home = |policy: &Self| policy.home.filter(|_| policy.mode == Mode::Snapshot);
         self.mode == other.mode && self.zones == other.zones && home(self) == home(other)
     }
 
     /// Returns the zones that accept writes independently. An alter needs each of them, both to
     /// move away from a keyspace's groups and to fill new ones.
-    pub(crate) fn writers(&self) -> impl Iterator<Item = ZoneId> + '_ {
-        let writes = |zone: &ZoneId| match self.mode {
+    pub(crate) fn writable_zones(&self) -> impl Iterator<Item = ZoneId> + '_ {
+        let is_writable = |zone: &ZoneId| match self.mode {
             Mode::Async => true,
             Mode::Sync => false,
             Mode::Snapshot => self.home == Some(*zone),
         };
-        self.zones.iter().copied().filter(writes)
+        self.zones.iter().copied().filter(is_writable)
     }
 
     /// Returns the zone whose groups serve the clients in `zone`.
@@ -341,7 +341,7 @@ pub struct PolicyChange {
     /// The new [`Policy::on_breach`].
     pub on_breach: Option<OnBreach>,
     /// The new [`Policy::read_level`].
-    pub read_level: Option<DefaultLevel>,
+    pub read_level: Option<DefaultReadLevel>,
 }
 
 impl PolicyChange {
@@ -350,7 +350,7 @@ impl PolicyChange {
         self,
         old: &Policy,
         catalog: &Catalog,
-        near: ZoneId,
+        local_zone: ZoneId,
     ) -> Result<Policy, Error> {
         let mode = self.mode.unwrap_or(old.mode);
         let kept = if mode == old.mode {
@@ -375,11 +375,11 @@ impl PolicyChange {
             read_level: self.read_level.unwrap_or(kept.read_level),
             epoch: old.epoch.saturating_add(1),
         };
-        policy.settle(catalog, near)
+        policy.resolve(catalog, local_zone)
     }
 }
 
-fn refused(message: impl Into<String>) -> Error {
+fn invalid_policy(message: impl Into<String>) -> Error {
     Error::InvalidArgument {
         message: message.into(),
     }
@@ -398,27 +398,27 @@ mod tests {
         }
     }
 
-    fn settle(policy: Policy) -> Result<Policy, Error> {
-        policy.settle(&catalog(3), ZoneId(2))
+    fn resolve(policy: Policy) -> Result<Policy, Error> {
+        policy.resolve(&catalog(3), ZoneId(2))
     }
 
     #[test]
-    fn what_a_request_leaves_open_is_filled_in() {
+    fn unspecified_options_get_defaults() {
         let all = vec![ZoneId(1), ZoneId(2), ZoneId(3)];
-        assert_eq!(settle(Policy::default()).unwrap().zones, all);
+        assert_eq!(resolve(Policy::default()).unwrap().zones, all);
         let snapshot = Policy {
             mode: Mode::Snapshot,
             ..Policy::default()
         };
-        let settled = settle(snapshot).unwrap();
-        assert_eq!(settled.home, Some(ZoneId(2)));
-        assert_eq!(settled.interval_ms, INTERVAL_MS_DEFAULT);
+        let resolved = resolve(snapshot).unwrap();
+        assert_eq!(resolved.home, Some(ZoneId(2)));
+        assert_eq!(resolved.interval_ms, INTERVAL_MS_DEFAULT);
     }
 
     #[test]
-    fn a_sync_keyspace_of_two_zones_is_refused() {
+    fn sync_keyspace_with_two_zones_is_rejected() {
         let sync = |zones: Vec<ZoneId>| {
-            settle(Policy {
+            resolve(Policy {
                 mode: Mode::Sync,
                 zones,
                 ..Policy::default()
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_mode_does_not_know_is_refused() {
+    fn invalid_or_inapplicable_options_are_rejected() {
         let bad = [
             Policy {
                 ack: Ack::All,
@@ -460,15 +460,15 @@ mod tests {
                 ..Policy::default()
             },
             Policy {
-                read_level: DefaultLevel::Zones { count: 4 },
+                read_level: DefaultReadLevel::Zones { count: 4 },
                 ..Policy::default()
             },
             Policy {
-                read_level: DefaultLevel::Zones { count: 0 },
+                read_level: DefaultReadLevel::Zones { count: 0 },
                 ..Policy::default()
             },
             Policy {
-                read_level: DefaultLevel::Bounded { max_age_ms: 0 },
+                read_level: DefaultReadLevel::Bounded { max_age_ms: 0 },
                 ..Policy::default()
             },
             Policy {
@@ -483,43 +483,52 @@ mod tests {
             },
         ];
         for policy in bad {
-            assert!(settle(policy.clone()).is_err(), "{policy:?}");
+            assert!(resolve(policy.clone()).is_err(), "{policy:?}");
         }
     }
 
     #[test]
-    fn clients_of_a_zone_are_served_where_the_mode_puts_the_groups() {
+    fn serving_zone_depends_on_the_mode() {
         let policy = |mode, home| Policy {
             mode,
             home,
             ..Policy::default()
         };
-        let near = ZoneId(3);
-        assert_eq!(policy(Mode::Async, None).serving_zone(near), near);
-        assert_eq!(policy(Mode::Sync, None).serving_zone(near), ZoneId::GLOBAL);
+        let local_zone = ZoneId(3);
+        assert_eq!(
+            policy(Mode::Async, None).serving_zone(local_zone),
+            local_zone
+        );
+        assert_eq!(
+            policy(Mode::Sync, None).serving_zone(local_zone),
+            ZoneId::GLOBAL
+        );
         let home = Some(ZoneId(1));
-        assert_eq!(policy(Mode::Snapshot, home).serving_zone(near), ZoneId(1));
+        assert_eq!(
+            policy(Mode::Snapshot, home).serving_zone(local_zone),
+            ZoneId(1)
+        );
     }
 
     #[test]
-    fn an_alter_keeps_what_it_does_not_name_and_forgets_what_the_new_mode_does_not_know() {
+    fn alter_keeps_unspecified_options_and_resets_those_of_the_old_mode() {
         let catalog = catalog(3);
         let old = Policy {
             max_lag_ms: Some(5_000),
             ..Policy::default()
         };
-        let old = settle(old).unwrap();
+        let old = resolve(old).unwrap();
         let altered = |change: PolicyChange| change.apply(&old, &catalog, ZoneId(1));
         let kept = altered(PolicyChange::default()).unwrap();
         assert_eq!((kept.max_lag_ms, kept.epoch), (Some(5_000), 1));
-        assert!(kept.same_walls(&old));
+        assert!(kept.has_same_placement(&old));
         let sync = PolicyChange {
             mode: Some(Mode::Sync),
             ..PolicyChange::default()
         };
         let sync = altered(sync).unwrap();
         assert_eq!((sync.mode, sync.max_lag_ms), (Mode::Sync, None));
-        assert!(!sync.same_walls(&old));
+        assert!(!sync.has_same_placement(&old));
         let bad = PolicyChange {
             ack: Some(Ack::All),
             ..PolicyChange::default()
@@ -528,16 +537,16 @@ mod tests {
     }
 
     #[test]
-    fn a_default_read_level_is_altered_without_moving_groups_and_outlives_a_change_of_mode() {
+    fn default_read_level_changes_without_moving_groups_and_survives_a_mode_change() {
         let catalog = catalog(3);
-        let read_level = DefaultLevel::Zones { count: 3 };
-        let old = settle(Policy::default()).unwrap();
+        let read_level = DefaultReadLevel::Zones { count: 3 };
+        let old = resolve(Policy::default()).unwrap();
         let change = PolicyChange {
             read_level: Some(read_level),
             ..PolicyChange::default()
         };
         let altered = change.apply(&old, &catalog, ZoneId(1)).unwrap();
-        assert!(altered.same_walls(&old));
+        assert!(altered.has_same_placement(&old));
         assert_eq!(altered.read_level, read_level);
         let mode = |mode, zones| PolicyChange {
             mode: Some(mode),
@@ -548,26 +557,26 @@ mod tests {
         let sync = sync.apply(&altered, &catalog, ZoneId(1)).unwrap();
         assert_eq!(sync.read_level, read_level);
         let fewer = mode(Mode::Snapshot, Some(vec![ZoneId(1), ZoneId(2)]));
-        let refused = fewer.apply(&altered, &catalog, ZoneId(1));
-        assert!(refused.is_err(), "three of two zones");
+        let result = fewer.apply(&altered, &catalog, ZoneId(1));
+        assert!(result.is_err(), "three of two zones");
     }
 
     #[test]
-    fn only_a_snapshot_keyspace_has_to_move_its_groups_with_its_home() {
+    fn changing_the_home_zone_moves_groups_only_in_snapshot_mode() {
         let policy = |mode, home| Policy {
             mode,
             home: Some(ZoneId(home)),
             ..Policy::default()
         };
-        assert!(policy(Mode::Sync, 1).same_walls(&policy(Mode::Sync, 2)));
-        assert!(!policy(Mode::Snapshot, 1).same_walls(&policy(Mode::Snapshot, 2)));
+        assert!(policy(Mode::Sync, 1).has_same_placement(&policy(Mode::Sync, 2)));
+        assert!(!policy(Mode::Snapshot, 1).has_same_placement(&policy(Mode::Snapshot, 2)));
     }
 
     #[test]
-    fn names_of_modes_are_read_back() {
+    fn mode_names_round_trip() {
         for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
-            assert_eq!(Mode::named(mode.name()), Some(mode));
+            assert_eq!(Mode::from_name(mode.name()), Some(mode));
         }
-        assert_eq!(Mode::named("quorum"), None);
+        assert_eq!(Mode::from_name("quorum"), None);
     }
 }

@@ -21,7 +21,7 @@ use crate::ids::KeyspaceId;
 
 /// An operation that a grant allows within its scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Right {
+pub enum Permission {
     /// Allows reading keys and any information about them.
     Read,
     /// Allows writing keys.
@@ -33,12 +33,12 @@ pub enum Right {
     Metrics,
 }
 
-impl Right {
+impl Permission {
     /// All permissions.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Admin, Self::Metrics];
 
     /// Returns the permission's name as users write it.
-    pub const fn word(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Write => "write",
@@ -48,20 +48,22 @@ impl Right {
     }
 
     /// Returns the permission with the given name, if there is one.
-    pub fn of_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|right| right.word() == word)
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|permission| permission.name() == name)
     }
 }
 
-impl fmt::Display for Right {
+impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.name())
     }
 }
 
 /// The resources to which a grant applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum On {
+pub enum GrantScope {
     /// The cluster and all present and future keyspaces.
     Everything,
     /// The keyspaces of one lineage.
@@ -70,14 +72,16 @@ pub enum On {
     Prefix(KeyspaceId, Bytes),
 }
 
-impl On {
+impl GrantScope {
     /// Returns whether this scope includes all of `other`.
-    pub fn has(&self, other: &Self) -> bool {
+    pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Everything, _) => true,
-            (Self::Keyspace(own), Self::Keyspace(other) | Self::Prefix(other, _)) => own == other,
-            (Self::Prefix(own, prefix), Self::Prefix(other, longer)) => {
-                own == other && longer.starts_with(prefix)
+            (Self::Keyspace(lineage), Self::Keyspace(other) | Self::Prefix(other, _)) => {
+                lineage == other
+            }
+            (Self::Prefix(lineage, prefix), Self::Prefix(other, longer)) => {
+                lineage == other && longer.starts_with(prefix)
             }
             (Self::Keyspace(_) | Self::Prefix(..), _) => false,
         }
@@ -93,14 +97,14 @@ impl On {
 }
 
 /// The permissions of a role, by scope. No set of permissions is empty.
-pub type Grants = BTreeMap<On, BTreeSet<Right>>;
+pub type Grants = BTreeMap<GrantScope, BTreeSet<Permission>>;
 
 /// The record of a current or deleted user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The number that a valid certificate of this user must carry (`--life` in `kv certs user`).
     /// Certificates with any other number grant no access.
-    pub life: u32,
+    pub revocation_number: u32,
     /// Whether the user is deleted, so that the name is currently unused.
     pub deleted: bool,
     /// The names of the user's roles.
@@ -122,43 +126,49 @@ pub struct Users {
 
 /// The built-in roles, each with its permissions on the scope `Everything`. They always exist and
 /// cannot be changed.
-pub const BUILT_IN: [(&str, &[Right]); 4] = [
-    ("reader", &[Right::Read]),
-    ("writer", &[Right::Read, Right::Write]),
-    ("operator", &Right::ALL),
-    ("monitor", &[Right::Metrics]),
+pub const BUILT_IN_ROLES: [(&str, &[Permission]); 4] = [
+    ("reader", &[Permission::Read]),
+    ("writer", &[Permission::Read, Permission::Write]),
+    ("operator", &Permission::ALL),
+    ("monitor", &[Permission::Metrics]),
 ];
 
 /// Returns the grants of a built-in role, or `None` if `role` is not built in.
-pub fn built_in(role: &str) -> Option<Grants> {
-    let (_, rights) = BUILT_IN.iter().find(|(name, _)| *name == role)?;
-    Some([(On::Everything, rights.iter().copied().collect())].into())
+pub fn built_in_grants(role: &str) -> Option<Grants> {
+    let (_, permissions) = BUILT_IN_ROLES.iter().find(|(name, _)| *name == role)?;
+    Some(
+        [(
+            GrantScope::Everything,
+            permissions.iter().copied().collect(),
+        )]
+        .into(),
+    )
 }
 
 impl Users {
     /// Returns the grants of a role, or `None` if the role does not exist.
     pub fn grants_of(&self, role: &str) -> Option<Grants> {
-        built_in(role).or_else(|| self.roles.get(role).cloned())
+        built_in_grants(role).or_else(|| self.roles.get(role).cloned())
     }
 
     /// Returns whether any current user has the `Admin` permission on the scope `Everything`.
-    pub fn have_admin(&self) -> bool {
-        let may = |role: &String| {
+    pub fn has_admin(&self) -> bool {
+        let is_admin = |role: &String| {
             let grants = self.grants_of(role).unwrap_or_default();
-            let rights = grants.get(&On::Everything);
-            rights.is_some_and(|rights| rights.contains(&Right::Admin))
+            let permissions = grants.get(&GrantScope::Everything);
+            permissions.is_some_and(|permissions| permissions.contains(&Permission::Admin))
         };
         let users = self.users.values().filter(|user| !user.deleted);
-        users.flat_map(|user| &user.roles).any(may)
+        users.flat_map(|user| &user.roles).any(is_admin)
     }
 
     /// Removes the grants on keyspace lineages for which `exists` returns `false`. Returns whether
     /// any grant was removed.
-    pub(crate) fn forget_lineages(&mut self, stands: impl Fn(KeyspaceId) -> bool) -> bool {
+    pub(crate) fn prune_grants(&mut self, exists: impl Fn(KeyspaceId) -> bool) -> bool {
         let mut changed = false;
         for grants in self.roles.values_mut() {
             let before = grants.len();
-            grants.retain(|on, _| on.lineage().is_none_or(&stands));
+            grants.retain(|scope, _| scope.lineage().is_none_or(&exists));
             changed |= grants.len() < before;
         }
         changed
@@ -171,27 +181,36 @@ mod tests {
 
     const ORDERS: KeyspaceId = KeyspaceId(7);
 
-    fn eu() -> On {
-        On::Prefix(ORDERS, "eu/".into())
+    fn eu() -> GrantScope {
+        GrantScope::Prefix(ORDERS, "eu/".into())
     }
 
     #[test]
-    fn a_grant_has_what_lies_within_it_and_nothing_else() {
-        let german = On::Prefix(ORDERS, "eu/de/".into());
-        let wider = [On::Everything, On::Keyspace(ORDERS), eu(), german];
-        for (place, own) in wider.iter().enumerate() {
-            for (other_place, other) in wider.iter().enumerate() {
-                assert_eq!(own.has(other), place <= other_place, "{own:?} {other:?}");
+    fn scope_contains_only_itself_and_narrower_scopes() {
+        let german = GrantScope::Prefix(ORDERS, "eu/de/".into());
+        let widest_first = [
+            GrantScope::Everything,
+            GrantScope::Keyspace(ORDERS),
+            eu(),
+            german,
+        ];
+        for (index, scope) in widest_first.iter().enumerate() {
+            for (other_index, other) in widest_first.iter().enumerate() {
+                assert_eq!(
+                    scope.contains(other),
+                    index <= other_index,
+                    "{scope:?} {other:?}"
+                );
             }
         }
-        assert!(!On::Keyspace(KeyspaceId(8)).has(&eu()));
-        assert!(!On::Prefix(KeyspaceId(8), "".into()).has(&eu()));
-        assert!(!On::Prefix(ORDERS, "".into()).has(&On::Keyspace(ORDERS)));
+        assert!(!GrantScope::Keyspace(KeyspaceId(8)).contains(&eu()));
+        assert!(!GrantScope::Prefix(KeyspaceId(8), "".into()).contains(&eu()));
+        assert!(!GrantScope::Prefix(ORDERS, "".into()).contains(&GrantScope::Keyspace(ORDERS)));
     }
 
     #[test]
-    fn an_operator_who_is_deleted_is_none() {
-        let named = |role: &str, deleted| Users {
+    fn only_an_undeleted_operator_counts_as_admin() {
+        let with_user = |role: &str, deleted| Users {
             users: [(
                 "alice".to_owned(),
                 User {
@@ -203,9 +222,9 @@ mod tests {
             .into(),
             ..Users::default()
         };
-        assert!(named("operator", false).have_admin());
-        assert!(!named("operator", true).have_admin());
-        assert!(!named("writer", false).have_admin());
-        assert!(!named("nobody", false).have_admin());
+        assert!(with_user("operator", false).has_admin());
+        assert!(!with_user("operator", true).has_admin());
+        assert!(!with_user("writer", false).has_admin());
+        assert!(!with_user("nobody", false).has_admin());
     }
 }

@@ -18,44 +18,44 @@ use crate::ids::GroupId;
 /// The witness zones, the retirements in progress and the last assigned zone id. Stored from
 /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME) on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Zones {
+pub struct ZoneStates {
     /// The high-water mark of zone ids. No zone has ever had an id above the maximum of this value
     /// and the ids of the current zones.
-    pub last: ZoneId,
+    pub last_id: ZoneId,
     /// The witness zones, whose nodes vote in the control group but store no keys.
     pub witnesses: BTreeSet<ZoneId>,
     /// The permanently lost zones that are being retired, each with the progress of its retirement.
-    pub retiring: BTreeMap<ZoneId, Retiring>,
+    pub retiring: BTreeMap<ZoneId, Retirement>,
 }
 
 /// The progress of the remaining zones in retiring a permanently lost zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retiring {
+pub struct Retirement {
     /// The catalog revision at which the current stage started.
     pub since: u64,
     /// The current stage.
-    pub stage: Stage,
+    pub stage: RetirementStage,
     /// The zones that have completed the current stage.
     pub ready: BTreeSet<ZoneId>,
 }
 
 /// A stage of a zone's retirement, which each remaining zone must complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stage {
+pub enum RetirementStage {
     /// Each remaining zone logs that it accepts no more writes of the retired zone.
     #[default]
     Fencing,
     /// Each remaining zone runs anti-entropy with all others, so that all have the same writes of
     /// the retired zone.
-    Comparing,
+    AntiEntropy,
 }
 
-impl Stage {
+impl RetirementStage {
     /// Returns the stage's name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Fencing => "fencing",
-            Self::Comparing => "comparing",
+            Self::AntiEntropy => "comparing",
         }
     }
 }
@@ -69,7 +69,7 @@ impl Keyspace {
 
 impl Catalog {
     /// Returns the zones that must complete the retirement stages before `zone` can be removed.
-    pub fn survivors(&self, zone: ZoneId) -> BTreeSet<ZoneId> {
+    pub fn surviving_zones(&self, zone: ZoneId) -> BTreeSet<ZoneId> {
         let keyspaces = self.keyspaces.values();
         let shared = keyspaces.filter(|keyspace| keyspace.has_groups_in(zone));
         let zones = shared.flat_map(|keyspace| &keyspace.groups);
@@ -96,17 +96,17 @@ impl Catalog {
     /// Returns whether a zone was retired or removed. A zone that is newer than this catalog does
     /// not count as removed, because ids are assigned in ascending order.
     pub fn has_removed_zone(&self, zone: ZoneId) -> bool {
-        let greatest = self.zones.keys().next_back().copied();
-        let last = greatest.unwrap_or_default().max(self.zone_states.last);
+        let highest = self.zones.keys().next_back().copied();
+        let last = highest.unwrap_or_default().max(self.zone_states.last_id);
         zone != ZoneId::GLOBAL && zone <= last && !self.zones.contains_key(&zone)
     }
 
     /// Returns the groups of the same shard as `id` in zones that are being retired, each with the
     /// progress of the retirement.
-    pub(crate) fn retiring_beside(
+    pub(crate) fn retiring_peers(
         &self,
         id: GroupId,
-    ) -> impl Iterator<Item = (&GroupRecord, &Retiring)> {
+    ) -> impl Iterator<Item = (&GroupRecord, &Retirement)> {
         let retiring = self.zone_states.retiring.iter();
         retiring.filter_map(move |(zone, retiring)| {
             let lost = self.group_of(id.keyspace, id.shard, *zone)?;

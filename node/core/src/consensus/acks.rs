@@ -22,54 +22,57 @@ impl Group {
     /// requires all zones and may not degrade.
     ///
     /// Only the leader can detect this, because followers do not exchange messages with each other.
-    pub(crate) fn short_of_zones(&self) -> Option<Vec<ZoneId>> {
-        let spanning = self.spanning.as_ref().filter(|_| self.leads())?;
-        if spanning.ack != Ack::All || spanning.on_zone_loss == OnZoneLoss::Degrade {
+    pub(crate) fn zones_blocking_writes(&self) -> Option<Vec<ZoneId>> {
+        let multi_zone = self.multi_zone.as_ref().filter(|_| self.is_leader())?;
+        if multi_zone.ack != Ack::All || multi_zone.on_zone_loss == OnZoneLoss::Degrade {
             return None;
         }
-        Some(self.missing_zones()).filter(|missing| !missing.is_empty())
+        Some(self.unreachable_zones()).filter(|missing| !missing.is_empty())
     }
 
     /// Returns the zones for which the log has relaxed `ack = all`.
-    pub(crate) fn degraded(&self) -> Vec<ZoneId> {
-        let short = self.shard().map(|shard| &shard.meta().short);
-        short.map_or_else(Vec::new, |short| short.iter().copied().collect())
+    pub(crate) fn degraded_zones(&self) -> Vec<ZoneId> {
+        let zones = self.shard().map(|shard| &shard.meta().degraded_zones);
+        zones.map_or_else(Vec::new, |zones| zones.iter().copied().collect())
     }
 
     /// Proposes to relax `ack = all` while zones are unreachable, and to restore it once they have
     /// caught up. Called on each tick.
-    pub(crate) fn tend_acks(&mut self) {
-        let Some(spanning) = &mut self.spanning else {
+    pub(crate) fn update_degraded_zones(&mut self) {
+        let Some(multi_zone) = &mut self.multi_zone else {
             return;
         };
-        spanning.relax_pause = spanning.relax_pause.saturating_sub(1);
-        if spanning.relax_pause > 0 || !self.is_current() {
+        multi_zone.degrade_retry_ticks = multi_zone.degrade_retry_ticks.saturating_sub(1);
+        if multi_zone.degrade_retry_ticks > 0 || !self.has_applied_in_term() {
             return;
         }
-        let (short, wanted) = (self.degraded(), self.zones_to_miss());
-        if short == wanted {
+        let (current, target) = (self.degraded_zones(), self.target_degraded_zones());
+        if current == target {
             return;
         }
         let ticks = self.election_ticks;
-        if let Some(spanning) = &mut self.spanning {
-            spanning.relax_pause = ticks;
+        if let Some(multi_zone) = &mut self.multi_zone {
+            multi_zone.degrade_retry_ticks = ticks;
         }
-        self.enqueue(Op::Degrade { short: wanted });
+        self.enqueue(Op::Degrade { zones: target });
     }
 
     /// Returns the zones for which `ack = all` should be relaxed: the unreachable zones, and the
     /// degraded zones that have not caught up yet.
-    fn zones_to_miss(&self) -> Vec<ZoneId> {
-        let relaxes = self.spanning.as_ref().is_some_and(|spanning| {
-            spanning.ack == Ack::All && spanning.on_zone_loss == OnZoneLoss::Degrade
+    fn target_degraded_zones(&self) -> Vec<ZoneId> {
+        let may_degrade = self.multi_zone.as_ref().is_some_and(|multi_zone| {
+            multi_zone.ack == Ack::All && multi_zone.on_zone_loss == OnZoneLoss::Degrade
         });
-        if !relaxes {
+        if !may_degrade {
             return Vec::new();
         }
-        let last = self.log().last().saturating_sub(CAUGHT_UP_ENTRIES);
-        let caught_up = self.holders(last);
-        let mut zones = self.missing_zones();
-        let behind = self.degraded().into_iter();
+        let last = self
+            .log()
+            .last_entry_index()
+            .saturating_sub(CAUGHT_UP_ENTRIES);
+        let caught_up = self.zones_with_entry(last);
+        let mut zones = self.unreachable_zones();
+        let behind = self.degraded_zones().into_iter();
         zones.extend(behind.filter(|zone| !caught_up.contains(zone)));
         zones.sort();
         zones.dedup();
@@ -78,28 +81,28 @@ impl Group {
 
     /// Whether responses currently wait for all zones: the policy is `ack = all` and the group is
     /// not degraded.
-    pub(crate) fn waits_for_all(&self) -> bool {
-        let all = self
-            .spanning
+    pub(crate) fn is_ack_all_enforced(&self) -> bool {
+        let is_ack_all = self
+            .multi_zone
             .as_ref()
-            .is_some_and(|spanning| spanning.ack == Ack::All);
-        all && self.degraded().is_empty()
+            .is_some_and(|multi_zone| multi_zone.ack == Ack::All);
+        is_ack_all && self.degraded_zones().is_empty()
     }
 
     /// Whether every zone of the keyspace has durably stored the log up to `index`. Valid only at
     /// the leader.
-    pub(crate) fn all_hold(&self, index: u64) -> bool {
-        let holders = self.holders(index);
-        self.spanning.as_ref().is_none_or(|spanning| {
-            let mut zones = spanning.of_keyspace.iter();
-            zones.all(|zone| holders.contains(zone))
+    pub(crate) fn is_durable_in_all_zones(&self, index: u64) -> bool {
+        let durable_zones = self.zones_with_entry(index);
+        self.multi_zone.as_ref().is_none_or(|multi_zone| {
+            let mut zones = multi_zone.keyspace_zones.iter();
+            zones.all(|zone| durable_zones.contains(zone))
         })
     }
 
     /// Returns the number of zones of the keyspace, or 1 for a zone-local group.
-    pub(crate) fn zones_of_keyspace(&self) -> u16 {
-        let spanning = self.spanning.as_ref();
-        let count = spanning.map_or(1, |spanning| spanning.of_keyspace.len());
+    pub(crate) fn keyspace_zone_count(&self) -> u16 {
+        let multi_zone = self.multi_zone.as_ref();
+        let count = multi_zone.map_or(1, |multi_zone| multi_zone.keyspace_zones.len());
         u16::try_from(count).unwrap_or(u16::MAX)
     }
 }

@@ -22,43 +22,43 @@ use crate::ids::ReplicaId;
 
 /// Ticks that the first candidate waits in addition to the election timeout. The ticks of two nodes
 /// are not aligned, and a tick may be late.
-const HEARD_TICKS: usize = 2;
+const TICK_SKEW_MARGIN: usize = 2;
 
 impl Group {
     /// Returns this replica's effective election timeout in ticks, given the randomly `drawn` one.
-    pub(super) fn timeout_of(&self, drawn: usize) -> usize {
+    pub(super) fn effective_timeout(&self, drawn: usize) -> usize {
         let own = self.replica;
         if !self.id.spans_zones() {
-            let is_last =
-                !self.is_fit(own.node()) && self.voters().any(|one| self.is_fit(one.node()));
-            return if is_last {
-                late(drawn, self.election_ticks)
+            let should_delay = !self.is_eligible(own.node())
+                && self.voters().any(|one| self.is_eligible(one.node()));
+            return if should_delay {
+                delayed_timeout(drawn, self.election_ticks)
             } else {
                 drawn
             };
         }
         let leader = ReplicaId(self.raft.raft.leader_id);
         let others = self.voters().filter(|voter| *voter != leader);
-        let rank = |voter: ReplicaId| (!self.is_fit(voter.node()), voter);
+        let rank = |voter: ReplicaId| (!self.is_eligible(voter.node()), voter);
         let (before, count) = others.fold((0, 0), |(before, count), voter| {
             (before + usize::from(rank(voter) < rank(own)), count + 1)
         });
-        apart(before, count, self.election_ticks)
+        staggered_timeout(before, count, self.election_ticks)
     }
 }
 
 /// Maps a timeout between one and two election timeouts to the later half of that range. The result
 /// stays random, because several voters may be delayed.
-const fn late(drawn: usize, election_ticks: usize) -> usize {
+const fn delayed_timeout(drawn: usize, election_ticks: usize) -> usize {
     usize::midpoint(drawn, 2 * election_ticks)
 }
 
 /// Returns the timeout of the voter at position `rank` among `count` possible candidates.
-fn apart(place: usize, count: usize, election_ticks: usize) -> usize {
+fn staggered_timeout(rank: usize, count: usize, election_ticks: usize) -> usize {
     let last = election_ticks.saturating_mul(2).saturating_sub(1);
-    let first = election_ticks.saturating_add(HEARD_TICKS).min(last);
+    let first = election_ticks.saturating_add(TICK_SKEW_MARGIN).min(last);
     let step = (last - first) / count.saturating_sub(1).max(1);
-    let timeout = first.saturating_add(place.saturating_mul(step)).min(last);
+    let timeout = first.saturating_add(rank.saturating_mul(step)).min(last);
     assert!(
         (election_ticks..2 * election_ticks).contains(&timeout),
         "internal error: the randomized election timeout is out of range: it must be between one and two times the base timeout"
@@ -71,44 +71,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_that_may_stand_are_most_of_a_timeout_apart() {
-        assert_eq!([0, 1].map(|place| apart(place, 2, 10)), [12, 19]);
+    fn two_candidates_are_staggered_by_most_of_a_timeout() {
+        assert_eq!([0, 1].map(|rank| staggered_timeout(rank, 2, 10)), [12, 19]);
     }
 
     /// Both voters receive the leader's last message at the same time. When one of them campaigns,
     /// the other must have counted a full election timeout.
     #[test]
-    fn the_first_that_stands_after_a_cut_is_heard_wherever_ticks_fall() {
+    fn first_candidate_after_a_partition_is_not_ignored_at_any_tick_offset() {
         const TICK: usize = 50;
         let election_ticks = 10;
-        let timeout = apart(0, 2, election_ticks);
+        let timeout = staggered_timeout(0, 2, election_ticks);
         for (own, other) in (0..TICK).flat_map(|own| (0..TICK).map(move |other| (own, other))) {
-            for late in 0..TICK {
+            for delay in 0..TICK {
                 // The candidate ticks at `own`, `own + TICK`, and so on. The other voter ticks
                 // likewise from `other`, but its last tick is late by `delay`.
-                let stands_at = own + (timeout - 1) * TICK;
-                let counted = (stands_at + TICK).saturating_sub(other + late) / TICK;
+                let campaigns_at = own + (timeout - 1) * TICK;
+                let elapsed_ticks = (campaigns_at + TICK).saturating_sub(other + delay) / TICK;
                 assert!(
-                    counted >= election_ticks,
-                    "{own}, {other}, {late}: {counted}"
+                    elapsed_ticks >= election_ticks,
+                    "{own}, {other}, {delay}: {elapsed_ticks}"
                 );
             }
         }
     }
 
     #[test]
-    fn who_should_not_lead_stands_in_the_later_half_and_within_two_timeouts() {
+    fn ineligible_voter_times_out_in_the_later_half_of_the_range() {
         for (drawn, timeout) in [(10, 15), (13, 16), (19, 19)] {
-            assert_eq!(late(drawn, 10), timeout);
+            assert_eq!(delayed_timeout(drawn, 10), timeout);
         }
     }
 
     #[test]
-    fn however_many_and_however_short_it_is_between_one_and_two_timeouts() {
+    fn staggered_timeout_is_in_range_for_any_voter_count_and_base_timeout() {
         for election_ticks in 1..30 {
             for count in 0..8 {
-                for place in 0..=count {
-                    apart(place, count, election_ticks);
+                for rank in 0..=count {
+                    staggered_timeout(rank, count, election_ticks);
                 }
             }
         }

@@ -5,13 +5,13 @@
 //! resolved transaction parts) are held back until `finish_turn`, when the batch has been written.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, key_of};
+use meridian_causal::{Dot, parent_key};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
-use super::collect::{Collected, TurnContext};
+use super::collect::{PendingTurn, TurnContext};
 use super::events::{AppliedCommand, GroupEvent};
-use super::history::History;
-use super::{Group, Machine, Outcome, members};
+use super::history::RollbackDetector;
+use super::{Group, Outcome, StateMachine, members};
 use crate::api::output::{Observation, Outputs, Stage};
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
@@ -22,35 +22,35 @@ use crate::ids::GroupId;
 use crate::log::command::{Command, Op};
 use crate::shard;
 use crate::shard::versions;
-use crate::shard::whole::Whole;
-use crate::store::keys::{Kind, VersionKey};
+use crate::shard::whole::LogicalKeyReader;
+use crate::store::keys::{RecordKind, VersionKey};
 use crate::store::workspace::Workspace;
 
 /// The decoded content of a log entry.
-enum Content {
+enum EntryContent {
     /// An entry without a command, such as the one that Raft appends after an election.
-    Nothing,
+    Empty,
     Data(Command),
     Control(ControlCommand),
     /// A membership change, and the catalog revision on which it is based.
-    Members(ConfChangeV2, u64),
+    ConfChange(ConfChangeV2, u64),
 }
 
 impl Group {
     /// Whether entries can be applied: no Raft snapshot is needed or being installed, so the stored
     /// state is the state that the next entry follows. A replica may be the leader even while this
     /// is false.
-    pub(super) fn may_apply(&self) -> bool {
-        !self.needs_snapshot() && !self.download.installed()
+    pub(super) fn can_apply(&self) -> bool {
+        !self.needs_snapshot() && !self.download.is_last_page_written()
     }
 
     /// Applies entries in log order, up to the last one that Raft has released as committed.
     pub(super) fn apply_committed(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-        collected: &mut Collected,
+        turn: &mut PendingTurn,
     ) -> Result<(), Error> {
-        if !self.may_apply() {
+        if !self.can_apply() {
             return Ok(());
         }
         while self.machine.applied() < self.apply_to {
@@ -63,8 +63,8 @@ impl Group {
             if context.observe {
                 context.work.begin_entry();
             }
-            self.apply_entry(context, index, content, collected)?;
-            self.history.applied(&self.machine);
+            self.apply_entry(context, index, content, turn)?;
+            self.rollback_detector.record_applied(&self.machine);
             if context.observe {
                 let writes_hash = context.work.entry_hash();
                 context.out.observations.push(Observation::Applied {
@@ -78,24 +78,27 @@ impl Group {
     }
 
     /// Returns the decoded entry at `index`, or `None` if the log does not contain it.
-    fn read_entry(&mut self, index: u64) -> Result<Option<Content>, Error> {
-        let unwritten = self.take_unwritten(index);
+    fn read_entry(&mut self, index: u64) -> Result<Option<EntryContent>, Error> {
+        let unlogged = self.take_unlogged_command(index);
         let Some(entry) = self.raft.raft.raft_log.store.entry(index) else {
             return Ok(None);
         };
-        if let Some(command) = unwritten.or_else(|| self.proposed.take(entry)) {
-            return Ok(Some(Content::Data(command)));
+        if let Some(command) = unlogged.or_else(|| self.proposal_cache.take(entry)) {
+            return Ok(Some(EntryContent::Data(command)));
         }
         let content = match entry.get_entry_type() {
-            EntryType::EntryNormal if entry.data.is_empty() => Content::Nothing,
+            EntryType::EntryNormal if entry.data.is_empty() => EntryContent::Empty,
             EntryType::EntryNormal => match self.machine {
-                Machine::Data(_) => Content::Data(Command::decode(&entry.data)?),
-                Machine::Control(_) => Content::Control(ControlCommand::decode(&entry.data)?),
+                StateMachine::Data(_) => EntryContent::Data(Command::decode(&entry.data)?),
+                StateMachine::Control(_) => {
+                    EntryContent::Control(ControlCommand::decode(&entry.data)?)
+                }
             },
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                 let change = members::decode(&entry.context);
-                let (change, revision) = change.map_err(|error| self.bad_entry(index, &error))?;
-                Content::Members(change, revision)
+                let (change, revision) =
+                    change.map_err(|error| self.corrupt_entry_error(index, &error))?;
+                EntryContent::ConfChange(change, revision)
             }
         };
         Ok(Some(content))
@@ -105,21 +108,21 @@ impl Group {
         &mut self,
         context: &mut TurnContext<'_, '_>,
         index: u64,
-        content: Content,
-        collected: &mut Collected,
+        content: EntryContent,
+        turn: &mut PendingTurn,
     ) -> Result<(), Error> {
         match content {
-            Content::Nothing => self.apply_nothing(index),
-            Content::Data(command) => {
+            EntryContent::Empty => self.apply_empty_entry(index),
+            EntryContent::Data(command) => {
                 let applied = self.apply_command(context, index, command)?;
-                collected.events.push(GroupEvent::Applied(applied));
+                turn.events.push(GroupEvent::Applied(applied));
             }
-            Content::Control(command) => {
+            EntryContent::Control(command) => {
                 self.apply_control(index, command)?;
-                collected.catalog_changed = true;
+                turn.catalog_changed = true;
             }
-            Content::Members(change, revision) => {
-                self.apply_members(index, &change, revision)?;
+            EntryContent::ConfChange(change, revision) => {
+                self.apply_conf_change(index, &change, revision)?;
             }
         }
         assert!(
@@ -129,22 +132,22 @@ impl Group {
         Ok(())
     }
 
-    fn apply_members(
+    fn apply_conf_change(
         &mut self,
         index: u64,
         change: &ConfChangeV2,
         revision: u64,
     ) -> Result<(), Error> {
-        let was_alone = self.alone();
+        let was_only_voter = self.is_only_voter();
         let conf = self
             .raft
             .apply_conf_change(change)
-            .map_err(|error| self.bad_entry(index, &error))?;
+            .map_err(|error| self.corrupt_entry_error(index, &error))?;
         let is_voter = [&conf.voters, &conf.voters_outgoing]
             .iter()
             .any(|voters| voters.contains(&self.replica.0));
         self.raft.mut_store().set_conf(conf);
-        if self.leads() && !is_voter {
+        if self.is_leader() && !is_voter {
             // This replica was elected during joint consensus, after the previous leader had
             // already logged the end of it. raft-rs would let it remain leader although it is no
             // longer a voter. Its pending leader messages are dropped, which Raft tolerates.
@@ -154,20 +157,20 @@ impl Group {
             self.raft.raft.become_follower(term, raft::INVALID_ID);
         }
         self.assign_commit_groups();
-        self.apply_nothing(index);
-        if let Machine::Data(shard) = &mut self.machine {
-            shard.members_changed(revision);
+        self.apply_empty_entry(index);
+        if let StateMachine::Data(shard) = &mut self.machine {
+            shard.record_membership_change(revision);
         }
-        if self.alone() && !was_alone {
+        if self.is_only_voter() && !was_only_voter {
             // Until now other replicas may have been leader, and may have sent every write in this
             // log to other zones.
-            self.history = History::begin(index, &self.machine);
+            self.rollback_detector = RollbackDetector::new(index, &self.machine);
         }
         Ok(())
     }
 
     fn apply_control(&mut self, index: u64, command: ControlCommand) -> Result<(), Error> {
-        let Machine::Control(control) = &mut self.machine else {
+        let StateMachine::Control(control) = &mut self.machine else {
             unreachable!("a catalog command was applied outside the control group");
         };
         let (waiter, result) = control.apply(index, command)?;
@@ -175,10 +178,10 @@ impl Group {
         Ok(())
     }
 
-    fn apply_nothing(&mut self, index: u64) {
+    fn apply_empty_entry(&mut self, index: u64) {
         match &mut self.machine {
-            Machine::Data(shard) => shard.apply_empty(index),
-            Machine::Control(control) => control.apply_empty(index),
+            StateMachine::Data(shard) => shard.apply_empty(index),
+            StateMachine::Control(control) => control.apply_empty(index),
         }
     }
 
@@ -188,20 +191,20 @@ impl Group {
         index: u64,
         command: Command,
     ) -> Result<AppliedCommand, Error> {
-        let Machine::Data(shard) = &mut self.machine else {
+        let StateMachine::Data(shard) = &mut self.machine else {
             unreachable!("a shard command was applied outside a shard");
         };
-        let before = shard.meta().incarnation;
+        let old_incarnation = shard.meta().incarnation;
         let observed = context.observe.then(|| command.clone());
         let applied = shard.apply(index, command, context.work)?;
         let own = shard.meta().incarnation;
         if let Some(command) = observed {
             observe_effects(self.id, index, &applied.effects, context.out);
-            let ended = applied.ended.iter().copied();
+            let ended = applied.expired_op_ids.iter().copied();
             let ended = ended.map(|op_id| Observation::Ended { op_id });
             context.out.observations.extend(ended);
             observe_stored(self.id, index, context.work, context.out)?;
-            observe_judged(self.id, &command, &applied, context)?;
+            observe_expiry_checks(self.id, &command, &applied, context)?;
             observe_stages(&command, context.out);
             observe_commits(self.id, &applied, context.out);
         }
@@ -215,23 +218,23 @@ impl Group {
         self.outcomes
             .extend(leases.map(|(waiter, outcome)| Outcome::Lease(waiter, outcome)));
         self.resolved.extend(applied.resolved);
-        self.park(applied.locked);
-        let left = applied.reincarnated.then_some(before);
-        if left.is_some() {
-            self.history = History::anew();
+        self.park_blocked_writes(applied.blocked_writes);
+        let previous = applied.reincarnated.then_some(old_incarnation);
+        if previous.is_some() {
+            self.rollback_detector = RollbackDetector::for_new_incarnation();
         }
         Ok(AppliedCommand {
             effects: applied.effects,
             rewind: applied.rewind,
             lease_changes: applied.lease_changes,
-            own,
-            left,
-            is_leader: self.leads(),
-            is_own_term: self.is_current(),
+            incarnation: own,
+            previous_incarnation: previous,
+            is_leader: self.is_leader(),
+            is_own_term: self.has_applied_in_term(),
         })
     }
 
-    fn bad_entry(&self, index: u64, detail: &dyn std::fmt::Display) -> Error {
+    fn corrupt_entry_error(&self, index: u64, detail: &dyn std::fmt::Display) -> Error {
         Error::Corruption {
             detail: format!("Raft log entry {index} of group {}: {detail}", self.id),
         }
@@ -245,7 +248,7 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
             group,
             index,
             dot: *dot,
-            key: effect.key.slice_ref(key_of(&effect.key)),
+            key: effect.key.slice_ref(parent_key(&effect.key)),
             op_id: effect.op_id,
         }));
 }
@@ -257,15 +260,15 @@ fn observe_stored(
     work: &Workspace<'_>,
     out: &mut Outputs,
 ) -> Result<(), Error> {
-    for stored in work.entry_keys() {
-        if stored.first() != Some(&Kind::Version.number()) {
+    for stored_key in work.entry_keys() {
+        if stored_key.first() != Some(&RecordKind::Version.number()) {
             continue;
         }
-        let key = VersionKey::user_key(&stored)?;
-        if key_of(key) != key {
+        let key = VersionKey::user_key(&stored_key)?;
+        if parent_key(key) != key {
             continue;
         }
-        let set = match Whole::logged(work, group.into()).load(key) {
+        let set = match LogicalKeyReader::as_logged(work, group.into()).load(key) {
             // The digest needs the values. The intact replicas report it.
             Err(Error::Corruption { .. }) if work.has_read_damage() => continue,
             set => set?,
@@ -282,7 +285,7 @@ fn observe_stored(
 
 /// Reports to the checkers the earliest expiry time among the live versions that each client write
 /// found on its key.
-fn observe_judged(
+fn observe_expiry_checks(
     group: GroupId,
     command: &Command,
     applied: &shard::Applied,
@@ -295,8 +298,9 @@ fn observe_judged(
         let Op::Write(write) = op else { continue };
         let mut outcomes = applied.outcomes.iter();
         let outcome = outcomes.find(|(_, op_id, _)| *op_id == write.op_id);
-        let is_judged = outcome.is_some_and(|(_, _, outcome)| outcome.is_judged());
-        if !is_judged {
+        let was_evaluated =
+            outcome.is_some_and(|(_, _, outcome)| outcome.is_decided_by_key_state());
+        if !was_evaluated {
             continue;
         }
         let set = versions::load_tolerant(context.work, group.into(), &write.key)?;
@@ -304,11 +308,11 @@ fn observe_judged(
         let found = set
             .siblings()
             .iter()
-            .filter(|one| one.is_live() && !is_new(one.dot));
+            .filter(|sibling| sibling.is_live() && !is_new(sibling.dot));
         context.out.observations.push(Observation::Judged {
             key: write.key.clone(),
             agreed_ms,
-            ends_ms: found.filter_map(|one| one.expires_at_ms).min(),
+            ends_ms: found.filter_map(|sibling| sibling.expires_at_ms).min(),
         });
     }
     Ok(())
@@ -317,12 +321,12 @@ fn observe_judged(
 /// Reports the transactions that an entry committed to the checkers.
 fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) {
     for (_, result) in &applied.transactions {
-        let Ok(Response::Transacted(done)) = result else {
+        let Ok(Response::Transacted(response)) = result else {
             continue;
         };
         let is_write = |result: &ActionResult| matches!(result, ActionResult::Written(_));
-        if done.parts > 1 || done.results.iter().any(is_write) {
-            let op_id = done.op_id;
+        if response.parts > 1 || response.results.iter().any(is_write) {
+            let op_id = response.op_id;
             out.observations
                 .push(Observation::Committed { group, op_id });
         }
@@ -336,15 +340,17 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             Op::Prepare(op) => (op.id, Stage::Prepared),
             Op::Decide(op) => (op.id, Stage::Decided),
             Op::Resolve(op) => (op.id, Stage::Resolved),
-            Op::Forget { ids } => (ids.first().copied().unwrap_or_default(), Stage::Forgotten),
+            Op::ForgetDecisions { ids } => {
+                (ids.first().copied().unwrap_or_default(), Stage::Forgotten)
+            }
             Op::Write(_)
             | Op::Merge { .. }
-            | Op::CompareBegin { .. }
-            | Op::CompareJoin { .. }
-            | Op::CompareJoinAt(_)
-            | Op::CompareEnd { .. }
-            | Op::CompareRemember { .. }
-            | Op::Trim { .. }
+            | Op::AntiEntropyBegin { .. }
+            | Op::AntiEntropyJoin { .. }
+            | Op::AntiEntropyJoinAt(_)
+            | Op::AntiEntropyEnd { .. }
+            | Op::AntiEntropyOpIds { .. }
+            | Op::TrimOutbox { .. }
             | Op::DropTombstones { .. }
             | Op::EvictOpIds { .. }
             | Op::Quarantine { .. }
@@ -353,17 +359,17 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::LeaseAcquire(_)
             | Op::LeaseEnd { .. }
             | Op::LeasedWrite { .. }
-            | Op::LeaseGone { .. }
+            | Op::RemoteLeaseEnded { .. }
             | Op::Expire { .. }
             | Op::Seal { .. }
             | Op::Unseal { .. }
-            | Op::Found { .. }
-            | Op::Rise { .. }
+            | Op::SetPromotionBase { .. }
+            | Op::RaiseLevel { .. }
             | Op::Backup(_)
-            | Op::Conflicts(_)
-            | Op::DropLost { .. }
-            | Op::Lost { .. }
-            | Op::Forgot { .. }
+            | Op::SetConflictPolicy(_)
+            | Op::DropLwwLosers { .. }
+            | Op::MarkLwwLosers { .. }
+            | Op::MarkOpIdsLost { .. }
             | Op::Fence { .. }
             | Op::SealKeepingLeases { .. }
             | Op::Adopt(_)

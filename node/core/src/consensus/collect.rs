@@ -13,37 +13,37 @@ use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
 
 use super::events::GroupEvent;
-use super::{Group, Machine, Outcome};
+use super::{Group, Outcome, StateMachine};
 use crate::api::output::Outputs;
 use crate::api::write::Waiter;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::config::Bounds;
 use crate::error::Error;
 use crate::ids::RequestId;
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX, MERGES_PER_WRITE};
 use crate::log::command::{Command, Op};
-use crate::shard::{Resolved, Shard};
+use crate::shard::{ResolvedPart, Shard};
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
 /// Minimum number of entries that one log compaction removes. Each compaction adds a record to the
 /// batch.
-const CUT_ENTRIES_MIN: u64 = 128;
+const COMPACT_ENTRIES_MIN: u64 = 128;
 /// Log size in bytes from which the log is compacted earlier. Entries that are deleted while they
 /// are still in a write buffer never reach the disk, and never leave the CPU caches.
-const CUT_BYTES_MIN: u64 = 128 << 10;
+const COMPACT_EARLY_BYTES: u64 = 128 << 10;
 /// Minimum number of entries that an early compaction removes.
-const CUT_LARGE_ENTRIES_MIN: u64 = 8;
+const COMPACT_EARLY_ENTRIES_MIN: u64 = 8;
 
 /// The result of `begin_turn`: a summary of the group's part of a turn that is not written yet.
 #[derive(Debug, Default)]
-pub(crate) struct Collected {
+pub(crate) struct PendingTurn {
     /// Whether the batch must be synced to disk before `finish_turn`.
-    pub(crate) sync: bool,
+    pub(crate) needs_sync: bool,
     /// Whether the group takes part in this turn.
     pub(crate) active: bool,
     /// The waiters of the operations that could not be proposed.
-    pub(crate) refused: Vec<Waiter>,
+    pub(crate) rejected: Vec<Waiter>,
     /// Whether a catalog command was applied.
     pub(crate) catalog_changed: bool,
     /// The events that the components above the group must handle, in order.
@@ -52,20 +52,20 @@ pub(crate) struct Collected {
 
 /// The results that `finish_turn` releases once the batch is written.
 #[derive(Debug, Default)]
-pub(crate) struct Settled {
+pub(crate) struct FinishedTurn {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) reads: Vec<RequestId>,
     /// The prepared transaction parts that were resolved.
-    pub(crate) resolved: Vec<Resolved>,
+    pub(crate) resolved: Vec<ResolvedPart>,
     /// Whether the group needs another turn.
-    pub(crate) again: bool,
+    pub(crate) has_more_work: bool,
 }
 
 /// The inputs and outputs that all groups of a turn share.
 pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time.
-    pub(crate) is_certain: bool,
+    pub(crate) is_clock_agreed: bool,
     pub(crate) bounds: &'a Bounds,
     pub(crate) observe: bool,
     pub(crate) work: &'a mut Workspace<'w>,
@@ -74,79 +74,79 @@ pub(crate) struct TurnContext<'a, 'w> {
     /// more.
     pub(crate) merge_bytes: usize,
     /// Whether this turn only responds to committed operations, and proposes nothing.
-    pub(crate) only_answers: bool,
+    pub(crate) respond_only: bool,
 }
 
 impl Group {
     /// Adds the group's writes to the turn's batch. Once the batch is written, `finish_turn` must
     /// be called before any other method.
-    pub(crate) fn collect(
+    pub(crate) fn begin_turn(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-    ) -> Result<Collected, Error> {
-        let mut collected = Collected::default();
-        if !context.only_answers {
+    ) -> Result<PendingTurn, Error> {
+        let mut turn = PendingTurn::default();
+        if !context.respond_only {
             self.queue_merges(context.merge_bytes);
-            let agreed_ms = context.is_certain.then_some(context.now.wall_ms);
-            self.propose_queue(context.now, agreed_ms, &mut collected);
+            let agreed_ms = context.is_clock_agreed.then_some(context.now.wall_ms);
+            self.propose_queue(context.now, agreed_ms, &mut turn);
         }
         // Reads stay queued until the leader has committed an entry of its own term.
-        if !self.reads.waiting.is_empty() && self.established() {
-            let is_alone = self.alone();
-            self.reads.ask_read_index(&mut self.raft, is_alone);
+        if !self.reads.waiting.is_empty() && self.has_committed_in_term() {
+            let is_only_voter = self.is_only_voter();
+            self.reads.request_read_index(&mut self.raft, is_only_voter);
         }
-        let mut save = false;
+        let mut needs_save = false;
         if self.raft.has_ready() {
-            collected.active = true;
-            save |= self.take_ready(context, &mut collected);
+            turn.active = true;
+            needs_save |= self.process_ready(context, &mut turn);
         }
-        let before = self.machine.applied();
-        let seen = self.changes();
-        self.apply_or_stall(context, &mut collected)?;
-        if self.changes() != seen {
+        let applied_before = self.machine.applied();
+        let changes_before = self.change_count();
+        self.apply_or_stall(context, &mut turn)?;
+        if self.change_count() != changes_before {
             context.out.changed.push(self.id);
         }
-        if self.machine.applied() != before {
+        if self.machine.applied() != applied_before {
             self.raft.mut_store().raise_commit(self.machine.applied());
-            self.cut_log(context.bounds, context.work);
+            self.compact_log(context.bounds, context.work);
             self.save_machine(context.work);
-            save = true;
+            needs_save = true;
         }
-        if save {
+        if needs_save {
             self.raft.mut_store().save(context.work);
-            collected.active = true;
+            turn.active = true;
         }
-        collected.active |= self.reads.has_confirmed_reads();
-        Ok(collected)
+        turn.active |= self.reads.has_confirmed_reads();
+        Ok(turn)
     }
 
     /// Whether this replica is the leader and can apply committed entries without writing to its
     /// log, so that it can respond without an fsync.
-    pub(crate) fn may_answer(&self) -> bool {
+    pub(crate) fn can_respond_without_sync(&self) -> bool {
         let log = &self.raft.raft.raft_log;
         let next = self.machine.applied().saturating_add(1);
-        self.leads()
-            && !self.alone()
-            && self.may_apply()
+        self.is_leader()
+            && !self.is_only_voter()
+            && self.can_apply()
             && log.unstable_entries().is_empty()
             && next <= log.committed.min(log.persisted)
             && self.log().entry(next).is_some()
     }
 
     /// Returns the shard's count of changes that are visible to watchers.
-    fn changes(&self) -> u64 {
+    fn change_count(&self) -> u64 {
         self.shard().map_or(0, |shard| shard.meta().changes)
     }
 
-    fn propose_queue(&mut self, now: Now, agreed_ms: Option<u64>, collected: &mut Collected) {
+    fn propose_queue(&mut self, now: Now, agreed_ms: Option<u64>, turn: &mut PendingTurn) {
         if self.queue.is_empty() && self.control_queue.is_empty() {
             return;
         }
         let commands = std::mem::take(&mut self.control_queue);
-        let leads = self.leads();
+        let leads = self.is_leader();
         for command in commands {
             if !leads || self.raft.propose(Vec::new(), command.encode()).is_err() {
-                collected.refused.push(command.waiter);
+                turn.rejected.push(command.waiter);
             }
         }
         let mut ops = std::mem::take(&mut self.queue).into_iter().peekable();
@@ -161,18 +161,16 @@ impl Group {
                 bytes = bytes.saturating_add(op.encoded_bytes());
                 entry.push(op);
             }
-            let refused = if accepted {
+            let rejected = if accepted {
                 self.propose(now, agreed_ms, entry)
             } else {
                 entry
             };
-            if !refused.is_empty() {
+            if !rejected.is_empty() {
                 accepted = false;
                 self.merges.clear();
-                collected.events.push(GroupEvent::ProposalsLost);
-                collected
-                    .refused
-                    .extend(refused.iter().filter_map(waiter_of));
+                turn.events.push(GroupEvent::ProposalsLost);
+                turn.rejected.extend(rejected.iter().filter_map(op_waiter));
             }
         }
     }
@@ -180,15 +178,15 @@ impl Group {
     /// Moves some merges to the proposal queue, behind the operations of clients and of the group
     /// itself.
     fn queue_merges(&mut self, merge_bytes: usize) {
-        if !self.leads() {
+        if !self.is_leader() {
             // Only a leader merges. The other zones will send these effects to the next leader.
             self.merges.clear();
         }
         if self.merges.is_empty() {
             return;
         }
-        let asked: usize = self.queue.iter().map(Op::encoded_bytes).sum();
-        let bytes_max = merge_bytes.max(asked.saturating_mul(MERGES_PER_WRITE));
+        let queued_bytes: usize = self.queue.iter().map(Op::encoded_bytes).sum();
+        let bytes_max = merge_bytes.max(queued_bytes.saturating_mul(MERGES_PER_WRITE));
         self.queue.extend(self.merges.take(bytes_max));
     }
 
@@ -199,26 +197,27 @@ impl Group {
     /// an anti-entropy round must not enter the log without its joins. A replica that is no longer
     /// the leader proposes nothing, because raft-rs would forward the proposal.
     fn propose(&mut self, now: Now, agreed_ms: Option<u64>, ops: Vec<Op>) -> Vec<Op> {
-        if !self.leads() {
+        if !self.is_leader() {
             return ops;
         }
         let meta = self.shard().map(Shard::meta);
         let applied = meta.map_or(Hlc::default(), |meta| meta.hlc);
-        let bears_time = meta.is_some_and(|meta| meta.level >= Level::AGREED_TIME);
+        let logs_agreed_time =
+            meta.is_some_and(|meta| meta.feature_level >= FeatureLevel::AGREED_TIME);
         self.hlc = self.hlc.max(applied).tick(now.wall_ms);
         let command = Command {
             hlc: self.hlc,
-            agreed_ms: agreed_ms.filter(|_| bears_time),
+            agreed_ms: agreed_ms.filter(|_| logs_agreed_time),
             ops,
         };
-        if self.proposes_at_once() {
-            return self.propose_unwritten(command);
+        if self.can_propose_unlogged() {
+            return self.propose_unlogged(command);
         }
         let entry = command.encode();
         let bytes = entry.len();
         match self.raft.propose(Vec::new(), entry) {
             Ok(()) => {
-                self.proposed.add(
+                self.proposal_cache.add(
                     self.raft.raft.raft_log.last_index(),
                     self.term(),
                     bytes,
@@ -226,47 +225,47 @@ impl Group {
                 );
                 Vec::new()
             }
-            Err(_refusal) => command.ops,
+            Err(_error) => command.ops,
         }
     }
 
     /// Processes Raft's `Ready`. Returns true if the Raft state must be saved.
-    fn take_ready(&mut self, context: &mut TurnContext<'_, '_>, collected: &mut Collected) -> bool {
+    fn process_ready(&mut self, context: &mut TurnContext<'_, '_>, turn: &mut PendingTurn) -> bool {
         let mut ready = self.raft.ready();
-        self.telling
-            .post(self.id, ready.take_messages(), context.out);
-        self.reads.take_read_states(ready.take_read_states());
-        collected.sync |= ready.must_sync();
-        let mut save = false;
+        self.notified_commits
+            .send_messages(self.id, ready.take_messages(), context.out);
+        self.reads.record_read_states(ready.take_read_states());
+        turn.needs_sync |= ready.must_sync();
+        let mut needs_save = false;
         if !ready.snapshot().is_empty() {
             let snapshot = ready.snapshot().clone();
             self.raft.mut_store().reset_to(&snapshot, context.work);
             self.apply_to = self.apply_to.max(snapshot.get_metadata().index);
-            save = true;
+            needs_save = true;
         }
         let entries = ready.take_entries();
         if !entries.is_empty() {
             if context.observe
-                && let Some(spanning) = &mut self.spanning
+                && let Some(multi_zone) = &mut self.multi_zone
             {
-                spanning.note_entries(&entries);
+                multi_zone.record_entries(&entries);
             }
-            self.take_entries(entries, context.work);
-            save = true;
+            self.append_entries(entries, context.work);
+            needs_save = true;
         }
         if let Some(hard) = ready.hs() {
             let hard = hard.clone();
-            self.raft.mut_store().set_hard(hard);
-            save = true;
+            self.raft.mut_store().set_hard_state(hard);
+            needs_save = true;
         }
-        self.hand_out(&ready.take_committed_entries());
+        self.mark_committed(&ready.take_committed_entries());
         self.ready = Some(ready);
-        save
+        needs_save
     }
 
     /// Allows the state machine to apply `entries`, which Raft reports as committed and locally
     /// persisted.
-    pub(super) fn hand_out(&mut self, entries: &[Entry]) {
+    pub(super) fn mark_committed(&mut self, entries: &[Entry]) {
         if let Some(last) = entries.last() {
             self.apply_to = self.apply_to.max(last.index);
         }
@@ -274,14 +273,14 @@ impl Group {
 
     fn save_machine(&mut self, work: &mut Workspace<'_>) {
         match &mut self.machine {
-            Machine::Data(shard) => shard.save(work),
-            Machine::Control(control) => control.save(work),
+            StateMachine::Data(shard) => shard.save(work),
+            StateMachine::Control(control) => control.save(work),
         }
     }
 
     /// Removes the applied entries that every member has. If the log exceeds its bounds, also
     /// removes entries that lagging members still need.
-    fn cut_log(&mut self, bounds: &Bounds, work: &mut Workspace<'_>) {
+    fn compact_log(&mut self, bounds: &Bounds, work: &mut Workspace<'_>) {
         if self.log().is_unlogged(self.machine.applied()) {
             // Unlogged entries already count as compacted.
             return;
@@ -289,7 +288,7 @@ impl Group {
         let applied = self.machine.applied();
         let log = self.log();
         let first = log.truncated().index;
-        let everyone = if self.leads() {
+        let replicated = if self.is_leader() {
             let matched = self
                 .raft
                 .raft
@@ -297,47 +296,48 @@ impl Group {
                 .iter()
                 .map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
-        } else if self.alone() {
+        } else if self.is_only_voter() {
             applied
         } else {
             // A follower keeps as many entries as the bounds allow, so that it can become leader
             // without having to send snapshots.
             first
         };
-        let over = log.len() > bounds.log_entries_max || log.bytes() > bounds.log_bytes_max;
-        let cut = if over {
+        let over_limit = log.len() > bounds.log_entries_max || log.bytes() > bounds.log_bytes_max;
+        let compact_to = if over_limit {
             applied
                 .saturating_sub(bounds.log_entries_max / 4)
-                .max(everyone)
+                .max(replicated)
         } else {
-            everyone
+            replicated
         };
-        let cut = cut.min(applied);
-        let entries_min = if log.bytes() < CUT_BYTES_MIN {
-            CUT_ENTRIES_MIN
+        let compact_to = compact_to.min(applied);
+        let entries_min = if log.bytes() < COMPACT_EARLY_BYTES {
+            COMPACT_ENTRIES_MIN
         } else {
-            CUT_LARGE_ENTRIES_MIN
+            COMPACT_EARLY_ENTRIES_MIN
         };
         let entries_min = entries_min.min(bounds.log_entries_max / 2).max(1);
-        if cut >= first.saturating_add(entries_min) || (over && cut > first) {
-            self.raft.mut_store().cut(cut, work);
+        if compact_to >= first.saturating_add(entries_min) || (over_limit && compact_to > first) {
+            self.raft.mut_store().compact(compact_to, work);
         }
     }
 
     /// Releases the messages, outcomes and reads that depended on the turn's batch. Must be called
     /// once the batch is written.
-    pub(crate) fn settle(&mut self, out: &mut Outputs) -> Settled {
+    pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
-            self.telling
-                .post(self.id, ready.take_persisted_messages(), out);
+            self.notified_commits
+                .send_messages(self.id, ready.take_persisted_messages(), out);
             let mut light = self.raft.advance_append(ready);
-            self.telling.post(self.id, light.take_messages(), out);
-            self.hand_out(&light.take_committed_entries());
-            self.commit_alone();
-            self.commit_by_learners();
+            self.notified_commits
+                .send_messages(self.id, light.take_messages(), out);
+            self.mark_committed(&light.take_committed_entries());
+            self.inject_local_commit();
+            self.inject_learner_commit();
         }
-        if let Some(spanning) = &mut self.spanning {
-            spanning.tell_durable(self.id, out);
+        if let Some(multi_zone) = &mut self.multi_zone {
+            multi_zone.report_durable(self.id, out);
         }
         // Right after a Raft snapshot is installed, the state machine is ahead of Raft's persisted
         // index. The next turn reports the rest to Raft.
@@ -346,25 +346,25 @@ impl Group {
         if applied > self.raft.raft.raft_log.applied {
             self.raft.advance_apply_to(applied);
         }
-        self.forget_unlogged();
-        Settled {
+        self.drop_unlogged_entries();
+        FinishedTurn {
             outcomes: std::mem::take(&mut self.outcomes),
             reads: self.reads.release_reads(self.machine.applied()),
             resolved: self.take_resolved(),
-            again: self.has_work(),
+            has_more_work: self.has_work(),
         }
     }
 
     /// Whether the group has anything to do in a turn.
     pub(crate) fn has_work(&self) -> bool {
-        self.has_applicable()
-            || self.queued() > 0
+        self.has_entry_to_apply()
+            || self.queued_ops() > 0
             || !self.merges.is_empty()
             || self.raft.has_ready()
     }
 
     /// Whether the next turn would apply an entry.
-    pub(crate) fn has_applicable(&self) -> bool {
+    pub(crate) fn has_entry_to_apply(&self) -> bool {
         let next = self.machine.applied().saturating_add(1);
         !self.needs_snapshot()
             && self.machine.applied() < self.apply_to
@@ -372,38 +372,38 @@ impl Group {
     }
 }
 
-fn waiter_of(op: &Op) -> Option<Waiter> {
+fn op_waiter(op: &Op) -> Option<Waiter> {
     match op {
         Op::Write(write) | Op::LeasedWrite { write, .. } => Some(write.waiter),
         Op::LeaseAcquire(acquire) => Some(acquire.waiter),
         Op::LeaseEnd { waiter, .. } => *waiter,
         Op::Merge { .. }
-        | Op::CompareBegin { .. }
-        | Op::CompareJoin { .. }
-        | Op::CompareJoinAt(_)
-        | Op::CompareEnd { .. }
-        | Op::CompareRemember { .. }
-        | Op::Trim { .. }
+        | Op::AntiEntropyBegin { .. }
+        | Op::AntiEntropyJoin { .. }
+        | Op::AntiEntropyJoinAt(_)
+        | Op::AntiEntropyEnd { .. }
+        | Op::AntiEntropyOpIds { .. }
+        | Op::TrimOutbox { .. }
         | Op::DropTombstones { .. }
         | Op::EvictOpIds { .. }
         | Op::Quarantine { .. }
         | Op::TakeIncarnation { .. }
-        | Op::LeaseGone { .. }
+        | Op::RemoteLeaseEnded { .. }
         | Op::Expire { .. }
         | Op::Degrade { .. }
         | Op::Seal { .. }
         | Op::Unseal { .. }
-        | Op::Found { .. }
-        | Op::Rise { .. }
+        | Op::SetPromotionBase { .. }
+        | Op::RaiseLevel { .. }
         | Op::Backup(_)
-        | Op::Conflicts(_)
-        | Op::DropLost { .. }
-        | Op::Lost { .. }
-        | Op::Forgot { .. }
+        | Op::SetConflictPolicy(_)
+        | Op::DropLwwLosers { .. }
+        | Op::MarkLwwLosers { .. }
+        | Op::MarkOpIdsLost { .. }
         | Op::Fence { .. }
         | Op::SealKeepingLeases { .. }
         | Op::Adopt(_)
-        | Op::Forget { .. } => None,
+        | Op::ForgetDecisions { .. } => None,
         Op::Transact(op) => Some(op.waiter),
         Op::Prepare(op) => Some(op.waiter),
         Op::Decide(op) => Some(op.waiter),

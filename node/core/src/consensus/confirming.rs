@@ -11,11 +11,11 @@
 //! never elect a leader again.
 
 use super::Group;
-use super::members::Wanted;
+use super::members::TargetMembers;
 
 /// The position of the empty entry that the leader appends after the last membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Confirming {
+pub(super) struct ConfChangeBarrier {
     /// The term in which this replica proposed the barrier.
     term: u64,
     index: u64,
@@ -24,32 +24,35 @@ pub(super) struct Confirming {
 impl Group {
     /// Returns whether the group has the `target` members, and will keep them after any failure.
     /// Proposes the barrier if this term has none yet. Called on each tick.
-    pub(crate) fn has_settled(&mut self, wanted: &Wanted) -> bool {
-        if !self.established() || !self.has_members(wanted) {
-            self.confirming = None;
+    pub(crate) fn confirm_members(&mut self, target: &TargetMembers) -> bool {
+        if !self.has_committed_in_term() || !self.has_members(target) {
+            self.conf_change_barrier = None;
             return false;
         }
         let term = self.term();
-        if self.confirming.is_some_and(|entry| entry.term == term) {
-            return self.is_confirmed();
+        if self
+            .conf_change_barrier
+            .is_some_and(|barrier| barrier.term == term)
+        {
+            return self.is_barrier_committed();
         }
         // Raft rejects proposals during a leadership transfer. The next tick retries.
         if self.raft.propose(Vec::new(), Vec::new()).is_ok() {
             let index = self.raft.raft.raft_log.last_index();
-            self.confirming = Some(Confirming { term, index });
+            self.conf_change_barrier = Some(ConfChangeBarrier { term, index });
         }
         false
     }
 
     /// Whether the group has the `target` members and the barrier is committed. Unlike
     /// `confirm_members`, this proposes nothing.
-    pub(crate) fn is_settled(&self, wanted: &Wanted) -> bool {
-        self.established() && self.has_members(wanted) && self.is_confirmed()
+    pub(crate) fn has_confirmed_members(&self, target: &TargetMembers) -> bool {
+        self.has_committed_in_term() && self.has_members(target) && self.is_barrier_committed()
     }
 
-    fn is_confirmed(&self) -> bool {
+    fn is_barrier_committed(&self) -> bool {
         let committed = self.raft.raft.raft_log.committed;
-        self.confirming
-            .is_some_and(|entry| entry.term == self.term() && committed >= entry.index)
+        self.conf_change_barrier
+            .is_some_and(|barrier| barrier.term == self.term() && committed >= barrier.index)
     }
 }

@@ -13,9 +13,9 @@
 
 use raft::eraftpb::EntryType;
 
-use super::collect::{Collected, TurnContext};
+use super::collect::{PendingTurn, TurnContext};
 use super::events::GroupEvent;
-use super::{Group, Machine};
+use super::{Group, StateMachine};
 use crate::api::request::Read;
 use crate::error::Error;
 use crate::ids::RequestId;
@@ -34,7 +34,7 @@ const STALL_TIMEOUTS: usize = 20;
 
 /// The timers and deferred reads with which a replica handles damage in its store.
 #[derive(Debug, Default)]
-pub(crate) struct Damage {
+pub(crate) struct DamageState {
     /// No entry is applied for this many ticks, unless a Raft snapshot is installed.
     stall_ticks: usize,
     transfer_ticks: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Damage {
     pub(crate) reads: Vec<(RequestId, Read)>,
 }
 
-impl Damage {
+impl DamageState {
     pub(super) const fn is_stalled(&self) -> bool {
         self.stall_ticks > 0
     }
@@ -57,10 +57,10 @@ impl Damage {
         self.transfer_ticks > 0
     }
 
-    pub(super) const fn tick(&mut self, leads: bool) {
+    pub(super) const fn tick(&mut self, is_leader: bool) {
         self.stall_ticks = self.stall_ticks.saturating_sub(1);
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
-        self.transfer_ticks = if leads {
+        self.transfer_ticks = if is_leader {
             self.transfer_ticks.saturating_sub(1)
         } else {
             0
@@ -71,9 +71,9 @@ impl Damage {
 impl Group {
     /// Records that a read of this replica's state failed. If the cause is damage, a leader starts
     /// to transfer leadership.
-    pub(crate) fn note_failed_read(&mut self, error: &Error) {
+    pub(crate) fn record_failed_read(&mut self, error: &Error) {
         let is_damage = matches!(error, Error::Corruption { .. });
-        if is_damage && self.leads() && self.damage.pause_ticks == 0 {
+        if is_damage && self.is_leader() && self.damage.pause_ticks == 0 {
             self.damage.transfer_ticks = self.election_ticks.saturating_mul(TRANSFER_TIMEOUTS);
             self.damage.pause_ticks = self.election_ticks.saturating_mul(PAUSE_TIMEOUTS);
         }
@@ -83,41 +83,45 @@ impl Group {
     pub(super) fn apply_or_stall(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-        collected: &mut Collected,
+        turn: &mut PendingTurn,
     ) -> Result<(), Error> {
-        let (applied, observed) = (self.machine.applied(), context.out.observations.len());
-        let Err(error) = self.apply_committed(context, collected) else {
+        let (applied, observation_count) = (self.machine.applied(), context.out.observations.len());
+        let Err(error) = self.apply_committed(context, turn) else {
             return Ok(());
         };
-        let can_recover = context.work.has_read_damage() && !self.alone();
-        let Some(planted) = self.shard().map(Shard::planted).filter(|_| can_recover) else {
+        let can_recover = context.work.has_read_damage() && !self.is_only_voter();
+        let Some(injected_bugs) = self
+            .shard()
+            .map(Shard::injected_bugs)
+            .filter(|_| can_recover)
+        else {
             return Err(error);
         };
         for (from, to) in keys::group_state_ranges(self.id) {
             context.work.discard(&from, &to);
         }
-        let Some(shard) = Shard::load(self.id, &*context.work, planted)? else {
+        let Some(shard) = Shard::load(self.id, &*context.work, injected_bugs)? else {
             return Err(error);
         };
-        if self.changes_members(applied, self.machine.applied()) {
+        if self.has_conf_change_in(applied, self.machine.applied()) {
             // Raft's configuration cannot be rolled back, so the stored state must not be used
             // again.
             let log = self.raft.mut_store();
             log.set_installing(true);
             log.save(context.work);
         }
-        self.machine = Machine::Data(Box::new(shard));
+        self.machine = StateMachine::Data(Box::new(shard));
         self.damage.stall_ticks = self.election_ticks.saturating_mul(STALL_TIMEOUTS);
         self.outcomes.clear();
         self.resolved.clear();
-        collected.events.push(GroupEvent::Stalled);
-        context.out.observations.truncate(observed);
-        context.out.unreadable(&error);
+        turn.events.push(GroupEvent::Stalled);
+        context.out.observations.truncate(observation_count);
+        context.out.report_read_error(&error);
         Ok(())
     }
 
     /// Whether an entry in `(after, through]` is a membership change.
-    fn changes_members(&self, after: u64, through: u64) -> bool {
+    fn has_conf_change_in(&self, after: u64, through: u64) -> bool {
         let mut entries = (after..=through)
             .skip(1)
             .filter_map(|index| self.log().entry(index));

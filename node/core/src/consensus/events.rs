@@ -39,9 +39,9 @@ pub(crate) struct AppliedCommand {
     /// Leases that were granted or ended, in order.
     pub(crate) lease_changes: Vec<LeaseChange>,
     /// The group's incarnation.
-    pub(crate) own: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// The previous incarnation, if the command replaced it.
-    pub(crate) left: Option<Incarnation>,
+    pub(crate) previous_incarnation: Option<Incarnation>,
     /// Whether this replica was the leader.
     pub(crate) is_leader: bool,
     /// Whether this replica was the leader and the entry is of its own term.

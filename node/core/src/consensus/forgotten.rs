@@ -6,29 +6,30 @@
 //! its memory is incomplete. Forgotten leases are handled in `leader::leases::grace_period`.
 
 use super::Group;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::log::command::Op;
 use crate::shard::Shard;
 use crate::time::MS;
-use crate::time::stamps::Stamped;
+use crate::time::stamps::StampTime;
 
 /// Time after which a node has received the op id clocks of the other nodes, which send them once a
 /// second. The wait ends earlier if a majority of the nodes agrees on the time.
-const STAMPS_HEARD_MS: u64 = 2_000;
+const OP_ID_CLOCK_SYNC_MS: u64 = 2_000;
 
 impl Group {
     /// Whether the group has lost its disks, and has not yet logged which operations may have taken
     /// effect before the loss.
-    pub(crate) fn is_to_mark_loss(&self) -> bool {
-        let marked = |shard: &Shard| shard.meta().forgot_before_ms > 0;
-        self.marks_loss && !self.shard().is_some_and(marked)
+    pub(crate) fn is_loss_marker_pending(&self) -> bool {
+        let has_marker = |shard: &Shard| shard.meta().ops_lost_before_ms > 0;
+        self.needs_loss_marker && !self.shard().is_some_and(has_marker)
     }
 
     /// Queues the loss marker if it is pending and this leader can propose it now. Returns whether
     /// it was queued.
-    pub(super) fn mark_loss(&mut self, stamped: Stamped) -> bool {
-        let marks = self.is_to_mark_loss() && self.is_current() && self.queued() == 0;
-        marks && self.forget_before(stamped)
+    pub(super) fn enqueue_loss_marker(&mut self, op_id_time: StampTime) -> bool {
+        let is_due =
+            self.is_loss_marker_pending() && self.has_applied_in_term() && self.queued_ops() == 0;
+        is_due && self.mark_op_ids_lost(op_id_time)
     }
 
     /// Queues a loss marker for all operations from before this process opened the group. The group
@@ -36,15 +37,16 @@ impl Group {
     ///
     /// Returns false and queues nothing if the boundary timestamp cannot be determined yet, or if
     /// the log's feature level is too low.
-    pub(super) fn forget_before(&mut self, stamped: Stamped) -> bool {
-        let open_ms = stamped.now.mono_ns.saturating_sub(self.opened_ns) / MS;
-        let level = self.shard().map(|shard| shard.meta().level);
-        let is_known = stamped.is_certain || open_ms >= STAMPS_HEARD_MS;
-        let may = is_known && level.is_some_and(|level| level >= Level::AGREED_TIME);
-        if may {
-            let before_ms = stamped.stamp_ms.saturating_sub(open_ms).max(1);
-            self.enqueue(Op::Forgot { before_ms });
+    pub(super) fn mark_op_ids_lost(&mut self, op_id_time: StampTime) -> bool {
+        let open_ms = op_id_time.now.mono_ns.saturating_sub(self.opened_ns) / MS;
+        let level = self.shard().map(|shard| shard.meta().feature_level);
+        let is_clock_synced = op_id_time.is_certain || open_ms >= OP_ID_CLOCK_SYNC_MS;
+        let can_mark =
+            is_clock_synced && level.is_some_and(|level| level >= FeatureLevel::AGREED_TIME);
+        if can_mark {
+            let before_ms = op_id_time.stamp_ms.saturating_sub(open_ms).max(1);
+            self.enqueue(Op::MarkOpIdsLost { before_ms });
         }
-        may
+        can_mark
     }
 }

@@ -18,7 +18,7 @@ use raft::SnapshotStatus;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 
 use super::log::{Position, is_member};
-use super::{Group, Machine, ignore_refusal};
+use super::{Group, StateMachine, ignore_raft_error};
 use crate::api::message::{PeerMessage, RaftSnapshot};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -30,20 +30,20 @@ use crate::time::Now;
 const PAGE_RETRY_MS: u64 = 500;
 
 /// Number of requests for one page after which the download is abandoned.
-const PAGE_ASKED_MAX: u32 = 20;
+const PAGE_ATTEMPTS_MAX: u32 = 20;
 
 /// The state of a Raft snapshot that this replica is receiving.
-struct Install {
+struct SnapshotReceiver {
     /// The snapshot message, which is passed to Raft once all pages are written.
     message: Message,
     snapshot: u64,
     /// The last key received.
     after: Bytes,
-    asked: u32,
-    ask_again_ns: u64,
+    attempts: u32,
+    retry_at_ns: u64,
     /// The records that were received and not yet written.
-    pages: Vec<(Bytes, Bytes)>,
-    fresh: bool,
+    records: Vec<(Bytes, Bytes)>,
+    is_first_write: bool,
     done: bool,
     /// Whether the last page is in the current turn's batch.
     written: bool,
@@ -52,36 +52,40 @@ struct Install {
 /// The download of a Raft snapshot from the leader, page by page. At most one is in progress.
 #[derive(Default)]
 pub(crate) struct SnapshotDownload {
-    install: Option<Install>,
+    receiver: Option<SnapshotReceiver>,
 }
 
 impl SnapshotDownload {
     /// Returns the request for the next page, or a retry of the last request if it has timed out.
     /// Abandons the download after too many attempts.
-    pub(crate) fn ask_page(&mut self, group: GroupId, now: Now) -> Option<(NodeId, PeerMessage)> {
-        let install = self.install.as_mut()?;
-        if install.done || now.mono_ns < install.ask_again_ns {
+    pub(crate) fn request_page(
+        &mut self,
+        group: GroupId,
+        now: Now,
+    ) -> Option<(NodeId, PeerMessage)> {
+        let receiver = self.receiver.as_mut()?;
+        if receiver.done || now.mono_ns < receiver.retry_at_ns {
             return None;
         }
-        if install.asked >= PAGE_ASKED_MAX {
-            self.install = None;
+        if receiver.attempts >= PAGE_ATTEMPTS_MAX {
+            self.receiver = None;
             return None;
         }
-        install.asked = install.asked.saturating_add(1);
-        install.ask_again_ns = now.after_ms(PAGE_RETRY_MS);
+        receiver.attempts = receiver.attempts.saturating_add(1);
+        receiver.retry_at_ns = now.after_ms(PAGE_RETRY_MS);
         let body = RaftSnapshot::Fetch {
-            snapshot: install.snapshot,
-            after: install.after.clone(),
+            snapshot: receiver.snapshot,
+            after: receiver.after.clone(),
         };
         Some((
-            ReplicaId(install.message.from).node(),
+            ReplicaId(receiver.message.from).node(),
             PeerMessage::RaftSnapshot { group, body },
         ))
     }
 
     /// Handles the leader's response to a page request. Returns the request for the next page, if
     /// one is needed.
-    pub(crate) fn take_page(
+    pub(crate) fn receive_page(
         &mut self,
         group: GroupId,
         body: RaftSnapshot,
@@ -94,26 +98,26 @@ impl SnapshotDownload {
                 records,
                 done,
             } => {
-                let install = self.install.as_mut()?;
-                if install.snapshot != snapshot || install.after != after || install.done {
+                let receiver = self.receiver.as_mut()?;
+                if receiver.snapshot != snapshot || receiver.after != after || receiver.done {
                     return None;
                 }
                 if let Some((last, _)) = records.last() {
-                    install.after = last.clone();
+                    receiver.after = last.clone();
                 }
-                install.pages.extend(records);
-                install.done = done;
-                install.asked = 0;
-                install.ask_again_ns = 0;
-                self.ask_page(group, now)
+                receiver.records.extend(records);
+                receiver.done = done;
+                receiver.attempts = 0;
+                receiver.retry_at_ns = 0;
+                self.request_page(group, now)
             }
             RaftSnapshot::Lost { snapshot } => {
                 if self
-                    .install
+                    .receiver
                     .as_ref()
-                    .is_some_and(|install| install.snapshot == snapshot)
+                    .is_some_and(|receiver| receiver.snapshot == snapshot)
                 {
-                    self.install = None;
+                    self.receiver = None;
                 }
                 None
             }
@@ -123,21 +127,23 @@ impl SnapshotDownload {
 
     /// Whether received pages are waiting to be written.
     pub(crate) fn has_pages(&self) -> bool {
-        self.install
+        self.receiver
             .as_ref()
-            .is_some_and(|install| install.done || !install.pages.is_empty())
+            .is_some_and(|receiver| receiver.done || !receiver.records.is_empty())
     }
 
     /// Whether the last page is in the batch that is being written.
-    pub(crate) fn installed(&self) -> bool {
-        self.install.as_ref().is_some_and(|install| install.written)
+    pub(crate) fn is_last_page_written(&self) -> bool {
+        self.receiver
+            .as_ref()
+            .is_some_and(|receiver| receiver.written)
     }
 }
 
 impl Group {
     /// Whether Raft needs a snapshot for a follower, and none is available.
     pub(crate) fn wants_snapshot(&self) -> bool {
-        self.log().snapshot_wanted() && !self.log().installing()
+        self.log().is_snapshot_requested() && !self.log().is_installing()
     }
 
     /// Gives Raft a snapshot of the currently written state, which is kept open as the view with
@@ -188,8 +194,8 @@ impl Group {
     }
 
     /// Reports to Raft that `replica` could not receive the snapshot.
-    pub(crate) fn snapshot_failed(&mut self, replica: ReplicaId) {
-        if self.leads() {
+    pub(crate) fn report_snapshot_failure(&mut self, replica: ReplicaId) {
+        if self.is_leader() {
             self.raft
                 .report_snapshot(replica.0, SnapshotStatus::Failure);
         }
@@ -200,7 +206,7 @@ impl Group {
     /// Such a message must still be passed to Raft, which responds with its log position.
     /// Otherwise, a leader that missed the response to its first snapshot would keep sending
     /// snapshots forever.
-    pub(crate) fn is_past(&self, message: &Message) -> bool {
+    pub(crate) fn is_snapshot_obsolete(&self, message: &Message) -> bool {
         message.get_snapshot().get_metadata().index <= self.machine.applied()
     }
 
@@ -215,7 +221,7 @@ impl Group {
         now: Now,
     ) -> Option<(NodeId, PeerMessage)> {
         let snapshot = u64::from_be_bytes(message.get_snapshot().data.as_slice().try_into().ok()?);
-        if self.leads()
+        if self.is_leader()
             || message.term < self.term()
             || message.get_snapshot().get_metadata().index <= self.machine.applied()
             // An older snapshot would make Raft drop entries that this replica has acknowledged.
@@ -227,46 +233,48 @@ impl Group {
         {
             return None;
         }
-        if self.download.install.as_ref().is_some_and(|install| {
-            install.snapshot == snapshot && install.message.from == message.from
+        if self.download.receiver.as_ref().is_some_and(|receiver| {
+            receiver.snapshot == snapshot && receiver.message.from == message.from
         }) {
             return None;
         }
-        self.download.install = Some(Install {
+        self.download.receiver = Some(SnapshotReceiver {
             message,
             snapshot,
             after: Bytes::new(),
-            asked: 0,
-            ask_again_ns: 0,
-            pages: Vec::new(),
-            fresh: true,
+            attempts: 0,
+            retry_at_ns: 0,
+            records: Vec::new(),
+            is_first_write: true,
             done: false,
             written: false,
         });
-        self.download.ask_page(self.id, now)
+        self.download.request_page(self.id, now)
     }
 
     /// Adds the received pages to the turn's batch. The last page makes the stored state complete
     /// again.
-    pub(crate) fn write_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
+    pub(crate) fn write_snapshot_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
         let applied = self.machine.applied();
-        let Some(install) = self.download.install.as_mut() else {
+        let Some(receiver) = self.download.receiver.as_mut() else {
             return Ok(());
         };
-        if install.fresh && install.message.get_snapshot().get_metadata().index <= applied {
+        if receiver.is_first_write
+            && receiver.message.get_snapshot().get_metadata().index <= applied
+        {
             // Entries that were appended meanwhile have brought this replica past the snapshot: it
             // would roll the state back.
-            self.download.install = None;
+            self.download.receiver = None;
             return Ok(());
         }
-        if install.fresh {
+        if receiver.is_first_write {
             for (from, to) in keys::group_state_ranges(self.id) {
                 work.delete_range(from, to);
             }
-            install.fresh = false;
+            receiver.is_first_write = false;
         }
-        for (key, value) in std::mem::take(&mut install.pages) {
-            if !in_state(self.id, &key) {
+        for (key, value) in std::mem::take(&mut receiver.records) {
+            if !is_group_state_key(self.id, &key) {
                 return Err(Error::Corruption {
                     detail: format!(
                         "a Raft snapshot of group {} contains a key that does not belong to the group",
@@ -276,8 +284,8 @@ impl Group {
             }
             work.put(key, value);
         }
-        let done = install.done;
-        install.written = done;
+        let done = receiver.done;
+        receiver.written = done;
         let log = self.raft.mut_store();
         log.set_installing(!done);
         log.save(work);
@@ -287,36 +295,36 @@ impl Group {
     /// Completes the installation after the last page is written: switches to `machine`, which was
     /// loaded from the snapshot, and lets Raft continue from the snapshot's index. Returns the
     /// applied index.
-    pub(crate) fn finish_install(&mut self, machine: Machine) -> u64 {
-        let Some(install) = self.download.install.take() else {
+    pub(crate) fn finish_install(&mut self, machine: StateMachine) -> u64 {
+        let Some(receiver) = self.download.receiver.take() else {
             return self.machine.applied();
         };
         self.machine = machine;
         self.damage.end_stall();
         // Raft rejects the message if a newer term has begun. The new leader then finds the end of
         // this log by itself.
-        ignore_refusal(&self.raft.step(install.message));
+        ignore_raft_error(&self.raft.step(receiver.message));
         self.assign_commit_groups();
         self.machine.applied()
     }
 
     /// Whether this replica applies no entry until it has installed a Raft snapshot.
     pub(super) fn needs_snapshot(&self) -> bool {
-        self.log().installing() || self.damage.is_stalled()
+        self.log().is_installing() || self.damage.is_stalled()
     }
 
     /// Requests a snapshot from the leader, if this replica needs one and is not already
     /// downloading one.
     pub(crate) fn request_snapshot(&mut self) {
-        if self.needs_snapshot() && self.download.install.is_none() {
+        if self.needs_snapshot() && self.download.receiver.is_none() {
             // Raft rejects this while there is no leader or a request is pending. The next tick
             // retries.
-            ignore_refusal(&self.raft.request_snapshot());
+            ignore_raft_error(&self.raft.request_snapshot());
         }
     }
 }
 
-fn in_state(group: GroupId, key: &[u8]) -> bool {
+fn is_group_state_key(group: GroupId, key: &[u8]) -> bool {
     keys::group_state_ranges(group)
         .iter()
         .any(|(from, to)| from.as_slice() <= key && key < to.as_slice())

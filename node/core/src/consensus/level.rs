@@ -1,47 +1,54 @@
 //! Copies the feature level and the conflict policy from the catalog into a data group's log.
 
 use super::Group;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::log::command::Op;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
 impl Group {
     /// Queues an entry that raises the log to `level` if it is lower, at most once per election
     /// timeout. Returns whether it queued one.
-    fn tend_level(&mut self, level: Level) -> bool {
-        self.rise_pause = self.rise_pause.saturating_sub(1);
-        let behind = self.shard().is_some_and(|shard| shard.meta().level < level);
-        if !behind || self.rise_pause > 0 || !self.is_current() {
+    fn enqueue_level_raise(&mut self, level: FeatureLevel) -> bool {
+        self.catalog_retry_ticks = self.catalog_retry_ticks.saturating_sub(1);
+        let is_behind = self
+            .shard()
+            .is_some_and(|shard| shard.meta().feature_level < level);
+        if !is_behind || self.catalog_retry_ticks > 0 || !self.has_applied_in_term() {
             return false;
         }
-        self.rise_pause = self.election_ticks;
-        self.enqueue(Op::Rise { level });
+        self.catalog_retry_ticks = self.election_ticks;
+        self.enqueue(Op::RaiseLevel { level });
         true
     }
 
     /// Queues an entry that sets the conflict policy if the shard has a different one, at most once
     /// per election timeout. Returns whether it queued one.
-    fn tend_conflicts(&mut self, conflicts: Conflicts) -> bool {
+    fn enqueue_conflict_policy(&mut self, policy: ConflictPolicy) -> bool {
         let meta = self.shard().map(Shard::meta);
-        let other = |meta: &ShardMeta| meta.shows != conflicts && meta.level >= Level::COUNTS;
-        if !meta.is_some_and(other) || self.rise_pause > 0 || !self.is_current() {
+        let needs_update = |meta: &ShardMeta| {
+            meta.conflict_policy != policy && meta.feature_level >= FeatureLevel::COUNTERS
+        };
+        if !meta.is_some_and(needs_update)
+            || self.catalog_retry_ticks > 0
+            || !self.has_applied_in_term()
+        {
             return false;
         }
-        self.rise_pause = self.election_ticks;
-        self.enqueue(Op::Conflicts(conflicts));
+        self.catalog_retry_ticks = self.election_ticks;
+        self.enqueue(Op::SetConflictPolicy(policy));
         true
     }
 
     /// Queues at most one entry that brings a data group in line with the catalog. Returns whether
     /// it queued one.
-    pub(crate) fn follow_catalog(&mut self, node: &Node) -> bool {
+    pub(crate) fn follow_catalog(&mut self, node: &NodeContext) -> bool {
         let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
-        let conflicts = keyspace.map(|keyspace| node.catalog.conflicts_of(keyspace));
-        self.tend_level(node.catalog.level)
-            || self.mark_loss(node.stamped())
-            || self.tend_conflicts(conflicts.unwrap_or_default())
+        let policy = keyspace.map(|keyspace| node.catalog.conflict_policy(keyspace));
+        self.enqueue_level_raise(node.catalog.level)
+            || self.enqueue_loss_marker(node.op_id_time())
+            || self.enqueue_conflict_policy(policy.unwrap_or_default())
     }
 }

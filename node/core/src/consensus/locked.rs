@@ -3,27 +3,27 @@
 
 use super::{Group, Outcome};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
-use crate::shard::Resolved;
+use crate::shard::ResolvedPart;
 
 /// Maximum number of blocked writes per group. Further writes are rejected, and their clients must
 /// retry.
-const LOCKED_MAX: usize = 4096;
+const BLOCKED_WRITES_MAX: usize = 4096;
 
 impl Group {
     /// Drops the queued commit decisions after this replica has lost leadership. They must not be
     /// proposed if it becomes leader again.
-    pub(crate) fn drop_undecided(&mut self) {
+    pub(crate) fn drop_queued_decisions(&mut self) {
         self.queue.retain(|op| !matches!(op, Op::Decide(_)));
     }
 
     /// Keeps writes that a prepared transaction has blocked until a transaction is resolved. A
     /// write gets the outcome `Locked` instead if it does not belong to this leader or the list is
     /// full.
-    pub(super) fn park(&mut self, locked: Vec<WriteOp>) {
-        for op in locked {
-            let own = op.waiter.node == self.replica.node() && self.leads();
-            if own && self.locked.len() < LOCKED_MAX {
-                self.locked.push(op);
+    pub(super) fn park_blocked_writes(&mut self, blocked: Vec<WriteOp>) {
+        for op in blocked {
+            let is_own_request = op.waiter.node == self.replica.node() && self.is_leader();
+            if is_own_request && self.blocked_writes.len() < BLOCKED_WRITES_MAX {
+                self.blocked_writes.push(op);
             } else {
                 self.outcomes
                     .push(Outcome::Write(op.waiter, op.op_id, WriteOutcome::Locked));
@@ -33,15 +33,15 @@ impl Group {
 
     /// Returns the transaction parts that were resolved in the turn just written. If there are any,
     /// queues the blocked writes to be proposed again.
-    pub(super) fn take_resolved(&mut self) -> Vec<Resolved> {
+    pub(super) fn take_resolved(&mut self) -> Vec<ResolvedPart> {
         let resolved = std::mem::take(&mut self.resolved);
-        let locked = if resolved.is_empty() && self.leads() {
+        let blocked = if resolved.is_empty() && self.is_leader() {
             Vec::new()
         } else {
-            std::mem::take(&mut self.locked)
+            std::mem::take(&mut self.blocked_writes)
         };
-        if self.leads() {
-            self.queue.extend(locked.into_iter().map(Op::Write));
+        if self.is_leader() {
+            self.queue.extend(blocked.into_iter().map(Op::Write));
         }
         resolved
     }

@@ -29,7 +29,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 
-use super::members::lets_voters_go;
+use super::members::can_bypass_voters;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
 use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
@@ -49,7 +49,7 @@ pub(crate) struct Position {
 }
 
 /// The position after which the log of an initial member begins.
-const FOUNDING: Position = Position { index: 1, term: 1 };
+const BOOTSTRAP_POSITION: Position = Position { index: 1, term: 1 };
 
 /// The stored Raft state of a group, except for its entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -70,25 +70,25 @@ struct StateRecord {
 /// The log, hard state and configuration of one group. Implements `Storage` for raft-rs.
 pub(crate) struct GroupLog {
     group: GroupId,
-    hard: HardState,
+    hard_state: HardState,
     conf: ConfState,
     truncated: Position,
     entries: VecDeque<Entry>,
     bytes: u64,
     /// The index of the first unlogged entry, until the batch that applies it is written.
-    unlogged: Option<u64>,
+    first_unlogged: Option<u64>,
     /// The term and vote in the stored state record. `None` if the record must be rewritten even
     /// when only unlogged entries follow.
-    stored: Option<(u64, u64)>,
+    stored_term_and_vote: Option<(u64, u64)>,
     /// The index of the last loaded entry that refers to a damaged value, until
     /// [`GroupLog::compact_damaged`] is called.
-    damaged: Option<u64>,
+    last_damaged: Option<u64>,
     /// The index of the first compacted entry whose record is still stored. The next `save` deletes
     /// these records.
-    undeleted: Option<u64>,
+    delete_from: Option<u64>,
     installing: bool,
     snapshot: Option<Snapshot>,
-    snapshot_wanted: Cell<bool>,
+    snapshot_requested: Cell<bool>,
 }
 
 impl GroupLog {
@@ -99,27 +99,27 @@ impl GroupLog {
     /// therefore cannot replay the log from the first entry, which would leave the initial members
     /// out of its configuration. It needs a Raft snapshot, which lists them.
     pub(crate) fn create(group: GroupId, conf: ConfState) -> Self {
-        let mut hard = HardState::default();
+        let mut hard_state = HardState::default();
         let mut truncated = Position::default();
         if !conf.voters.is_empty() {
-            truncated = FOUNDING;
-            hard.term = FOUNDING.term;
-            hard.commit = FOUNDING.index;
+            truncated = BOOTSTRAP_POSITION;
+            hard_state.term = BOOTSTRAP_POSITION.term;
+            hard_state.commit = BOOTSTRAP_POSITION.index;
         }
         Self {
             group,
-            hard,
+            hard_state,
             conf,
             truncated,
             entries: VecDeque::new(),
             bytes: 0,
-            unlogged: None,
-            stored: None,
-            damaged: None,
-            undeleted: None,
+            first_unlogged: None,
+            stored_term_and_vote: None,
+            last_damaged: None,
+            delete_from: None,
             installing: false,
             snapshot: None,
-            snapshot_wanted: Cell::new(false),
+            snapshot_requested: Cell::new(false),
         }
     }
 
@@ -133,18 +133,21 @@ impl GroupLog {
         };
         let record: StateRecord = decode_state(group, &bytes)?;
         let mut log = Self::create(group, record.conf());
-        log.hard = record.hard();
+        log.hard_state = record.hard_state();
         log.truncated = record.truncated;
         log.installing = record.installing;
         log.load_entries(read)?;
-        if log.hard.commit > log.last() {
-            return Err(damaged(group, "the commit index is beyond the last entry"));
+        if log.hard_state.commit > log.last_entry_index() {
+            return Err(corruption_error(
+                group,
+                "the commit index is beyond the last entry",
+            ));
         }
         Ok(Some(log))
     }
 
     /// Whether a stored replica is complete, as defined by [`GroupLog::is_complete`].
-    pub(crate) fn is_stored_whole(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
+    pub(crate) fn is_stored_complete(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
         let stored = read.get(&RaftStateKey::encode(group))?;
         let record: Option<StateRecord> = stored
             .map(|bytes| decode_state(group, &bytes))
@@ -160,16 +163,16 @@ impl GroupLog {
         read.scan_partial(&from, &to, &mut |key, value, is_damaged| {
             next = next.saturating_add(1);
             if is_damaged {
-                self.damaged = Some(next);
+                self.last_damaged = Some(next);
             }
             match decode_entry(self.group, next, value) {
                 Ok(entry) if key == RaftEntryKey::encode(self.group, next) => {
-                    self.bytes = self.bytes.saturating_add(size(&entry));
+                    self.bytes = self.bytes.saturating_add(entry_size(&entry));
                     self.entries.push_back(entry);
                     std::ops::ControlFlow::Continue(())
                 }
                 Ok(_) => {
-                    failure = Some(damaged(self.group, "an entry is missing"));
+                    failure = Some(corruption_error(self.group, "an entry is missing"));
                     std::ops::ControlFlow::Break(())
                 }
                 Err(error) => {
@@ -184,20 +187,20 @@ impl GroupLog {
 
     /// Compacts a loaded log through its last damaged entry, which must already be applied. A
     /// follower that needs the entry gets a Raft snapshot.
-    pub(crate) fn cut_damaged(&mut self, applied: u64) -> Result<(), Error> {
-        let Some(index) = self.damaged.take() else {
+    pub(crate) fn compact_damaged(&mut self, applied: u64) -> Result<(), Error> {
+        let Some(index) = self.last_damaged.take() else {
             return Ok(());
         };
-        if index > applied.min(self.hard.commit) {
+        if index > applied.min(self.hard_state.commit) {
             let problem =
                 format!("Raft log entry {index} contains a damaged value and is not applied yet");
-            return Err(damaged(self.group, &problem));
+            return Err(corruption_error(self.group, &problem));
         }
-        self.undeleted = self.cut_in_memory(index);
+        self.delete_from = self.compact_in_memory(index);
         Ok(())
     }
 
-    pub(crate) fn last(&self) -> u64 {
+    pub(crate) fn last_entry_index(&self) -> u64 {
         self.entries
             .back()
             .map_or(self.truncated.index, |entry| entry.index)
@@ -205,11 +208,11 @@ impl GroupLog {
 
     /// Whether an entry after `index` is a membership change that could allow other replicas to
     /// commit without the current voters.
-    pub(crate) fn lets_voters_go_after(&self, index: u64) -> bool {
+    pub(crate) fn can_bypass_voters_after(&self, index: u64) -> bool {
         let mut later = self.entries.iter().rev();
         let mut later = later.by_ref().take_while(|entry| entry.index > index);
         later.any(|entry| {
-            entry.get_entry_type() != EntryType::EntryNormal && lets_voters_go(&entry.context)
+            entry.get_entry_type() != EntryType::EntryNormal && can_bypass_voters(&entry.context)
         })
     }
 
@@ -225,8 +228,8 @@ impl GroupLog {
         self.bytes
     }
 
-    pub(crate) const fn hard(&self) -> &HardState {
-        &self.hard
+    pub(crate) const fn hard_state(&self) -> &HardState {
+        &self.hard_state
     }
 
     pub(crate) const fn conf(&self) -> &ConfState {
@@ -234,13 +237,13 @@ impl GroupLog {
     }
 
     /// Whether a Raft snapshot is being installed, so that the shard's stored state is incomplete.
-    pub(crate) const fn installing(&self) -> bool {
+    pub(crate) const fn is_installing(&self) -> bool {
         self.installing
     }
 
     /// Whether the replica has a complete state of its group. A replica that joined later has no
     /// state and knows no members until it has installed its first snapshot.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         !self.installing && !self.conf.voters.is_empty()
     }
 
@@ -254,19 +257,19 @@ impl GroupLog {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
         };
-        self.stored = None;
+        self.stored_term_and_vote = None;
         assert!(
             first > self.truncated.index,
             "internal error: attempted to overwrite a Raft log entry that was already applied and compacted"
         );
         assert!(
-            first <= self.last().saturating_add(1),
+            first <= self.last_entry_index().saturating_add(1),
             "internal error: appending these entries would leave a gap in the Raft log"
         );
-        let old_last = self.last();
-        while self.last() >= first {
+        let old_last = self.last_entry_index();
+        while self.last_entry_index() >= first {
             if let Some(entry) = self.entries.pop_back() {
-                self.bytes = self.bytes.saturating_sub(size(&entry));
+                self.bytes = self.bytes.saturating_sub(entry_size(&entry));
             }
         }
         for entry in entries {
@@ -274,10 +277,10 @@ impl GroupLog {
                 RaftEntryKey::encode(self.group, entry.index),
                 encode_entry(&entry),
             );
-            self.bytes = self.bytes.saturating_add(size(&entry));
+            self.bytes = self.bytes.saturating_add(entry_size(&entry));
             self.entries.push_back(entry);
         }
-        for index in self.last().saturating_add(1)..=old_last {
+        for index in self.last_entry_index().saturating_add(1)..=old_last {
             work.delete(RaftEntryKey::encode(self.group, index));
         }
     }
@@ -289,38 +292,38 @@ impl GroupLog {
             return;
         };
         assert!(
-            first == self.last().saturating_add(1) && self.unlogged.is_none(),
+            first == self.last_entry_index().saturating_add(1) && self.first_unlogged.is_none(),
             "internal error: Raft entries that are held only in memory do not directly follow the end of the log"
         );
         if !self.entries.is_empty() {
             let begin = self.truncated.index.saturating_add(1);
             let (from, to) = RaftEntryKey::range(self.group, begin, first);
             work.delete_range(from, to);
-            self.stored = None;
+            self.stored_term_and_vote = None;
         }
         for entry in entries {
-            self.bytes = self.bytes.saturating_add(size(&entry));
+            self.bytes = self.bytes.saturating_add(entry_size(&entry));
             self.entries.push_back(entry);
         }
-        self.unlogged = Some(first);
+        self.first_unlogged = Some(first);
     }
 
     /// Whether the entry at `index` has no stored record, and so must be applied in this turn.
     pub(crate) fn is_unlogged(&self, index: u64) -> bool {
-        self.unlogged.is_some_and(|first| index >= first)
+        self.first_unlogged.is_some_and(|first| index >= first)
     }
 
     /// Drops the unlogged entries from memory. Called once the batch that applied them is written.
-    pub(crate) fn forget_unlogged(&mut self) {
-        if self.unlogged.take().is_some() {
-            self.truncated = self.end();
+    pub(crate) fn drop_unlogged(&mut self) {
+        if self.first_unlogged.take().is_some() {
+            self.truncated = self.last_position();
             self.entries.clear();
             self.bytes = 0;
         }
     }
 
     /// Returns the index and term of the last entry.
-    fn end(&self) -> Position {
+    fn last_position(&self) -> Position {
         let last = self.entries.back();
         last.map_or(self.truncated, |entry| Position {
             index: entry.index,
@@ -328,46 +331,46 @@ impl GroupLog {
         })
     }
 
-    pub(crate) fn set_hard(&mut self, hard: HardState) {
-        self.hard = hard;
+    pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
+        self.hard_state = hard_state;
     }
 
     /// Raises the commit index to `applied`. The commit index that a batch stores must cover every
     /// entry that the batch applies.
     pub(crate) fn raise_commit(&mut self, applied: u64) {
-        self.hard.commit = self.hard.commit.max(applied);
+        self.hard_state.commit = self.hard_state.commit.max(applied);
     }
 
     pub(crate) fn set_conf(&mut self, conf: ConfState) {
-        self.stored = None;
+        self.stored_term_and_vote = None;
         self.conf = conf;
     }
 
     pub(crate) const fn set_installing(&mut self, installing: bool) {
-        self.stored = None;
+        self.stored_term_and_vote = None;
         self.installing = installing;
     }
 
     /// Adds the Raft state record to the turn's batch, unless the stored record and the applied
     /// index already imply it.
     pub(crate) fn save(&mut self, work: &mut Workspace<'_>) {
-        let standing = Some((self.hard.term, self.hard.vote));
-        let truncated = match self.unlogged {
-            Some(_) if self.stored == standing => return,
-            Some(_) => self.end(),
+        let term_and_vote = Some((self.hard_state.term, self.hard_state.vote));
+        let truncated = match self.first_unlogged {
+            Some(_) if self.stored_term_and_vote == term_and_vote => return,
+            Some(_) => self.last_position(),
             None => self.truncated,
         };
-        self.stored = standing;
-        if let Some(first) = self.undeleted.take() {
+        self.stored_term_and_vote = term_and_vote;
+        if let Some(first) = self.delete_from.take() {
             let end = self.truncated.index.saturating_add(1);
             let (from, to) = RaftEntryKey::range(self.group, first, end);
             work.delete_range(from, to);
         }
         let record = StateRecord {
             format: STATE_FORMAT,
-            term: self.hard.term,
-            vote: self.hard.vote,
-            commit: self.hard.commit,
+            term: self.hard_state.term,
+            vote: self.hard_state.vote,
+            commit: self.hard_state.commit,
             voters: self.conf.voters.clone(),
             learners: self.conf.learners.clone(),
             voters_outgoing: self.conf.voters_outgoing.clone(),
@@ -380,7 +383,7 @@ impl GroupLog {
     }
 
     /// Whether `replica` is the only member of the group, counting both voters and learners.
-    pub(crate) fn is_of(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_sole_member(&self, replica: ReplicaId) -> bool {
         let others = [
             &self.conf.learners,
             &self.conf.voters_outgoing,
@@ -394,19 +397,22 @@ impl GroupLog {
     ///
     /// In a group with several members, a replica that has installed a Raft snapshot may also be
     /// ahead of its log. Raft corrects that log, so this function leaves it unchanged.
-    pub(crate) fn adopt(&mut self, applied: u64, replica: ReplicaId) {
-        if applied > self.last() && self.entries.is_empty() && self.is_of(replica) {
+    pub(crate) fn restore_unlogged_position(&mut self, applied: u64, replica: ReplicaId) {
+        if applied > self.last_entry_index()
+            && self.entries.is_empty()
+            && self.is_sole_member(replica)
+        {
             self.truncated = Position {
                 index: applied,
-                term: self.hard.term,
+                term: self.hard_state.term,
             };
             self.raise_commit(applied);
         }
     }
 
     /// Removes the entries up to `index`, which must already be applied.
-    pub(crate) fn cut(&mut self, index: u64, work: &mut Workspace<'_>) {
-        if let Some(first) = self.cut_in_memory(index) {
+    pub(crate) fn compact(&mut self, index: u64, work: &mut Workspace<'_>) {
+        if let Some(first) = self.compact_in_memory(index) {
             let (from, to) = RaftEntryKey::range(self.group, first, index.saturating_add(1));
             work.delete_range(from, to);
         }
@@ -414,7 +420,7 @@ impl GroupLog {
 
     /// Removes the entries up to `index` from memory only. Returns the index of the first removed
     /// entry.
-    fn cut_in_memory(&mut self, index: u64) -> Option<u64> {
+    fn compact_in_memory(&mut self, index: u64) -> Option<u64> {
         let term = self.entry(index)?.term;
         let first = self.truncated.index.saturating_add(1);
         while self
@@ -423,11 +429,11 @@ impl GroupLog {
             .is_some_and(|entry| entry.index <= index)
         {
             if let Some(entry) = self.entries.pop_front() {
-                self.bytes = self.bytes.saturating_sub(size(&entry));
+                self.bytes = self.bytes.saturating_sub(entry_size(&entry));
             }
         }
         self.truncated = Position { index, term };
-        self.stored = None;
+        self.stored_term_and_vote = None;
         Some(first)
     }
 
@@ -439,7 +445,7 @@ impl GroupLog {
         work.delete_range(from, to);
         self.entries.clear();
         self.bytes = 0;
-        self.stored = None;
+        self.stored_term_and_vote = None;
         self.truncated = Position {
             index: metadata.index,
             term: metadata.term,
@@ -449,19 +455,19 @@ impl GroupLog {
     }
 
     /// Whether Raft requested a snapshot when none was available.
-    pub(crate) const fn snapshot_wanted(&self) -> bool {
-        self.snapshot_wanted.get()
+    pub(crate) const fn is_snapshot_requested(&self) -> bool {
+        self.snapshot_requested.get()
     }
 
     /// Sets the Raft snapshot for followers that cannot catch up from the log. `None` withdraws it.
     pub(crate) fn offer_snapshot(&mut self, snapshot: Option<Snapshot>) {
-        self.snapshot_wanted.set(false);
+        self.snapshot_requested.set(false);
         self.snapshot = snapshot;
     }
 }
 
 impl StateRecord {
-    fn hard(&self) -> HardState {
+    fn hard_state(&self) -> HardState {
         HardState {
             term: self.term,
             vote: self.vote,
@@ -482,7 +488,7 @@ impl StateRecord {
 
 impl Storage for GroupLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(RaftState::new(self.hard.clone(), self.conf.clone()))
+        Ok(RaftState::new(self.hard_state.clone(), self.conf.clone()))
     }
 
     fn entries(
@@ -496,14 +502,14 @@ impl Storage for GroupLog {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         let max = max_size.into().unwrap_or(u64::MAX);
-        let mut taken = 0_u64;
+        let mut total_bytes = 0_u64;
         let mut found = Vec::new();
         for index in low..high {
             let entry = self
                 .entry(index)
                 .ok_or(raft::Error::Store(StorageError::Unavailable))?;
-            taken = taken.saturating_add(size(entry));
-            if taken > max && !found.is_empty() {
+            total_bytes = total_bytes.saturating_add(entry_size(entry));
+            if total_bytes > max && !found.is_empty() {
                 break;
             }
             found.push(entry.clone());
@@ -528,7 +534,7 @@ impl Storage for GroupLog {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last())
+        Ok(self.last_entry_index())
     }
 
     /// Returns the offered snapshot if it is recent enough and lists `to` as a member. A replica
@@ -542,7 +548,7 @@ impl Storage for GroupLog {
                 Ok(snapshot.clone())
             }
             Some(_) | None => {
-                self.snapshot_wanted.set(true);
+                self.snapshot_requested.set(true);
                 Err(raft::Error::Store(
                     StorageError::SnapshotTemporarilyUnavailable,
                 ))
@@ -559,7 +565,7 @@ pub(crate) fn is_member(conf: &ConfState, replica: u64) -> bool {
 }
 
 /// Returns the number of bytes that an entry counts toward the log's size bounds.
-fn size(entry: &Entry) -> u64 {
+fn entry_size(entry: &Entry) -> u64 {
     u64::try_from(
         entry
             .data
@@ -588,13 +594,13 @@ fn decode<'a, T: Deserialize<'a>>(
 ) -> Result<T, Error> {
     match bytes.first() {
         Some(format) if formats.contains(format) => {
-            postcard::from_bytes(bytes).map_err(|error| damaged(group, &error.to_string()))
+            postcard::from_bytes(bytes).map_err(|error| corruption_error(group, &error.to_string()))
         }
-        Some(other) => Err(damaged(
+        Some(other) => Err(corruption_error(
             group,
             &format!("unsupported record format {other}"),
         )),
-        None => Err(damaged(group, "a record is empty")),
+        None => Err(corruption_error(group, "a record is empty")),
     }
 }
 
@@ -620,7 +626,7 @@ fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error
     })
 }
 
-fn damaged(group: GroupId, detail: &str) -> Error {
+fn corruption_error(group: GroupId, detail: &str) -> Error {
     Error::Corruption {
         detail: format!("Raft log of group {group}: {detail}"),
     }
@@ -634,7 +640,7 @@ mod tests {
 
     /// Returns whether a new log with these voters is complete in memory, and whether it is
     /// complete in its stored form.
-    fn is_whole(voters: Vec<u64>, installing: bool) -> [bool; 2] {
+    fn completeness(voters: Vec<u64>, installing: bool) -> [bool; 2] {
         let conf = ConfState {
             voters,
             ..ConfState::default()
@@ -646,14 +652,14 @@ mod tests {
         log.save(&mut work);
         let batch: Batch = work.into_batch();
         engine.write(&batch, Durability::Synced).unwrap();
-        let stored = GroupLog::is_stored_whole(GroupId::CONTROL, &engine);
-        [log.is_whole(), stored.unwrap()]
+        let stored = GroupLog::is_stored_complete(GroupId::CONTROL, &engine);
+        [log.is_complete(), stored.unwrap()]
     }
 
     #[test]
-    fn a_replica_is_whole_from_its_founding_or_its_first_snapshot_on() {
-        assert_eq!(is_whole(vec![1, 2, 3], false), [true; 2]);
-        assert_eq!(is_whole(vec![], false), [false; 2]);
-        assert_eq!(is_whole(vec![1, 2, 3], true), [false; 2]);
+    fn replica_is_complete_after_bootstrap_or_its_first_snapshot() {
+        assert_eq!(completeness(vec![1, 2, 3], false), [true; 2]);
+        assert_eq!(completeness(vec![], false), [false; 2]);
+        assert_eq!(completeness(vec![1, 2, 3], true), [false; 2]);
     }
 }

@@ -28,8 +28,8 @@ use raft::eraftpb::{
 };
 
 use super::log::is_member;
-use super::{Group, Machine, ignore_refusal};
-use crate::catalog::level::Level;
+use super::{Group, StateMachine, ignore_raft_error};
+use crate::catalog::level::FeatureLevel;
 use crate::ids::{NodeId, ReplicaId};
 
 /// Maximum number of entries by which a learner may trail when it is promoted to voter.
@@ -37,50 +37,50 @@ const CAUGHT_UP_ENTRIES: u64 = 64;
 
 /// One membership change, as it is stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum Change {
-    Learner(ReplicaId),
-    Voter(ReplicaId),
+pub(super) enum MemberChange {
+    AddLearner(ReplicaId),
+    AddVoter(ReplicaId),
     Remove(ReplicaId),
     /// Enters joint consensus. `voters` are added as voters, `learners` are demoted from voter to
     /// learner, and `removed` leave the group.
     EnterJoint {
         voters: Vec<ReplicaId>,
         learners: Vec<ReplicaId>,
-        gone: Vec<ReplicaId>,
+        removed: Vec<ReplicaId>,
         revision: u64,
     },
     /// Leaves joint consensus.
     LeaveJoint,
     /// Removes a learner, and records the catalog revision.
-    Leave {
+    RemoveLearner {
         replica: ReplicaId,
         revision: u64,
     },
 }
 
-fn single(kind: ConfChangeType, replica: ReplicaId) -> ConfChangeSingle {
-    let mut single = ConfChangeSingle {
+fn single_change(kind: ConfChangeType, replica: ReplicaId) -> ConfChangeSingle {
+    let mut change = ConfChangeSingle {
         node_id: replica.0,
         ..ConfChangeSingle::default()
     };
-    single.set_change_type(kind);
-    single
+    change.set_change_type(kind);
+    change
 }
 
-impl Change {
-    fn raft(&self) -> ConfChangeV2 {
-        let one = |kind, replica: &ReplicaId| vec![single(kind, *replica)];
+impl MemberChange {
+    fn to_conf_change(&self) -> ConfChangeV2 {
+        let one = |kind, replica: &ReplicaId| vec![single_change(kind, *replica)];
         let mut change = ConfChangeV2::default();
         change.changes = match self {
-            Self::Learner(replica) => one(ConfChangeType::AddLearnerNode, replica),
-            Self::Voter(replica) => one(ConfChangeType::AddNode, replica),
-            Self::Remove(replica) | Self::Leave { replica, .. } => {
+            Self::AddLearner(replica) => one(ConfChangeType::AddLearnerNode, replica),
+            Self::AddVoter(replica) => one(ConfChangeType::AddNode, replica),
+            Self::Remove(replica) | Self::RemoveLearner { replica, .. } => {
                 one(ConfChangeType::RemoveNode, replica)
             }
             Self::EnterJoint {
                 voters,
                 learners,
-                gone,
+                removed,
                 ..
             } => {
                 // Joint consensus is left by an explicit entry instead of automatically, because
@@ -89,10 +89,12 @@ impl Change {
                 let kinds = [
                     (ConfChangeType::AddNode, voters),
                     (ConfChangeType::AddLearnerNode, learners),
-                    (ConfChangeType::RemoveNode, gone),
+                    (ConfChangeType::RemoveNode, removed),
                 ];
                 let all = kinds.into_iter().flat_map(|(kind, replicas)| {
-                    replicas.iter().map(move |replica| single(kind, *replica))
+                    replicas
+                        .iter()
+                        .map(move |replica| single_change(kind, *replica))
                 });
                 all.collect()
             }
@@ -103,8 +105,8 @@ impl Change {
 
     const fn revision(&self) -> u64 {
         match self {
-            Self::EnterJoint { revision, .. } | Self::Leave { revision, .. } => *revision,
-            Self::Learner(_) | Self::Voter(_) | Self::Remove(_) | Self::LeaveJoint => 0,
+            Self::EnterJoint { revision, .. } | Self::RemoveLearner { revision, .. } => *revision,
+            Self::AddLearner(_) | Self::AddVoter(_) | Self::Remove(_) | Self::LeaveJoint => 0,
         }
     }
 }
@@ -114,41 +116,43 @@ impl Change {
 ///
 /// Entering joint consensus does not allow that. A change that cannot be decoded is assumed to
 /// allow it.
-pub(super) fn lets_voters_go(context: &[u8]) -> bool {
+pub(super) fn can_bypass_voters(context: &[u8]) -> bool {
     let change = postcard::from_bytes(context);
     !matches!(
         change,
-        Ok(Change::Learner(_) | Change::Leave { .. } | Change::EnterJoint { .. })
+        Ok(MemberChange::AddLearner(_)
+            | MemberChange::RemoveLearner { .. }
+            | MemberChange::EnterJoint { .. })
     )
 }
 
 /// Returns the Raft change that removes `replica`, whether it is a voter or a learner.
-pub(super) fn leaving(replica: ReplicaId) -> ConfChangeV2 {
-    Change::Remove(replica).raft()
+pub(super) fn remove_member_change(replica: ReplicaId) -> ConfChangeV2 {
+    MemberChange::Remove(replica).to_conf_change()
 }
 
 /// Decodes the change in an entry's `context`. Also returns the catalog revision on which it is
 /// based, or 0 if it records none.
 pub(super) fn decode(context: &[u8]) -> Result<(ConfChangeV2, u64), postcard::Error> {
-    let change: Change = postcard::from_bytes(context)?;
-    Ok((change.raft(), change.revision()))
+    let change: MemberChange = postcard::from_bytes(context)?;
+    Ok((change.to_conf_change(), change.revision()))
 }
 
 /// The members that a group should have, according to the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct TargetMembers {
     pub(crate) voters: Vec<ReplicaId>,
     pub(crate) learners: Vec<ReplicaId>,
     /// The voters with which the group was created.
-    pub(crate) founders: Vec<ReplicaId>,
+    pub(crate) initial_voters: Vec<ReplicaId>,
     /// The catalog revision that specifies these members.
     pub(crate) revision: u64,
     /// Whether the members are changing for a reason other than the replacement of a wiped node.
-    pub(crate) is_moving: bool,
+    pub(crate) is_reconfiguring: bool,
 }
 
-impl Wanted {
-    fn is_any(&self, replica: ReplicaId) -> bool {
+impl TargetMembers {
+    fn is_member(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica)
     }
 }
@@ -156,18 +160,18 @@ impl Wanted {
 impl Group {
     /// Proposes the next change from the current members toward `target`. Does nothing if this
     /// replica is not the leader or a change is pending. Called on each tick.
-    pub(crate) fn reconcile_members(&mut self, wanted: &Wanted) {
-        self.handover.leaves = self.is_to_leave(wanted);
-        if !self.established() || self.raft.raft.has_pending_conf() {
+    pub(crate) fn reconcile_members(&mut self, target: &TargetMembers) {
+        self.transfer.is_leaving = self.is_leaving_voter(target);
+        if !self.has_committed_in_term() || self.raft.raft.has_pending_conf() {
             return;
         }
-        let change = if self.members_level() >= Level::MEMBERS {
-            self.next_joint_change(wanted)
-        } else if wanted.is_moving {
+        let change = if self.log_feature_level() >= FeatureLevel::MEMBERS {
+            self.next_joint_change(target)
+        } else if target.is_reconfiguring {
             // Wait for the log's feature level, which will be raised soon.
             None
         } else {
-            self.next_change(wanted)
+            self.next_single_change(target)
         };
         let Some(change) = change else {
             return;
@@ -176,60 +180,69 @@ impl Group {
             return;
         };
         // Raft rejects this while another change is pending. The next tick retries.
-        ignore_refusal(&self.raft.propose_conf_change(context, change.raft()));
+        ignore_raft_error(
+            &self
+                .raft
+                .propose_conf_change(context, change.to_conf_change()),
+        );
     }
 
     /// Whether this replica is being removed from the voters, and so must transfer leadership.
     ///
     /// During joint consensus the logged change decides, not `target`: the change must finish even
     /// if the catalog has since added the replica back.
-    fn is_to_leave(&self, wanted: &Wanted) -> bool {
+    fn is_leaving_voter(&self, target: &TargetMembers) -> bool {
         let conf = self.log().conf();
         if conf.voters_outgoing.is_empty() {
-            return !wanted.voters.contains(&self.replica);
+            return !target.voters.contains(&self.replica);
         }
         !conf.voters.contains(&self.replica.0)
     }
 
     /// Returns the feature level of this group's log.
-    fn members_level(&self) -> Level {
+    fn log_feature_level(&self) -> FeatureLevel {
         match &self.machine {
-            Machine::Data(shard) => shard.meta().level,
-            Machine::Control(control) => control.catalog().level,
+            StateMachine::Data(shard) => shard.meta().feature_level,
+            StateMachine::Control(control) => control.catalog().level,
         }
     }
 
-    fn next_joint_change(&self, wanted: &Wanted) -> Option<Change> {
+    fn next_joint_change(&self, target: &TargetMembers) -> Option<MemberChange> {
         let conf = self.log().conf();
-        let known = self.shard().map_or(0, |shard| shard.meta().members_at);
-        if wanted.revision < known {
+        let last_revision = self
+            .shard()
+            .map_or(0, |shard| shard.meta().members_revision);
+        if target.revision < last_revision {
             return None;
         }
         if !conf.voters_outgoing.is_empty() {
             let stays = conf.voters.contains(&self.replica.0);
-            return stays.then_some(Change::LeaveJoint);
+            return stays.then_some(MemberChange::LeaveJoint);
         }
-        let mut all = wanted.voters.iter().chain(&wanted.learners);
+        let mut all = target.voters.iter().chain(&target.learners);
         if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
-            return Some(Change::Learner(*new));
+            return Some(MemberChange::AddLearner(*new));
         }
-        let next = self.next_voters(wanted);
-        let before: BTreeSet<ReplicaId> = self.voters().collect();
-        if next != before {
-            let (learners, gone) = (before.difference(&next).copied())
-                .partition(|replica| wanted.learners.contains(replica));
-            return Some(Change::EnterJoint {
-                voters: next.difference(&before).copied().collect(),
+        let next = self.next_voters(target);
+        let current: BTreeSet<ReplicaId> = self.voters().collect();
+        if next != current {
+            let (learners, removed) = (current.difference(&next).copied())
+                .partition(|replica| target.learners.contains(replica));
+            return Some(MemberChange::EnterJoint {
+                voters: next.difference(&current).copied().collect(),
                 learners,
-                gone,
-                revision: wanted.revision,
+                removed,
+                revision: target.revision,
             });
         }
         let learners = conf.learners.iter().map(|id| ReplicaId(*id));
-        let mut strays = learners.filter(|replica| !wanted.is_any(*replica));
-        let revision = wanted.revision;
-        let leaves = |replica| Change::Leave { replica, revision };
-        strays.next().map(leaves).or_else(|| self.proof(wanted))
+        let mut surplus = learners.filter(|replica| !target.is_member(*replica));
+        let revision = target.revision;
+        let remove = |replica| MemberChange::RemoveLearner { replica, revision };
+        surplus
+            .next()
+            .map(remove)
+            .or_else(|| self.completeness_marker(target))
     }
 
     /// Returns the voters after the next change: the target voters that have caught up, plus one
@@ -237,22 +250,22 @@ impl Group {
     ///
     /// Returns the current voters if that set would have the wrong size, two voters in one zone, or
     /// no responsive quorum.
-    fn next_voters(&self, wanted: &Wanted) -> BTreeSet<ReplicaId> {
-        let before: BTreeSet<ReplicaId> = self.voters().collect();
-        let is_ready = |id: &&ReplicaId| before.contains(id) || self.caught_up(**id);
+    fn next_voters(&self, target: &TargetMembers) -> BTreeSet<ReplicaId> {
+        let current: BTreeSet<ReplicaId> = self.voters().collect();
+        let is_ready = |id: &&ReplicaId| current.contains(id) || self.is_caught_up(**id);
         let mut next: BTreeSet<ReplicaId> =
-            wanted.voters.iter().filter(is_ready).copied().collect();
-        for stray in before.iter().filter(|id| !wanted.voters.contains(id)) {
-            let zone = self.zone_of(*stray);
-            let is_double = zone.is_some() && next.iter().any(|id| self.zone_of(*id) == zone);
-            if next.len() < wanted.voters.len() && !is_double {
-                next.insert(*stray);
+            target.voters.iter().filter(is_ready).copied().collect();
+        for outgoing in current.iter().filter(|id| !target.voters.contains(id)) {
+            let zone = self.zone_of(*outgoing);
+            let is_zone_taken = zone.is_some() && next.iter().any(|id| self.zone_of(*id) == zone);
+            if next.len() < target.voters.len() && !is_zone_taken {
+                next.insert(*outgoing);
             }
         }
-        if next.len() == wanted.voters.len() && self.can_commit(&next) {
+        if next.len() == target.voters.len() && self.has_live_quorum(&next) {
             next
         } else {
-            before
+            current
         }
     }
 
@@ -260,55 +273,57 @@ impl Group {
     ///
     /// Without this check, if one of three voters is down and another one is leaving, the group
     /// could be left to depend on the voter that is down.
-    fn can_commit(&self, voters: &BTreeSet<ReplicaId>) -> bool {
-        let is_there =
-            |id: &&ReplicaId| **id == self.replica || (self.is_heard(**id) && self.caught_up(**id));
-        let there = voters.iter().filter(is_there).count();
-        2 * there > voters.len()
+    fn has_live_quorum(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+        let is_live = |id: &&ReplicaId| {
+            **id == self.replica || (self.is_responsive(**id) && self.is_caught_up(**id))
+        };
+        let live = voters.iter().filter(is_live).count();
+        2 * live > voters.len()
     }
 
-    fn next_change(&self, wanted: &Wanted) -> Option<Change> {
+    fn next_single_change(&self, target: &TargetMembers) -> Option<MemberChange> {
         let conf = self.log().conf();
-        let voters = &wanted.voters;
-        let mut all = voters.iter().chain(&wanted.learners);
+        let voters = &target.voters;
+        let mut all = voters.iter().chain(&target.learners);
         if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
-            return Some(Change::Learner(*new));
+            return Some(MemberChange::AddLearner(*new));
         }
         if let Some(ready) = voters
             .iter()
-            .find(|id| !conf.voters.contains(&id.0) && self.caught_up(**id))
+            .find(|id| !conf.voters.contains(&id.0) && self.is_caught_up(**id))
         {
-            return Some(Change::Voter(*ready));
+            return Some(MemberChange::AddVoter(*ready));
         }
         if voters.iter().any(|id| !conf.voters.contains(&id.0)) {
             return None;
         }
         let present = conf.voters.iter().chain(&conf.learners);
-        let mut strays = present
+        let mut surplus = present
             .map(|id| ReplicaId(*id))
-            .filter(|id| !wanted.is_any(*id) && *id != self.replica);
-        strays.next().map(Change::Remove)
+            .filter(|id| !target.is_member(*id) && *id != self.replica);
+        surplus.next().map(MemberChange::Remove)
     }
 
-    fn caught_up(&self, replica: ReplicaId) -> bool {
+    fn is_caught_up(&self, replica: ReplicaId) -> bool {
         let progress = self.raft.raft.prs().get(replica.0);
         progress.is_some_and(|progress| {
             progress.matched > 0
-                && progress.matched.saturating_add(CAUGHT_UP_ENTRIES) >= self.log().last()
+                && progress.matched.saturating_add(CAUGHT_UP_ENTRIES)
+                    >= self.log().last_entry_index()
         })
     }
 
     /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.
     /// Always false during joint consensus, because the outgoing voters are still needed.
-    pub(crate) fn knows_whole(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_healthy_voter(&self, replica: ReplicaId) -> bool {
         let conf = self.log().conf();
-        let votes = conf.voters.contains(&replica.0) && conf.voters_outgoing.is_empty();
-        let is_up = || self.is_heard(replica) && self.caught_up(replica);
-        votes && (replica == self.replica || is_up())
+        let is_voter = conf.voters.contains(&replica.0) && conf.voters_outgoing.is_empty();
+        let is_up = || self.is_responsive(replica) && self.is_caught_up(replica);
+        is_voter && (replica == self.replica || is_up())
     }
 
     /// Whether the applied configuration has exactly the `target` members.
-    pub(super) fn has_members(&self, wanted: &Wanted) -> bool {
+    pub(super) fn has_members(&self, target: &TargetMembers) -> bool {
         let ConfState {
             voters,
             learners,
@@ -316,26 +331,26 @@ impl Group {
             learners_next,
             ..
         } = self.log().conf();
-        let same = |members: &[u64], wanted: &[ReplicaId]| {
-            members.len() == wanted.len()
-                && wanted.iter().all(|replica| members.contains(&replica.0))
+        let same = |members: &[u64], target: &[ReplicaId]| {
+            members.len() == target.len()
+                && target.iter().all(|replica| members.contains(&replica.0))
         };
         voters_outgoing.is_empty()
             && learners_next.is_empty()
-            && same(voters, &wanted.voters)
-            && same(learners, &wanted.learners)
+            && same(voters, &target.voters)
+            && same(learners, &target.learners)
     }
 
     /// Returns the newest replica on `node` among the members that this leader tracks.
-    pub(crate) fn member_of(&self, node: NodeId) -> Option<ReplicaId> {
+    pub(crate) fn replica_on_node(&self, node: NodeId) -> Option<ReplicaId> {
         let members = self.raft.raft.prs().iter().map(|(id, _)| ReplicaId(*id));
         members.filter(|member| member.node() == node).max()
     }
 
     /// Injected bug: commits an entry once a quorum-sized set of members has it, even if some of
     /// them are learners.
-    pub(super) fn commit_by_learners(&mut self) {
-        if !self.counts_learners.is_on() || !self.established() {
+    pub(super) fn inject_learner_commit(&mut self) {
+        if !self.bug_counts_learners.is_on() || !self.has_committed_in_term() {
             return;
         }
         let members = self.raft.raft.prs().iter();

@@ -19,9 +19,9 @@ use crate::log::command::Op;
 
 /// The effects from other zones that are waiting to be proposed.
 #[derive(Debug, Default)]
-pub(crate) struct Merges {
+pub(crate) struct MergeQueue {
     /// The queued chunks of each incarnation, oldest first. No list is empty.
-    waiting: BTreeMap<Incarnation, VecDeque<Chunk>>,
+    chunks: BTreeMap<Incarnation, VecDeque<Chunk>>,
 }
 
 /// A run of effects with consecutive counters. Never empty.
@@ -32,22 +32,22 @@ struct Chunk {
     effects: VecDeque<Effect>,
 }
 
-impl Merges {
+impl MergeQueue {
     /// Queues consecutive effects of `incarnation`, starting at the counter `first`.
     pub(crate) fn push(&mut self, incarnation: Incarnation, first: u64, effects: Vec<Effect>) {
         if !effects.is_empty() {
             let effects = VecDeque::from(effects);
-            let chunks = self.waiting.entry(incarnation).or_default();
+            let chunks = self.chunks.entry(incarnation).or_default();
             chunks.push_back(Chunk { first, effects });
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.chunks.is_empty()
     }
 
     pub(crate) fn clear(&mut self) {
-        self.waiting.clear();
+        self.chunks.clear();
     }
 
     /// Removes about `bytes_max` bytes of the oldest effects, and returns them as merge operations.
@@ -55,16 +55,16 @@ impl Merges {
     /// The incarnations share the budget equally. Each contributes at least one effect, together
     /// with the rest of that effect's transaction.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Op> {
-        let share = bytes_max / self.waiting.len().max(1);
+        let share = bytes_max / self.chunks.len().max(1);
         let mut taken = Vec::new();
-        self.waiting.retain(|incarnation, chunks| {
-            let mut left = share.max(1);
-            while left > 0
+        self.chunks.retain(|incarnation, chunks| {
+            let mut budget = share.max(1);
+            while budget > 0
                 && let Some(chunk) = chunks.front_mut()
             {
-                let (count, bytes) = fitting(&chunk.effects, left);
+                let (count, bytes) = fitting_prefix(&chunk.effects, budget);
                 taken.push(chunk.take(*incarnation, count));
-                left = left.saturating_sub(bytes);
+                budget = budget.saturating_sub(bytes);
                 if !chunk.effects.is_empty() {
                     break;
                 }
@@ -92,16 +92,17 @@ impl Chunk {
 
 /// Returns the number and total size of the leading effects that fit in `bytes_max`. Always
 /// includes the first effect, and never splits a transaction.
-fn fitting(effects: &VecDeque<Effect>, bytes_max: usize) -> (usize, usize) {
+fn fitting_prefix(effects: &VecDeque<Effect>, bytes_max: usize) -> (usize, usize) {
     let (mut count, mut bytes) = (0, 0_usize);
-    let mut before: Option<&Effect> = None;
+    let mut previous: Option<&Effect> = None;
     for effect in effects {
-        let more = bytes.saturating_add(effect.encoded_bytes());
-        let together = before.is_some_and(|before| effect.continues(before));
-        if before.is_some() && !together && more > bytes_max {
+        let bytes_with_effect = bytes.saturating_add(effect.encoded_bytes());
+        let same_transaction =
+            previous.is_some_and(|previous| effect.is_same_transaction(previous));
+        if previous.is_some() && !same_transaction && bytes_with_effect > bytes_max {
             break;
         }
-        (count, bytes, before) = (count + 1, more, Some(effect));
+        (count, bytes, previous) = (count + 1, bytes_with_effect, Some(effect));
     }
     (count, bytes)
 }
@@ -125,8 +126,8 @@ mod tests {
         }
     }
 
-    fn waiting(transactions: &[Option<u128>]) -> Merges {
-        let mut merges = Merges::default();
+    fn queue_with(transactions: &[Option<u128>]) -> MergeQueue {
+        let mut merges = MergeQueue::default();
         let effects = (1..).zip(transactions);
         merges.push(
             Incarnation::new(ZoneId(2), 7),
@@ -138,7 +139,7 @@ mod tests {
 
     /// Drains the queue, and returns the first counter and the number of effects of each merge
     /// operation.
-    fn parts(mut merges: Merges, bytes_max: usize) -> Vec<(u64, usize)> {
+    fn drain_parts(mut merges: MergeQueue, bytes_max: usize) -> Vec<(u64, usize)> {
         let mut parts = Vec::new();
         while !merges.is_empty() {
             for op in merges.take(bytes_max) {
@@ -152,30 +153,39 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_comes_out_in_parts_that_go_on_where_the_last_ended() {
+    fn merge_is_split_into_contiguous_parts() {
         let two = 2 * effect(1, None).encoded_bytes();
-        assert_eq!(parts(waiting(&[None; 5]), two), [(1, 2), (3, 2), (5, 1)]);
-        assert_eq!(parts(waiting(&[None; 5]), usize::MAX), [(1, 5)]);
+        assert_eq!(
+            drain_parts(queue_with(&[None; 5]), two),
+            [(1, 2), (3, 2), (5, 1)]
+        );
+        assert_eq!(drain_parts(queue_with(&[None; 5]), usize::MAX), [(1, 5)]);
     }
 
     #[test]
-    fn one_effect_always_goes_however_little_is_allowed() {
-        assert_eq!(parts(waiting(&[None; 3]), 0), [(1, 1), (2, 1), (3, 1)]);
+    fn one_effect_is_taken_even_with_a_zero_budget() {
+        assert_eq!(
+            drain_parts(queue_with(&[None; 3]), 0),
+            [(1, 1), (2, 1), (3, 1)]
+        );
     }
 
     #[test]
-    fn effects_of_one_transaction_are_not_parted() {
+    fn effects_of_one_transaction_are_not_split() {
         let transactions = [None, Some(1), Some(1), Some(1), Some(2)];
-        assert_eq!(parts(waiting(&transactions), 1), [(1, 1), (2, 3), (5, 1)]);
+        assert_eq!(
+            drain_parts(queue_with(&transactions), 1),
+            [(1, 1), (2, 3), (5, 1)]
+        );
     }
 
     #[test]
-    fn several_merges_go_in_one_turn_while_they_fit() {
-        let mut merges = waiting(&[None]);
+    fn incarnations_share_the_budget_of_a_turn() {
+        let mut merges = queue_with(&[None]);
         let other = Incarnation::new(ZoneId(3), 7);
         merges.push(other, 9, vec![effect(9, None); 2]);
         let two = 2 * effect(1, None).encoded_bytes();
         assert_eq!(merges.take(two).len(), 2);
-        assert_eq!(parts(merges, two), [(10, 1)]);
+        assert_eq!(drain_parts(merges, two), [(10, 1)]);
     }
 }

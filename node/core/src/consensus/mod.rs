@@ -73,41 +73,41 @@ mod unlogged;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use confirming::Confirming;
-use damage::Damage;
-use handover::Handover;
-use history::History;
+use confirming::ConfChangeBarrier;
+use damage::DamageState;
+use handover::LeaderTransfer;
+use history::RollbackDetector;
 use install::SnapshotDownload;
 use log::GroupLog;
-use merges::Merges;
+use merges::MergeQueue;
 use meridian_causal::Hlc;
-use past::Past;
+use past::AppliedTimeline;
 use peer_activity::PeerActivity;
-use proposed::Proposed;
+use proposed::ProposalCache;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
 use rand::Rng;
 use rand::rngs::StdRng;
-use reads::Reads;
-use spanning::Spanning;
-use telling::Telling;
+use reads::ReadIndexQueue;
+use spanning::MultiZoneState;
+use telling::NotifiedCommits;
 
-use crate::api::fitness::Unfit;
+use crate::api::fitness::IneligibleNodes;
 use crate::api::message::PeerMessage;
 use crate::api::output::{Notice, Observation};
-use crate::api::request::{GroupStatus, Refused, ShardCounts};
+use crate::api::request::{GroupStatus, RejectReasons, ShardCounts};
 use crate::config::{BugSwitch, CoreConfig};
-use crate::control::{Control, ControlCommand};
-use crate::desk::Desk;
+use crate::control::{ControlCommand, ControlState};
+use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::command::{Command, Op, WriteOp};
-use crate::shard::{Resolved, Shard};
+use crate::shard::{ResolvedPart, Shard};
 use crate::time::Now;
-use crate::time::stamps::SETTLED_MS;
+use crate::time::stamps::OP_ID_RETENTION_MS_MIN;
 
-pub(crate) use collect::{Collected, TurnContext};
+pub(crate) use collect::{PendingTurn, TurnContext};
 pub(crate) use events::Outcome;
 pub(crate) use proposer::Proposer;
 
@@ -116,14 +116,14 @@ pub(crate) use proposer::Proposer;
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// The state machine to which a group applies its log.
-pub(crate) enum Machine {
+pub(crate) enum StateMachine {
     /// A shard of a keyspace.
     Data(Box<Shard>),
     /// The catalog.
-    Control(Box<Control>),
+    Control(Box<ControlState>),
 }
 
-impl Machine {
+impl StateMachine {
     pub(crate) fn applied(&self) -> u64 {
         match self {
             Self::Data(shard) => shard.meta().applied,
@@ -156,32 +156,32 @@ impl Machine {
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
-    pub(crate) machine: Machine,
-    pub(crate) history: History,
+    pub(crate) machine: StateMachine,
+    pub(crate) rollback_detector: RollbackDetector,
     /// Whether the catalog marks the group as recreated after a disk loss. See
     /// [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
     /// Whether the disk loss must be recorded in the log, so that old op ids are treated as unknown
     /// (`recovery::lost_op_ids`).
-    pub(crate) marks_loss: bool,
+    pub(crate) needs_loss_marker: bool,
     /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
     /// Ticks skip the group until this monotonic time (`quiescence`).
-    rests_until_ns: u64,
+    quiescent_until_ns: u64,
     raft: RawNode<GroupLog>,
     /// Operations that the next turn proposes.
     queue: Vec<Op>,
     /// Writes that are blocked by the locks of prepared transactions.
-    locked: Vec<WriteOp>,
+    blocked_writes: Vec<WriteOp>,
     control_queue: Vec<ControlCommand>,
     /// Effects received from other zones, which are proposed gradually.
-    pub(crate) merges: Merges,
+    pub(crate) merges: MergeQueue,
     /// The commands, with their log indexes, that are applied in the turn that proposes them
     /// (`single_replica`).
-    unwritten: VecDeque<(u64, Command)>,
-    proposed: Proposed,
+    unlogged_commands: VecDeque<(u64, Command)>,
+    proposal_cache: ProposalCache,
     hlc: Hlc,
-    pub(crate) reads: Reads,
+    pub(crate) reads: ReadIndexQueue,
     /// The highest log index that the state machine may apply.
     apply_to: u64,
     ready: Option<Ready>,
@@ -189,44 +189,44 @@ pub(crate) struct Group {
     outcomes: Vec<Outcome>,
     pub(crate) download: SnapshotDownload,
     /// The prepared transaction parts that are resolved in the batch that is being written.
-    resolved: Vec<Resolved>,
+    resolved: Vec<ResolvedPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
-    spanning: Option<Spanning>,
+    multi_zone: Option<MultiZoneState>,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
     /// The nodes that should not lead, each with its condition.
-    pub(crate) unfit: Arc<Unfit>,
+    pub(crate) ineligible_nodes: Arc<IneligibleNodes>,
     /// Injected bug: learners count toward the commit quorum.
-    counts_learners: BugSwitch,
-    handover: Handover,
-    pub(crate) damage: Damage,
-    telling: Telling,
-    confirming: Option<Confirming>,
-    seen: Role,
+    bug_counts_learners: BugSwitch,
+    transfer: LeaderTransfer,
+    pub(crate) damage: DamageState,
+    notified_commits: NotifiedCommits,
+    conf_change_barrier: Option<ConfChangeBarrier>,
+    observed_role: ObservedRole,
     election_ticks: usize,
     /// Ticks until a change of the feature level or conflict policy may be proposed again.
-    rise_pause: usize,
+    catalog_retry_ticks: usize,
     /// The randomly drawn election timeout, before `effective_timeout` adjusts it.
     timeout_ticks: usize,
     /// Tracks which entries are old enough for their op ids to be evicted. `min_retention` is used
     /// when there are too many op ids, and `max_retention` when op ids are evicted by age.
-    pub(crate) settled: Past,
-    pub(crate) aged: Past,
+    pub(crate) min_retention: AppliedTimeline,
+    pub(crate) max_retention: AppliedTimeline,
 }
 
 /// The Raft term, role and leader that were last observed, for detecting changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Role {
+struct ObservedRole {
     term: u64,
-    leads: bool,
+    is_leader: bool,
     state: u8,
     leader: u64,
 }
 
 /// Returns the raft-rs configuration for a replica of a group.
 fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfig) -> Config {
-    let factor = config.timing.factor_of(id);
+    let factor = config.timing.timeout_factor(id);
     Config {
         id: replica.0,
         election_tick: config.timing.election_ticks.saturating_mul(factor),
@@ -249,24 +249,24 @@ impl Group {
         id: GroupId,
         replica: ReplicaId,
         mut log: GroupLog,
-        mut machine: Machine,
+        mut machine: StateMachine,
         config: &CoreConfig,
     ) -> Result<Self, Error> {
-        let factor = config.timing.factor_of(id);
+        let factor = config.timing.timeout_factor(id);
         let election_ticks = config.timing.election_ticks.saturating_mul(factor);
-        if !log.installing() {
+        if !log.is_installing() {
             // An initial member starts with a compacted bootstrap entry, which its state machine
             // may not have applied yet.
             machine.skip_to(log.truncated().index);
-            log.adopt(machine.applied(), replica);
+            log.restore_unlogged_position(machine.applied(), replica);
         }
-        log.cut_damaged(machine.applied())?;
+        log.compact_damaged(machine.applied())?;
         let applied = machine
             .applied()
-            .min(log.hard().commit)
+            .min(log.hard_state().commit)
             .max(log.truncated().index);
         let raft_config = raft_config(id, replica, applied, config);
-        let history = History::begin(log.last(), &machine);
+        let rollback_detector = RollbackDetector::new(log.last_entry_index(), &machine);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger).map_err(|error| Error::Corruption {
             detail: format!("group {id}: {error}"),
@@ -277,37 +277,39 @@ impl Group {
             apply_to: machine.applied(),
             hlc: machine.hlc(),
             machine,
-            history,
+            rollback_detector,
             disk_lost: false,
-            marks_loss: false,
+            needs_loss_marker: false,
             opened_ns: 0,
-            rests_until_ns: 0,
+            quiescent_until_ns: 0,
             raft,
             queue: Vec::new(),
             control_queue: Vec::new(),
-            merges: Merges::default(),
-            unwritten: VecDeque::new(),
-            locked: Vec::new(),
-            proposed: Proposed::default(),
-            reads: Reads::default(),
+            merges: MergeQueue::default(),
+            unlogged_commands: VecDeque::new(),
+            blocked_writes: Vec::new(),
+            proposal_cache: ProposalCache::default(),
+            reads: ReadIndexQueue::default(),
             ready: None,
             outcomes: Vec::new(),
             download: SnapshotDownload::default(),
             resolved: Vec::new(),
-            spanning: None,
+            multi_zone: None,
             activity: PeerActivity::default(),
-            unfit: Arc::default(),
-            counts_learners: config.planted.count_learners,
-            handover: Handover::default(),
-            damage: Damage::default(),
-            telling: Telling::default(),
-            confirming: None,
-            seen: Role::default(),
+            ineligible_nodes: Arc::default(),
+            bug_counts_learners: config.injected_bugs.count_learners,
+            transfer: LeaderTransfer::default(),
+            damage: DamageState::default(),
+            notified_commits: NotifiedCommits::default(),
+            conf_change_barrier: None,
+            observed_role: ObservedRole::default(),
             election_ticks,
-            rise_pause: 0,
+            catalog_retry_ticks: 0,
             timeout_ticks: election_ticks,
-            settled: Past::of_ms(SETTLED_MS),
-            aged: Past::of_ms(config.bounds.op_id_age_ms.max(SETTLED_MS)),
+            min_retention: AppliedTimeline::with_window_ms(OP_ID_RETENTION_MS_MIN),
+            max_retention: AppliedTimeline::with_window_ms(
+                config.bounds.op_id_age_ms.max(OP_ID_RETENTION_MS_MIN),
+            ),
         })
     }
 
@@ -316,16 +318,16 @@ impl Group {
     ///
     /// The configuration is empty if `replica` is not among them. Such a replica joins an existing
     /// group, and receives the members from the leader.
-    pub(crate) fn first_members(
+    pub(crate) fn initial_conf_state(
         replica: ReplicaId,
-        founders: &[ReplicaId],
+        initial_voters: &[ReplicaId],
         learners: &[ReplicaId],
     ) -> ConfState {
-        if !founders.contains(&replica) && !learners.contains(&replica) {
+        if !initial_voters.contains(&replica) && !learners.contains(&replica) {
             return ConfState::default();
         }
         ConfState {
-            voters: founders.iter().map(|id| id.0).collect(),
+            voters: initial_voters.iter().map(|id| id.0).collect(),
             learners: learners.iter().map(|id| id.0).collect(),
             ..ConfState::default()
         }
@@ -334,17 +336,17 @@ impl Group {
     /// Returns the shard, if this is a data group.
     pub(crate) fn shard(&self) -> Option<&Shard> {
         match &self.machine {
-            Machine::Data(shard) => Some(shard),
-            Machine::Control(_) => None,
+            StateMachine::Data(shard) => Some(shard),
+            StateMachine::Control(_) => None,
         }
     }
 
     /// Returns the shard, if this is a data group and this replica has its complete state.
-    pub(crate) fn whole(&self) -> Option<&Shard> {
-        self.log().is_whole().then(|| self.shard())?
+    pub(crate) fn complete_shard(&self) -> Option<&Shard> {
+        self.log().is_complete().then(|| self.shard())?
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
 
@@ -365,29 +367,29 @@ impl Group {
     }
 
     /// Whether this replica is the only voter, and so forms a quorum by itself.
-    pub(crate) fn alone(&self) -> bool {
+    pub(crate) fn is_only_voter(&self) -> bool {
         let conf = self.log().conf();
         conf.voters == [self.replica.0] && conf.voters_outgoing.is_empty()
     }
 
     /// Whether the log lists no members, not even this replica. The replica then waits for a leader
     /// to send it the group's state.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(crate) fn has_no_members(&self) -> bool {
         let conf = self.log().conf();
-        !self.log().installing() && conf.voters.is_empty() && conf.learners.is_empty()
+        !self.log().is_installing() && conf.voters.is_empty() && conf.learners.is_empty()
     }
 
     /// Whether this replica is the leader and has committed an entry of its own term, so that its
     /// commit index is current.
-    pub(crate) fn established(&self) -> bool {
-        self.leads() && self.raft.raft.commit_to_current_term()
+    pub(crate) fn has_committed_in_term(&self) -> bool {
+        self.is_leader() && self.raft.raft.commit_to_current_term()
     }
 
     /// Whether this replica is the leader and has applied an entry of its own term. Its state then
     /// contains every write that was acknowledged before it was elected.
-    pub(crate) fn is_current(&self) -> bool {
+    pub(crate) fn has_applied_in_term(&self) -> bool {
         let applied = self.machine.applied();
-        self.established()
+        self.has_committed_in_term()
             && !self.needs_snapshot()
             && self
                 .raft
@@ -400,21 +402,21 @@ impl Group {
     /// Starts an election immediately. Used when there is no reason to wait for the election
     /// timeout.
     pub(crate) fn campaign(&mut self, rng: &mut StdRng) {
-        ignore_refusal(&self.raft.campaign());
-        self.impose_timeout(rng);
+        ignore_raft_error(&self.raft.campaign());
+        self.override_election_timeout(rng);
     }
 
     /// Advances Raft and the group's tick counters by one tick.
     pub(crate) fn tick(&mut self, now: Now, rng: &mut StdRng) {
         let applied = self.machine.applied();
-        self.settled.note(now, applied);
-        self.aged.note(now, applied);
+        self.min_retention.record(now, applied);
+        self.max_retention.record(now, applied);
         self.activity.tick();
-        if let Some(spanning) = &mut self.spanning {
-            spanning.demand.tick();
+        if let Some(multi_zone) = &mut self.multi_zone {
+            multi_zone.write_load.tick();
         }
         self.raft.tick();
-        self.impose_timeout(rng);
+        self.override_election_timeout(rng);
     }
 
     /// Passes a Raft message from another replica to raft-rs.
@@ -427,19 +429,19 @@ impl Group {
             // because of it.
             message.commit = 0;
         }
-        ignore_refusal(&self.raft.step(message));
-        self.impose_timeout(rng);
+        ignore_raft_error(&self.raft.step(message));
+        self.override_election_timeout(rng);
     }
 
     /// Replaces raft-rs's randomized election timeout with one derived from `rng`.
     ///
     /// raft-rs draws a timeout from its own RNG after each change of term or role. That timeout is
     /// replaced before it can take effect, so that a run is reproducible from its seed.
-    pub(crate) fn impose_timeout(&mut self, rng: &mut StdRng) {
+    pub(crate) fn override_election_timeout(&mut self, rng: &mut StdRng) {
         let raft = &self.raft.raft;
-        let role = Role {
+        let role = ObservedRole {
             term: raft.term,
-            leads: raft.state == StateRole::Leader,
+            is_leader: raft.state == StateRole::Leader,
             state: match raft.state {
                 StateRole::Follower => 0,
                 StateRole::Candidate => 1,
@@ -448,52 +450,56 @@ impl Group {
             },
             leader: raft.leader_id,
         };
-        if (role.term, role.state) != (self.seen.term, self.seen.state)
-            || self.seen == Role::default()
+        if (role.term, role.state) != (self.observed_role.term, self.observed_role.state)
+            || self.observed_role == ObservedRole::default()
         {
             self.timeout_ticks =
                 rng.random_range(self.election_ticks..self.election_ticks.saturating_mul(2));
         }
-        let timeout = self.timeout_of(self.timeout_ticks);
+        let timeout = self.effective_timeout(self.timeout_ticks);
         self.raft.raft.set_randomized_election_timeout(timeout);
-        self.seen.state = role.state;
-        self.seen.term = role.term;
+        self.observed_role.state = role.state;
+        self.observed_role.term = role.term;
     }
 
     /// Handles any change of leader since the last call. Returns a `RoleChange` if this replica
     /// gained or lost leadership.
-    pub(crate) fn note_role(&mut self, observe: bool, desk: &mut Desk) -> Option<RoleChange> {
-        let (leads, leader) = (self.leads(), self.raft.raft.leader_id);
-        if leads == self.seen.leads && leader == self.seen.leader {
+    pub(crate) fn detect_role_change(
+        &mut self,
+        observe: bool,
+        tracker: &mut RequestTracker,
+    ) -> Option<RoleChange> {
+        let (is_leader, leader) = (self.is_leader(), self.raft.raft.leader_id);
+        if is_leader == self.observed_role.is_leader && leader == self.observed_role.leader {
             return None;
         }
-        if leader != self.seen.leader {
-            desk.is_led_by(self.id, self.leader());
-            desk.out.notices.push(Notice::Leader {
+        if leader != self.observed_role.leader {
+            tracker.set_local_leader(self.id, self.leader());
+            tracker.out.notices.push(Notice::Leader {
                 group: self.id,
                 leader: self.leader(),
                 term: self.term(),
             });
         }
-        let change = match (self.seen.leads, leads) {
+        let change = match (self.observed_role.is_leader, is_leader) {
             (false, true) => Some(RoleChange::Gained),
             (true, false) => Some(RoleChange::Lost),
             (true, true) | (false, false) => None,
         };
         if change.is_some() {
             self.activity = PeerActivity::new(self.voters());
-            self.telling.forget();
-            self.locked.clear();
-            self.spanning_role();
+            self.notified_commits.clear();
+            self.blocked_writes.clear();
+            self.reset_multi_zone_state();
         }
         if observe && change == Some(RoleChange::Gained) {
-            desk.out.observations.push(Observation::Leads {
+            tracker.out.observations.push(Observation::Leads {
                 group: self.id,
                 term: self.term(),
             });
         }
-        self.seen.leads = leads;
-        self.seen.leader = leader;
+        self.observed_role.is_leader = is_leader;
+        self.observed_role.leader = leader;
         change
     }
 
@@ -503,15 +509,15 @@ impl Group {
     }
 
     /// Returns the number of operations that are queued and not yet proposed, excluding merges.
-    pub(crate) fn queued(&self) -> usize {
+    pub(crate) fn queued_ops(&self) -> usize {
         self.queue.len().saturating_add(self.control_queue.len())
     }
 
     /// Returns the number of queued operations, the number of queued reads, and whether the merge
     /// queue is empty. Callers compare two results to detect new work.
-    pub(crate) fn awaits_turn(&self) -> (usize, usize, bool) {
+    pub(crate) fn pending_work(&self) -> (usize, usize, bool) {
         let reads = self.reads.waiting.len();
-        (self.queued(), reads, self.merges.is_empty())
+        (self.queued_ops(), reads, self.merges.is_empty())
     }
 
     /// Returns the group's status report.
@@ -520,7 +526,7 @@ impl Group {
         GroupStatus {
             group: self.id,
             leader: self.leader(),
-            leads: self.leads(),
+            is_leader: self.is_leader(),
             term: self.term(),
             commit: self.raft.raft.raft_log.committed,
             applied: self.machine.applied(),
@@ -528,25 +534,25 @@ impl Group {
             log_bytes: self.log().bytes(),
             outbox_bytes: meta.map_or(0, |meta| meta.outbox_bytes),
             op_ids: meta.map_or(0, |meta| meta.op_count),
-            comparing: meta.is_some_and(|meta| meta.compare.is_some()),
+            in_anti_entropy: meta.is_some_and(|meta| meta.anti_entropy.is_some()),
             disk_lost: self.disk_lost,
-            degraded: self.degraded(),
+            degraded: self.degraded_zones(),
             breach_ms: None,
-            backup_ms: meta.map_or(0, |meta| meta.gone.backup_ms),
-            holds: meta.map_or_else(ShardCounts::default, |meta| ShardCounts {
+            backup_ms: meta.map_or(0, |meta| meta.deletion_log.backup_ms),
+            counts: meta.map_or_else(ShardCounts::default, |meta| ShardCounts {
                 keys: meta.keys,
                 conflicts: meta.conflicts,
                 written: meta.received.get(meta.incarnation),
             }),
-            refused: Refused::default(),
-            leases_from_ms: None,
+            rejections: RejectReasons::default(),
+            lease_grace_until_ms: None,
         }
     }
 }
 
 /// Discards the result of a call into Raft. Raft returns errors for stale and unknown messages,
 /// which are expected because links may duplicate and reorder messages.
-const fn ignore_refusal(_result: &raft::Result<()>) {}
+const fn ignore_raft_error(_result: &raft::Result<()>) {}
 
 /// A change of this replica's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -556,7 +562,7 @@ pub(crate) enum RoleChange {
 }
 
 /// Wraps a Raft message in a `PeerMessage`, and returns it with its destination node.
-fn addressed(group: GroupId, message: Message) -> (NodeId, PeerMessage) {
+fn to_peer_message(group: GroupId, message: Message) -> (NodeId, PeerMessage) {
     (
         ReplicaId(message.to).node(),
         PeerMessage::Raft {

@@ -12,46 +12,55 @@ use std::collections::VecDeque;
 use crate::time::{MS, Now};
 
 /// Number of samples per window.
-const NOTES: u64 = 16;
+const SAMPLES_PER_WINDOW: u64 = 16;
 
 /// Samples of a replica's applied index over a sliding time window.
 #[derive(Debug)]
-pub(crate) struct Past {
-    age_ns: u64,
+pub(crate) struct AppliedTimeline {
+    window_ns: u64,
     /// Pairs of a monotonic time and the applied index at that time, oldest first.
-    notes: VecDeque<(u64, u64)>,
+    samples: VecDeque<(u64, u64)>,
 }
 
-impl Past {
+impl AppliedTimeline {
     /// Creates a timeline that covers the last `window_ms` milliseconds.
-    pub(crate) const fn of_ms(age_ms: u64) -> Self {
+    pub(crate) const fn with_window_ms(window_ms: u64) -> Self {
         Self {
-            age_ns: age_ms.saturating_mul(MS),
-            notes: VecDeque::new(),
+            window_ns: window_ms.saturating_mul(MS),
+            samples: VecDeque::new(),
         }
     }
 
     /// Records the applied index if the next sample is due.
-    pub(crate) fn note(&mut self, now: Now, applied: u64) {
-        let last = self.notes.back();
-        if last.is_some_and(|(at, _)| now.mono_ns < at.saturating_add(self.age_ns / NOTES)) {
+    pub(crate) fn record(&mut self, now: Now, applied: u64) {
+        let last = self.samples.back();
+        if last.is_some_and(|(at, _)| {
+            now.mono_ns < at.saturating_add(self.window_ns / SAMPLES_PER_WINDOW)
+        }) {
             return;
         }
-        self.notes.push_back((now.mono_ns, applied));
-        while self.notes.get(1).is_some_and(|note| self.is_old(now, note)) {
-            self.notes.pop_front();
+        self.samples.push_back((now.mono_ns, applied));
+        while self
+            .samples
+            .get(1)
+            .is_some_and(|sample| self.is_before_window(now, sample))
+        {
+            self.samples.pop_front();
         }
     }
 
     /// Returns the highest log index that is known to have been applied at least one window ago, or
     /// 0 if there is none.
-    pub(crate) fn through(&self, now: Now) -> u64 {
-        let old = self.notes.iter().take_while(|note| self.is_old(now, note));
+    pub(crate) fn index_before_window(&self, now: Now) -> u64 {
+        let old = self
+            .samples
+            .iter()
+            .take_while(|sample| self.is_before_window(now, sample));
         old.last().map_or(0, |(_, applied)| *applied)
     }
 
-    fn is_old(&self, now: Now, (at, _): &(u64, u64)) -> bool {
-        at.saturating_add(self.age_ns) <= now.mono_ns
+    fn is_before_window(&self, now: Now, (at, _): &(u64, u64)) -> bool {
+        at.saturating_add(self.window_ns) <= now.mono_ns
     }
 }
 
@@ -67,22 +76,22 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_so_long_ago_is_known_to_a_sixteenth() {
-        let mut past = Past::of_ms(1_600);
+    fn earlier_applied_index_is_accurate_to_a_sixteenth_of_the_window() {
+        let mut timeline = AppliedTimeline::with_window_ms(1_600);
         for ms in 0..10_000 {
-            past.note(at(ms), ms);
-            let through = past.through(at(ms));
+            timeline.record(at(ms), ms);
+            let through = timeline.index_before_window(at(ms));
             let expected = ms.saturating_sub(1_700)..=ms.saturating_sub(1_600);
             assert!(expected.contains(&through), "{through} at {ms}");
-            assert!(past.notes.len() <= 18);
+            assert!(timeline.samples.len() <= 18);
         }
     }
 
     #[test]
-    fn nothing_is_old_after_the_start_and_everything_after_a_long_pause() {
-        let mut past = Past::of_ms(1_600);
-        past.note(at(5), 7);
-        assert_eq!(past.through(at(1_604)), 0);
-        assert_eq!(past.through(at(1_000_000)), 7);
+    fn no_entry_is_old_after_startup_and_all_are_after_a_long_pause() {
+        let mut timeline = AppliedTimeline::with_window_ms(1_600);
+        timeline.record(at(5), 7);
+        assert_eq!(timeline.index_before_window(at(1_604)), 0);
+        assert_eq!(timeline.index_before_window(at(1_000_000)), 7);
     }
 }

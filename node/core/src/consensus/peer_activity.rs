@@ -8,32 +8,34 @@ use crate::ids::ReplicaId;
 /// The number of ticks since the last message of each replica.
 #[derive(Debug, Default)]
 pub(super) struct PeerActivity {
-    silent_ticks: BTreeMap<ReplicaId, usize>,
+    ticks_since_message: BTreeMap<ReplicaId, usize>,
 }
 
 impl PeerActivity {
     /// Resets the tracker after a leadership change: each of the `voters` counts as having just
     /// sent a message.
     pub(super) fn new(voters: impl Iterator<Item = ReplicaId>) -> Self {
-        let silent_ticks = voters.map(|replica| (replica, 0)).collect();
-        Self { silent_ticks }
+        let ticks_since_message = voters.map(|replica| (replica, 0)).collect();
+        Self {
+            ticks_since_message,
+        }
     }
 
     /// Records a message from a replica.
     pub(super) fn record_message(&mut self, from: ReplicaId) {
-        self.silent_ticks.insert(from, 0);
+        self.ticks_since_message.insert(from, 0);
     }
 
     /// Counts one tick for every replica.
     pub(super) fn tick(&mut self) {
-        for ticks in self.silent_ticks.values_mut() {
+        for ticks in self.ticks_since_message.values_mut() {
             *ticks = ticks.saturating_add(1);
         }
     }
 
     /// Whether the last message of a replica is less than `ticks` old.
     pub(super) fn is_active_within(&self, replica: ReplicaId, ticks: usize) -> bool {
-        let silent = self.silent_ticks.get(&replica);
-        silent.is_some_and(|silent| *silent < ticks)
+        let elapsed = self.ticks_since_message.get(&replica);
+        elapsed.is_some_and(|elapsed| *elapsed < ticks)
     }
 }

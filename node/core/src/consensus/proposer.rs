@@ -2,17 +2,17 @@
 
 use meridian_causal::Incarnation;
 
-use super::history::History;
-use super::members::Wanted;
-use super::{Group, Machine};
+use super::history::RollbackDetector;
+use super::members::TargetMembers;
+use super::{Group, StateMachine};
 use crate::api::write::Effect;
 use crate::control::ControlCommand;
-use crate::desk::pending::What;
-use crate::desk::{Desk, Routed};
+use crate::desk::pending::WaitReason;
+use crate::desk::{RequestTracker, Routed};
 use crate::ids::GroupId;
 use crate::log::command::Op;
 use crate::shard::Shard;
-use crate::time::stamps::Stamped;
+use crate::time::stamps::StampTime;
 
 /// Write access to a group's queues, and read access to its state.
 ///
@@ -50,24 +50,24 @@ impl Proposer<'_> {
     /// change anything else.
     pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
         match &mut self.group.machine {
-            Machine::Data(shard) => Some(shard),
-            Machine::Control(_) => None,
+            StateMachine::Data(shard) => Some(shard),
+            StateMachine::Control(_) => None,
         }
     }
 
     /// Whether this replica is the leader.
-    pub(crate) fn leads(&self) -> bool {
-        self.group.leads()
+    pub(crate) fn is_leader(&self) -> bool {
+        self.group.is_leader()
     }
 
     /// Whether this replica is the leader and has applied an entry of its own term.
-    pub(crate) fn is_current(&self) -> bool {
-        self.group.is_current()
+    pub(crate) fn has_applied_in_term(&self) -> bool {
+        self.group.has_applied_in_term()
     }
 
     /// Returns the number of operations that are queued and not yet proposed, excluding merges.
-    pub(crate) fn queued(&self) -> usize {
-        self.group.queued()
+    pub(crate) fn queued_ops(&self) -> usize {
+        self.group.queued_ops()
     }
 
     /// Queues an operation for the next turn.
@@ -92,21 +92,26 @@ impl Proposer<'_> {
     }
 
     /// Registers a request and queues it for the group's next read index.
-    pub(crate) fn await_index(&mut self, desk: &mut Desk, routed: &Routed, what: What) {
-        if let Some(ticket) = desk.ticket(routed, what) {
+    pub(crate) fn await_read_index(
+        &mut self,
+        tracker: &mut RequestTracker,
+        routed: &Routed,
+        reason: WaitReason,
+    ) {
+        if let Some(ticket) = tracker.register_request(routed, reason) {
             self.group.reads.waiting.push(ticket);
         }
     }
 
     /// Queues the entry that marks older op ids as possibly lost. See [`Group::mark_op_ids_lost`].
-    pub(crate) fn forget_before(&mut self, stamped: Stamped) -> bool {
-        self.group.forget_before(stamped)
+    pub(crate) fn mark_op_ids_lost(&mut self, op_id_time: StampTime) -> bool {
+        self.group.mark_op_ids_lost(op_id_time)
     }
 
     /// Returns whether the group is confirmed to have the `target` members, and proposes the
     /// barrier entry if needed. See [`Group::confirm_members`].
-    pub(crate) fn has_settled(&mut self, wanted: &Wanted) -> bool {
-        self.group.has_settled(wanted)
+    pub(crate) fn confirm_members(&mut self, target: &TargetMembers) -> bool {
+        self.group.confirm_members(target)
     }
 
     /// Ends the group's quiescence, so that the next tick visits it.
@@ -116,16 +121,16 @@ impl Proposer<'_> {
 
     /// Returns the record of which writes other zones may have received. It is used to detect an
     /// outdated copy of the store.
-    pub(crate) const fn history_mut(&mut self) -> &mut History {
-        &mut self.group.history
+    pub(crate) const fn rollback_detector_mut(&mut self) -> &mut RollbackDetector {
+        &mut self.group.rollback_detector
     }
 
     /// Records that the writes of `incarnation` up to `counter` are being sent to another zone. Has
     /// no effect unless it is the group's own incarnation.
-    pub(crate) fn offered(&mut self, incarnation: Incarnation, counter: u64) {
+    pub(crate) fn record_sent(&mut self, incarnation: Incarnation, counter: u64) {
         let own = self.shard().map(|shard| shard.meta().incarnation);
         if own == Some(incarnation) {
-            self.group.history.offer(counter);
+            self.group.rollback_detector.record_sent(counter);
         }
     }
 }

@@ -16,40 +16,40 @@ use crate::ids::RequestId;
 
 /// The tickets of a group's pending linearizable reads, by stage.
 #[derive(Default)]
-pub(crate) struct Reads {
+pub(crate) struct ReadIndexQueue {
     /// Reads for which no read index has been requested yet.
     pub(super) waiting: Vec<RequestId>,
     /// Reads that wait for the leadership confirmation, by the id of their read index request.
-    asked: BTreeMap<u64, Vec<RequestId>>,
-    next: u64,
+    in_flight: BTreeMap<u64, Vec<RequestId>>,
+    last_request_id: u64,
     /// Confirmed reads with their read index. They are released once that index is applied and
     /// written.
     confirmed: Vec<(u64, Vec<RequestId>)>,
 }
 
-impl Reads {
+impl ReadIndexQueue {
     /// Requests one read index for all pending reads. A sole voter (`is_alone`) needs no
     /// confirmation.
-    pub(super) fn ask_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_alone: bool) {
+    pub(super) fn request_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_only_voter: bool) {
         let tickets = std::mem::take(&mut self.waiting);
-        if is_alone {
+        if is_only_voter {
             self.confirmed.push((raft.raft.raft_log.committed, tickets));
             return;
         }
-        self.next = self.next.saturating_add(1);
-        self.asked.insert(self.next, tickets);
-        raft.read_index(self.next.to_be_bytes().to_vec());
+        self.last_request_id = self.last_request_id.saturating_add(1);
+        self.in_flight.insert(self.last_request_id, tickets);
+        raft.read_index(self.last_request_id.to_be_bytes().to_vec());
     }
 
     /// Marks reads as confirmed, given the read states from Raft's `Ready`.
-    pub(super) fn take_read_states(&mut self, states: Vec<raft::ReadState>) {
+    pub(super) fn record_read_states(&mut self, states: Vec<raft::ReadState>) {
         for state in states {
-            let Ok(number) =
+            let Ok(request_id) =
                 <[u8; 8]>::try_from(state.request_ctx.as_slice()).map(u64::from_be_bytes)
             else {
                 continue;
             };
-            if let Some(tickets) = self.asked.remove(&number) {
+            if let Some(tickets) = self.in_flight.remove(&request_id) {
                 self.confirmed.push((state.index, tickets));
             }
         }
@@ -76,8 +76,8 @@ impl Reads {
     /// leadership.
     pub(crate) fn fail_reads(&mut self) -> Vec<RequestId> {
         let mut tickets = std::mem::take(&mut self.waiting);
-        for asked in std::mem::take(&mut self.asked).into_values() {
-            tickets.extend(asked);
+        for batch in std::mem::take(&mut self.in_flight).into_values() {
+            tickets.extend(batch);
         }
         tickets
     }

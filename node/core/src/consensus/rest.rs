@@ -11,38 +11,39 @@ use super::Group;
 use crate::time::Now;
 
 /// Minimum time between two ticks of a quiescent group.
-const REST_MS: u64 = 900;
+const QUIESCENCE_MS: u64 = 900;
 
 /// Range of a per-group offset that is added to `QUIESCENCE_MS`, so that not all groups are visited
 /// in the same tick.
-const SPREAD_MS: u64 = 200;
+const JITTER_MS: u64 = 200;
 
 impl Group {
     /// Whether the tick at `now` skips this group.
-    pub(crate) fn is_resting(&self, now: Now) -> bool {
-        now.mono_ns < self.rests_until_ns
+    pub(crate) fn is_quiescent(&self, now: Now) -> bool {
+        now.mono_ns < self.quiescent_until_ns
     }
 
     /// Ends the group's quiescence, so that the next tick visits it.
     pub(crate) fn wake(&mut self) {
-        self.rests_until_ns = 0;
+        self.quiescent_until_ns = 0;
     }
 
     /// Makes the group quiescent if it has nothing to do. The caller must have checked that the
     /// components built on the group are idle.
-    pub(crate) fn rest(&mut self, now: Now) {
+    pub(crate) fn quiesce_if_idle(&mut self, now: Now) {
         if self.is_idle() {
-            let place = u64::from(self.id.shard.0).wrapping_mul(37);
-            let place = place.wrapping_add(u64::from(self.id.keyspace.0));
-            self.rests_until_ns = now.after_ms(REST_MS.saturating_add(place % SPREAD_MS));
+            let hash = u64::from(self.id.shard.0).wrapping_mul(37);
+            let hash = hash.wrapping_add(u64::from(self.id.keyspace.0));
+            self.quiescent_until_ns = now.after_ms(QUIESCENCE_MS.saturating_add(hash % JITTER_MS));
         }
     }
 
     fn is_idle(&self) -> bool {
-        let is_only = self.alone() && self.log().conf().learners.is_empty();
-        let is_whole = self.established() && !self.disk_lost && !self.quarantined();
-        let waits = self.has_work() || !self.locked.is_empty() || self.is_handing_over();
-        let is_done = self.shard().is_some_and(|shard| shard.locks().is_empty());
-        is_only && is_whole && !waits && is_done
+        let is_only_member = self.is_only_voter() && self.log().conf().learners.is_empty();
+        let is_healthy = self.has_committed_in_term() && !self.disk_lost && !self.is_quarantined();
+        let is_busy =
+            self.has_work() || !self.blocked_writes.is_empty() || self.is_transferring_leadership();
+        let has_no_locks = self.shard().is_some_and(|shard| shard.locks().is_empty());
+        is_only_member && is_healthy && !is_busy && has_no_locks
     }
 }

@@ -11,20 +11,20 @@ use rand::rngs::StdRng;
 
 use crate::api::message::{PeerMessage, RaftSnapshot};
 use crate::consensus::Group;
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
-use crate::limits::{SNAPSHOT_PAGE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_TOLD_MS_MAX, VIEWS_MAX};
-use crate::node::Node;
+use crate::limits::{SNAPSHOT_PAGE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX, VIEWS_MAX};
+use crate::node::NodeContext;
 use crate::store::keys;
 use crate::time::Now;
 
 /// The open snapshot views of a core, by snapshot id.
 #[derive(Default)]
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotSenders {
     open: BTreeMap<u64, OpenSnapshot>,
     /// The groups whose Raft may have requested a snapshot.
-    wanted: BTreeSet<GroupId>,
+    requested: BTreeSet<GroupId>,
 }
 
 struct OpenSnapshot {
@@ -32,62 +32,70 @@ struct OpenSnapshot {
     view: Box<dyn View>,
     used_at: Now,
     /// Whether the last page has been sent.
-    told: bool,
+    is_fully_sent: bool,
 }
 
 impl OpenSnapshot {
     fn is_idle(&self, now: Now) -> bool {
-        let kept_ms = if self.told {
-            VIEW_TOLD_MS_MAX
+        let timeout_ms = if self.is_fully_sent {
+            VIEW_LINGER_MS_MAX
         } else {
             VIEW_IDLE_MS_MAX
         };
-        now.mono_ns >= self.used_at.after_ms(kept_ms)
+        now.mono_ns >= self.used_at.after_ms(timeout_ms)
     }
 }
 
-impl Snapshots {
+impl SnapshotSenders {
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
 
     /// Records whether `group` needs a snapshot. Called after each call into the group's Raft.
-    pub(crate) fn note(&mut self, group: &Group) {
+    pub(crate) fn record_request(&mut self, group: &Group) {
         if group.wants_snapshot() {
-            self.wanted.insert(group.id);
+            self.requested.insert(group.id);
         }
     }
 }
 
-impl Snapshots {
+impl SnapshotSenders {
     /// Returns the groups that requested a Raft snapshot and for which `wants` still holds, and
     /// forgets the others.
-    pub(crate) fn retain_wanted(&mut self, wants: impl Fn(GroupId) -> bool) -> BTreeSet<GroupId> {
-        self.wanted.retain(|id| wants(*id));
-        self.wanted.clone()
+    pub(crate) fn retain_requested(
+        &mut self,
+        wants: impl Fn(GroupId) -> bool,
+    ) -> BTreeSet<GroupId> {
+        self.requested.retain(|id| wants(*id));
+        self.requested.clone()
     }
 
     /// Opens a view for a group and offers it to Raft. Returns false if no view can be opened now.
     ///
     /// Must be called before a turn applies anything, so that the view is the state at the applied
     /// index.
-    pub(crate) fn open_view(&mut self, node: &Node, rng: &mut StdRng, group: &mut Group) -> bool {
+    pub(crate) fn open_view(
+        &mut self,
+        node: &NodeContext,
+        rng: &mut StdRng,
+        group: &mut Group,
+    ) -> bool {
         if self.open.len() >= VIEWS_MAX {
             return false;
         }
-        let Some(view) = node.reported(node.engine.view().map_err(Error::from)) else {
+        let Some(view) = node.ok_or_report(node.engine.view().map_err(Error::from)) else {
             return false;
         };
-        let number: u64 = rng.random();
+        let snapshot_id: u64 = rng.random();
         self.open.retain(|_, snapshot| snapshot.group != group.id);
         let snapshot = OpenSnapshot {
             group: group.id,
             view,
             used_at: node.now,
-            told: false,
+            is_fully_sent: false,
         };
-        self.open.insert(number, snapshot);
-        group.offer_snapshot(number);
+        self.open.insert(snapshot_id, snapshot);
+        group.offer_snapshot(snapshot_id);
         true
     }
 
@@ -102,10 +110,10 @@ impl Snapshots {
     /// Returns whether the group needs a turn.
     ///
     /// `group` is `None` if the group `id` is not on this core.
-    pub(crate) fn take(
+    pub(crate) fn handle_message(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         mut group: Option<&mut Group>,
         from: NodeId,
         id: GroupId,
@@ -113,52 +121,55 @@ impl Snapshots {
     ) -> bool {
         match body {
             RaftSnapshot::Fetch { snapshot, after } => {
-                let page = self.page(node.now, id, snapshot, after);
-                let answer = page.unwrap_or_else(|error| {
-                    desk.out.unreadable(&error);
+                let page = self.read_page(node.now, id, snapshot, after);
+                let response = page.unwrap_or_else(|error| {
+                    tracker.out.report_read_error(&error);
                     if let Some(group) = &mut group {
-                        group.note_failed_read(&error);
+                        group.record_failed_read(&error);
                     }
                     RaftSnapshot::Lost { snapshot }
                 });
                 let mut needs_turn = false;
-                if let RaftSnapshot::Lost { .. } = &answer
+                if let RaftSnapshot::Lost { .. } = &response
                     && let Some(group) = group
-                    && let Some(replica) = group.member_of(from)
+                    && let Some(replica) = group.replica_on_node(from)
                 {
-                    group.snapshot_failed(replica);
-                    self.note(group);
+                    group.report_snapshot_failure(replica);
+                    self.record_request(group);
                     needs_turn = true;
                 }
                 let message = PeerMessage::RaftSnapshot {
                     group: id,
-                    body: answer,
+                    body: response,
                 };
-                desk.out.messages.push((from, message));
+                tracker.out.messages.push((from, message));
                 needs_turn
             }
             RaftSnapshot::Page { .. } | RaftSnapshot::Lost { .. } => {
                 let Some(group) = group else {
                     return false;
                 };
-                desk.out
+                tracker
+                    .out
                     .messages
-                    .extend(group.download.take_page(id, body, node.now));
+                    .extend(group.download.receive_page(id, body, node.now));
                 true
             }
         }
     }
 
-    fn page(
+    fn read_page(
         &mut self,
         now: Now,
         id: GroupId,
-        number: u64,
+        snapshot_id: u64,
         after: Bytes,
     ) -> Result<RaftSnapshot, Error> {
-        let open = self.open.get_mut(&number);
+        let open = self.open.get_mut(&snapshot_id);
         let Some(snapshot) = open.filter(|snapshot| snapshot.group == id) else {
-            return Ok(RaftSnapshot::Lost { snapshot: number });
+            return Ok(RaftSnapshot::Lost {
+                snapshot: snapshot_id,
+            });
         };
         snapshot.used_at = now;
         let mut records = Vec::new();
@@ -189,9 +200,9 @@ impl Snapshots {
                 break;
             }
         }
-        snapshot.told |= done;
+        snapshot.is_fully_sent |= done;
         Ok(RaftSnapshot::Page {
-            snapshot: number,
+            snapshot: snapshot_id,
             after,
             records,
             done,

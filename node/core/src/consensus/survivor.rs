@@ -21,9 +21,9 @@ use raft::eraftpb::ConfChangeV2;
 use rand::rngs::StdRng;
 
 use super::Group;
-use super::history::History;
+use super::history::RollbackDetector;
 use super::log::is_member;
-use super::members::{Change, Wanted, leaving};
+use super::members::{MemberChange, TargetMembers, remove_member_change};
 use crate::catalog::Catalog;
 use crate::ids::{GroupId, ReplicaId};
 
@@ -35,64 +35,66 @@ impl Group {
         let voters: Vec<ReplicaId> = self.voters().collect();
         let others = voters.iter().filter(|voter| **voter != self.replica);
         let others: Vec<&ReplicaId> = others.collect();
-        let stands = conf.voters_outgoing.is_empty()
-            && !self.log().lets_voters_go_after(self.machine.applied());
+        let is_stable = conf.voters_outgoing.is_empty()
+            && !self.log().can_bypass_voters_after(self.machine.applied());
         match others[..] {
-            [other] if stands && voters.len() == 2 => Some(*other),
+            [other] if is_stable && voters.len() == 2 => Some(*other),
             _ => None,
         }
     }
 
     /// Whether each voter is known to have every entry that was ever committed.
-    fn are_proven(&self, founders: &[ReplicaId]) -> bool {
+    fn has_complete_voters(&self, initial_voters: &[ReplicaId]) -> bool {
         let voters: BTreeSet<ReplicaId> = self.voters().collect();
-        let have_founded = founders.iter().copied().collect::<BTreeSet<_>>() == voters;
-        have_founded
+        let are_initial_voters = initial_voters.iter().copied().collect::<BTreeSet<_>>() == voters;
+        are_initial_voters
             || self
                 .shard()
-                .is_some_and(|shard| shard.meta().members_at > 0)
+                .is_some_and(|shard| shard.meta().members_revision > 0)
     }
 
     /// Whether this is a zone-local group of two voters in which one could not continue alone if
     /// the other lost its disk. Groups that span zones never continue alone, and do not count as
     /// fragile.
-    pub(crate) fn is_fragile(&self, founders: &[ReplicaId]) -> bool {
-        let is_of_zone = self.shard().is_some() && !self.id.spans_zones();
-        is_of_zone && self.voters().count() == 2 && !self.are_proven(founders)
+    pub(crate) fn is_fragile(&self, initial_voters: &[ReplicaId]) -> bool {
+        let is_zone_local = self.shard().is_some() && !self.id.spans_zones();
+        is_zone_local && self.voters().count() == 2 && !self.has_complete_voters(initial_voters)
     }
 
     /// Returns a no-op change that ends the group's fragile state, if it is fragile. The change
     /// removes an initial voter that has already left.
-    pub(super) fn proof(&self, wanted: &Wanted) -> Option<Change> {
-        let mut founders = wanted.founders.iter().copied();
-        let gone = founders.find(|founder| !is_member(self.log().conf(), founder.0))?;
-        self.is_fragile(&wanted.founders).then_some(Change::Leave {
-            replica: gone,
-            revision: wanted.revision,
-        })
+    pub(super) fn completeness_marker(&self, target: &TargetMembers) -> Option<MemberChange> {
+        let mut initial_voters = target.initial_voters.iter().copied();
+        let former_voter = initial_voters.find(|voter| !is_member(self.log().conf(), voter.0))?;
+        self.is_fragile(&target.initial_voters)
+            .then_some(MemberChange::RemoveLearner {
+                replica: former_voter,
+                revision: target.revision,
+            })
     }
 
     /// Removes the other voter without a log entry and starts an election, if `is_lost` reports its
     /// disk as lost and that is safe. Returns whether the voter was removed.
-    fn outlive(
+    fn force_remove_lost_voter(
         &mut self,
-        founders: &[ReplicaId],
+        initial_voters: &[ReplicaId],
         is_lost: impl Fn(ReplicaId) -> bool,
         rng: &mut StdRng,
     ) -> bool {
         let Some(other) = self.other_voter().filter(|other| is_lost(*other)) else {
             return false;
         };
-        if self.shard().is_none() || !self.are_proven(founders) {
+        if self.shard().is_none() || !self.has_complete_voters(initial_voters) {
             return false;
         }
-        let change: ConfChangeV2 = leaving(other);
+        let change: ConfChangeV2 = remove_member_change(other);
         let Ok(conf) = self.raft.apply_conf_change(&change) else {
             return false;
         };
         self.raft.mut_store().set_conf(conf);
         self.assign_commit_groups();
-        self.history = History::begin(self.log().last(), &self.machine);
+        self.rollback_detector =
+            RollbackDetector::new(self.log().last_entry_index(), &self.machine);
         self.campaign(rng);
         true
     }
@@ -102,15 +104,15 @@ impl Group {
     ///
     /// A group that spans zones is excluded, because it would acknowledge writes that only one zone
     /// has.
-    pub(crate) fn outlive_other(&mut self, catalog: &Catalog, rng: &mut StdRng) -> bool {
+    pub(crate) fn recover_from_lost_voter(&mut self, catalog: &Catalog, rng: &mut StdRng) -> bool {
         let id = self.id;
         if id == GroupId::CONTROL || id.spans_zones() || self.leader().is_some() {
             return false;
         }
         let record = catalog.group_of(id.keyspace, id.shard, id.zone);
-        let founders = record.filter(|record| record.id == id);
-        let founders = founders.map_or(&[][..], |record| &record.founders);
-        let is_lost = |replica| catalog.is_of_former_disk(replica);
-        self.outlive(founders, is_lost, rng)
+        let initial_voters = record.filter(|record| record.id == id);
+        let initial_voters = initial_voters.map_or(&[][..], |record| &record.initial_voters);
+        let is_lost = |replica| catalog.is_on_lost_disk(replica);
+        self.force_remove_lost_voter(initial_voters, is_lost, rng)
     }
 }

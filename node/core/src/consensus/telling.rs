@@ -12,32 +12,32 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::{Group, addressed};
+use super::{Group, to_peer_message};
 use crate::api::output::Outputs;
 use crate::ids::GroupId;
-use crate::limits::COMMIT_TOLD_AFTER_MS;
+use crate::limits::COMMIT_NOTIFY_DELAY_MS;
 use crate::time::Now;
 
 /// The commit index that was last sent to each replica.
 #[derive(Debug, Default)]
-pub(crate) struct Telling {
-    told: BTreeMap<u64, u64>,
+pub(crate) struct NotifiedCommits {
+    by_replica: BTreeMap<u64, u64>,
     /// Whether the group has an entry in `PendingCommitNotices`.
-    is_awaited: bool,
+    is_scheduled: bool,
 }
 
 /// The commits of a core's groups that followers may not know of yet, oldest first. Each is a due
 /// time, a group and a commit index.
 #[derive(Debug, Default)]
-pub(crate) struct Untold(VecDeque<(u64, GroupId, u64)>);
+pub(crate) struct PendingCommitNotices(VecDeque<(u64, GroupId, u64)>);
 
-impl Untold {
+impl PendingCommitNotices {
     /// Schedules a notice if a follower has not been sent the group's commit index. Called after
     /// the group's part of a turn is written.
-    pub(crate) fn note(&mut self, now: Now, group: &mut Group) {
-        if !group.telling.is_awaited && group.is_untold(u64::MAX) {
-            group.telling.is_awaited = true;
-            let due_ns = now.after_ms(COMMIT_TOLD_AFTER_MS);
+    pub(crate) fn schedule(&mut self, now: Now, group: &mut Group) {
+        if !group.notified_commits.is_scheduled && group.has_unnotified_commit(u64::MAX) {
+            group.notified_commits.is_scheduled = true;
+            let due_ns = now.after_ms(COMMIT_NOTIFY_DELAY_MS);
             let committed = group.raft.raft.raft_log.committed;
             self.0.push_back((due_ns, group.id, committed));
         }
@@ -52,15 +52,15 @@ impl Untold {
 
     /// Sends the commit index to the followers, unless an append has already carried it. Returns
     /// whether the group then needs a turn.
-    pub(crate) fn tell(&mut self, now: Now, group: &mut Group, index: u64) -> bool {
-        group.telling.is_awaited = false;
-        let is_untold = group.is_untold(index);
-        if is_untold {
+    pub(crate) fn notify(&mut self, now: Now, group: &mut Group, index: u64) -> bool {
+        group.notified_commits.is_scheduled = false;
+        let needs_notice = group.has_unnotified_commit(index);
+        if needs_notice {
             group.raft.ping();
         } else {
-            self.note(now, group);
+            self.schedule(now, group);
         }
-        is_untold
+        needs_notice
     }
 
     /// Returns the monotonic time at which the oldest notice is due.
@@ -69,23 +69,23 @@ impl Untold {
     }
 }
 
-impl Telling {
+impl NotifiedCommits {
     /// Forgets the sent indexes after this replica gained or lost leadership.
-    pub(super) fn forget(&mut self) {
-        self.told.clear();
+    pub(super) fn clear(&mut self) {
+        self.by_replica.clear();
     }
 
     /// Adds Raft's messages to the outputs, and records the commit index that each append or
     /// heartbeat carries.
-    pub(super) fn post(&mut self, id: GroupId, messages: Vec<Message>, out: &mut Outputs) {
+    pub(super) fn send_messages(&mut self, id: GroupId, messages: Vec<Message>, out: &mut Outputs) {
         for message in messages {
             if matches!(
                 message.get_msg_type(),
                 MessageType::MsgAppend | MessageType::MsgHeartbeat
             ) {
-                self.told.insert(message.to, message.commit);
+                self.by_replica.insert(message.to, message.commit);
             }
-            out.messages.push(addressed(id, message));
+            out.messages.push(to_peer_message(id, message));
         }
     }
 }
@@ -93,13 +93,18 @@ impl Telling {
 impl Group {
     /// Whether this replica is the leader, and a follower stores a committed entry up to `index`
     /// without having been notified of its commit.
-    fn is_untold(&self, index: u64) -> bool {
+    fn has_unnotified_commit(&self, index: u64) -> bool {
         let index = index.min(self.raft.raft.raft_log.committed);
         let mut others = self.raft.raft.prs().iter();
-        self.leads()
+        self.is_leader()
             && others.any(|(id, progress)| {
-                let told = self.telling.told.get(id).copied().unwrap_or_default();
-                *id != self.replica.0 && told < index.min(progress.matched)
+                let notified = self
+                    .notified_commits
+                    .by_replica
+                    .get(id)
+                    .copied()
+                    .unwrap_or_default();
+                *id != self.replica.0 && notified < index.min(progress.matched)
             })
     }
 }

@@ -22,91 +22,91 @@
 
 use raft::eraftpb::{Entry, EntryType};
 
-use super::{Group, Machine};
+use super::{Group, StateMachine};
 use crate::log::command::{Command, Op};
 use crate::store::workspace::Workspace;
 
 /// The payload of an entry whose command is kept in memory. No encoded command begins with this
 /// byte, and an empty payload would denote one of Raft's internal entries.
-const UNWRITTEN: u8 = 0;
+const COMMAND_PLACEHOLDER: u8 = 0;
 
 impl Group {
     /// Whether this replica leads a data group and is its only member.
     pub(crate) fn is_only_member(&self) -> bool {
-        let is_data = matches!(self.machine, Machine::Data(_));
-        is_data && self.leads() && self.log().is_of(self.replica)
+        let is_data = matches!(self.machine, StateMachine::Data(_));
+        is_data && self.is_leader() && self.log().is_sole_member(self.replica)
     }
 
     /// Whether `entries` can be applied in this turn without being stored.
-    fn applies_at_once(&self, entries: &[Entry]) -> bool {
+    fn can_apply_unlogged(&self, entries: &[Entry]) -> bool {
         let Some(first) = entries.first() else {
             return false;
         };
-        let is_whole = self.may_apply();
+        let can_apply = self.can_apply();
         let is_next = self.machine.applied().saturating_add(1) == first.index
-            && self.log().last().saturating_add(1) == first.index;
+            && self.log().last_entry_index().saturating_add(1) == first.index;
         let is_normal = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
-        is_whole && is_next && self.is_only_member() && entries.iter().all(is_normal)
+        can_apply && is_next && self.is_only_member() && entries.iter().all(is_normal)
     }
 
     /// Whether an entry that is proposed now will be applied in this turn: only other unlogged
     /// entries lie between it and the applied index.
-    pub(super) fn proposes_at_once(&self) -> bool {
-        let last = self.log().last();
-        let unwritten = u64::try_from(self.unwritten.len()).unwrap_or(u64::MAX);
-        let is_whole = self.may_apply();
-        is_whole
+    pub(super) fn can_propose_unlogged(&self) -> bool {
+        let last = self.log().last_entry_index();
+        let unlogged = u64::try_from(self.unlogged_commands.len()).unwrap_or(u64::MAX);
+        let can_apply = self.can_apply();
+        can_apply
             && self.is_only_member()
             && self.machine.applied() == last
-            && self.raft.raft.raft_log.last_index() == last.saturating_add(unwritten)
+            && self.raft.raft.raft_log.last_index() == last.saturating_add(unlogged)
     }
 
     /// Proposes a command that this turn will apply, without encoding it. Returns its operations if
     /// Raft rejects it, and an empty list otherwise.
-    pub(super) fn propose_unwritten(&mut self, command: Command) -> Vec<Op> {
-        match self.raft.propose(Vec::new(), vec![UNWRITTEN]) {
+    pub(super) fn propose_unlogged(&mut self, command: Command) -> Vec<Op> {
+        match self.raft.propose(Vec::new(), vec![COMMAND_PLACEHOLDER]) {
             Ok(()) => {
                 let index = self.raft.raft.raft_log.last_index();
-                self.unwritten.push_back((index, command));
+                self.unlogged_commands.push_back((index, command));
                 Vec::new()
             }
-            Err(_refusal) => command.ops,
+            Err(_error) => command.ops,
         }
     }
 
     /// Removes and returns the command of the entry at `index`, if it was proposed without being
     /// encoded.
-    pub(super) fn take_unwritten(&mut self, index: u64) -> Option<Command> {
+    pub(super) fn take_unlogged_command(&mut self, index: u64) -> Option<Command> {
         let is_next = |(at, _): &(u64, Command)| *at == index;
-        let next = self.unwritten.front().is_some_and(is_next);
-        let next = next.then(|| self.unwritten.pop_front()).flatten();
+        let next = self.unlogged_commands.front().is_some_and(is_next);
+        let next = next.then(|| self.unlogged_commands.pop_front()).flatten();
         next.map(|(_, command)| command)
     }
 
     /// Appends Raft's new entries to the log. They are stored unless this turn can apply them.
-    pub(super) fn take_entries(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
-        if !self.applies_at_once(&entries) {
+    pub(super) fn append_entries(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
+        if !self.can_apply_unlogged(&entries) {
             assert!(
-                self.unwritten.is_empty(),
+                self.unlogged_commands.is_empty(),
                 "internal error: a Raft entry must be written to the log, but its contents were never serialized"
             );
             self.raft.mut_store().append(entries, work);
             return;
         }
-        self.hand_out(&entries);
+        self.mark_committed(&entries);
         self.raft.mut_store().append_unlogged(entries, work);
     }
 
     /// Drops the unlogged entries from memory. Called once the turn's batch is written and Raft has
     /// the new applied index.
-    pub(super) fn forget_unlogged(&mut self) {
-        let last = self.log().last();
+    pub(super) fn drop_unlogged_entries(&mut self) {
+        let last = self.log().last_entry_index();
         if self.log().is_unlogged(last) {
             assert!(
                 self.raft.raft.raft_log.applied == last,
                 "internal error: a Raft entry was neither written to the log nor applied"
             );
-            self.raft.mut_store().forget_unlogged();
+            self.raft.mut_store().drop_unlogged();
         }
     }
 }

@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 
 use super::{leases, placement, promote};
-use crate::api::request::{AlterAsk, KeyspaceAlter, Response};
-use crate::catalog::level::Level;
+use crate::api::request::{AlterRequest, KeyspaceAlter, Response};
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{
     Alter, AlterReport, Catalog, Divergence, Keyspace, Mode, Policy, PolicyChange, Promotion,
-    Returned,
+    RecoveryStatus,
 };
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
@@ -32,49 +32,49 @@ use crate::limits::KEYSPACES_MAX;
 
 /// Handles an alter request: starts an alter, applies it immediately if no groups move, or cancels
 /// one.
-pub(super) fn alter(
+pub(super) fn alter_keyspace(
     catalog: &mut Catalog,
-    asked: KeyspaceAlter,
+    request: KeyspaceAlter,
     nonce: u64,
 ) -> Result<Response, Error> {
-    let Some(old) = catalog.keyspace_named(&asked.name).cloned() else {
+    let Some(old) = catalog.keyspace_named(&request.name).cloned() else {
         return Err(Error::KeyspaceNotFound);
     };
-    if let AlterAsk::FreeLeases { zone } = asked.ask {
-        return leases::free(catalog, old.id, zone);
+    if let AlterRequest::FreeLeases { zone } = request.request {
+        return leases::end_grace_period(catalog, old.id, zone);
     }
-    end_lingering(catalog, &old);
+    drop_lingering_predecessor(catalog, &old);
     let old = catalog.keyspaces.get(&old.id).cloned().unwrap_or(old);
-    let change = match asked.ask {
-        AlterAsk::Change(change) => change,
-        AlterAsk::Cancel => return cancel(catalog, &old),
-        AlterAsk::Promote { zone, force } => {
+    let change = match request.request {
+        AlterRequest::Change(change) => change,
+        AlterRequest::Cancel => return cancel(catalog, &old),
+        AlterRequest::Promote { zone, force } => {
             return promote::promote(catalog, &old, zone, force, nonce);
         }
-        AlterAsk::GiveUpReturn => return promote::give_up_return(catalog, &old),
-        AlterAsk::FreeLeases { .. } => return Ok(altered(old.id, None)),
+        AlterRequest::AbandonRecovery => return promote::abandon_recovery(catalog, &old),
+        AlterRequest::FreeLeases { .. } => return Ok(altered_response(old.id, None)),
     };
-    if let Some(under_way) = same_under_way(catalog, &old, &change, asked.near)? {
-        return Ok(altered(old.id, Some(under_way)));
+    if let Some(in_progress) = find_identical_alter(catalog, &old, &change, request.local_zone)? {
+        return Ok(altered_response(old.id, Some(in_progress)));
     }
     let name = &old.name;
     if old.alter.is_some() {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "keyspace {name} is already being altered; wait for that to finish, or cancel it: kv keyspace alter {name} --cancel"
         )));
     }
-    if old.before.is_some() {
-        return Err(refused(format!(
+    if old.predecessor.is_some() {
+        return Err(invalid_argument(format!(
             "cannot alter keyspace {name} yet: a mirror was promoted, and the former home zone may still hold unreplicated writes. \
              Wait for that zone to return, or abandon those writes: kv divergence {name} --give-up"
         )));
     }
-    let policy = change.apply(&old.policy, catalog, asked.near)?;
-    let moves = !policy.same_walls(&old.policy);
+    let policy = change.apply(&old.policy, catalog, request.local_zone)?;
+    let moves = !policy.has_same_placement(&old.policy);
     if moves && old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost)
     {
         let promote = catalog.promote_hint(&old);
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "cannot move keyspace {name}: its home zone (the zone that accepts writes) has lost its data. Promote a mirror (a \
              read-only copy in another zone) instead: \
              {promote}"
@@ -84,15 +84,15 @@ pub(super) fn alter(
         if let Some(keyspace) = catalog.keyspaces.get_mut(&old.id) {
             keyspace.policy = policy;
         }
-        return Ok(altered(old.id, None));
+        return Ok(altered_response(old.id, None));
     }
-    let successor = succeed(catalog, &old, policy, nonce)?;
-    Ok(altered(old.id, Some(successor)))
+    let successor = create_successor(catalog, &old, policy, nonce)?;
+    Ok(altered_response(old.id, Some(successor)))
 }
 
 /// Returns the successor of the alter in progress if that alter has the same target policy as
 /// `change`. This makes it safe for an operator to retry a request that got no response.
-fn same_under_way(
+fn find_identical_alter(
     catalog: &Catalog,
     old: &Keyspace,
     change: &PolicyChange,
@@ -101,13 +101,16 @@ fn same_under_way(
     let Some(alter) = old.alter.as_ref().filter(|alter| alter.promotion.is_none()) else {
         return Ok(None);
     };
-    let wanted = change.clone().apply(&old.policy, catalog, near)?;
+    let target = change.clone().apply(&old.policy, catalog, near)?;
     let successor = catalog.keyspaces.get(&alter.successor);
-    let same = successor.is_some_and(|successor| successor.policy == wanted);
+    let same = successor.is_some_and(|successor| successor.policy == target);
     Ok(same.then_some(alter.successor))
 }
 
-pub(super) const fn altered(keyspace: KeyspaceId, successor: Option<KeyspaceId>) -> Response {
+pub(super) const fn altered_response(
+    keyspace: KeyspaceId,
+    successor: Option<KeyspaceId>,
+) -> Response {
     Response::KeyspaceAltered {
         keyspace,
         successor,
@@ -115,21 +118,21 @@ pub(super) const fn altered(keyspace: KeyspaceId, successor: Option<KeyspaceId>)
 }
 
 /// Creates and places the successor keyspace that will replace `old`, and returns its id.
-pub(super) fn succeed(
+pub(super) fn create_successor(
     catalog: &mut Catalog,
     old: &Keyspace,
     policy: Policy,
     nonce: u64,
 ) -> Result<KeyspaceId, Error> {
     if catalog.keyspaces.len() >= KEYSPACES_MAX {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "altering the keyspace this way needs a temporary second keyspace, but the cluster has reached its limit of \
              {KEYSPACES_MAX} keyspaces; delete an unused keyspace first"
         )));
     }
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let mut keyspace = placement::keyspace(catalog, id, "", old.shards, policy, nonce);
+    let mut keyspace = placement::new_keyspace(catalog, id, "", old.shards, policy, nonce);
     // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
     // greater than all earlier ones.
     let epochs = old.groups.iter().map(|group| group.id.epoch);
@@ -138,14 +141,14 @@ pub(super) fn succeed(
         group.id.epoch = epoch;
     }
     keyspace.lineage = old.lineage;
-    keyspace.before = Some(old.id);
+    keyspace.predecessor = Some(old.id);
     catalog.keyspaces.insert(id, keyspace);
     if let Some(old) = catalog.keyspaces.get_mut(&old.id) {
         old.alter = Some(Alter {
             successor: id,
             filled: BTreeSet::new(),
             sealing: 0,
-            finals: BTreeMap::new(),
+            final_vectors: BTreeMap::new(),
             ready: BTreeSet::new(),
             promotion: None,
         });
@@ -155,16 +158,16 @@ pub(super) fn succeed(
 
 fn cancel(catalog: &mut Catalog, old: &Keyspace) -> Result<Response, Error> {
     if old.alter.is_none() {
-        return Err(refused(
+        return Err(invalid_argument(
             "nothing to cancel: the keyspace is not being altered",
         ));
     }
-    give_up(catalog, old.id);
-    Ok(altered(old.id, None))
+    abandon_alter(catalog, old.id);
+    Ok(altered_response(old.id, None))
 }
 
 /// Abandons the alter or promotion in progress, and deletes its successor keyspace.
-fn give_up(catalog: &mut Catalog, old: KeyspaceId) {
+fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     if let Some(alter) = keyspace.and_then(|keyspace| keyspace.alter.take()) {
         catalog.keyspaces.remove(&alter.successor);
@@ -172,25 +175,26 @@ fn give_up(catalog: &mut Catalog, old: KeyspaceId) {
 }
 
 /// Records a group's progress in an alter, and starts the next stage once all groups have reported.
-pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
-    let Some(own) = catalog.keyspaces.get(&group.keyspace) else {
+pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
+    let Some(keyspace) = catalog.keyspaces.get(&group.keyspace) else {
         return;
     };
-    if !own.groups.iter().any(|record| record.id == group) {
+    if !keyspace.groups.iter().any(|record| record.id == group) {
         return;
     }
-    if report == AlterReport::Refilled {
-        disk_loss_mended(catalog, group);
+    if report == AlterReport::Rebuilt {
+        clear_disk_lost(catalog, group);
         return;
     }
     // A group whose only replica was wiped is recreated under a new id. Reports under the old id do
     // not count for the new group.
-    let members: Vec<GroupId> = own.groups.iter().map(|record| record.id).collect();
-    let all = |reported: &BTreeSet<GroupId>| members.iter().all(|id| reported.contains(id));
+    let group_ids: Vec<GroupId> = keyspace.groups.iter().map(|record| record.id).collect();
+    let all_reported =
+        |reported: &BTreeSet<GroupId>| group_ids.iter().all(|id| reported.contains(id));
     let old = if let AlterReport::Final { .. } = report {
-        Some(own.id)
+        Some(keyspace.id)
     } else {
-        own.before
+        keyspace.predecessor
     };
     let next_revision = catalog.revision.saturating_add(1);
     let old = old.and_then(|old| catalog.keyspaces.get_mut(&old));
@@ -200,41 +204,41 @@ pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: AlterReport)
     match report {
         AlterReport::Filled => {
             alter.filled.insert(group);
-            if all(&alter.filled) && alter.sealing == 0 {
+            if all_reported(&alter.filled) && alter.sealing == 0 {
                 alter.sealing = next_revision;
                 if alter.promotion.is_some() {
-                    take_name(catalog, old);
+                    transfer_name(catalog, old);
                 }
             }
         }
         AlterReport::Final { round, received } if alter.sealing == round => {
-            alter.finals.insert(group, received);
+            alter.final_vectors.insert(group, received);
         }
         AlterReport::Ready { round } if alter.sealing == round => {
             alter.ready.insert(group);
-            if all(&alter.ready) {
-                handed_over(catalog, old);
+            if all_reported(&alter.ready) {
+                finish_handover(catalog, old);
             }
         }
         AlterReport::Mirrored => {
-            if all(&alter.ready) {
-                end(catalog, old, Returned::Whole);
+            if all_reported(&alter.ready) {
+                drop_old_groups(catalog, old, RecoveryStatus::Complete);
             }
         }
-        AlterReport::Shown(shown) => {
+        AlterReport::MirrorFrozen(shown) => {
             if let Some(promotion) = &mut alter.promotion {
-                promotion.shown.get_or_insert(shown);
+                promotion.point.get_or_insert(shown);
             }
         }
-        AlterReport::NothingShown => {
-            let silent = |promotion: &Promotion| promotion.shown.is_none();
-            if alter.promotion.as_ref().is_some_and(silent) {
-                give_up(catalog, old);
+        AlterReport::MirrorEmpty => {
+            let has_no_generation = |promotion: &Promotion| promotion.point.is_none();
+            if alter.promotion.as_ref().is_some_and(has_no_generation) {
+                abandon_alter(catalog, old);
             }
         }
         AlterReport::Final { .. }
         | AlterReport::Ready { .. }
-        | AlterReport::Refilled
+        | AlterReport::Rebuilt
         | AlterReport::Settled { .. }
         | AlterReport::Mirror { .. }
         | AlterReport::Leases(_)
@@ -243,7 +247,7 @@ pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: AlterReport)
     }
 }
 
-fn disk_loss_mended(catalog: &mut Catalog, id: GroupId) {
+fn clear_disk_lost(catalog: &mut Catalog, id: GroupId) {
     let keyspace = catalog.keyspaces.get_mut(&id.keyspace);
     let groups = keyspace.map(|keyspace| &mut keyspace.groups);
     for group in groups.into_iter().flatten() {
@@ -254,7 +258,7 @@ fn disk_loss_mended(catalog: &mut Catalog, id: GroupId) {
 /// Abandons a sealing round that has timed out, for example because a zone was lost during it. The
 /// old groups resume serving, and the successor's groups return to filling. Has no effect on a
 /// deposed home zone, whose groups stay sealed permanently.
-pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64) {
+pub(super) fn abandon_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     let alter = keyspace
         .filter(|keyspace| !keyspace.moved)
@@ -264,7 +268,7 @@ pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
             successor: alter.successor,
             filled: BTreeSet::new(),
             sealing: 0,
-            finals: BTreeMap::new(),
+            final_vectors: BTreeMap::new(),
             ready: BTreeSet::new(),
             promotion: alter.promotion.take(),
         };
@@ -273,25 +277,25 @@ pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
 
 /// Abandons the sealing rounds in progress if raising the cluster to `level` enables the handover.
 /// A round therefore runs entirely with the handover or entirely without it.
-pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: Level) {
-    if catalog.level >= Level::HANDOVER || level < Level::HANDOVER {
+pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: FeatureLevel) {
+    if catalog.level >= FeatureLevel::HANDOVER || level < FeatureLevel::HANDOVER {
         return;
     }
     let keyspaces = catalog.keyspaces.values();
     let rounds =
         keyspaces.filter_map(|keyspace| Some((keyspace.id, keyspace.alter.as_ref()?.sealing)));
     for (keyspace, round) in rounds.filter(|(_, round)| *round > 0).collect::<Vec<_>>() {
-        give_up_sealing(catalog, keyspace, round);
+        abandon_sealing(catalog, keyspace, round);
     }
 }
 
 /// Transfers the keyspace name to the successor, which opens it for clients. Also removes earlier
 /// keyspaces of the lineage that have nothing left to hand over.
-fn take_name(catalog: &mut Catalog, old: KeyspaceId) {
+fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
     // No zone will mirror the old keyspace from now on, so stop waiting for its former home zone to
     // become its mirror.
     if let Some(current) = catalog.keyspaces.get(&old).cloned() {
-        end_lingering(catalog, &current);
+        drop_lingering_predecessor(catalog, &current);
     }
     // If the report is a duplicate, the name has already been transferred.
     let keyspace = catalog.keyspaces.get_mut(&old);
@@ -310,47 +314,47 @@ fn take_name(catalog: &mut Catalog, old: KeyspaceId) {
         successor.name = name;
         let diverged = promotion.map(|promotion| Divergence {
             old_home: old_home.unwrap_or_default(),
-            shown: promotion.shown.unwrap_or_default(),
-            returned: Returned::Awaited,
+            point: promotion.point.unwrap_or_default(),
+            recovery: RecoveryStatus::Pending,
         });
         successor.divergence = diverged.or(earlier);
     }
-    catalog.inherit_leases(old, successor, is_promoted);
-    let past = |keyspace: &Keyspace| keyspace.moved && keyspace.alter.is_none();
+    catalog.inherit_lease_grace(old, successor, is_promoted);
+    let is_obsolete = |keyspace: &Keyspace| keyspace.moved && keyspace.alter.is_none();
     catalog
         .keyspaces
-        .retain(|_, keyspace| !(past(keyspace) && keyspace.lineage == lineage));
+        .retain(|_, keyspace| !(is_obsolete(keyspace) && keyspace.lineage == lineage));
 }
 
 /// Finishes an alter once the successor has all data. If the old home zone will mirror the
 /// successor, the old groups are kept until it does, so that their data need not be sent back to
 /// that zone.
-fn handed_over(catalog: &mut Catalog, old: KeyspaceId) {
+fn finish_handover(catalog: &mut Catalog, old: KeyspaceId) {
     let promoted = catalog
         .keyspaces
         .get(&old)
         .is_some_and(|old| old.promotion().is_some());
     if !promoted {
-        take_name(catalog, old);
+        transfer_name(catalog, old);
     }
-    let is_kept = is_to_mirror(catalog, old).unwrap_or(false);
+    let is_kept = is_old_home_a_mirror(catalog, old).unwrap_or(false);
     if !is_kept {
-        end(catalog, old, Returned::Whole);
+        drop_old_groups(catalog, old, RecoveryStatus::Complete);
     } else if promoted {
-        returned(catalog, old, Returned::Whole);
+        set_recovery_status(catalog, old, RecoveryStatus::Complete);
     }
 }
 
 /// Returns whether the old home zone is one of the zones that mirror the successor.
-fn is_to_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
+fn is_old_home_a_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
     let old = catalog.keyspaces.get(&old)?;
     let successor = catalog.keyspaces.get(&old.alter.as_ref()?.successor)?;
     let (before, after) = (&old.policy, &successor.policy);
-    let modes = [before.mode, after.mode] == [Mode::Snapshot; 2];
-    let moved = before.home != after.home;
+    let both_snapshot = [before.mode, after.mode] == [Mode::Snapshot; 2];
+    let home_changed = before.home != after.home;
     Some(
-        modes
-            && moved
+        both_snapshot
+            && home_changed
             && successor.is_open()
             && before.home.is_some_and(|home| after.zones.contains(&home)),
     )
@@ -358,7 +362,7 @@ fn is_to_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
 
 /// Records in the successor's divergence report whether the old home zone's last writes were
 /// recovered.
-fn returned(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
+fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
     let alter = catalog
         .keyspaces
         .get(&old)
@@ -366,34 +370,34 @@ fn returned(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
     let successor = alter.map(|alter| alter.successor);
     let successor = successor.and_then(|id| catalog.keyspaces.get_mut(&id));
     if let Some(divergence) = successor.and_then(|successor| successor.divergence.as_mut()) {
-        divergence.returned = returned;
+        divergence.recovery = returned;
     }
 }
 
 /// Drops the groups of the predecessor of `current` if they have handed over all data and are kept
 /// only to seed a mirror.
-pub(super) fn end_lingering(catalog: &mut Catalog, current: &Keyspace) {
-    let Some(old) = current.before.filter(|_| current.is_open()) else {
+pub(super) fn drop_lingering_predecessor(catalog: &mut Catalog, current: &Keyspace) {
+    let Some(old) = current.predecessor.filter(|_| current.is_open()) else {
         return;
     };
     let alter = catalog
         .keyspaces
         .get(&old)
         .and_then(|old| old.alter.as_ref());
-    let all = |alter: &Alter| {
+    let all_ready = |alter: &Alter| {
         current
             .groups
             .iter()
             .all(|group| alter.ready.contains(&group.id))
     };
-    if alter.is_some_and(all) {
-        end(catalog, old, Returned::Whole);
+    if alter.is_some_and(all_ready) {
+        drop_old_groups(catalog, old, RecoveryStatus::Complete);
     }
 }
 
 /// Drops the groups of the old keyspace, from which no more data is expected. The record that the
 /// keyspace has moved is kept, for requests that are still in flight to it.
-pub(super) fn end(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
+pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
     let Some(keyspace) = catalog.keyspaces.get_mut(&old) else {
         return;
     };
@@ -402,15 +406,15 @@ pub(super) fn end(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
     };
     keyspace.groups.clear();
     if let Some(successor) = catalog.keyspaces.get_mut(&alter.successor) {
-        successor.before = None;
+        successor.predecessor = None;
         let promoted = successor.divergence.as_mut();
         if let Some(divergence) = promoted.filter(|_| alter.promotion.is_some()) {
-            divergence.returned = returned;
+            divergence.recovery = returned;
         }
     }
 }
 
-pub(super) fn refused(message: impl Into<String>) -> Error {
+pub(super) fn invalid_argument(message: impl Into<String>) -> Error {
     Error::InvalidArgument {
         message: message.into(),
     }
@@ -442,17 +446,17 @@ mod tests {
             zones: zones.collect(),
             nodes: nodes.collect(),
         };
-        placement::found(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap()
+        placement::initial_catalog(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
-    fn change(mode: Mode) -> KeyspaceAlter {
+    fn mode_change(mode: Mode) -> KeyspaceAlter {
         KeyspaceAlter {
             name: "default".to_owned(),
-            ask: AlterAsk::Change(PolicyChange {
+            request: AlterRequest::Change(PolicyChange {
                 mode: Some(mode),
                 ..PolicyChange::default()
             }),
-            near: ZoneId(1),
+            local_zone: ZoneId(1),
         }
     }
 
@@ -461,11 +465,11 @@ mod tests {
         groups.map(|group| (group.id, group.incarnation)).collect()
     }
 
-    fn round(catalog: &Catalog, old: KeyspaceId) -> u64 {
+    fn sealing_round(catalog: &Catalog, old: KeyspaceId) -> u64 {
         catalog.keyspaces[&old].alter.as_ref().unwrap().sealing
     }
 
-    fn last_write(round: u64, incarnation: Incarnation) -> AlterReport {
+    fn final_report(round: u64, incarnation: Incarnation) -> AlterReport {
         let mut received = VersionVector::new();
         received.advance(incarnation, 5);
         AlterReport::Final { round, received }
@@ -473,39 +477,39 @@ mod tests {
 
     /// Applies all reports of an alter in order, except the last report of the last stage. Returns
     /// the group that has yet to report.
-    fn all_but_the_last_report(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) -> GroupId {
-        let after = groups(catalog, new);
-        for (group, _) in &after {
-            report(catalog, *group, AlterReport::Filled);
+    fn report_all_but_last(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) -> GroupId {
+        let new_groups = groups(catalog, new);
+        for (group, _) in &new_groups {
+            apply_report(catalog, *group, AlterReport::Filled);
         }
-        let round = round(catalog, old);
+        let round = sealing_round(catalog, old);
         for (group, incarnation) in groups(catalog, old) {
-            report(catalog, group, last_write(round, incarnation));
+            apply_report(catalog, group, final_report(round, incarnation));
         }
-        let (last, rest) = after.split_last().unwrap();
+        let (last, rest) = new_groups.split_last().unwrap();
         for (group, _) in rest {
-            report(catalog, *group, AlterReport::Ready { round });
+            apply_report(catalog, *group, AlterReport::Ready { round });
         }
         last.0
     }
 
     #[test]
-    fn the_name_moves_when_the_last_group_is_ready_and_tokens_stay_good() {
+    fn name_transfers_when_last_group_is_ready_and_tokens_stay_valid() {
         let mut catalog = catalog();
         let old = KeyspaceId::DEFAULT;
-        let begun = alter(&mut catalog, change(Mode::Sync), 1).unwrap();
+        let started = alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap();
         let Response::KeyspaceAltered {
             successor: Some(new),
             ..
-        } = begun
+        } = started
         else {
             panic!("a successor is made");
         };
         assert_eq!(catalog.keyspace_named("default").unwrap().id, old);
-        let last = all_but_the_last_report(&mut catalog, old, new);
+        let last = report_all_but_last(&mut catalog, old, new);
         assert_eq!(catalog.keyspace_named("default").unwrap().id, old);
-        let round = round(&catalog, old);
-        report(&mut catalog, last, AlterReport::Ready { round });
+        let round = sealing_round(&catalog, old);
+        apply_report(&mut catalog, last, AlterReport::Ready { round });
         let opened = catalog.keyspace_named("default").unwrap();
         assert_eq!((opened.id, opened.lineage), (new, old));
         assert_eq!(opened.policy.mode, Mode::Sync);
@@ -514,76 +518,76 @@ mod tests {
     }
 
     #[test]
-    fn reports_of_another_round_count_for_nothing() {
+    fn reports_from_an_abandoned_round_are_ignored() {
         let mut catalog = catalog();
         let (old, new) = (KeyspaceId::DEFAULT, KeyspaceId(2));
-        alter(&mut catalog, change(Mode::Sync), 1).unwrap();
-        let last = all_but_the_last_report(&mut catalog, old, new);
-        let given_up = round(&catalog, old);
+        alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap();
+        let last = report_all_but_last(&mut catalog, old, new);
+        let abandoned = sealing_round(&catalog, old);
         catalog.revision = 77;
-        give_up_sealing(&mut catalog, old, given_up);
-        report(&mut catalog, last, AlterReport::Ready { round: given_up });
+        abandon_sealing(&mut catalog, old, abandoned);
+        apply_report(&mut catalog, last, AlterReport::Ready { round: abandoned });
         assert!(catalog.keyspace_named("default").unwrap().id == old);
         for (group, _) in groups(&catalog, new) {
-            report(&mut catalog, group, AlterReport::Filled);
+            apply_report(&mut catalog, group, AlterReport::Filled);
         }
-        assert_ne!(round(&catalog, old), given_up);
+        assert_ne!(sealing_round(&catalog, old), abandoned);
         for (group, incarnation) in groups(&catalog, old) {
-            report(&mut catalog, group, last_write(given_up, incarnation));
+            apply_report(&mut catalog, group, final_report(abandoned, incarnation));
         }
         for (group, _) in groups(&catalog, new) {
-            report(&mut catalog, group, AlterReport::Ready { round: given_up });
+            apply_report(&mut catalog, group, AlterReport::Ready { round: abandoned });
         }
         let alter = catalog.keyspaces[&old].alter.clone().unwrap();
-        assert!(alter.ready.is_empty() && alter.finals.is_empty());
+        assert!(alter.ready.is_empty() && alter.final_vectors.is_empty());
     }
 
     #[test]
-    fn what_a_group_said_before_its_only_replica_was_wiped_counts_for_nothing() {
+    fn report_sent_before_a_group_was_recreated_is_ignored() {
         let mut catalog = catalog();
         let (old, new) = (KeyspaceId::DEFAULT, KeyspaceId(2));
-        alter(&mut catalog, change(Mode::Sync), 1).unwrap();
-        let last = all_but_the_last_report(&mut catalog, old, new);
-        let round = round(&catalog, old);
+        alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap();
+        let last = report_all_but_last(&mut catalog, old, new);
+        let round = sealing_round(&catalog, old);
         let (first, _) = groups(&catalog, new)[0];
         for record in &mut catalog.keyspaces.get_mut(&new).unwrap().groups {
             record.id.epoch += u32::from(record.id == first);
         }
-        report(&mut catalog, last, AlterReport::Ready { round });
+        apply_report(&mut catalog, last, AlterReport::Ready { round });
         assert_eq!(catalog.keyspace_named("default").unwrap().id, old);
-        let (anew, _) = groups(&catalog, new)[0];
-        report(&mut catalog, anew, AlterReport::Ready { round });
+        let (recreated, _) = groups(&catalog, new)[0];
+        apply_report(&mut catalog, recreated, AlterReport::Ready { round });
         assert_eq!(catalog.keyspace_named("default").unwrap().id, new);
     }
 
     #[test]
-    fn an_alter_is_cancelled_until_the_name_has_moved() {
+    fn alter_can_be_cancelled_until_the_name_is_transferred() {
         let mut catalog = catalog();
         let cancel = || KeyspaceAlter {
-            ask: AlterAsk::Cancel,
-            ..change(Mode::Sync)
+            request: AlterRequest::Cancel,
+            ..mode_change(Mode::Sync)
         };
         assert!(
-            alter(&mut catalog, cancel(), 1).is_err(),
+            alter_keyspace(&mut catalog, cancel(), 1).is_err(),
             "nothing to cancel"
         );
-        alter(&mut catalog, change(Mode::Sync), 1).unwrap();
+        alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap();
         assert_eq!(
-            alter(&mut catalog, change(Mode::Sync), 1).unwrap(),
-            altered(KeyspaceId::DEFAULT, Some(KeyspaceId(2))),
+            alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap(),
+            altered_response(KeyspaceId::DEFAULT, Some(KeyspaceId(2))),
             "asked again"
         );
         assert!(
-            alter(&mut catalog, change(Mode::Snapshot), 1).is_err(),
+            alter_keyspace(&mut catalog, mode_change(Mode::Snapshot), 1).is_err(),
             "one at a time"
         );
-        alter(&mut catalog, cancel(), 1).unwrap();
+        alter_keyspace(&mut catalog, cancel(), 1).unwrap();
         assert_eq!(catalog.keyspaces.len(), 1);
-        alter(&mut catalog, change(Mode::Sync), 1).unwrap();
-        let last = all_but_the_last_report(&mut catalog, KeyspaceId::DEFAULT, KeyspaceId(3));
-        let late = round(&catalog, KeyspaceId::DEFAULT);
-        alter(&mut catalog, cancel(), 1).unwrap();
-        report(&mut catalog, last, AlterReport::Ready { round: late });
+        alter_keyspace(&mut catalog, mode_change(Mode::Sync), 1).unwrap();
+        let last = report_all_but_last(&mut catalog, KeyspaceId::DEFAULT, KeyspaceId(3));
+        let late = sealing_round(&catalog, KeyspaceId::DEFAULT);
+        alter_keyspace(&mut catalog, cancel(), 1).unwrap();
+        apply_report(&mut catalog, last, AlterReport::Ready { round: late });
         let keyspace = catalog.keyspace_named("default").unwrap();
         assert_eq!(
             (keyspace.id, keyspace.policy.mode),
@@ -592,16 +596,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_moves_no_group_is_done_at_once() {
+    fn alter_that_moves_no_group_applies_immediately() {
         let mut catalog = catalog();
         let bound = KeyspaceAlter {
-            ask: AlterAsk::Change(PolicyChange {
+            request: AlterRequest::Change(PolicyChange {
                 max_lag_ms: Some(Some(5_000)),
                 ..PolicyChange::default()
             }),
-            ..change(Mode::Async)
+            ..mode_change(Mode::Async)
         };
-        alter(&mut catalog, bound, 1).unwrap();
+        alter_keyspace(&mut catalog, bound, 1).unwrap();
         let keyspace = catalog.keyspace_named("default").unwrap();
         assert_eq!(keyspace.policy.max_lag_ms, Some(5_000));
         assert_eq!(keyspace.policy.epoch, 1);

@@ -1,9 +1,9 @@
 //! Applies each control command to the catalog.
 
-use super::balance::Plan;
+use super::balance::GroupPlan;
 use super::{ControlOp, alter, incarnations, leases, mirrors, nodes, placement, restore, retire};
-use crate::api::request::{KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate, Response};
-use crate::catalog::conflicts::Conflicts;
+use crate::api::request::{KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Response};
+use crate::catalog::conflicts::ConflictPolicy;
 use crate::catalog::{AlterReport, Catalog};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
@@ -11,30 +11,30 @@ use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
 
 /// Placeholder response for reports, whose senders ignore the response. An existing variant is
 /// reused because nodes of earlier releases would not understand a dedicated one.
-const NOTED: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
+const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
     match op {
-        ControlOp::Found(first) => {
+        ControlOp::Bootstrap(initial) => {
             if catalog.revision == 0 {
-                *catalog = *first;
+                *catalog = *initial;
             }
             Ok(Response::KeyspaceCreated(KeyspaceId::DEFAULT))
         }
-        ControlOp::KeyspaceCreate { create, nonce } => keyspace_create(catalog, *create, nonce),
+        ControlOp::KeyspaceCreate { create, nonce } => create_keyspace(catalog, *create, nonce),
         ControlOp::KeyspaceAlter {
-            alter: asked,
+            alter: alter_request,
             nonce,
-        } => alter::alter(catalog, *asked, nonce),
+        } => alter::alter_keyspace(catalog, *alter_request, nonce),
         ControlOp::AlterReport { group, report } => {
-            take_report(catalog, group, report);
-            Ok(NOTED)
+            dispatch_report(catalog, group, report);
+            Ok(ACK)
         }
-        ControlOp::GiveUpSealing { keyspace, round } => {
-            alter::give_up_sealing(catalog, keyspace, round);
-            Ok(NOTED)
+        ControlOp::AbandonSealing { keyspace, round } => {
+            alter::abandon_sealing(catalog, keyspace, round);
+            Ok(ACK)
         }
-        ControlOp::KeyspaceDelete { name } => delete(catalog, &name),
+        ControlOp::KeyspaceDelete { name } => delete_keyspace(catalog, &name),
         ControlOp::Admit {
             node,
             store,
@@ -42,61 +42,74 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             nonce,
         } => {
             incarnations::admit(catalog, node, store, wiped, nonce);
-            Ok(NOTED)
+            Ok(ACK)
         }
         ControlOp::Reincarnate { group, old, nonce } => {
             incarnations::reincarnate(catalog, group, old, nonce);
-            Ok(NOTED)
+            Ok(ACK)
         }
-        ControlOp::Rise { level } => {
+        ControlOp::RaiseFeatureLevel { level } => {
             alter::restart_rounds_for_handover(catalog, level);
             catalog.level = catalog.level.max(level);
-            Ok(NOTED)
+            Ok(ACK)
         }
-        ControlOp::Nodes(ask) => nodes::change(catalog, *ask),
-        ControlOp::Place { group, was, nodes } => {
-            nodes::place(catalog, &Plan { group, was, nodes });
-            Ok(NOTED)
+        ControlOp::Nodes(request) => nodes::apply_request(catalog, *request),
+        ControlOp::MoveGroup {
+            group,
+            expected,
+            nodes,
+        } => {
+            nodes::start_move(
+                catalog,
+                &GroupPlan {
+                    group,
+                    expected,
+                    nodes,
+                },
+            );
+            Ok(ACK)
         }
-        ControlOp::Mirror(plan) => {
-            mirrors::place(catalog, plan);
-            Ok(NOTED)
+        ControlOp::MoveMirror(plan) => {
+            mirrors::start_move(catalog, plan);
+            Ok(ACK)
         }
-        ControlOp::FoundAnew {
+        ControlOp::RecreateGroup {
             group,
             revision,
             nonce,
         } => {
-            incarnations::begin_again(catalog, group, revision, nonce);
-            Ok(NOTED)
+            incarnations::recreate_lost_group(catalog, group, revision, nonce);
+            Ok(ACK)
         }
-        ControlOp::Restore(op) => restore::restore(catalog, op),
-        ControlOp::Conflicts { ask, nonce } => change_conflicts(catalog, *ask, nonce),
-        ControlOp::Retired {
+        ControlOp::Restore(op) => restore::apply_op(catalog, op),
+        ControlOp::SetConflictPolicy { request, nonce } => {
+            set_conflict_policy(catalog, *request, nonce)
+        }
+        ControlOp::RetireStageDone {
             lost: (zone, since),
-            by,
+            reporter,
         } => {
-            retire::report(catalog, zone, since, by);
-            Ok(NOTED)
+            retire::record_stage_done(catalog, zone, since, reporter);
+            Ok(ACK)
         }
         // Unreachable: users are stored outside the catalog, and the caller handles this command.
-        ControlOp::Users(_) => Ok(NOTED),
+        ControlOp::Users(_) => Ok(ACK),
     }
 }
 
-fn take_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
+fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
     if let AlterReport::Settled { voters, revision } = &report {
-        nodes::settled(catalog, group, voters, *revision);
+        nodes::finish_move(catalog, group, voters, *revision);
     } else if let AlterReport::Mirror { zone, round, step } = report {
-        mirrors::report(catalog, (group.keyspace, zone), round, step);
+        mirrors::apply_report(catalog, (group.keyspace, zone), round, step);
     } else if let AlterReport::Leases(report) = report {
-        leases::report(catalog, group, report);
+        leases::apply_report(catalog, group, report);
     } else {
-        alter::report(catalog, group, report);
+        alter::apply_report(catalog, group, report);
     }
 }
 
-fn keyspace_create(
+fn create_keyspace(
     catalog: &mut Catalog,
     create: KeyspaceCreate,
     nonce: u64,
@@ -105,15 +118,15 @@ fn keyspace_create(
         return Err(Error::KeyspaceExists);
     }
     let name = create.name.clone();
-    place_as(catalog, create, &name, nonce)
+    create_keyspace_as(catalog, create, &name, nonce)
 }
 
 /// Creates a keyspace under `initial_name`, which may differ from the requested name. The requested
 /// name is the one that is validated.
-pub(super) fn place_as(
+pub(super) fn create_keyspace_as(
     catalog: &mut Catalog,
     create: KeyspaceCreate,
-    first_name: &str,
+    initial_name: &str,
     nonce: u64,
 ) -> Result<Response, Error> {
     let KeyspaceCreate { name, policy, .. } = create;
@@ -131,12 +144,12 @@ pub(super) fn place_as(
             ),
         });
     }
-    let policy = policy.settle(catalog, create.near)?;
+    let policy = policy.resolve(catalog, create.local_zone)?;
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let keyspace = placement::keyspace(catalog, id, first_name, shards, policy, nonce);
+    let keyspace = placement::new_keyspace(catalog, id, initial_name, shards, policy, nonce);
     catalog.keyspaces.insert(id, keyspace);
-    catalog.begin_without_leases(id);
+    catalog.mark_never_leased(id);
     Ok(Response::KeyspaceCreated(id))
 }
 
@@ -154,29 +167,31 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 /// Sets the conflict policy of a keyspace. An accompanying create, alter or restore request is
 /// applied first; if that is rejected, nothing changes.
-fn change_conflicts(
+fn set_conflict_policy(
     catalog: &mut Catalog,
-    ask: KeyspaceConflicts,
+    request: KeyspaceConflicts,
     nonce: u64,
 ) -> Result<Response, Error> {
-    ask.conflicts.check()?;
-    let response = match ask.with {
-        Some(KeyspaceAsk::Create(create)) => Some(keyspace_create(catalog, create, nonce)?),
-        Some(KeyspaceAsk::Alter(altered)) => Some(alter::alter(catalog, altered, nonce)?),
-        Some(KeyspaceAsk::Restore(create)) => Some(restore::begin(catalog, create, nonce)?),
+    request.conflicts.validate()?;
+    let response = match request.combined_with {
+        Some(KeyspaceRequest::Create(create)) => Some(create_keyspace(catalog, create, nonce)?),
+        Some(KeyspaceRequest::Alter(alter_request)) => {
+            Some(alter::alter_keyspace(catalog, alter_request, nonce)?)
+        }
+        Some(KeyspaceRequest::Restore(create)) => Some(restore::begin(catalog, create, nonce)?),
         None => None,
     };
     let keyspace = match &response {
         // Look up by id, because a keyspace that is being restored does not have its name yet.
         Some(Response::KeyspaceCreated(id)) => catalog.keyspaces.get(id),
-        Some(_) | None => catalog.keyspace_named(&ask.name),
+        Some(_) | None => catalog.keyspace_named(&request.name),
     };
     let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
     let (id, lineage) = (keyspace.id, keyspace.lineage);
-    if ask.conflicts == Conflicts::default() {
-        catalog.conflicts.remove(&lineage);
+    if request.conflicts == ConflictPolicy::default() {
+        catalog.conflict_policies.remove(&lineage);
     } else {
-        catalog.conflicts.insert(lineage, ask.conflicts);
+        catalog.conflict_policies.insert(lineage, request.conflicts);
     }
     Ok(response.unwrap_or(Response::KeyspaceAltered {
         keyspace: id,
@@ -185,14 +200,14 @@ fn change_conflicts(
 }
 
 /// Deletes a keyspace together with its predecessors and any successor.
-fn delete(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
-    let found = catalog.keyspace_named(name);
-    let Some((id, lineage)) = found.map(|keyspace| (keyspace.id, keyspace.lineage)) else {
+fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
+    let named = catalog.keyspace_named(name);
+    let Some((id, lineage)) = named.map(|keyspace| (keyspace.id, keyspace.lineage)) else {
         return Err(Error::KeyspaceNotFound);
     };
     catalog
         .keyspaces
         .retain(|_, keyspace| keyspace.lineage != lineage);
-    catalog.conflicts.remove(&lineage);
+    catalog.conflict_policies.remove(&lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

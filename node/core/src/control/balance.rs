@@ -18,14 +18,14 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::GROUPS_MOVING_MAX;
 
 /// Number of replicas of a shard within a zone. Three replicas stay available when one fails.
-pub(super) const REPLICAS: usize = 3;
+pub(super) const REPLICAS_PER_ZONE: usize = 3;
 
 /// The target placement of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct GroupPlan {
     pub(crate) group: GroupId,
     /// The group's voters when the plan was made.
-    pub(crate) was: Vec<ReplicaId>,
+    pub(crate) expected: Vec<ReplicaId>,
     pub(crate) nodes: Vec<NodeId>,
 }
 
@@ -35,39 +35,47 @@ pub(crate) struct Plan {
 /// The result is normally one or three, because a group of two becomes unavailable when either
 /// replica fails. A group that already has two replicas keeps them until a node is added or
 /// removed.
-pub(super) const fn replicas_in(nodes: usize, present: usize) -> usize {
-    match (nodes, present) {
+pub(super) const fn replica_count(nodes: usize, current: usize) -> usize {
+    match (nodes, current) {
         (0, _) => 0,
         (2, 2) => 2,
         (1 | 2, _) => 1,
-        (_, _) => REPLICAS,
+        (_, _) => REPLICAS_PER_ZONE,
     }
 }
 
 /// Returns the group moves that should start now.
-pub(crate) fn next(catalog: &Catalog) -> Vec<Plan> {
-    if !catalog.has_members() {
+pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupPlan> {
+    if !catalog.supports_membership_changes() {
         return Vec::new();
     }
     let is_data = |group: &&GroupId| **group != GroupId::CONTROL;
-    let moving = catalog.members.moving.keys().filter(is_data).count();
+    let moving = catalog
+        .members
+        .reconfigurations
+        .keys()
+        .filter(is_data)
+        .count();
     let mut planner = Planner {
         catalog,
-        loads: loads(catalog),
-        left: GROUPS_MOVING_MAX.saturating_sub(moving),
+        loads: replicas_per_node(catalog),
+        moves_left: GROUPS_MOVING_MAX.saturating_sub(moving),
         plans: Vec::new(),
     };
-    planner.mend();
+    planner.plan_repairs();
     if planner.plans.is_empty() {
-        planner.level();
+        planner.plan_balancing();
     }
     planner.plans
 }
 
 /// Returns the number of replicas that the catalog assigns to each node.
-fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
+fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = catalog.nodes.keys().map(|node| (*node, 0)).collect();
-    let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
+    let groups = catalog
+        .keyspaces
+        .values()
+        .flat_map(|keyspace| &keyspace.groups);
     for voter in groups.flat_map(|group| &group.voters) {
         if let Some(load) = loads.get_mut(&voter.node()) {
             *load = load.saturating_add(1);
@@ -80,35 +88,35 @@ struct Planner<'a> {
     catalog: &'a Catalog,
     loads: BTreeMap<NodeId, usize>,
     /// How many more groups may start to move.
-    left: usize,
-    plans: Vec<Plan>,
+    moves_left: usize,
+    plans: Vec<GroupPlan>,
 }
 
 impl<'a> Planner<'a> {
     /// Returns the groups that may be moved. Excludes groups that are already moving, and those of
     /// a keyspace that is being altered or promoted.
-    fn groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
+    fn movable_groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
         let catalog = self.catalog;
         let keyspaces = catalog
             .keyspaces
             .values()
-            .filter(|found| found.is_at_rest());
+            .filter(|record| record.is_stable());
         let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
-        groups.filter(|group| !catalog.members.moving.contains_key(&group.id))
+        groups.filter(|group| !catalog.members.reconfigurations.contains_key(&group.id))
     }
 
     /// Plans moves for groups that have a replica on an ineligible node, or the wrong number of
     /// replicas.
-    fn mend(&mut self) {
-        for group in self.groups() {
+    fn plan_repairs(&mut self) {
+        for group in self.movable_groups() {
             let nodes: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
-            let spans = group.id.spans_zones();
+            let spans_zones = group.id.spans_zones();
             let zones = self.zones_of(group);
             let changed = zones
                 .iter()
-                .find_map(|zone| self.mended(&nodes, *zone, spans));
+                .find_map(|zone| self.repaired_nodes(&nodes, *zone, spans_zones));
             if let Some(nodes) = changed {
-                self.plan(group, nodes);
+                self.add_plan(group, nodes);
             }
         }
     }
@@ -118,50 +126,54 @@ impl<'a> Planner<'a> {
             return vec![group.id.zone];
         }
         let keyspace = self.catalog.keyspaces.get(&group.id.keyspace);
-        keyspace.map_or_else(Vec::new, |found| found.policy.zones.clone())
+        keyspace.map_or_else(Vec::new, |record| record.policy.zones.clone())
     }
 
     /// Returns the group's nodes with its placement in `zone` corrected, or `None` if that
     /// placement is already correct or cannot be corrected. A group that spans zones has one
     /// replica in each zone.
-    fn mended(
+    fn repaired_nodes(
         &self,
         nodes: &BTreeSet<NodeId>,
         zone: ZoneId,
-        spans: bool,
+        spans_zones: bool,
     ) -> Option<BTreeSet<NodeId>> {
-        let takers: BTreeSet<NodeId> = self.catalog.takers(zone).map(|(node, _)| node).collect();
+        let eligible: BTreeSet<NodeId> = self
+            .catalog
+            .eligible_nodes(zone)
+            .map(|(node, _)| node)
+            .collect();
         let in_zone = |node: &&NodeId| {
             let record = self.catalog.nodes.get(*node);
             record.is_none_or(|record| record.zone == zone)
         };
-        let present: BTreeSet<NodeId> = nodes.iter().filter(in_zone).copied().collect();
-        let mut kept: BTreeSet<NodeId> = present.intersection(&takers).copied().collect();
-        let wanted = if spans {
-            takers.len().min(1)
+        let current: BTreeSet<NodeId> = nodes.iter().filter(in_zone).copied().collect();
+        let mut kept: BTreeSet<NodeId> = current.intersection(&eligible).copied().collect();
+        let target = if spans_zones {
+            eligible.len().min(1)
         } else {
-            replicas_in(takers.len(), present.len())
+            replica_count(eligible.len(), current.len())
         };
-        if wanted == 0 {
+        if target == 0 {
             return None;
         }
-        while kept.len() > wanted {
-            let most = kept.iter().copied().max_by_key(|node| self.load(*node))?;
-            kept.remove(&most);
+        while kept.len() > target {
+            let busiest = kept.iter().copied().max_by_key(|node| self.load(*node))?;
+            kept.remove(&busiest);
         }
-        while kept.len() < wanted {
-            let free = takers.difference(&kept).copied();
+        while kept.len() < target {
+            let free = eligible.difference(&kept).copied();
             kept.insert(free.min_by_key(|node| self.load(*node))?);
         }
-        let others = nodes.difference(&present).copied();
-        (kept != present).then(|| others.chain(kept.iter().copied()).collect())
+        let others = nodes.difference(&current).copied();
+        (kept != current).then(|| others.chain(kept.iter().copied()).collect())
     }
 
     /// Plans moves that even out the replica counts of the nodes in each zone.
-    fn level(&mut self) {
+    fn plan_balancing(&mut self) {
         for zone in self.catalog.zones.keys() {
-            while let Some((group, nodes)) = self.leveled(*zone) {
-                if !self.plan(group, nodes) {
+            while let Some((group, nodes)) = self.next_balancing_move(*zone) {
+                if !self.add_plan(group, nodes) {
                     return;
                 }
             }
@@ -170,19 +182,19 @@ impl<'a> Planner<'a> {
 
     /// Finds a group that can move from the most loaded node of `zone` to the least loaded one, and
     /// returns the group with its new nodes.
-    fn leveled(&self, zone: ZoneId) -> Option<(&'a GroupRecord, BTreeSet<NodeId>)> {
-        let nodes = || self.catalog.takers(zone).map(|(node, _)| node);
-        let least = nodes().min_by_key(|node| self.load(*node))?;
-        let most = nodes().max_by_key(|node| self.load(*node))?;
-        if self.load(most) < self.load(least).saturating_add(2) {
+    fn next_balancing_move(&self, zone: ZoneId) -> Option<(&'a GroupRecord, BTreeSet<NodeId>)> {
+        let nodes = || self.catalog.eligible_nodes(zone).map(|(node, _)| node);
+        let idlest = nodes().min_by_key(|node| self.load(*node))?;
+        let busiest = nodes().max_by_key(|node| self.load(*node))?;
+        if self.load(busiest) < self.load(idlest).saturating_add(2) {
             return None;
         }
         let planned = |group: &GroupRecord| self.plans.iter().any(|plan| plan.group == group.id);
-        self.groups().find_map(|group| {
+        self.movable_groups().find_map(|group| {
             let mut nodes: BTreeSet<NodeId> =
                 group.voters.iter().map(|voter| voter.node()).collect();
-            let fits = !planned(group) && nodes.remove(&most) && nodes.insert(least);
-            fits.then_some((group, nodes))
+            let can_move = !planned(group) && nodes.remove(&busiest) && nodes.insert(idlest);
+            can_move.then_some((group, nodes))
         })
     }
 
@@ -192,11 +204,11 @@ impl<'a> Planner<'a> {
 
     /// Adds a plan to move `group` to `nodes`. Returns `false` if the limit on concurrent moves is
     /// reached.
-    fn plan(&mut self, group: &GroupRecord, nodes: BTreeSet<NodeId>) -> bool {
-        if self.left == 0 {
+    fn add_plan(&mut self, group: &GroupRecord, nodes: BTreeSet<NodeId>) -> bool {
+        if self.moves_left == 0 {
             return false;
         }
-        self.left = self.left.saturating_sub(1);
+        self.moves_left = self.moves_left.saturating_sub(1);
         for voter in &group.voters {
             let load = self.loads.entry(voter.node()).or_default();
             *load = load.saturating_sub(1);
@@ -205,9 +217,9 @@ impl<'a> Planner<'a> {
             let load = self.loads.entry(*node).or_default();
             *load = load.saturating_add(1);
         }
-        self.plans.push(Plan {
+        self.plans.push(GroupPlan {
             group: group.id,
-            was: group.voters.clone(),
+            expected: group.voters.clone(),
             nodes: nodes.into_iter().collect(),
         });
         true
@@ -217,19 +229,19 @@ impl<'a> Planner<'a> {
 impl Keyspace {
     /// Returns whether the keyspace is neither being replaced by a successor nor waiting for a
     /// predecessor to hand over data.
-    pub(crate) const fn is_at_rest(&self) -> bool {
-        let has_name = self.is_open() || self.restores().is_some();
-        has_name && self.alter.is_none() && self.before.is_none()
+    pub(crate) const fn is_stable(&self) -> bool {
+        let has_name = self.is_open() || self.restore_target().is_some();
+        has_name && self.alter.is_none() && self.predecessor.is_none()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::level::Level;
+    use crate::catalog::level::FeatureLevel;
     use crate::catalog::{Mode, NodeRecord, Policy};
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
-    use crate::control::{found, nodes};
+    use crate::control::{initial_catalog, nodes};
     use crate::ids::KeyspaceId;
 
     /// Builds a catalog with three zones and one keyspace of 32 shards. The tens digit of a node id
@@ -258,8 +270,8 @@ mod tests {
             mode,
             ..Policy::default()
         };
-        let mut catalog = found(&seed, 32, policy, 7, [0; 32], 9).unwrap();
-        catalog.level = Level::MEMBERS;
+        let mut catalog = initial_catalog(&seed, 32, policy, 7, [0; 32], 9).unwrap();
+        catalog.level = FeatureLevel::MEMBERS;
         catalog
     }
 
@@ -277,71 +289,75 @@ mod tests {
 
     /// Applies plans until there are no more, as if every move finished immediately. Returns the
     /// number of replicas created.
-    fn settle(catalog: &mut Catalog) -> usize {
-        let mut made = 0;
+    fn apply_all_plans(catalog: &mut Catalog) -> usize {
+        let mut created = 0;
         for _round in 0..1_000 {
-            let plans = next(catalog);
+            let plans = next_moves(catalog);
             if plans.is_empty() {
-                return made;
+                return created;
             }
             assert!(plans.len() <= GROUPS_MOVING_MAX);
             for plan in plans {
-                made += plan
+                created += plan
                     .nodes
                     .iter()
-                    .filter(|node| !plan.was.iter().any(|voter| voter.node() == **node))
+                    .filter(|node| !plan.expected.iter().any(|voter| voter.node() == **node))
                     .count();
-                nodes::place(catalog, &plan);
+                nodes::start_move(catalog, &plan);
             }
-            catalog.members.moving.clear();
+            catalog.members.reconfigurations.clear();
         }
         panic!("replicas move for ever");
     }
 
-    fn loads_of(catalog: &Catalog, zone: u64) -> Vec<usize> {
-        let loads = loads(catalog);
-        let own = loads.iter().filter(|(node, _)| node.0 / 10 == zone);
-        own.map(|(_, load)| *load).collect()
+    fn zone_loads(catalog: &Catalog, zone: u64) -> Vec<usize> {
+        let loads = replicas_per_node(catalog);
+        let in_zone = loads.iter().filter(|(node, _)| node.0 / 10 == zone);
+        in_zone.map(|(_, load)| *load).collect()
     }
 
     #[test]
-    fn half_of_the_replicas_move_when_a_zone_doubles_and_no_more() {
+    fn doubling_a_zone_moves_exactly_half_of_its_replicas() {
         let mut catalog = catalog(3, Mode::Async);
-        assert_eq!(settle(&mut catalog), 0, "what is level stays");
+        assert_eq!(apply_all_plans(&mut catalog), 0, "what is level stays");
         (13..16).for_each(|node| join(&mut catalog, node));
-        assert_eq!(settle(&mut catalog), 48);
-        assert_eq!(loads_of(&catalog, 1), [16; 6]);
-        assert_eq!(loads_of(&catalog, 2), [32; 3]);
+        assert_eq!(apply_all_plans(&mut catalog), 48);
+        assert_eq!(zone_loads(&catalog, 1), [16; 6]);
+        assert_eq!(zone_loads(&catalog, 2), [32; 3]);
     }
 
     #[test]
-    fn a_zone_grows_from_one_replica_to_three_and_shrinks_back_without_two_at_rest() {
+    fn replica_count_goes_from_one_to_three_and_back_without_settling_at_two() {
         let mut catalog = catalog(1, Mode::Async);
         join(&mut catalog, 11);
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 1), [16, 16]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 1), [16, 16]);
         join(&mut catalog, 12);
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 1), [32; 3]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 1), [32; 3]);
         catalog.members.draining.insert(NodeId(10));
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 1), [0, 16, 16]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 1), [0, 16, 16]);
         catalog.members.draining.insert(NodeId(11));
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 1), [0, 0, 32]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 1), [0, 0, 32]);
         catalog.members.draining.insert(NodeId(12));
-        assert_eq!(settle(&mut catalog), 0, "the last copy has nowhere to go");
+        assert_eq!(
+            apply_all_plans(&mut catalog),
+            0,
+            "the last copy has nowhere to go"
+        );
     }
 
     #[test]
-    fn a_group_that_spans_zones_keeps_one_replica_in_each() {
+    fn multi_zone_group_keeps_one_replica_in_each_zone() {
         let mut catalog = catalog(1, Mode::Sync);
         join(&mut catalog, 21);
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 2), [16, 16]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 2), [16, 16]);
         catalog.members.draining.insert(NodeId(20));
-        settle(&mut catalog);
-        assert_eq!(loads_of(&catalog, 2), [0, 32]);
+        apply_all_plans(&mut catalog);
+        assert_eq!(zone_loads(&catalog, 2), [0, 32]);
         for group in &catalog.keyspaces[&KeyspaceId::DEFAULT].groups {
             let zones: BTreeSet<u64> = group.voters.iter().map(|id| id.node().0 / 10).collect();
             assert_eq!((zones.len(), group.voters.len()), (3, 3));
@@ -349,15 +365,15 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_below_the_level_nor_while_a_keyspace_is_altered() {
+    fn nothing_moves_below_the_feature_level_or_during_an_alter() {
         let mut old = catalog(1, Mode::Async);
         join(&mut old, 11);
-        assert!(!next(&old).is_empty());
+        assert!(!next_moves(&old).is_empty());
         let mut altered = old.clone();
         let keyspace = altered.keyspaces.get_mut(&KeyspaceId::DEFAULT).unwrap();
-        keyspace.before = Some(KeyspaceId(9));
-        assert_eq!(next(&altered), []);
-        old.level = Level::EQUAL_SIBLINGS;
-        assert_eq!(next(&old), []);
+        keyspace.predecessor = Some(KeyspaceId(9));
+        assert_eq!(next_moves(&altered), []);
+        old.level = FeatureLevel::EQUAL_SIBLINGS;
+        assert_eq!(next_moves(&old), []);
     }
 }

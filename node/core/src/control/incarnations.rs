@@ -4,7 +4,7 @@
 use meridian_causal::Incarnation;
 
 use super::{nodes, placement, retire};
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
@@ -23,32 +23,35 @@ pub(super) fn admit(catalog: &mut Catalog, node: NodeId, store: u128, wiped: boo
         return;
     }
     // The new generation must exceed that of every replica on the lost disk.
-    let before = record.generation;
-    let placed = catalog.members.placed.get(&node).copied();
-    record.generation = before.max(placed.unwrap_or_default()).saturating_add(1);
+    let previous = record.generation;
+    let placed = catalog.members.last_placed_generation.get(&node).copied();
+    record.generation = previous.max(placed.unwrap_or_default()).saturating_add(1);
     let new = ReplicaId::new(node, record.generation);
     for voter in &mut catalog.control_voters {
         if voter.node() == node {
             *voter = new;
         }
     }
-    let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
+    let groups = catalog
+        .keyspaces
+        .values()
+        .flat_map(|keyspace| &keyspace.groups);
     let affected = groups.filter_map(|group| {
-        let mut own = group.voters.iter().filter(|voter| voter.node() == node);
-        own.next().map(|old| (group.id, *old))
+        let mut on_node = group.voters.iter().filter(|voter| voter.node() == node);
+        on_node.next().map(|old| (group.id, *old))
     });
     let affected: Vec<(GroupId, ReplicaId)> = affected.collect();
-    nodes::place_control(catalog);
+    nodes::update_control_voters(catalog);
     for (id, old) in affected {
         // Replicas that are leaving the group still have all of its data.
-        let others = catalog.leaving(id).next().is_some();
+        let has_leaving = catalog.leaving_replicas(id).next().is_some();
         let Some(group) = group_mut(catalog, id) else {
             continue;
         };
-        if group.voters == [old] && !others {
-            found_anew(catalog, id, vec![new], nonce);
+        if group.voters == [old] && !has_leaving {
+            recreate_group(catalog, id, vec![new], nonce);
         } else {
-            replace(&mut group.voters, old, new);
+            replace_replica(&mut group.voters, old, new);
         }
     }
 }
@@ -60,36 +63,36 @@ fn group_mut(catalog: &mut Catalog, id: GroupId) -> Option<&mut GroupRecord> {
 
 /// Recreates a group that has lost all its data. The new group has a higher epoch and thus a
 /// different id, so its log cannot be mistaken for the old group's log.
-fn found_anew(catalog: &mut Catalog, id: GroupId, voters: Vec<ReplicaId>, nonce: u64) {
+fn recreate_group(catalog: &mut Catalog, id: GroupId, voters: Vec<ReplicaId>, nonce: u64) {
     let epoch = id.epoch.saturating_add(1);
     let next = GroupId { epoch, ..id };
-    let incarnation = placement::incarnation(catalog, next, nonce);
+    let incarnation = placement::new_incarnation(catalog, next, nonce);
     let keyspace = catalog.keyspaces.get(&id.keyspace);
-    let disk_lost = keyspace.is_some_and(|keyspace| is_missed(keyspace, id));
+    let disk_lost = keyspace.is_some_and(|keyspace| should_mark_disk_lost(keyspace, id));
     if let Some(group) = group_mut(catalog, id) {
         *group = GroupRecord {
             id: next,
             incarnation,
-            founders: voters.clone(),
+            initial_voters: voters.clone(),
             voters,
             disk_lost,
         };
     }
-    catalog.forget_leases(next);
-    retire::begin_again(catalog, next.zone);
+    catalog.start_lease_grace(next);
+    retire::withdraw_reports(catalog, next.zone);
 }
 
 /// Returns whether a group that loses all its data must be marked `disk_lost`: either other zones
 /// still have the data, or the group belongs to the home zone of a `snapshot` keyspace, whose data
 /// cannot be recovered. A group of a successor that is not open yet needs no mark, because the
 /// alter fills it anyway.
-fn is_missed(keyspace: &Keyspace, id: GroupId) -> bool {
-    let same = |group: &&GroupRecord| group.id.shard == id.shard;
-    let copied = keyspace.groups.iter().filter(same).count() > 1;
-    is_served(keyspace) && (copied || keyspace.policy.mode == Mode::Snapshot)
+fn should_mark_disk_lost(keyspace: &Keyspace, id: GroupId) -> bool {
+    let same_shard = |group: &&GroupRecord| group.id.shard == id.shard;
+    let has_other_groups = keyspace.groups.iter().filter(same_shard).count() > 1;
+    has_opened(keyspace) && (has_other_groups || keyspace.policy.mode == Mode::Snapshot)
 }
 
-const fn is_served(keyspace: &Keyspace) -> bool {
+const fn has_opened(keyspace: &Keyspace) -> bool {
     keyspace.is_open() || keyspace.is_deposed()
 }
 
@@ -98,15 +101,16 @@ const fn is_served(keyspace: &Keyspace) -> bool {
 ///
 /// If no other zone has the group's data, the group is left without a leader. Serving it empty
 /// would report acknowledged writes as absent.
-pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, revision: u64, nonce: u64) {
+pub(super) fn recreate_lost_group(catalog: &mut Catalog, id: GroupId, revision: u64, nonce: u64) {
     let keyspace = catalog.keyspaces.get(&id.keyspace);
-    let may = keyspace.is_some_and(|found| !is_served(found) || is_missed(found, id));
-    if !may || catalog.revision != revision {
+    let can_recreate =
+        keyspace.is_some_and(|record| !has_opened(record) || should_mark_disk_lost(record, id));
+    if !can_recreate || catalog.revision != revision {
         return;
     }
     if let Some(group) = group_mut(catalog, id) {
         let voters = group.voters.clone();
-        found_anew(catalog, id, voters, nonce);
+        recreate_group(catalog, id, voters, nonce);
     }
 }
 
@@ -117,21 +121,21 @@ pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, revision: u64, non
 /// recovered, and the mirrors may be newer than the copy. Such a group therefore serves nothing
 /// until a mirror is promoted.
 pub(super) fn reincarnate(catalog: &mut Catalog, id: GroupId, old: Incarnation, nonce: u64) {
-    let incarnation = placement::incarnation(catalog, id, nonce);
+    let incarnation = placement::new_incarnation(catalog, id, nonce);
     let keyspace = catalog.keyspaces.get(&id.keyspace);
     let is_home = keyspace
-        .is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot && is_served(keyspace));
-    let lacks = is_home && catalog.level >= Level::AGREED_TIME;
+        .is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot && has_opened(keyspace));
+    let has_lost_writes = is_home && catalog.level >= FeatureLevel::AGREED_TIME;
     let group = group_mut(catalog, id).filter(|group| group.incarnation == old);
     if let Some(group) = group {
         group.incarnation = incarnation;
-        group.disk_lost |= lacks;
-        catalog.forget_leases(id);
-        retire::begin_again(catalog, id.zone);
+        group.disk_lost |= has_lost_writes;
+        catalog.start_lease_grace(id);
+        retire::withdraw_reports(catalog, id.zone);
     }
 }
 
-fn replace(replicas: &mut [ReplicaId], old: ReplicaId, new: ReplicaId) {
+fn replace_replica(replicas: &mut [ReplicaId], old: ReplicaId, new: ReplicaId) {
     for replica in replicas.iter_mut().filter(|replica| **replica == old) {
         *replica = new;
     }
@@ -163,7 +167,7 @@ mod tests {
             zones: (1..=zones).map(zone).collect(),
             nodes: (1..=zones * 3).map(node).collect(),
         };
-        placement::found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
+        placement::initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
     fn first_group(catalog: &Catalog) -> GroupRecord {
@@ -172,37 +176,37 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_others_have_begins_again_and_says_that_it_lacks_something() {
+    fn group_with_data_in_another_zone_is_recreated_and_marked_disk_lost() {
         let mut catalog = catalog(2);
         let before = first_group(&catalog);
         let revision = catalog.revision;
-        begin_again(&mut catalog, before.id, revision, 3);
+        recreate_lost_group(&mut catalog, before.id, revision, 3);
         let after = first_group(&catalog);
         assert_eq!(after.id.epoch, before.id.epoch + 1);
         assert_ne!(after.incarnation, before.incarnation);
         assert_eq!(
-            (&after.founders, &after.voters),
+            (&after.initial_voters, &after.voters),
             (&before.voters, &before.voters)
         );
         assert!(after.disk_lost);
     }
 
     #[test]
-    fn what_was_said_by_an_older_catalog_begins_nothing() {
+    fn reports_from_an_older_catalog_revision_do_not_recreate_a_group() {
         let mut catalog = catalog(2);
         let before = first_group(&catalog);
         let revision = catalog.revision;
         catalog.revision += 1;
-        begin_again(&mut catalog, before.id, revision, 3);
+        recreate_lost_group(&mut catalog, before.id, revision, 3);
         assert_eq!(first_group(&catalog), before);
     }
 
     #[test]
-    fn a_group_that_nobody_else_has_is_not_served_empty() {
+    fn group_without_data_in_another_zone_is_not_recreated() {
         let mut catalog = catalog(1);
         let before = first_group(&catalog);
         let revision = catalog.revision;
-        begin_again(&mut catalog, before.id, revision, 3);
+        recreate_lost_group(&mut catalog, before.id, revision, 3);
         assert_eq!(first_group(&catalog), before);
     }
 }

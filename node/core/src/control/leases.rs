@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::alter::refused;
+use super::alter::invalid_argument;
 use crate::api::request::Response;
 use crate::catalog::{Catalog, LeaseReport};
 use crate::error::Error;
@@ -16,30 +16,30 @@ use crate::ids::{GroupId, KeyspaceId};
 
 /// Applies a group's lease report: either the keyspace is about to grant its first lease, or the
 /// group's grace period has ended.
-pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: LeaseReport) {
+pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: LeaseReport) {
     match report {
-        LeaseReport::Wanted => {
+        LeaseReport::FirstRequested => {
             let keyspace = catalog.keyspaces.get(&group.keyspace);
             if let Some(lineage) = keyspace.map(|keyspace| keyspace.lineage) {
-                catalog.leases.unused.remove(&lineage);
+                catalog.lease_grace.never_leased.remove(&lineage);
             }
         }
-        LeaseReport::Over => {
-            catalog.leases.forgotten.remove(&group);
+        LeaseReport::GraceEnded => {
+            catalog.lease_grace.in_grace.remove(&group);
         }
     }
 }
 
 /// Ends the grace period in a zone, on an operator's assurance that no client holds a lease that
 /// the zone lost track of.
-pub(super) fn free(
+pub(super) fn end_grace_period(
     catalog: &mut Catalog,
     keyspace: KeyspaceId,
     zone: Option<ZoneId>,
 ) -> Result<Response, Error> {
-    let mut waiting = catalog.zones_without_leases(keyspace);
+    let mut waiting = catalog.zones_in_lease_grace(keyspace);
     if zone.is_some() && waiting.contains(&ZoneId::GLOBAL) {
-        return Err(refused(
+        return Err(invalid_argument(
             "--zone does not apply to this keyspace, because its locks are shared by all zones; run the command without --zone",
         ));
     }
@@ -52,7 +52,7 @@ pub(super) fn free(
         let names: Vec<&str> = names.into_iter().collect();
         let found = catalog.keyspaces.get(&keyspace);
         let name = found.map_or("KEYSPACE", |found| found.name.as_str());
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "these zones are not granting locks, because they lost track of which locks are held: {}. For each zone, check that no \
              client still holds a lock there, then run: kv keyspace unlock {name} --zone ZONE",
             names.join(", ")
@@ -60,18 +60,21 @@ pub(super) fn free(
     }
     waiting.retain(|found| zone.is_none_or(|zone| zone == *found));
     let is_freed = |group: &GroupId| group.keyspace == keyspace && waiting.contains(&group.zone);
-    catalog.leases.forgotten.retain(|group| !is_freed(group));
+    catalog
+        .lease_grace
+        .in_grace
+        .retain(|group| !is_freed(group));
     Ok(Response::LeasesFreed(waiting.into_iter().collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::{AlterAsk, KeyspaceAlter, KeyspaceCreate};
-    use crate::catalog::level::Level;
+    use crate::api::request::{AlterRequest, KeyspaceAlter, KeyspaceCreate};
+    use crate::catalog::level::FeatureLevel;
     use crate::catalog::{GroupRecord, Mode, Policy, PolicyChange};
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
-    use crate::control::{ControlOp, apply::apply, found};
+    use crate::control::{ControlOp, apply::apply, initial_catalog};
     use crate::ids::NodeId;
 
     /// Builds a catalog with three zones of one node each, whose keyspace `default` may have
@@ -93,8 +96,8 @@ mod tests {
             zones: (1..=3).map(zone).collect(),
             nodes: (1..=3).map(node).collect(),
         };
-        let mut catalog = found(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap();
-        catalog.level = Level::NEWEST;
+        let mut catalog = initial_catalog(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap();
+        catalog.level = FeatureLevel::NEWEST;
         for node in 1..=3 {
             admit(&mut catalog, node, false);
         }
@@ -109,7 +112,7 @@ mod tests {
             nonce: 3,
         };
         apply(catalog, op).unwrap();
-        catalog.tidy_leases();
+        catalog.prune_lease_grace();
         catalog.revision += 1;
     }
 
@@ -118,7 +121,7 @@ mod tests {
             name: name.to_owned(),
             shards: Some(1),
             policy: Policy::default(),
-            near: ZoneId(1),
+            local_zone: ZoneId(1),
         });
         match apply(catalog, ControlOp::KeyspaceCreate { create, nonce: 5 }) {
             Ok(Response::KeyspaceCreated(id)) => id,
@@ -126,8 +129,8 @@ mod tests {
         }
     }
 
-    fn waiting(catalog: &Catalog, keyspace: KeyspaceId) -> Vec<u16> {
-        let zones = catalog.zones_without_leases(keyspace);
+    fn zones_in_grace(catalog: &Catalog, keyspace: KeyspaceId) -> Vec<u16> {
+        let zones = catalog.zones_in_lease_grace(keyspace);
         zones.into_iter().map(|zone| zone.0).collect()
     }
 
@@ -136,31 +139,31 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_has_lost_its_only_disk_has_forgotten_its_leases_until_they_are_over() {
+    fn zone_that_lost_its_only_disk_is_in_grace_period_until_its_leases_expire() {
         let mut catalog = catalog();
         admit(&mut catalog, 1, true);
         let default = KeyspaceId::DEFAULT;
-        assert_eq!(waiting(&catalog, default), [1]);
+        assert_eq!(zones_in_grace(&catalog, default), [1]);
         for group in groups(&catalog, default) {
-            report(&mut catalog, group.id, LeaseReport::Over);
+            apply_report(&mut catalog, group.id, LeaseReport::GraceEnded);
         }
-        assert_eq!(waiting(&catalog, default), [0_u16; 0]);
+        assert_eq!(zones_in_grace(&catalog, default), [0_u16; 0]);
     }
 
     #[test]
-    fn a_second_loss_begins_the_wait_anew() {
+    fn second_disk_loss_restarts_the_grace_period() {
         let mut catalog = catalog();
         admit(&mut catalog, 1, true);
         let before = groups(&catalog, KeyspaceId::DEFAULT);
         admit(&mut catalog, 1, true);
         for group in before {
-            report(&mut catalog, group.id, LeaseReport::Over);
+            apply_report(&mut catalog, group.id, LeaseReport::GraceEnded);
         }
-        assert_eq!(waiting(&catalog, KeyspaceId::DEFAULT), [1]);
+        assert_eq!(zones_in_grace(&catalog, KeyspaceId::DEFAULT), [1]);
     }
 
     #[test]
-    fn an_old_copy_has_forgotten_its_leases_too() {
+    fn rolled_back_store_also_starts_a_grace_period() {
         let mut catalog = catalog();
         let group = groups(&catalog, KeyspaceId::DEFAULT)[0].clone();
         let (group, old) = (group.id, group.incarnation);
@@ -170,91 +173,96 @@ mod tests {
             nonce: 4,
         };
         apply(&mut catalog, op).unwrap();
-        assert!(catalog.forgot_leases(group));
+        assert!(catalog.is_in_lease_grace(group));
     }
 
     #[test]
-    fn where_nobody_has_taken_a_lease_there_is_none_to_wait_for() {
+    fn keyspace_that_never_granted_a_lease_has_no_grace_period() {
         let mut catalog = catalog();
         let (unused, used) = (create(&mut catalog, "unused"), create(&mut catalog, "used"));
         let group = groups(&catalog, used)[0].id;
-        report(&mut catalog, group, LeaseReport::Wanted);
+        apply_report(&mut catalog, group, LeaseReport::FirstRequested);
         admit(&mut catalog, 1, true);
-        assert_eq!(waiting(&catalog, unused), [0_u16; 0]);
-        assert_eq!(waiting(&catalog, used), [1]);
-        let since = create(&mut catalog, "since");
-        assert_eq!(waiting(&catalog, since), [0_u16; 0]);
+        assert_eq!(zones_in_grace(&catalog, unused), [0_u16; 0]);
+        assert_eq!(zones_in_grace(&catalog, used), [1]);
+        let created_later = create(&mut catalog, "since");
+        assert_eq!(zones_in_grace(&catalog, created_later), [0_u16; 0]);
     }
 
     #[test]
-    fn an_operator_frees_the_zone_that_is_named_and_no_other() {
+    fn operator_ends_the_grace_period_only_in_the_named_zone() {
         let mut catalog = catalog();
         let default = KeyspaceId::DEFAULT;
         assert_eq!(
-            free(&mut catalog, default, None),
+            end_grace_period(&mut catalog, default, None),
             Ok(Response::LeasesFreed(vec![]))
         );
         admit(&mut catalog, 1, true);
         admit(&mut catalog, 2, true);
-        let ambiguous = free(&mut catalog, default, None).unwrap_err().to_string();
+        let ambiguous = end_grace_period(&mut catalog, default, None)
+            .unwrap_err()
+            .to_string();
         assert!(ambiguous.contains("z1, z2"), "{ambiguous}");
-        assert_eq!(waiting(&catalog, default), [1, 2]);
-        let freed = free(&mut catalog, default, Some(ZoneId(1)));
+        assert_eq!(zones_in_grace(&catalog, default), [1, 2]);
+        let freed = end_grace_period(&mut catalog, default, Some(ZoneId(1)));
         assert_eq!(freed, Ok(Response::LeasesFreed(vec![ZoneId(1)])));
-        assert_eq!(waiting(&catalog, default), [2]);
-        let freed = free(&mut catalog, default, None);
+        assert_eq!(zones_in_grace(&catalog, default), [2]);
+        let freed = end_grace_period(&mut catalog, default, None);
         assert_eq!(freed, Ok(Response::LeasesFreed(vec![ZoneId(2)])));
     }
 
     #[test]
-    fn below_the_feature_level_nothing_is_noted() {
+    fn no_grace_period_is_recorded_below_the_feature_level() {
         let mut catalog = catalog();
-        catalog.level = Level::COUNTS;
+        catalog.level = FeatureLevel::COUNTERS;
         create(&mut catalog, "k");
         admit(&mut catalog, 1, true);
-        assert_eq!(catalog.leases, crate::catalog::leases::Leases::default());
+        assert_eq!(
+            catalog.lease_grace,
+            crate::catalog::leases::LeaseGrace::default()
+        );
     }
 
     /// Alters `default` to `mode` and transfers the name, as if every group of both keyspaces had
     /// reported. Returns the successor.
-    fn altered(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
+    fn complete_alter(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
         let alter = Box::new(KeyspaceAlter {
             name: "default".to_owned(),
-            ask: AlterAsk::Change(PolicyChange {
+            request: AlterRequest::Change(PolicyChange {
                 mode: Some(mode),
                 ..PolicyChange::default()
             }),
-            near: ZoneId(2),
+            local_zone: ZoneId(2),
         });
-        let altered = apply(catalog, ControlOp::KeyspaceAlter { alter, nonce: 6 });
+        let response = apply(catalog, ControlOp::KeyspaceAlter { alter, nonce: 6 });
         let Ok(Response::KeyspaceAltered {
             successor: Some(successor),
             ..
-        }) = altered
+        }) = response
         else {
-            panic!("not altered: {altered:?}");
+            panic!("not altered: {response:?}");
         };
         catalog.keyspaces.get_mut(&successor).unwrap().name = "default".to_owned();
-        catalog.inherit_leases(KeyspaceId::DEFAULT, successor, false);
+        catalog.inherit_lease_grace(KeyspaceId::DEFAULT, successor, false);
         successor
     }
 
     #[test]
-    fn what_a_zone_has_forgotten_the_successor_of_its_keyspace_does_not_know_either() {
+    fn successor_keyspace_inherits_the_grace_period() {
         let mut lost = catalog();
         admit(&mut lost, 1, true);
-        let successor = altered(&mut lost, Mode::Sync);
-        assert_eq!(waiting(&lost, successor), [ZoneId::GLOBAL.0]);
-        let mut whole = catalog();
-        let successor = altered(&mut whole, Mode::Sync);
-        assert_eq!(waiting(&whole, successor), [0_u16; 0]);
+        let successor = complete_alter(&mut lost, Mode::Sync);
+        assert_eq!(zones_in_grace(&lost, successor), [ZoneId::GLOBAL.0]);
+        let mut intact = catalog();
+        let successor = complete_alter(&mut intact, Mode::Sync);
+        assert_eq!(zones_in_grace(&intact, successor), [0_u16; 0]);
     }
 
     #[test]
-    fn a_promoted_mirror_does_not_know_the_leases_of_the_home_that_is_gone() {
+    fn promoted_mirror_starts_with_a_grace_period() {
         let mut catalog = catalog();
-        let successor = altered(&mut catalog, Mode::Sync);
-        catalog.inherit_leases(KeyspaceId::DEFAULT, successor, true);
-        assert_eq!(waiting(&catalog, successor), [ZoneId::GLOBAL.0]);
+        let successor = complete_alter(&mut catalog, Mode::Sync);
+        catalog.inherit_lease_grace(KeyspaceId::DEFAULT, successor, true);
+        assert_eq!(zones_in_grace(&catalog, successor), [ZoneId::GLOBAL.0]);
     }
 }

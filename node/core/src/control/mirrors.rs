@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::mirrors::{Mirror, MirrorMove, zones_to_mirror};
+use crate::catalog::mirrors::{MirrorMove, MirrorPlacement, zones_to_mirror};
 use crate::catalog::{Catalog, Keyspace, MirrorStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
@@ -36,37 +36,40 @@ pub(crate) struct MirrorPlan {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) zone: ZoneId,
     /// The mirror's target nodes when the plan was made.
-    pub(crate) was: Vec<NodeId>,
+    pub(crate) expected: Vec<NodeId>,
     pub(crate) nodes: Vec<NodeId>,
 }
 
 /// Returns plans for the mirrors that should start to move now, or whose move in progress should
 /// get a different target.
-pub(crate) fn next(catalog: &Catalog) -> Vec<MirrorPlan> {
-    let mut loads = loads(catalog);
+pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorPlan> {
+    let mut loads = shards_per_node(catalog);
     let mirrors = &catalog.members.mirrors;
     let moving = mirrors.values().filter(|mirror| mirror.next.is_some());
-    let mut left = MIRRORS_MOVING_MAX.saturating_sub(moving.count());
+    let mut moves_left = MIRRORS_MOVING_MAX.saturating_sub(moving.count());
     let mut plans = Vec::new();
     for ((keyspace, zone), mirror) in mirrors {
-        let found = catalog.keyspaces.get(keyspace);
+        let record = catalog.keyspaces.get(keyspace);
         let is_sealed = mirror.next.as_ref().is_some_and(|next| next.is_sealed);
-        if is_sealed || !found.is_some_and(Keyspace::is_at_rest) {
+        if is_sealed || !record.is_some_and(Keyspace::is_stable) {
             continue;
         }
-        let takers: Vec<NodeId> = catalog.takers(*zone).map(|(node, _)| node).collect();
-        let was = mirror.wanted();
-        let mut then = loads.clone();
-        let nodes = spread(was, &takers, &mut then);
-        if nodes == was || (mirror.next.is_none() && left == 0) {
+        let eligible: Vec<NodeId> = catalog
+            .eligible_nodes(*zone)
+            .map(|(node, _)| node)
+            .collect();
+        let current = mirror.target_nodes();
+        let mut new_loads = loads.clone();
+        let nodes = spread_shards(current, &eligible, &mut new_loads);
+        if nodes == current || (mirror.next.is_none() && moves_left == 0) {
             continue;
         }
-        left = left.saturating_sub(usize::from(mirror.next.is_none()));
-        loads = then;
+        moves_left = moves_left.saturating_sub(usize::from(mirror.next.is_none()));
+        loads = new_loads;
         plans.push(MirrorPlan {
             keyspace: *keyspace,
             zone: *zone,
-            was: was.to_vec(),
+            expected: current.to_vec(),
             nodes,
         });
     }
@@ -74,10 +77,10 @@ pub(crate) fn next(catalog: &Catalog) -> Vec<MirrorPlan> {
 }
 
 /// Returns the number of mirror shards that the catalog assigns to each node.
-fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
+fn shards_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads = BTreeMap::new();
     let mirrors = catalog.members.mirrors.values();
-    for node in mirrors.flat_map(Mirror::wanted) {
+    for node in mirrors.flat_map(MirrorPlacement::target_nodes) {
         let load: &mut usize = loads.entry(*node).or_default();
         *load = load.saturating_add(1);
     }
@@ -86,50 +89,57 @@ fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
 
 /// Reassigns as few shards as possible so that all are on `eligible` nodes and those nodes are
 /// evenly loaded. Returns the node of each shard, and updates `loads`.
-fn spread(was: &[NodeId], takers: &[NodeId], loads: &mut BTreeMap<NodeId, usize>) -> Vec<NodeId> {
-    let mut nodes = was.to_vec();
+fn spread_shards(
+    current: &[NodeId],
+    eligible: &[NodeId],
+    loads: &mut BTreeMap<NodeId, usize>,
+) -> Vec<NodeId> {
+    let mut nodes = current.to_vec();
     let load_of = |loads: &BTreeMap<NodeId, usize>, node| loads.get(&node).copied().unwrap_or(0);
     loop {
-        let least = takers
+        let idlest = eligible
             .iter()
             .copied()
             .min_by_key(|node| load_of(loads, *node));
-        let Some(least) = least else {
+        let Some(idlest) = idlest else {
             return nodes;
         };
-        let enough = load_of(loads, least).saturating_add(2);
-        let is_misplaced = |node: &NodeId| !takers.contains(node);
-        let is_crowded = |node: &NodeId| load_of(loads, *node) >= enough;
-        let most = nodes
+        let threshold = load_of(loads, idlest).saturating_add(2);
+        let is_misplaced = |node: &NodeId| !eligible.contains(node);
+        let is_overloaded = |node: &NodeId| load_of(loads, *node) >= threshold;
+        let candidate = nodes
             .iter_mut()
-            .filter(|node| is_misplaced(node) || is_crowded(node))
+            .filter(|node| is_misplaced(node) || is_overloaded(node))
             .max_by_key(|node| (is_misplaced(node), load_of(loads, **node)));
-        let Some(place) = most else {
+        let Some(slot) = candidate else {
             return nodes;
         };
-        let before = std::mem::replace(place, least);
+        let before = std::mem::replace(slot, idlest);
         if let Some(load) = loads.get_mut(&before) {
             *load = load.saturating_sub(1);
         }
-        let load = loads.entry(least).or_default();
+        let load = loads.entry(idlest).or_default();
         *load = load.saturating_add(1);
     }
 }
 
 /// Starts a mirror move, provided that the mirror's target nodes have not changed since the plan
 /// was made.
-pub(super) fn place(catalog: &mut Catalog, plan: MirrorPlan) {
+pub(super) fn start_move(catalog: &mut Catalog, plan: MirrorPlan) {
     let round = catalog.revision.saturating_add(1);
     let is_known = |node: &NodeId| {
         let record = catalog.nodes.get(node);
         record.is_some_and(|record| record.zone == plan.zone)
     };
     let all_known = plan.nodes.iter().all(is_known);
-    let Some(mirror) = at_rest(catalog, plan.keyspace, plan.zone) else {
+    let Some(mirror) = movable_mirror(catalog, plan.keyspace, plan.zone) else {
         return;
     };
     let is_sealed = mirror.next.as_ref().is_some_and(|next| next.is_sealed);
-    if is_sealed || !all_known || mirror.wanted() != plan.was || plan.nodes.len() != plan.was.len()
+    if is_sealed
+        || !all_known
+        || mirror.target_nodes() != plan.expected
+        || plan.nodes.len() != plan.expected.len()
     {
         return;
     }
@@ -141,21 +151,25 @@ pub(super) fn place(catalog: &mut Catalog, plan: MirrorPlan) {
 }
 
 /// Returns the keyspace's mirror in `zone`, unless the keyspace is being altered or promoted.
-fn at_rest(catalog: &mut Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Option<&mut Mirror> {
-    let found = catalog.keyspaces.get(&keyspace);
-    found.filter(|found| found.is_at_rest())?;
+fn movable_mirror(
+    catalog: &mut Catalog,
+    keyspace: KeyspaceId,
+    zone: ZoneId,
+) -> Option<&mut MirrorPlacement> {
+    let record = catalog.keyspaces.get(&keyspace);
+    record.filter(|record| record.is_stable())?;
     catalog.members.mirrors.get_mut(&(keyspace, zone))
 }
 
 /// Applies the mirror coordinator's report on the progress of a move.
-pub(super) fn report(
+pub(super) fn apply_report(
     catalog: &mut Catalog,
     (keyspace, zone): (KeyspaceId, ZoneId),
     round: u64,
     step: MirrorStep,
 ) {
     let revision = catalog.revision.saturating_add(1);
-    let Some(mirror) = at_rest(catalog, keyspace, zone) else {
+    let Some(mirror) = movable_mirror(catalog, keyspace, zone) else {
         return;
     };
     let Some(next) = mirror.next.as_mut().filter(|next| next.round == round) else {
@@ -180,18 +194,21 @@ pub(super) fn report(
 /// Adds the mirrors of new keyspaces and removes those of deleted keyspaces. Unseals mirror moves
 /// while their keyspace is being altered, and cancels them once a successor has replaced the
 /// keyspace.
-pub(super) fn tidy(catalog: &mut Catalog) {
+pub(super) fn reconcile(catalog: &mut Catalog) {
     let round = catalog.revision.saturating_add(1);
     let keyspaces = &catalog.keyspaces;
     let mirrors = &mut catalog.members.mirrors;
     mirrors.retain(|(keyspace, _), _| keyspaces.contains_key(keyspace));
     for ((keyspace, _), mirror) in mirrors {
-        let found = keyspaces.get(keyspace);
-        if found.is_some_and(|found| found.moved) {
+        let record = keyspaces.get(keyspace);
+        if record.is_some_and(|record| record.moved) {
             mirror.next = None;
         }
-        let moves = !found.is_some_and(Keyspace::is_at_rest);
-        let sealed = mirror.next.as_mut().filter(|next| next.is_sealed && moves);
+        let is_altering = !record.is_some_and(Keyspace::is_stable);
+        let sealed = mirror
+            .next
+            .as_mut()
+            .filter(|next| next.is_sealed && is_altering);
         if let Some(next) = sealed {
             next.is_sealed = false;
             next.round = round;
@@ -202,12 +219,12 @@ pub(super) fn tidy(catalog: &mut Catalog) {
             if catalog.members.mirrors.contains_key(&(keyspace.id, zone)) {
                 continue;
             }
-            let takers = catalog.takers(zone).map(|(node, _)| node);
-            let takers: Vec<NodeId> = takers.collect();
-            let turns = takers.iter().cycle().take(usize::from(keyspace.shards));
-            let nodes: Vec<NodeId> = turns.copied().collect();
+            let eligible = catalog.eligible_nodes(zone).map(|(node, _)| node);
+            let eligible: Vec<NodeId> = eligible.collect();
+            let round_robin = eligible.iter().cycle().take(usize::from(keyspace.shards));
+            let nodes: Vec<NodeId> = round_robin.copied().collect();
             if !nodes.is_empty() {
-                let mirror = Mirror { nodes, next: None };
+                let mirror = MirrorPlacement { nodes, next: None };
                 catalog.members.mirrors.insert((keyspace.id, zone), mirror);
             }
         }
@@ -217,15 +234,15 @@ pub(super) fn tidy(catalog: &mut Catalog) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::level::Level;
+    use crate::catalog::level::FeatureLevel;
     use crate::catalog::{Mode, NodeRecord, Policy};
 
-    const PLACE: (KeyspaceId, ZoneId) = (KeyspaceId(1), ZoneId(2));
+    const MIRROR: (KeyspaceId, ZoneId) = (KeyspaceId(1), ZoneId(2));
 
     fn join(catalog: &mut Catalog, node: u64) {
         let record = NodeRecord {
             name: format!("n{node}"),
-            zone: PLACE.1,
+            zone: MIRROR.1,
             addr: String::new(),
             peer_addr: String::new(),
             store: Some(u128::from(node)),
@@ -238,101 +255,105 @@ mod tests {
     fn catalog() -> Catalog {
         let policy = Policy {
             mode: Mode::Snapshot,
-            zones: vec![ZoneId(1), PLACE.1],
+            zones: vec![ZoneId(1), MIRROR.1],
             home: Some(ZoneId(1)),
             ..Policy::default()
         };
-        let keyspace = Keyspace::new(PLACE.0, "default", 12, policy);
+        let keyspace = Keyspace::new(MIRROR.0, "default", 12, policy);
         let mut catalog = Catalog {
             revision: 1,
-            keyspaces: [(PLACE.0, keyspace)].into(),
-            level: Level::MEMBERS,
+            keyspaces: [(MIRROR.0, keyspace)].into(),
+            level: FeatureLevel::MEMBERS,
             ..Catalog::default()
         };
         (1..=3).for_each(|node| join(&mut catalog, node));
-        tidy(&mut catalog);
+        reconcile(&mut catalog);
         catalog
     }
 
-    fn nodes_of(catalog: &Catalog) -> &[NodeId] {
-        &catalog.members.mirrors[&PLACE].nodes
+    fn mirror_nodes(catalog: &Catalog) -> &[NodeId] {
+        &catalog.members.mirrors[&MIRROR].nodes
     }
 
-    fn count(catalog: &Catalog, node: u64) -> usize {
-        let nodes = nodes_of(catalog).iter();
-        nodes.filter(|of| **of == NodeId(node)).count()
+    fn shard_count(catalog: &Catalog, node: u64) -> usize {
+        let nodes = mirror_nodes(catalog).iter();
+        nodes.filter(|host| **host == NodeId(node)).count()
     }
 
     /// Applies the planned moves, then reports `steps` as the mirror coordinator would.
-    fn go(catalog: &mut Catalog, steps: &[MirrorStep]) {
-        for plan in next(catalog) {
-            place(catalog, plan);
+    fn run_moves(catalog: &mut Catalog, steps: &[MirrorStep]) {
+        for plan in next_mirrors(catalog) {
+            start_move(catalog, plan);
             catalog.revision += 1;
         }
         for step in steps {
-            let mirror = &catalog.members.mirrors[&PLACE];
+            let mirror = &catalog.members.mirrors[&MIRROR];
             let Some(round) = mirror.next.as_ref().map(|next| next.round) else {
                 return;
             };
-            report(catalog, PLACE, round, *step);
+            apply_report(catalog, MIRROR, round, *step);
             catalog.revision += 1;
         }
     }
 
-    const WHOLE: [MirrorStep; 2] = [MirrorStep::Filled, MirrorStep::HandedOver];
+    const ALL_STEPS: [MirrorStep; 2] = [MirrorStep::Filled, MirrorStep::HandedOver];
 
     #[test]
-    fn a_new_node_takes_its_part_of_a_mirror_and_no_other_shard_moves() {
+    fn new_node_gets_its_share_of_a_mirror_and_no_other_shard_moves() {
         let mut catalog = catalog();
-        let before = nodes_of(&catalog).to_vec();
-        go(&mut catalog, &WHOLE);
-        assert_eq!(nodes_of(&catalog), before, "what is level stays");
+        let before = mirror_nodes(&catalog).to_vec();
+        run_moves(&mut catalog, &ALL_STEPS);
+        assert_eq!(mirror_nodes(&catalog), before, "what is level stays");
         join(&mut catalog, 4);
-        go(&mut catalog, &WHOLE);
-        assert_eq!(count(&catalog, 4), 3);
-        let both = before.iter().zip(nodes_of(&catalog));
-        assert_eq!(both.filter(|(was, is)| was != is).count(), 3);
-        assert_eq!(next(&catalog), []);
+        run_moves(&mut catalog, &ALL_STEPS);
+        assert_eq!(shard_count(&catalog, 4), 3);
+        let both = before.iter().zip(mirror_nodes(&catalog));
+        assert_eq!(both.filter(|(old, new)| old != new).count(), 3);
+        assert_eq!(next_mirrors(&catalog), []);
     }
 
     #[test]
-    fn a_node_that_drains_keeps_its_mirrors_until_others_have_them() {
+    fn draining_node_keeps_its_mirror_shards_until_the_targets_have_them() {
         let mut catalog = catalog();
         catalog.members.draining.insert(NodeId(2));
-        go(&mut catalog, &[]);
-        assert_eq!(count(&catalog, 2), 4);
-        go(&mut catalog, &[MirrorStep::HandedOver]);
+        run_moves(&mut catalog, &[]);
+        assert_eq!(shard_count(&catalog, 2), 4);
+        run_moves(&mut catalog, &[MirrorStep::HandedOver]);
         assert_eq!(
-            count(&catalog, 2),
+            shard_count(&catalog, 2),
             4,
             "nobody has said that others have them"
         );
-        go(&mut catalog, &WHOLE);
-        assert_eq!((count(&catalog, 1), count(&catalog, 2)), (6, 0));
+        run_moves(&mut catalog, &ALL_STEPS);
+        assert_eq!((shard_count(&catalog, 1), shard_count(&catalog, 2)), (6, 0));
     }
 
     #[test]
-    fn what_is_told_of_an_earlier_round_counts_for_nothing() {
+    fn report_from_an_earlier_round_is_ignored() {
         let mut catalog = catalog();
         join(&mut catalog, 4);
-        go(&mut catalog, &[MirrorStep::Filled]);
-        let round = catalog.members.mirrors[&PLACE].next.as_ref().unwrap().round;
-        go(&mut catalog, &[MirrorStep::Behind, MirrorStep::Filled]);
-        report(&mut catalog, PLACE, round, MirrorStep::HandedOver);
-        assert_eq!(count(&catalog, 4), 0);
+        run_moves(&mut catalog, &[MirrorStep::Filled]);
+        let round = catalog.members.mirrors[&MIRROR]
+            .next
+            .as_ref()
+            .unwrap()
+            .round;
+        run_moves(&mut catalog, &[MirrorStep::Behind, MirrorStep::Filled]);
+        apply_report(&mut catalog, MIRROR, round, MirrorStep::HandedOver);
+        assert_eq!(shard_count(&catalog, 4), 0);
     }
 
     #[test]
-    fn a_keyspace_that_is_altered_keeps_its_mirrors_where_they_are() {
+    fn mirrors_do_not_move_while_their_keyspace_is_altered() {
         let mut catalog = catalog();
         join(&mut catalog, 4);
-        go(&mut catalog, &[MirrorStep::Filled]);
-        let keyspace = catalog.keyspaces.get_mut(&PLACE.0).unwrap();
-        keyspace.before = Some(KeyspaceId(9));
-        tidy(&mut catalog);
-        let mirror = &catalog.members.mirrors[&PLACE];
+        run_moves(&mut catalog, &[MirrorStep::Filled]);
+        let keyspace = catalog.keyspaces.get_mut(&MIRROR.0).unwrap();
+        keyspace.predecessor = Some(KeyspaceId(9));
+        reconcile(&mut catalog);
+        let mirror = &catalog.members.mirrors[&MIRROR];
         assert!(!mirror.next.as_ref().unwrap().is_sealed);
-        go(&mut catalog, &WHOLE);
-        assert_eq!(count(&catalog, 4), 0);
+        run_moves(&mut catalog, &ALL_STEPS);
+        assert_eq!(shard_count(&catalog, 4), 0);
     }
 }

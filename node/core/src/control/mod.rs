@@ -29,23 +29,25 @@ use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
-use crate::api::node::NodeAsk;
+use crate::api::node::NodeRequest;
 use crate::api::request::{KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, Response};
-use crate::api::users::UsersAsk;
+use crate::api::users::UsersRequest;
 use crate::api::write::Waiter;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::users::Users;
 use crate::catalog::{AlterReport, Catalog};
-use crate::config::PlantedBugs;
+use crate::config::InjectedBugs;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
 use crate::store::keys::{CatalogKey, UsersKey};
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
-pub(crate) use balance::next as next_moves;
-pub(crate) use mirrors::{MirrorPlan, next as next_mirrors};
-pub(crate) use placement::{control_learners, control_voters, found, spread_control_voters};
+pub(crate) use balance::next_moves;
+pub(crate) use mirrors::{MirrorPlan, next_mirrors};
+pub(crate) use placement::{
+    control_learners, control_voters, initial_catalog, spread_control_voters,
+};
 pub(crate) use restore::RestoreOp;
 
 /// Format version of the control group's encoded commands.
@@ -62,7 +64,7 @@ pub(crate) struct ControlCommand {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ControlOp {
     /// Installs the initial catalog. Has no effect if the cluster already has a catalog.
-    Found(Box<Catalog>),
+    Bootstrap(Box<Catalog>),
     KeyspaceCreate {
         create: Box<KeyspaceCreate>,
         /// Random seed for the incarnations of the new keyspace's groups.
@@ -79,7 +81,7 @@ pub(crate) enum ControlOp {
         report: AlterReport,
     },
     /// Abandons a sealing round of an alter that has timed out.
-    GiveUpSealing {
+    AbandonSealing {
         keyspace: KeyspaceId,
         round: u64,
     },
@@ -105,23 +107,23 @@ pub(crate) enum ControlOp {
         nonce: u64,
     },
     /// Raises the cluster's feature level to one that every node supports.
-    Rise {
-        level: Level,
+    RaiseFeatureLevel {
+        level: FeatureLevel,
     },
     /// Applies an operator's change to the nodes or zones.
-    Nodes(Box<NodeAsk>),
+    Nodes(Box<NodeRequest>),
     /// Moves a group to `nodes`, provided that its voters still equal `expected`, the voters that
     /// the plan was based on.
-    Place {
+    MoveGroup {
         group: GroupId,
-        was: Vec<ReplicaId>,
+        expected: Vec<ReplicaId>,
         nodes: Vec<NodeId>,
     },
     /// Moves a mirror, provided that its placement has not changed since the move was planned.
-    Mirror(MirrorPlan),
+    MoveMirror(MirrorPlan),
     /// Recreates a group whose replicas have all reported that they lost their data, provided that
     /// the catalog is still at the `revision` of those reports.
-    FoundAnew {
+    RecreateGroup {
         group: GroupId,
         revision: u64,
         /// Random seed for the new incarnation.
@@ -130,19 +132,19 @@ pub(crate) enum ControlOp {
     /// Starts or ends the restore of a keyspace from a backup.
     Restore(RestoreOp),
     /// Applies an operator's change to users or roles.
-    Users(Box<UsersAsk>),
+    Users(Box<UsersRequest>),
     /// Sets the conflict policy of a keyspace.
-    Conflicts {
-        ask: Box<KeyspaceConflicts>,
+    SetConflictPolicy {
+        request: Box<KeyspaceConflicts>,
         /// Random seed for the incarnations of any groups that the request creates.
         nonce: u64,
     },
     /// Records that all groups in the zone `reporter` have completed the current stage of retiring
     /// another zone.
-    Retired {
+    RetireStageDone {
         /// The zone that is being retired, and the catalog revision at which the stage started.
         lost: (ZoneId, u64),
-        by: ZoneId,
+        reporter: ZoneId,
     },
 }
 
@@ -155,14 +157,14 @@ impl ControlCommand {
     }
 
     pub(crate) fn decode(data: &[u8]) -> Result<Self, Error> {
-        let damaged = |detail| Error::Corruption { detail };
+        let corruption = |detail| Error::Corruption { detail };
         let (format, command): (u8, Self) = postcard::from_bytes(data).map_err(|error| {
-            damaged(format!(
+            corruption(format!(
                 "cannot decode a change to the cluster metadata: {error}"
             ))
         })?;
         if format != FORMAT {
-            return Err(damaged(format!(
+            return Err(corruption(format!(
                 "a change to the cluster metadata has unsupported format {format}"
             )));
         }
@@ -171,27 +173,30 @@ impl ControlCommand {
 }
 
 /// The applied state of the control group: the catalog, users and roles, and the applied index.
-pub(crate) struct Control {
+pub(crate) struct ControlState {
     applied: u64,
     catalog: Arc<Catalog>,
     users: Arc<Users>,
     /// The revision of `users` that was last written to the store.
-    users_saved: u64,
-    planted: PlantedBugs,
+    saved_users_revision: u64,
+    injected_bugs: InjectedBugs,
 }
 
-impl Control {
-    pub(crate) fn create(planted: PlantedBugs) -> Self {
+impl ControlState {
+    pub(crate) fn new(injected_bugs: InjectedBugs) -> Self {
         Self {
             applied: 0,
             catalog: Arc::new(Catalog::default()),
             users: Arc::default(),
-            users_saved: 0,
-            planted,
+            saved_users_revision: 0,
+            injected_bugs,
         }
     }
 
-    pub(crate) fn load(read: &dyn Read, planted: PlantedBugs) -> Result<Option<Self>, Error> {
+    pub(crate) fn load(
+        read: &dyn Read,
+        injected_bugs: InjectedBugs,
+    ) -> Result<Option<Self>, Error> {
         let key = CatalogKey::encode();
         let Some(bytes) = read.get(&key).map_err(Error::from)? else {
             return Ok(None);
@@ -205,9 +210,9 @@ impl Control {
         Ok(Some(Self {
             applied: header.index,
             catalog: Arc::new(catalog),
-            users_saved: users.revision,
+            saved_users_revision: users.revision,
             users: Arc::new(users),
-            planted,
+            injected_bugs,
         }))
     }
 
@@ -232,38 +237,38 @@ impl Control {
         index: u64,
         command: ControlCommand,
     ) -> Result<(Waiter, Result<Response, Error>), Error> {
-        if let ControlOp::Rise { level } = &command.op {
-            level.check_known()?;
+        if let ControlOp::RaiseFeatureLevel { level } = &command.op {
+            level.check_supported()?;
         }
         self.applied = index;
-        if let ControlOp::Users(ask) = command.op {
-            return Ok((command.waiter, self.change_users(*ask)));
+        if let ControlOp::Users(request) = command.op {
+            return Ok((command.waiter, self.change_users(*request)));
         }
         let mut catalog = Catalog::clone(&self.catalog);
         let result = apply::apply(&mut catalog, command.op);
-        if catalog.has_members() {
-            nodes::tidy(&mut catalog);
+        if catalog.supports_membership_changes() {
+            nodes::reconcile(&mut catalog);
         }
-        catalog.tidy_leases();
-        if self.planted.reuse_replica_ids.is_on() {
-            catalog.members.placed.clear();
+        catalog.prune_lease_grace();
+        if self.injected_bugs.reuse_replica_ids.is_on() {
+            catalog.members.last_placed_generation.clear();
         }
         if catalog != *self.catalog {
             catalog.revision = self.catalog.revision.saturating_add(1);
             self.catalog = Arc::new(catalog);
-            self.forget_grants();
+            self.drop_stale_grants();
         }
         Ok((command.waiter, result))
     }
 
-    fn change_users(&mut self, ask: UsersAsk) -> Result<Response, Error> {
+    fn change_users(&mut self, request: UsersRequest) -> Result<Response, Error> {
         let mut users = Users::clone(&self.users);
-        users::change(&mut users, &self.catalog, ask)?;
-        self.learn_users(users);
+        users::apply_request(&mut users, &self.catalog, request)?;
+        self.set_users(users);
         Ok(Response::UsersChanged(self.users.revision))
     }
 
-    fn learn_users(&mut self, mut users: Users) {
+    fn set_users(&mut self, mut users: Users) {
         if users != *self.users {
             users.revision = self.users.revision.saturating_add(1);
             self.users = Arc::new(users);
@@ -272,12 +277,12 @@ impl Control {
 
     /// Removes the grants on deleted keyspaces, so that they do not apply to a new keyspace with
     /// the same name.
-    fn forget_grants(&mut self) {
+    fn drop_stale_grants(&mut self) {
         let keyspaces = self.catalog.keyspaces.values();
         let lineages: BTreeSet<KeyspaceId> = keyspaces.map(|keyspace| keyspace.lineage).collect();
         let mut users = Users::clone(&self.users);
-        if users.forget_lineages(|lineage| lineages.contains(&lineage)) {
-            self.learn_users(users);
+        if users.prune_grants(|lineage| lineages.contains(&lineage)) {
+            self.set_users(users);
         }
     }
 
@@ -290,10 +295,12 @@ impl Control {
             CatalogKey::encode(),
             CatalogKey::encode_record(header, &self.catalog),
         );
-        if self.users.revision != self.users_saved && !self.planted.forget_users.is_on() {
+        if self.users.revision != self.saved_users_revision
+            && !self.injected_bugs.forget_users.is_on()
+        {
             let record = UsersKey::encode_record(header, &self.users);
             work.put(UsersKey::encode(), record);
-            self.users_saved = self.users.revision;
+            self.saved_users_revision = self.users.revision;
         }
     }
 }

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::balance::Plan;
+use super::balance::GroupPlan;
 use super::{mirrors, placement, retire, zones};
-use crate::api::node::{NodeAdd, NodeAsk};
+use crate::api::node::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
 use crate::catalog::{Catalog, GroupRecord, NodeRecord};
 use crate::error::Error;
@@ -18,61 +18,64 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::{NODE_NAME_BYTES_MAX, NODES_MAX};
 
 /// Maximum number of groups that an error message lists.
-const NAMED_MAX: usize = 3;
+const LISTED_GROUPS_MAX: usize = 3;
 
-pub(super) fn refused(message: impl Into<String>) -> Error {
+pub(super) fn invalid_argument(message: impl Into<String>) -> Error {
     Error::InvalidArgument {
         message: message.into(),
     }
 }
 
 /// Applies an operator's request to change the nodes or zones.
-pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Error> {
-    if !catalog.has_members() {
-        return Err(refused(
+pub(super) fn apply_request(
+    catalog: &mut Catalog,
+    request: NodeRequest,
+) -> Result<Response, Error> {
+    if !catalog.supports_membership_changes() {
+        return Err(invalid_argument(
             "cannot add, change or remove nodes during an upgrade. Upgrade every node, then run: kv upgrade finish",
         ));
     }
-    match ask {
-        NodeAsk::Add(node) => add(catalog, node),
-        NodeAsk::Address {
+    match request {
+        NodeRequest::Add(node) => add(catalog, node),
+        NodeRequest::Address {
             name,
             addr,
             peer_addr,
         } => {
-            let node = named(catalog, &name)?;
-            check_free(catalog, Some(node), addr.iter().chain(&peer_addr))?;
+            let node = node_by_name(catalog, &name)?;
+            check_addrs_unused(catalog, Some(node), addr.iter().chain(&peer_addr))?;
             if let Some(record) = catalog.nodes.get_mut(&node) {
                 record.addr = addr.unwrap_or_else(|| record.addr.clone());
                 record.peer_addr = peer_addr.unwrap_or_else(|| record.peer_addr.clone());
             }
             Ok(Response::NodeChanged(node))
         }
-        NodeAsk::Drain { name } => drain(catalog, &name),
-        NodeAsk::Resume { name } => {
-            let node = named(catalog, &name)?;
+        NodeRequest::Drain { name } => drain(catalog, &name),
+        NodeRequest::Resume { name } => {
+            let node = node_by_name(catalog, &name)?;
             catalog.members.draining.remove(&node);
-            place_control(catalog);
+            update_control_voters(catalog);
             Ok(Response::NodeChanged(node))
         }
-        NodeAsk::Remove { name } => remove(catalog, &name),
-        NodeAsk::ZoneAdd { name } => zones::add(catalog, name, false),
-        NodeAsk::WitnessAdd { name } => zones::add(catalog, name, true),
-        NodeAsk::ZoneRetire { name, .. } => retire::begin(catalog, &name),
-        NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
+        NodeRequest::Remove { name } => remove(catalog, &name),
+        NodeRequest::ZoneAdd { name } => zones::add(catalog, name, false),
+        NodeRequest::WitnessAdd { name } => zones::add(catalog, name, true),
+        NodeRequest::ZoneRetire { name, .. } => retire::begin(catalog, &name),
+        NodeRequest::ZoneRemove { name } => zones::remove(catalog, &name),
         // Admission needs a random nonce, so it has its own command, `ControlOp::Admit`.
-        NodeAsk::Admit { .. } => Err(refused(
+        NodeRequest::Admit { .. } => Err(invalid_argument(
             "clients cannot send this request: only a starting node sends it, to register its data directory",
         )),
     }
 }
 
-fn named(catalog: &Catalog, name: &str) -> Result<NodeId, Error> {
+fn node_by_name(catalog: &Catalog, name: &str) -> Result<NodeId, Error> {
     let mut nodes = catalog.nodes.iter();
     let found = nodes.find(|(_, record)| record.name == name);
     let found = found.map(|(node, _)| *node);
     found.ok_or_else(|| {
-        refused(format!(
+        invalid_argument(format!(
             "no node is named {name:?}; to list the nodes: kv node list"
         ))
     })
@@ -88,26 +91,26 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
         addr,
         peer_addr,
     } = node;
-    if let Some((known, record)) = catalog.nodes.iter().find(|(_, one)| one.name == name) {
+    if let Some((existing, record)) = catalog.nodes.iter().find(|(_, other)| other.name == name) {
         // An identical request is a retry after a lost response, and succeeds.
         let same = (record.zone, &record.addr, &record.peer_addr) == (zone, &addr, &peer_addr);
-        if same && id.is_none_or(|id| id == *known) {
-            return Ok(Response::NodeChanged(*known));
+        if same && id.is_none_or(|id| id == *existing) {
+            return Ok(Response::NodeChanged(*existing));
         }
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "node {name:?} already exists with a different zone, address or id; choose another name"
         )));
     }
     check_name("node", &name)?;
-    check_free(catalog, None, [&addr, &peer_addr])?;
+    check_addrs_unused(catalog, None, [&addr, &peer_addr])?;
     if !catalog.zones.contains_key(&zone) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "the cluster has no zone with id {}",
             zone.0
         )));
     }
     if catalog.nodes.len() >= NODES_MAX {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "the cluster has reached its limit of {NODES_MAX} nodes"
         )));
     }
@@ -115,7 +118,7 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
     let last = greatest.unwrap_or_default().max(catalog.members.last_node);
     let id = id.unwrap_or(NodeId(last.0.saturating_add(1)));
     if id <= last || id.0 > u64::from(u32::MAX) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "node ids cannot be reused: choose a 32-bit id greater than {last}"
         )));
     }
@@ -132,11 +135,11 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
     Ok(Response::NodeChanged(id))
 }
 
-pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
+pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > NODE_NAME_BYTES_MAX || !name.chars().all(allowed) {
-        return Err(refused(format!(
-            "invalid {what} name {name:?}: use 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
+        return Err(invalid_argument(format!(
+            "invalid {kind} name {name:?}: use 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
         )));
     }
     Ok(())
@@ -144,16 +147,16 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
 
 /// Rejects any address that belongs to a node other than `except`. Two nodes cannot share an
 /// address.
-fn check_free<'a>(
+fn check_addrs_unused<'a>(
     catalog: &Catalog,
-    own: Option<NodeId>,
+    except: Option<NodeId>,
     addrs: impl IntoIterator<Item = &'a String>,
 ) -> Result<(), Error> {
     for addr in addrs {
-        let others = catalog.nodes.iter().filter(|(id, _)| Some(**id) != own);
+        let others = catalog.nodes.iter().filter(|(id, _)| Some(**id) != except);
         let mut others = others.map(|(_, record)| record);
         if let Some(other) = others.find(|other| [&other.addr, &other.peer_addr].contains(&addr)) {
-            return Err(refused(format!(
+            return Err(invalid_argument(format!(
                 "address {addr} is already used by node {}",
                 other.name
             )));
@@ -163,79 +166,92 @@ fn check_free<'a>(
 }
 
 fn drain(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
-    let node = named(catalog, name)?;
+    let node = node_by_name(catalog, name)?;
     let zone = catalog.nodes.get(&node).map(|record| record.zone);
-    let holds_any = holds(catalog, node).next().is_some() || mirrored(catalog, node) > 0;
-    if is_last_taker(catalog, node, zone) && holds_any {
+    let has_data = groups_on(catalog, node).next().is_some() || mirror_count(catalog, node) > 0;
+    if is_last_eligible_node(catalog, node, zone) && has_data {
         let zone = zone.and_then(|zone| catalog.zones.get(&zone));
         let zone = zone.map_or("ZONE", String::as_str);
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "cannot drain node {name}: no other node in zone {zone} can take over its replicas. Add another node first, or, if the \
              zone is permanently lost: kv zone retire {zone}"
         )));
     }
     catalog.members.draining.insert(node);
-    place_control(catalog);
+    update_control_voters(catalog);
     Ok(Response::NodeChanged(node))
 }
 
-fn is_last_taker(catalog: &Catalog, node: NodeId, zone: Option<ZoneId>) -> bool {
-    let mut takers = zone.into_iter().flat_map(|zone| catalog.takers(zone));
-    !takers.any(|(other, _)| other != node)
+fn is_last_eligible_node(catalog: &Catalog, node: NodeId, zone: Option<ZoneId>) -> bool {
+    let mut eligible = zone
+        .into_iter()
+        .flat_map(|zone| catalog.eligible_nodes(zone));
+    !eligible.any(|(other, _)| other != node)
 }
 
 /// Returns the groups that have a replica on `node`, including those whose replica is leaving but
 /// has not been recorded as removed.
-fn holds(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = &GroupRecord> {
-    let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
+fn groups_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = &GroupRecord> {
+    let groups = catalog
+        .keyspaces
+        .values()
+        .flat_map(|keyspace| &keyspace.groups);
     groups.filter(move |group| catalog.member_on(group, node, 0).is_some())
 }
 
 /// Returns the number of mirrors that have shards on `node` or are moving shards to it.
-fn mirrored(catalog: &Catalog, node: NodeId) -> usize {
+fn mirror_count(catalog: &Catalog, node: NodeId) -> usize {
     let mirrors = catalog.members.mirrors.iter();
     let mirrors = mirrors.filter(|((keyspace, _), _)| {
-        let found = catalog.keyspaces.get(keyspace);
-        found.is_some_and(|found| !found.moved)
+        let record = catalog.keyspaces.get(keyspace);
+        record.is_some_and(|record| !record.moved)
     });
-    let held = mirrors.filter(|(_, mirror)| mirror.shards_on(node) > 0);
-    held.count()
+    let on_node = mirrors.filter(|(_, mirror)| mirror.shards_on(node) > 0);
+    on_node.count()
 }
 
 fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
-    let node = named(catalog, name)?;
+    let node = node_by_name(catalog, name)?;
     if !catalog.members.draining.contains(&node) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "node {name} is not drained; move its replicas to other nodes first: kv node drain {name}"
         )));
     }
-    let is_leaving = |group: GroupId| catalog.leaving(group).any(|member| member.node() == node);
-    let votes = catalog.control_voters.iter().any(|id| id.node() == node);
-    if votes || is_leaving(GroupId::CONTROL) {
-        return Err(refused(format!(
+    let is_leaving = |group: GroupId| {
+        catalog
+            .leaving_replicas(group)
+            .any(|member| member.node() == node)
+    };
+    let is_voter = catalog.control_voters.iter().any(|id| id.node() == node);
+    if is_voter || is_leaving(GroupId::CONTROL) {
+        return Err(invalid_argument(format!(
             "node {name} is still a voter in the control group (the Raft group that stores the cluster metadata); retry after \
              another node has replaced it"
         )));
     }
-    let mirrored = mirrored(catalog, node);
-    if mirrored > 0 {
-        return Err(refused(format!(
-            "node {name} still stores mirrors (read-only copies) of {mirrored} keyspace(s); retry after the mirrors have moved to \
+    let mirrors = mirror_count(catalog, node);
+    if mirrors > 0 {
+        return Err(invalid_argument(format!(
+            "node {name} still stores mirrors (read-only copies) of {mirrors} keyspace(s); retry after the mirrors have moved to \
              other nodes"
         )));
     }
-    let held: Vec<&GroupRecord> = holds(catalog, node).collect();
-    if !held.is_empty() {
-        let named = held.iter().take(NAMED_MAX).map(|group| {
+    let groups: Vec<&GroupRecord> = groups_on(catalog, node).collect();
+    if !groups.is_empty() {
+        let listed = groups.iter().take(LISTED_GROUPS_MAX).map(|group| {
             let keyspace = catalog.keyspaces.get(&group.id.keyspace);
-            let keyspace = keyspace.map_or("", |found| found.name.as_str());
+            let keyspace = keyspace.map_or("", |record| record.name.as_str());
             format!("{keyspace}/{}", group.id.shard.0)
         });
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "node {name} still stores replicas of {} shards ({}{}); retry after they have moved to other nodes",
-            held.len(),
-            named.collect::<Vec<_>>().join(", "),
-            if held.len() > NAMED_MAX { ", …" } else { "" }
+            groups.len(),
+            listed.collect::<Vec<_>>().join(", "),
+            if groups.len() > LISTED_GROUPS_MAX {
+                ", …"
+            } else {
+                ""
+            }
         )));
     }
     let last = catalog.members.last_node.max(node);
@@ -243,36 +259,43 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     catalog.members.last_node = greatest.unwrap_or_default().max(last);
     catalog.nodes.remove(&node);
     catalog.members.draining.remove(&node);
-    catalog.members.placed.remove(&node);
+    catalog.members.last_placed_generation.remove(&node);
     Ok(Response::NodeChanged(node))
 }
 
 /// Starts moving a group to the planned nodes, provided that its voters have not changed since the
 /// plan was made.
-pub(super) fn place(catalog: &mut Catalog, plan: &Plan) {
+pub(super) fn start_move(catalog: &mut Catalog, plan: &GroupPlan) {
     let keyspace = catalog.keyspaces.get(&plan.group.keyspace);
-    let groups = keyspace.filter(|found| found.is_at_rest());
-    let mut groups = groups.into_iter().flat_map(|found| &found.groups);
-    let stands = groups.any(|group| group.id == plan.group && group.voters == plan.was);
-    let leaving: BTreeSet<NodeId> = catalog.leaving(plan.group).map(ReplicaId::node).collect();
+    let groups = keyspace.filter(|record| record.is_stable());
+    let mut groups = groups.into_iter().flat_map(|record| &record.groups);
+    let is_unchanged = groups.any(|group| group.id == plan.group && group.voters == plan.expected);
+    let leaving: BTreeSet<NodeId> = catalog
+        .leaving_replicas(plan.group)
+        .map(ReplicaId::node)
+        .collect();
     let is_known = |node: &NodeId| catalog.nodes.contains_key(node) && !leaving.contains(node);
-    if !stands || plan.nodes.is_empty() || !plan.nodes.iter().all(is_known) {
+    if !is_unchanged || plan.nodes.is_empty() || !plan.nodes.iter().all(is_known) {
         return;
     }
-    let stay = |voter: &ReplicaId| plan.nodes.contains(&voter.node());
-    let (mut voters, gone): (Vec<ReplicaId>, Vec<ReplicaId>) =
-        plan.was.iter().partition(|id| stay(id));
+    let stays = |voter: &ReplicaId| plan.nodes.contains(&voter.node());
+    let (mut voters, removed): (Vec<ReplicaId>, Vec<ReplicaId>) =
+        plan.expected.iter().partition(|id| stays(id));
     for node in &plan.nodes {
         if !voters.iter().any(|voter| voter.node() == *node) {
-            voters.extend(catalog.next_replica(*node));
+            voters.extend(catalog.allocate_replica_id(*node));
         }
     }
     let since = catalog.revision.saturating_add(1);
-    let moving = catalog.members.moving.entry(plan.group).or_default();
-    moving.leaving.extend(gone);
+    let moving = catalog
+        .members
+        .reconfigurations
+        .entry(plan.group)
+        .or_default();
+    moving.leaving.extend(removed);
     moving.since = since;
     let keyspace = catalog.keyspaces.get_mut(&plan.group.keyspace);
-    let groups = keyspace.map(|found| &mut found.groups);
+    let groups = keyspace.map(|record| &mut record.groups);
     for group in groups.into_iter().flatten() {
         if group.id == plan.group {
             group.voters.clone_from(&voters);
@@ -282,52 +305,64 @@ pub(super) fn place(catalog: &mut Catalog, plan: &Plan) {
 
 /// Applies a group's report of its voters. If they match the target voters, the move is complete
 /// and the leaving replicas are no longer needed.
-pub(super) fn settled(catalog: &mut Catalog, group: GroupId, voters: &[ReplicaId], revision: u64) {
-    let moving = catalog.members.moving.get(&group);
+pub(super) fn finish_move(
+    catalog: &mut Catalog,
+    group: GroupId,
+    voters: &[ReplicaId],
+    revision: u64,
+) {
+    let moving = catalog.members.reconfigurations.get(&group);
     if moving.is_none_or(|moving| revision < moving.since) {
         return;
     }
-    let wanted = if group == GroupId::CONTROL {
+    let target = if group == GroupId::CONTROL {
         Some(&catalog.control_voters)
     } else {
-        let found = catalog.group_of(group.keyspace, group.shard, group.zone);
-        found
-            .filter(|found| found.id == group)
-            .map(|found| &found.voters)
+        let record = catalog.group_of(group.keyspace, group.shard, group.zone);
+        record
+            .filter(|record| record.id == group)
+            .map(|record| &record.voters)
     };
     let set = |voters: &[ReplicaId]| voters.iter().copied().collect::<BTreeSet<_>>();
-    if wanted.is_none_or(|wanted| set(wanted) == set(voters)) {
-        catalog.members.moving.remove(&group);
+    if target.is_none_or(|target| set(target) == set(voters)) {
+        catalog.members.reconfigurations.remove(&group);
     }
 }
 
 /// Reconciles the membership records after any catalog change: drops the moves of deleted groups,
 /// and updates the mirror records.
-pub(super) fn tidy(catalog: &mut Catalog) {
-    if !catalog.members.moving.is_empty() {
-        let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
+pub(super) fn reconcile(catalog: &mut Catalog) {
+    if !catalog.members.reconfigurations.is_empty() {
+        let groups = catalog
+            .keyspaces
+            .values()
+            .flat_map(|keyspace| &keyspace.groups);
         let groups: BTreeSet<GroupId> = groups.map(|group| group.id).collect();
-        let is_there = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
-        catalog.members.moving.retain(|id, _| is_there(id));
+        let exists = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
+        catalog.members.reconfigurations.retain(|id, _| exists(id));
     }
-    mirrors::tidy(catalog);
+    mirrors::reconcile(catalog);
 }
 
 /// Recomputes the control group's voters for the current nodes, and starts a move if they differ.
-pub(super) fn place_control(catalog: &mut Catalog) {
-    if !catalog.has_members() {
+pub(super) fn update_control_voters(catalog: &mut Catalog) {
+    if !catalog.supports_membership_changes() {
         return;
     }
-    let next = placement::control_voters_of(catalog);
+    let next = placement::target_control_voters(catalog);
     let before: BTreeSet<ReplicaId> = catalog.control_voters.iter().copied().collect();
     let after: BTreeSet<ReplicaId> = next.iter().copied().collect();
     if next.is_empty() || before == after {
         return;
     }
-    let gone = before.difference(&after).copied();
+    let removed = before.difference(&after).copied();
     let since = catalog.revision.saturating_add(1);
-    let moving = catalog.members.moving.entry(GroupId::CONTROL).or_default();
-    moving.leaving.extend(gone);
+    let moving = catalog
+        .members
+        .reconfigurations
+        .entry(GroupId::CONTROL)
+        .or_default();
+    moving.leaving.extend(removed);
     moving.leaving.retain(|replica| !after.contains(replica));
     moving.since = since;
     catalog.control_voters = next;

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{Incarnation, ZoneId};
 
 use super::ControlOp;
-use super::balance::replicas_in;
-use crate::api::node::NodeAsk;
-use crate::catalog::leases::Leases;
-use crate::catalog::level::Level;
-use crate::catalog::members::Members;
-use crate::catalog::zones::Zones;
+use super::balance::replica_count;
+use crate::api::node::NodeRequest;
+use crate::catalog::leases::LeaseGrace;
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::members::MemberStates;
+use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
 use crate::config::ClusterSeed;
 use crate::error::Error;
@@ -22,7 +22,7 @@ use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId};
 const CONTROL_VOTERS_MAX: usize = 5;
 
 /// Builds the initial catalog of a new cluster.
-pub(crate) fn found(
+pub(crate) fn initial_catalog(
     seed: &ClusterSeed,
     shards: u16,
     policy: Policy,
@@ -58,15 +58,15 @@ pub(crate) fn found(
         keyspaces: BTreeMap::new(),
         next_keyspace: KeyspaceId(KeyspaceId::DEFAULT.0.saturating_add(1)),
         control_voters: control_voters(seed),
-        level: Level::FIRST,
-        members: Members::default(),
-        conflicts: BTreeMap::new(),
-        leases: Leases::default(),
-        zone_states: Zones::default(),
+        level: FeatureLevel::FIRST,
+        members: MemberStates::default(),
+        conflict_policies: BTreeMap::new(),
+        lease_grace: LeaseGrace::default(),
+        zone_states: ZoneStates::default(),
     };
     let near = catalog.zones.keys().next().copied().unwrap_or_default();
-    let policy = policy.settle(&catalog, near)?;
-    let keyspace = keyspace(
+    let policy = policy.resolve(&catalog, near)?;
+    let keyspace = new_keyspace(
         &catalog,
         KeyspaceId::DEFAULT,
         "default",
@@ -79,7 +79,7 @@ pub(crate) fn found(
 }
 
 /// Builds a keyspace and places its groups in the zones that its mode requires.
-pub(super) fn keyspace(
+pub(super) fn new_keyspace(
     catalog: &Catalog,
     id: KeyspaceId,
     name: &str,
@@ -87,13 +87,13 @@ pub(super) fn keyspace(
     policy: Policy,
     nonce: u64,
 ) -> Keyspace {
-    let walls: Vec<ZoneId> = match policy.mode {
+    let group_zones: Vec<ZoneId> = match policy.mode {
         Mode::Async => policy.zones.clone(),
         Mode::Sync => vec![ZoneId::GLOBAL],
         Mode::Snapshot => policy.home.into_iter().collect(),
     };
     let mut groups = Vec::new();
-    for zone in walls {
+    for zone in group_zones {
         for shard in (0..shards).map(ShardId) {
             let group = GroupId {
                 keyspace: id,
@@ -102,15 +102,15 @@ pub(super) fn keyspace(
                 epoch: 0,
             };
             let voters = if zone == ZoneId::GLOBAL {
-                spanning_replicas(catalog, shard, &policy)
+                multi_zone_replicas(catalog, shard, &policy)
             } else {
-                replicas(catalog, shard, zone)
+                zone_replicas(catalog, shard, zone)
             };
-            let incarnation = incarnation(catalog, group, nonce);
+            let incarnation = new_incarnation(catalog, group, nonce);
             groups.push(GroupRecord {
                 id: group,
                 incarnation,
-                founders: voters.clone(),
+                initial_voters: voters.clone(),
                 voters,
                 disk_lost: false,
             });
@@ -127,38 +127,38 @@ pub(super) fn keyspace(
 ///
 /// The first replica is the intended initial leader. It is in the home zone if the keyspace has
 /// one; otherwise the zones are assigned round-robin over the shards.
-fn spanning_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Vec<ReplicaId> {
+fn multi_zone_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Vec<ReplicaId> {
     let zones = &policy.zones;
-    let turn = usize::from(shard.0).checked_rem(zones.len()).unwrap_or(0);
+    let start = usize::from(shard.0).checked_rem(zones.len()).unwrap_or(0);
     let mut order: Vec<ZoneId> = zones
         .iter()
         .cycle()
-        .skip(turn)
+        .skip(start)
         .take(zones.len())
         .copied()
         .collect();
     order.sort_by_key(|zone| Some(*zone) != policy.home);
     order
         .into_iter()
-        .filter_map(|zone| replicas(catalog, shard, zone).first().copied())
+        .filter_map(|zone| zone_replicas(catalog, shard, zone).first().copied())
         .collect()
 }
 
 /// Chooses the replicas of a shard within a zone, with the intended initial leader first. Nodes are
 /// assigned round-robin over the shards.
-fn replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
-    let takers = catalog.takers(zone);
-    let nodes: Vec<ReplicaId> = takers
+fn zone_replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
+    let eligible = catalog.eligible_nodes(zone);
+    let nodes: Vec<ReplicaId> = eligible
         .map(|(id, record)| ReplicaId::new(id, record.generation))
         .collect();
     // Earlier releases place two replicas in a zone of two nodes, so do the same below the feature
     // level for membership changes.
-    let present = if catalog.has_members() {
+    let current = if catalog.supports_membership_changes() {
         0
     } else {
         nodes.len()
     };
-    let count = replicas_in(nodes.len(), present);
+    let count = replica_count(nodes.len(), current);
     let start = usize::from(shard.0).checked_rem(nodes.len()).unwrap_or(0);
     nodes
         .iter()
@@ -171,8 +171,8 @@ fn replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
 
 /// Derives a new incarnation for a group by hashing the proposer's random `nonce`. The result
 /// differs from every incarnation in the catalog.
-pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Incarnation {
-    let taken = |candidate: Incarnation| {
+pub(super) fn new_incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Incarnation {
+    let is_taken = |candidate: Incarnation| {
         let groups = catalog
             .keyspaces
             .values()
@@ -191,7 +191,7 @@ pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Inca
         let mut bytes = [0_u8; 8];
         hasher.finalize_xof().fill(&mut bytes);
         let candidate = Incarnation::new(group.zone, u64::from_be_bytes(bytes));
-        if !taken(candidate) {
+        if !is_taken(candidate) {
             return candidate;
         }
         round = round.saturating_add(1);
@@ -206,11 +206,11 @@ pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Inca
 /// [`spread_control_voters`] corrects that.
 pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
     let nodes = seed.nodes.iter().map(|node| (node.zone, node.id, false));
-    let order = in_turn(nodes);
+    let order = round_robin_by_zone(nodes);
     let count = if order.len() == 2 {
         2
     } else {
-        odd(order.len())
+        odd_voter_count(order.len())
     };
     let voters = order.into_iter().take(count);
     voters.map(|node| ReplicaId::new(node, 0)).collect()
@@ -221,23 +221,27 @@ pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
 ///
 /// Current voters are kept unless replacing them improves the placement. With three or more zones,
 /// no zone gets a majority, so the catalog survives the loss of any one zone.
-pub(super) fn control_voters_of(catalog: &Catalog) -> Vec<ReplicaId> {
-    let present = |node| catalog.control_voters.iter().any(|id| id.node() == node);
+pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
+    let is_voter = |node| catalog.control_voters.iter().any(|id| id.node() == node);
     let zones = catalog.zones.keys();
-    let nodes = zones.flat_map(|zone| catalog.takers(*zone));
-    let nodes = nodes.map(|(node, record)| (record.zone, node, !present(node)));
-    let order = in_turn(nodes);
-    let both = order.len() == 2 && order.iter().all(|node| present(*node));
-    let mut count = if both { 2 } else { odd(order.len()) };
+    let nodes = zones.flat_map(|zone| catalog.eligible_nodes(*zone));
+    let nodes = nodes.map(|(node, record)| (record.zone, node, !is_voter(node)));
+    let order = round_robin_by_zone(nodes);
+    let keep_both = order.len() == 2 && order.iter().all(|node| is_voter(*node));
+    let mut count = if keep_both {
+        2
+    } else {
+        odd_voter_count(order.len())
+    };
     let zone_of = |node: &NodeId| catalog.nodes.get(node).map(|record| record.zone);
     let zones: BTreeSet<ZoneId> = order.iter().filter_map(zone_of).collect();
-    let crowded = |count| {
+    let zone_has_majority = |count| {
         zones.iter().any(|zone| {
             let voters = order.iter().take(count);
             2 * voters.filter(|node| zone_of(node) == Some(*zone)).count() > count
         })
     };
-    while zones.len() > 2 && count > 3 && crowded(count) {
+    while zones.len() > 2 && count > 3 && zone_has_majority(count) {
         count = count.saturating_sub(2);
     }
     let voters = order.into_iter().take(count);
@@ -251,20 +255,26 @@ pub(super) fn control_voters_of(catalog: &Catalog) -> Vec<ReplicaId> {
 /// that can move voters applies it identically, so the correction does not wait for the end of an
 /// upgrade. The command must not be applied to a later catalog, where that node may be draining.
 pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
-    let is_due = catalog.has_members()
+    let is_due = catalog.supports_membership_changes()
         && has_majority_zone(catalog, &catalog.control_voters)
-        && !has_majority_zone(catalog, &control_voters_of(catalog));
-    let mut takers = catalog.zones.keys().flat_map(|zone| catalog.takers(*zone));
-    let (_, node) = is_due.then(|| takers.next())??;
+        && !has_majority_zone(catalog, &target_control_voters(catalog));
+    let mut eligible = catalog
+        .zones
+        .keys()
+        .flat_map(|zone| catalog.eligible_nodes(*zone));
+    let (_, node) = is_due.then(|| eligible.next())??;
     let name = node.name.clone();
-    Some(ControlOp::Nodes(Box::new(NodeAsk::Resume { name })))
+    Some(ControlOp::Nodes(Box::new(NodeRequest::Resume { name })))
 }
 
 impl Catalog {
     /// Whether the control group's voters are being changed, or are about to be because one zone
     /// holds their majority.
     pub fn is_moving_control_voters(&self) -> bool {
-        self.members.moving.contains_key(&GroupId::CONTROL) || spread_control_voters(self).is_some()
+        self.members
+            .reconfigurations
+            .contains_key(&GroupId::CONTROL)
+            || spread_control_voters(self).is_some()
     }
 }
 
@@ -277,9 +287,9 @@ fn has_majority_zone(catalog: &Catalog, voters: &[ReplicaId]) -> bool {
 
 /// Orders nodes round-robin across their zones. The flag of each node is `true` if it would be a
 /// new voter; within a zone, current voters come first.
-fn in_turn(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
+fn round_robin_by_zone(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
     let mut sorted: Vec<(ZoneId, bool, NodeId)> = nodes
-        .map(|(zone, node, comes)| (zone, comes, node))
+        .map(|(zone, node, is_new)| (zone, is_new, node))
         .collect();
     sorted.sort();
     let mut ranks: BTreeMap<ZoneId, usize> = BTreeMap::new();
@@ -294,12 +304,12 @@ fn in_turn(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
 }
 
 /// Returns the largest odd number of voters that `nodes` nodes allow, up to `CONTROL_VOTERS_MAX`.
-fn odd(nodes: usize) -> usize {
-    let most = nodes.min(CONTROL_VOTERS_MAX);
-    if most.is_multiple_of(2) {
-        most.saturating_sub(1)
+fn odd_voter_count(nodes: usize) -> usize {
+    let capped = nodes.min(CONTROL_VOTERS_MAX);
+    if capped.is_multiple_of(2) {
+        capped.saturating_sub(1)
     } else {
-        most
+        capped
     }
 }
 
@@ -365,10 +375,11 @@ mod tests {
     }
 
     #[test]
-    fn no_zone_of_three_has_a_majority_of_the_control_voters() {
-        let mut catalog = found(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
+    fn with_three_zones_none_has_a_majority_of_control_voters() {
+        let mut catalog =
+            initial_catalog(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
         let zones = |catalog: &Catalog| -> Vec<u64> {
-            let voters = control_voters_of(catalog).into_iter();
+            let voters = target_control_voters(catalog).into_iter();
             voters.map(|id| id.node().0 / 10).collect()
         };
         assert_eq!(zones(&catalog), [1, 2, 3, 1, 2]);
@@ -385,8 +396,8 @@ mod tests {
     }
 
     #[test]
-    fn first_catalog_has_a_group_per_shard_and_zone_with_distinct_incarnations() {
-        let catalog = found(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
+    fn initial_catalog_has_a_group_per_shard_and_zone_with_distinct_incarnations() {
+        let catalog = initial_catalog(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert_eq!(groups.len(), 12);
         let distinct: std::collections::BTreeSet<_> =
@@ -400,8 +411,8 @@ mod tests {
     }
 
     #[test]
-    fn shards_take_turns_over_the_nodes_of_a_zone() {
-        let catalog = found(&seed(1, 3), 3, Policy::default(), 7, [0; 32], 9).unwrap();
+    fn initial_leaders_are_spread_over_the_nodes_of_a_zone() {
+        let catalog = initial_catalog(&seed(1, 3), 3, Policy::default(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         let first: std::collections::BTreeSet<_> =
             groups.iter().map(|group| group.voters[0]).collect();
@@ -409,12 +420,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_keyspace_has_one_group_per_shard_and_no_zone_has_half_of_it() {
+    fn sync_keyspace_has_one_group_per_shard_and_no_zone_has_half_the_voters() {
         let policy = Policy {
             mode: Mode::Sync,
             ..Policy::default()
         };
-        let catalog = found(&seed(3, 3), 6, policy, 7, [0; 32], 9).unwrap();
+        let catalog = initial_catalog(&seed(3, 3), 6, policy, 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert_eq!(groups.len(), 6);
         for group in groups {
@@ -428,35 +439,35 @@ mod tests {
         }
         let first: std::collections::BTreeSet<_> = groups
             .iter()
-            .map(|group| group.founders[0].node().0 / 10)
+            .map(|group| group.initial_voters[0].node().0 / 10)
             .collect();
         assert_eq!(first.len(), 3, "the zones take turns to lead");
     }
 
     #[test]
-    fn a_sync_keyspace_is_led_from_its_home_and_refused_without_three_zones() {
+    fn sync_keyspace_is_led_from_its_home_zone_and_requires_three_zones() {
         let policy = Policy {
             mode: Mode::Sync,
             home: Some(ZoneId(2)),
             ..Policy::default()
         };
-        let catalog = found(&seed(3, 1), 6, policy.clone(), 7, [0; 32], 9).unwrap();
+        let catalog = initial_catalog(&seed(3, 1), 6, policy.clone(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert!(
             groups
                 .iter()
-                .all(|group| group.founders[0].node().0 / 10 == 2)
+                .all(|group| group.initial_voters[0].node().0 / 10 == 2)
         );
-        assert!(found(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
+        assert!(initial_catalog(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
     }
 
     /// Builds a catalog as it is after bootstrap, raising the feature level and correcting the
     /// control group's voters.
-    fn corrected(sizes: &[u64]) -> Catalog {
+    fn corrected_catalog(sizes: &[u64]) -> Catalog {
         let seed = uneven_seed(sizes);
-        let mut catalog = found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
+        let mut catalog = initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
         assert_eq!(spread_control_voters(&catalog), None, "voters cannot move");
-        catalog.level = Level::NEWEST;
+        catalog.level = FeatureLevel::NEWEST;
         if let Some(op) = spread_control_voters(&catalog) {
             apply(&mut catalog, op).unwrap();
         }
@@ -467,12 +478,12 @@ mod tests {
     /// zones can vote.
     fn assert_survives_any_zone(catalog: &Catalog) {
         let zones = catalog.zones.keys();
-        let zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
+        let zones = zones.filter(|zone| catalog.eligible_nodes(**zone).next().is_some());
         let (zones, voters): (Vec<_>, _) = (zones.collect(), &catalog.control_voters);
         for lost in zones.iter().filter(|_| zones.len() >= 3) {
-            let left = voters.iter();
-            let left = left.filter(|voter| catalog.nodes[&voter.node()].zone != **lost);
-            assert!(2 * left.count() > voters.len(), "{lost}: {catalog:?}");
+            let surviving = voters.iter();
+            let surviving = surviving.filter(|voter| catalog.nodes[&voter.node()].zone != **lost);
+            assert!(2 * surviving.count() > voters.len(), "{lost}: {catalog:?}");
         }
     }
 
@@ -484,20 +495,20 @@ mod tests {
         let zones = catalog.zones.iter();
         let (zone, zone_name) = zones.cycle().nth(rng.random_range(0..64)).unwrap();
         let (name, fresh) = (node.name.clone(), format!("x{}", rng.random::<u32>()));
-        let ask = match rng.random_range(0..12) {
-            0 => NodeAsk::ZoneAdd { name: fresh },
-            1 => NodeAsk::WitnessAdd { name: fresh },
-            2 => NodeAsk::ZoneRetire {
+        let request = match rng.random_range(0..12) {
+            0 => NodeRequest::ZoneAdd { name: fresh },
+            1 => NodeRequest::WitnessAdd { name: fresh },
+            2 => NodeRequest::ZoneRetire {
                 name: zone_name.clone(),
                 force: true,
             },
-            3 => NodeAsk::ZoneRemove {
+            3 => NodeRequest::ZoneRemove {
                 name: zone_name.clone(),
             },
-            4 => NodeAsk::Drain { name },
-            5 => NodeAsk::Resume { name },
-            6 => NodeAsk::Remove { name },
-            7 | 8 => NodeAsk::Add(NodeAdd {
+            4 => NodeRequest::Drain { name },
+            5 => NodeRequest::Resume { name },
+            6 => NodeRequest::Remove { name },
+            7 | 8 => NodeRequest::Add(NodeAdd {
                 id: None,
                 zone: *zone,
                 addr: format!("{fresh}:1"),
@@ -505,7 +516,10 @@ mod tests {
                 name: fresh,
             }),
             _ => {
-                let awaited = catalog.nodes.iter().find(|(_, node)| node.is_awaited());
+                let awaited = catalog
+                    .nodes
+                    .iter()
+                    .find(|(_, node)| node.is_pending_join());
                 return ControlOp::Admit {
                     node: *awaited.map_or(id, |(id, _)| id),
                     store: rng.random(),
@@ -514,13 +528,13 @@ mod tests {
                 };
             }
         };
-        ControlOp::Nodes(Box::new(ask))
+        ControlOp::Nodes(Box::new(request))
     }
 
     #[test]
-    fn a_large_zone_loses_the_majority_that_it_had_at_bootstrap() {
+    fn large_zone_loses_the_majority_that_it_had_at_bootstrap() {
         for sizes in [[3, 1, 1], [1, 5, 1], [1, 1, 9]] {
-            let catalog = corrected(&sizes);
+            let catalog = corrected_catalog(&sizes);
             assert_eq!(catalog.control_voters.len(), 3, "{sizes:?}");
             assert!(catalog.is_moving_control_voters());
             assert_survives_any_zone(&catalog);
@@ -530,17 +544,20 @@ mod tests {
     #[test]
     fn voters_stay_where_no_placement_is_better() {
         for sizes in [&[3][..], &[3, 1], &[2, 2], &[3, 3, 3], &[2, 2, 1]] {
-            assert!(!corrected(sizes).is_moving_control_voters(), "{sizes:?}");
+            assert!(
+                !corrected_catalog(sizes).is_moving_control_voters(),
+                "{sizes:?}"
+            );
         }
     }
 
     #[test]
-    fn the_catalog_survives_any_zone_in_any_topology_after_any_changes() {
+    fn catalog_survives_the_loss_of_any_zone_after_random_changes() {
         for seed in 0..200 {
             let mut rng = StdRng::seed_from_u64(seed);
             let zones = 0..rng.random_range(1..=5);
             let sizes: Vec<u64> = zones.map(|_| 1 << rng.random_range(0..3)).collect();
-            let mut catalog = corrected(&sizes);
+            let mut catalog = corrected_catalog(&sizes);
             for _ in 0..40 {
                 assert_survives_any_zone(&catalog);
                 assert_eq!(spread_control_voters(&catalog), None, "seed {seed}");

@@ -19,13 +19,13 @@ pub(crate) enum RestoreOp {
         nonce: u64,
     },
     /// Opens the fully loaded keyspace, or deletes it if the restore is aborted.
-    End { keyspace: KeyspaceId, give_up: bool },
+    End { keyspace: KeyspaceId, abort: bool },
 }
 
-pub(super) fn restore(catalog: &mut Catalog, op: RestoreOp) -> Result<Response, Error> {
+pub(super) fn apply_op(catalog: &mut Catalog, op: RestoreOp) -> Result<Response, Error> {
     match op {
         RestoreOp::Begin { create, nonce } => begin(catalog, *create, nonce),
-        RestoreOp::End { keyspace, give_up } => end(catalog, keyspace, give_up),
+        RestoreOp::End { keyspace, abort } => end(catalog, keyspace, abort),
     }
 }
 
@@ -36,35 +36,38 @@ pub(super) fn begin(
     create: KeyspaceCreate,
     nonce: u64,
 ) -> Result<Response, Error> {
-    let restores = format!("~{}", create.name);
-    let mut rest = catalog.clone();
+    let temp_name = format!("~{}", create.name);
+    let mut updated = catalog.clone();
     let mut earlier = catalog.keyspaces.values();
-    if let Some(earlier) = earlier.find(|keyspace| keyspace.name == restores) {
-        drop_keyspace(&mut rest, earlier.id);
+    if let Some(earlier) = earlier.find(|keyspace| keyspace.name == temp_name) {
+        drop_keyspace(&mut updated, earlier.id);
     }
-    let made = apply::place_as(&mut rest, create, &restores, nonce)?;
-    *catalog = rest;
-    Ok(made)
+    let response = apply::create_keyspace_as(&mut updated, create, &temp_name, nonce)?;
+    *catalog = updated;
+    Ok(response)
 }
 
 fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.keyspaces.remove(&id);
     // A keyspace that is being restored has no predecessor, so its id is also its lineage.
-    catalog.conflicts.remove(&id);
+    catalog.conflict_policies.remove(&id);
 }
 
-fn end(catalog: &mut Catalog, id: KeyspaceId, give_up: bool) -> Result<Response, Error> {
-    let found = catalog.keyspaces.get(&id);
-    let Some(name) = found.and_then(|found| found.restores()).map(str::to_owned) else {
+fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, Error> {
+    let record = catalog.keyspaces.get(&id);
+    let Some(name) = record
+        .and_then(|record| record.restore_target())
+        .map(str::to_owned)
+    else {
         // The request may be a retry after the keyspace already got its name.
-        let is_open = found.is_some_and(|found| found.is_open() && !give_up);
+        let is_open = record.is_some_and(|record| record.is_open() && !abort);
         return if is_open {
             Ok(Response::KeyspaceCreated(id))
         } else {
             Err(Error::KeyspaceNotFound)
         };
     };
-    if give_up {
+    if abort {
         drop_keyspace(catalog, id);
         return Ok(Response::KeyspaceDeleted(id));
     }

@@ -2,59 +2,66 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::users::{RoleRights, UsersAsk, Where};
+use crate::api::users::{GrantScopeByName, RoleGrant, UsersRequest};
 use crate::catalog::Catalog;
-use crate::catalog::level::Level;
-use crate::catalog::users::{Grants, On, Right, User, Users, built_in};
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::users::{GrantScope, Grants, Permission, User, Users, built_in_grants};
 use crate::error::Error;
-use crate::limits::{GRANTS_MAX, NAME_BYTES_MAX, USERS_BYTES_MAX, USERS_MAX};
+use crate::limits::{GRANTS_MAX, USER_NAME_BYTES_MAX, USERS_BYTES_MAX, USERS_MAX};
 
-type Changed = Result<(), Error>;
+type ChangeResult = Result<(), Error>;
 
-fn refused(message: String) -> Error {
+fn invalid_argument(message: String) -> Error {
     Error::InvalidArgument { message }
 }
 
 impl Catalog {
     /// Returns the users and roles that would result from `request`, without applying it, or the
     /// error with which it would be rejected.
-    pub fn users_after(&self, users: &Users, ask: UsersAsk) -> Result<Users, Error> {
+    pub fn users_after(&self, users: &Users, request: UsersRequest) -> Result<Users, Error> {
         let mut after = users.clone();
-        change(&mut after, self, ask)?;
+        apply_request(&mut after, self, request)?;
         Ok(after)
     }
 }
 
 /// Applies `request` to `users`. If the request is rejected, `users` is unchanged.
-pub(super) fn change(users: &mut Users, catalog: &Catalog, ask: UsersAsk) -> Changed {
+pub(super) fn apply_request(
+    users: &mut Users,
+    catalog: &Catalog,
+    request: UsersRequest,
+) -> ChangeResult {
     let mut after = users.clone();
-    match ask {
-        UsersAsk::RoleCreate { role } => role_create(&mut after, role)?,
-        UsersAsk::RoleDelete { role } => role_delete(&mut after, &role)?,
-        UsersAsk::Grant(asked) => grant(&mut after, catalog, asked)?,
-        UsersAsk::Revoke(asked) => revoke(&mut after, catalog, asked)?,
-        UsersAsk::UserCreate { user, roles } => user_create(&mut after, user, roles)?,
-        UsersAsk::UserRoles { user, add, remove } => {
-            known_roles(&after, add.iter().chain(&remove))?;
-            let user = user_of(&mut after, &user)?;
+    match request {
+        UsersRequest::RoleCreate { role } => create_role(&mut after, role)?,
+        UsersRequest::RoleDelete { role } => delete_role(&mut after, &role)?,
+        UsersRequest::Grant(role_grant) => grant(&mut after, catalog, role_grant)?,
+        UsersRequest::Revoke(role_grant) => revoke(&mut after, catalog, role_grant)?,
+        UsersRequest::UserCreate { user, roles } => create_user(&mut after, user, roles)?,
+        UsersRequest::UserRoles { user, add, remove } => {
+            check_roles_exist(&after, add.iter().chain(&remove))?;
+            let user = user_mut(&mut after, &user)?;
             user.roles.retain(|role| !remove.contains(role));
             user.roles.extend(add);
         }
-        UsersAsk::Password { user, hash } => user_of(&mut after, &user)?.password = hash,
-        UsersAsk::EndCertificates { user, life } => {
-            let user = user_of(&mut after, &user)?;
-            user.life = user.life.max(life.saturating_add(1));
+        UsersRequest::Password { user, hash } => user_mut(&mut after, &user)?.password = hash,
+        UsersRequest::RevokeCertificates {
+            user,
+            revocation_number: life,
+        } => {
+            let user = user_mut(&mut after, &user)?;
+            user.revocation_number = user.revocation_number.max(life.saturating_add(1));
         }
-        UsersAsk::UserDelete { user } => {
+        UsersRequest::UserDelete { user } => {
             // A client with a certificate can authenticate without a user record, so deleting a
             // name that was never created must also block that name.
-            if catalog.level >= Level::AGREED_TIME && !after.users.contains_key(&user) {
+            if catalog.level >= FeatureLevel::AGREED_TIME && !after.users.contains_key(&user) {
                 check_name(&user)?;
                 after.users.insert(user.clone(), User::default());
             }
-            let user = user_of(&mut after, &user)?;
+            let user = user_mut(&mut after, &user)?;
             *user = User {
-                life: user.life,
+                revocation_number: user.revocation_number,
                 deleted: true,
                 ..User::default()
             };
@@ -65,10 +72,10 @@ pub(super) fn change(users: &mut Users, catalog: &Catalog, ask: UsersAsk) -> Cha
     Ok(())
 }
 
-fn check_size(users: &Users) -> Changed {
-    let named = users.users.values().filter(|user| !user.deleted).count();
-    if named > USERS_MAX {
-        return Err(refused(format!(
+fn check_size(users: &Users) -> ChangeResult {
+    let active = users.users.values().filter(|user| !user.deleted).count();
+    if active > USERS_MAX {
+        return Err(invalid_argument(format!(
             "the cluster has reached its limit of {USERS_MAX} users; delete an unused one first"
         )));
     }
@@ -77,32 +84,32 @@ fn check_size(users: &Users) -> Changed {
         let message = format!(
             "users and roles would take {bytes} bytes in total, which exceeds the limit of {USERS_BYTES_MAX} bytes"
         );
-        return Err(refused(message));
+        return Err(invalid_argument(message));
     }
     Ok(())
 }
 
 /// Validates a user or role name by the same rules as names in certificates.
-fn check_name(name: &str) -> Changed {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain) {
+fn check_name(name: &str) -> ChangeResult {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
-    Err(refused(format!(
-        "invalid user or role name {name:?}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
+    Err(invalid_argument(format!(
+        "invalid user or role name {name:?}: use 1 to {USER_NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
     )))
 }
 
-fn role_create(users: &mut Users, role: String) -> Changed {
+fn create_role(users: &mut Users, role: String) -> ChangeResult {
     check_name(&role)?;
-    if built_in(&role).is_none() {
+    if built_in_grants(&role).is_none() {
         users.roles.entry(role).or_default();
     }
     Ok(())
 }
 
-fn role_delete(users: &mut Users, role: &str) -> Changed {
-    own_role(users, role)?;
+fn delete_role(users: &mut Users, role: &str) -> ChangeResult {
+    custom_role_mut(users, role)?;
     users.roles.remove(role);
     for user in users.users.values_mut() {
         user.roles.remove(role);
@@ -111,121 +118,137 @@ fn role_delete(users: &mut Users, role: &str) -> Changed {
 }
 
 /// Returns the grants of a user-defined role. Fails if the role is built in or does not exist.
-fn own_role<'a>(users: &'a mut Users, role: &str) -> Result<&'a mut Grants, Error> {
-    if built_in(role).is_some() {
+fn custom_role_mut<'a>(users: &'a mut Users, role: &str) -> Result<&'a mut Grants, Error> {
+    if built_in_grants(role).is_some() {
         let message = format!(
             "role {role} is built in and cannot be changed; create a new role instead: kv role create ROLE"
         );
-        return Err(refused(message));
+        return Err(invalid_argument(message));
     }
-    let known = users.roles.get_mut(role);
-    known.ok_or_else(|| {
-        refused(format!(
+    let grants = users.roles.get_mut(role);
+    grants.ok_or_else(|| {
+        invalid_argument(format!(
             "role {role:?} does not exist; to list the roles: kv role list"
         ))
     })
 }
 
-fn known_roles<'a>(users: &Users, roles: impl IntoIterator<Item = &'a String>) -> Changed {
+fn check_roles_exist<'a>(
+    users: &Users,
+    roles: impl IntoIterator<Item = &'a String>,
+) -> ChangeResult {
     let mut unknown = roles
         .into_iter()
         .filter(|role| users.grants_of(role).is_none());
     match unknown.next() {
-        Some(role) => Err(refused(format!(
+        Some(role) => Err(invalid_argument(format!(
             "role {role:?} does not exist; to list the roles: kv role list"
         ))),
         None => Ok(()),
     }
 }
 
-fn resolved(catalog: &Catalog, on: Where) -> Result<On, Error> {
+fn resolve_scope(catalog: &Catalog, scope: GrantScopeByName) -> Result<GrantScope, Error> {
     let lineage = |name: &str| {
-        let known = catalog.keyspace_named(name);
-        known
-            .map(|known| known.lineage)
+        let keyspace = catalog.keyspace_named(name);
+        keyspace
+            .map(|keyspace| keyspace.lineage)
             .ok_or(Error::KeyspaceNotFound)
     };
-    Ok(match on {
-        Where::Everything => On::Everything,
-        Where::Keyspace(name) => On::Keyspace(lineage(&name)?),
+    Ok(match scope {
+        GrantScopeByName::Everything => GrantScope::Everything,
+        GrantScopeByName::Keyspace(name) => GrantScope::Keyspace(lineage(&name)?),
         // The empty prefix matches every key.
-        Where::Prefix(name, prefix) if prefix.is_empty() => On::Keyspace(lineage(&name)?),
-        Where::Prefix(name, prefix) => On::Prefix(lineage(&name)?, prefix),
+        GrantScopeByName::Prefix(name, prefix) if prefix.is_empty() => {
+            GrantScope::Keyspace(lineage(&name)?)
+        }
+        GrantScopeByName::Prefix(name, prefix) => GrantScope::Prefix(lineage(&name)?, prefix),
     })
 }
 
 /// Rejects permissions that make no sense in a scope this narrow: `metrics` needs the whole
 /// cluster, and `admin` at least a whole keyspace.
-fn check_rights(on: &On, rights: &BTreeSet<Right>) -> Changed {
-    let (needs, of) = match on {
-        On::Everything => return Ok(()),
-        On::Keyspace(_) => (&[Right::Metrics][..], "the whole cluster (--all)"),
-        On::Prefix(..) => (
-            &[Right::Admin, Right::Metrics][..],
+fn check_permissions(scope: &GrantScope, permissions: &BTreeSet<Permission>) -> ChangeResult {
+    let (disallowed, required_scope) = match scope {
+        GrantScope::Everything => return Ok(()),
+        GrantScope::Keyspace(_) => (&[Permission::Metrics][..], "the whole cluster (--all)"),
+        GrantScope::Prefix(..) => (
+            &[Permission::Admin, Permission::Metrics][..],
             "a whole keyspace or the whole cluster, not on a prefix",
         ),
     };
-    match needs.iter().find(|right| rights.contains(right)) {
-        Some(right) => Err(refused(format!(
-            "the {right} permission can only be granted on {of}"
+    match disallowed
+        .iter()
+        .find(|permission| permissions.contains(permission))
+    {
+        Some(permission) => Err(invalid_argument(format!(
+            "the {permission} permission can only be granted on {required_scope}"
         ))),
         None => Ok(()),
     }
 }
 
-fn grant(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
-    let RoleRights { role, rights, on } = asked;
-    let on = resolved(catalog, on)?;
-    check_rights(&on, &rights)?;
-    let grants = own_role(users, &role)?;
-    if rights.is_empty() {
-        return Err(refused(
+fn grant(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResult {
+    let RoleGrant {
+        role,
+        permissions,
+        scope,
+    } = request;
+    let scope = resolve_scope(catalog, scope)?;
+    check_permissions(&scope, &permissions)?;
+    let grants = custom_role_mut(users, &role)?;
+    if permissions.is_empty() {
+        return Err(invalid_argument(
             "specify at least one permission: read, write, admin or metrics".to_owned(),
         ));
     }
-    if !grants.contains_key(&on) && grants.len() >= GRANTS_MAX {
+    if !grants.contains_key(&scope) && grants.len() >= GRANTS_MAX {
         let message = format!(
             "role {role} has reached the limit of {GRANTS_MAX} grants; create another role for further grants"
         );
-        return Err(refused(message));
+        return Err(invalid_argument(message));
     }
-    grants.entry(on).or_default().extend(rights);
+    grants.entry(scope).or_default().extend(permissions);
     Ok(())
 }
 
 /// Revokes the permissions from every grant of the role within the given scope. If a broader grant
 /// also gives one of them, the request is rejected with an error that names that grant.
-fn revoke(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
-    let RoleRights { role, rights, on } = asked;
-    let on = resolved(catalog, on)?;
-    let grants = own_role(users, &role)?;
-    let wider = grants
-        .iter()
-        .find(|(other, given)| **other != on && other.has(&on) && !given.is_disjoint(&rights));
-    if let Some((wider, _)) = wider {
-        let what = said(catalog, wider);
+fn revoke(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResult {
+    let RoleGrant {
+        role,
+        permissions,
+        scope,
+    } = request;
+    let scope = resolve_scope(catalog, scope)?;
+    let grants = custom_role_mut(users, &role)?;
+    let broader = grants.iter().find(|(other, granted)| {
+        **other != scope && other.contains(&scope) && !granted.is_disjoint(&permissions)
+    });
+    if let Some((broader, _)) = broader {
+        let description = describe_scope(catalog, broader);
         let message = format!(
-            "role {role} has this permission through a broader grant on {what}; revoke that grant instead"
+            "role {role} has this permission through a broader grant on {description}; revoke that grant instead"
         );
-        return Err(refused(message));
+        return Err(invalid_argument(message));
     }
-    for (_, given) in grants.iter_mut().filter(|(other, _)| on.has(other)) {
-        given.retain(|right| !rights.contains(right));
+    for (_, granted) in grants.iter_mut().filter(|(other, _)| scope.contains(other)) {
+        granted.retain(|permission| !permissions.contains(permission));
     }
-    grants.retain(|_, given| !given.is_empty());
+    grants.retain(|_, granted| !granted.is_empty());
     Ok(())
 }
 
-fn said(catalog: &Catalog, on: &On) -> String {
+fn describe_scope(catalog: &Catalog, scope: &GrantScope) -> String {
     let name = |lineage| {
         let mut open = catalog.open_keyspaces();
         let found = open.find(|keyspace| keyspace.lineage == lineage);
         found.map_or_else(String::new, |keyspace| keyspace.name.clone())
     };
-    match on {
-        On::Everything => "everything".to_owned(),
-        On::Keyspace(lineage) => format!("keyspace {}", name(*lineage)),
-        On::Prefix(lineage, prefix) => {
+    match scope {
+        GrantScope::Everything => "everything".to_owned(),
+        GrantScope::Keyspace(lineage) => format!("keyspace {}", name(*lineage)),
+        GrantScope::Prefix(lineage, prefix) => {
             format!(
                 "keyspace {}, prefix \"{}\"",
                 name(*lineage),
@@ -237,23 +260,23 @@ fn said(catalog: &Catalog, on: &On) -> String {
 
 /// Creates a user. Reusing the name of a deleted user starts a new life of that name, so the
 /// previous user's credentials stay invalid.
-fn user_create(users: &mut Users, name: String, roles: BTreeSet<String>) -> Changed {
+fn create_user(users: &mut Users, name: String, roles: BTreeSet<String>) -> ChangeResult {
     check_name(&name)?;
-    known_roles(users, &roles)?;
-    let known = users.users.get(&name);
-    let life = match known {
+    check_roles_exist(users, &roles)?;
+    let existing = users.users.get(&name);
+    let life = match existing {
         None => 0,
-        Some(known) if known.deleted => known.life.saturating_add(1),
+        Some(existing) if existing.deleted => existing.revocation_number.saturating_add(1),
         // An identical request is a retry, and succeeds.
-        Some(known) if known.roles == roles => return Ok(()),
+        Some(existing) if existing.roles == roles => return Ok(()),
         Some(_) => {
-            return Err(refused(format!(
+            return Err(invalid_argument(format!(
                 "user {name} already exists with different roles; to change them: kv user roles {name} --add ROLE"
             )));
         }
     };
     let user = User {
-        life,
+        revocation_number: life,
         roles,
         ..User::default()
     };
@@ -261,13 +284,13 @@ fn user_create(users: &mut Users, name: String, roles: BTreeSet<String>) -> Chan
     Ok(())
 }
 
-fn user_of<'a>(users: &'a mut Users, name: &str) -> Result<&'a mut User, Error> {
+fn user_mut<'a>(users: &'a mut Users, name: &str) -> Result<&'a mut User, Error> {
     match users.users.get_mut(name) {
         Some(user) if !user.deleted => Ok(user),
-        Some(_) => Err(refused(format!(
+        Some(_) => Err(invalid_argument(format!(
             "user {name:?} was deleted, and certificates with that name are rejected"
         ))),
-        None => Err(refused(format!(
+        None => Err(invalid_argument(format!(
             "user {name:?} does not exist. To block any certificates that were issued with this name, record the user as deleted: kv \
              user delete {name}"
         ))),
@@ -296,69 +319,78 @@ mod tests {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    fn rights(rights: &[Right], on: Where) -> RoleRights {
-        RoleRights {
+    fn shop_permissions(permissions: &[Permission], scope: GrantScopeByName) -> RoleGrant {
+        RoleGrant {
             role: "shop".to_owned(),
-            rights: rights.iter().copied().collect(),
-            on,
+            permissions: permissions.iter().copied().collect(),
+            scope,
         }
     }
 
-    fn eu() -> Where {
-        Where::Prefix("orders".to_owned(), "eu/".into())
+    fn eu() -> GrantScopeByName {
+        GrantScopeByName::Prefix("orders".to_owned(), "eu/".into())
     }
 
-    fn orders() -> Where {
-        Where::Keyspace("orders".to_owned())
+    fn orders() -> GrantScopeByName {
+        GrantScopeByName::Keyspace("orders".to_owned())
     }
 
-    fn with(asks: Vec<UsersAsk>) -> Users {
+    fn users_with(requests: Vec<UsersRequest>) -> Users {
         let mut users = Users::default();
         let role = "shop".to_owned();
-        for ask in [UsersAsk::RoleCreate { role }].into_iter().chain(asks) {
-            change(&mut users, &catalog(), ask).unwrap();
+        for request in [UsersRequest::RoleCreate { role }]
+            .into_iter()
+            .chain(requests)
+        {
+            apply_request(&mut users, &catalog(), request).unwrap();
         }
         users
     }
 
-    fn refusal(users: &Users, ask: UsersAsk) -> String {
+    fn rejection_message(users: &Users, request: UsersRequest) -> String {
         let mut after = users.clone();
-        let error = change(&mut after, &catalog(), ask).unwrap_err();
+        let error = apply_request(&mut after, &catalog(), request).unwrap_err();
         assert_eq!(after, *users, "what is refused changes nothing");
         error.to_string()
     }
 
-    fn create(user: &str, of: &[&str]) -> UsersAsk {
-        UsersAsk::UserCreate {
+    fn create(user: &str, role_names: &[&str]) -> UsersRequest {
+        UsersRequest::UserCreate {
             user: user.to_owned(),
-            roles: roles(of),
+            roles: roles(role_names),
         }
     }
 
     #[test]
-    fn a_name_that_was_deleted_stays_and_its_next_bearer_has_another_life() {
+    fn deleted_user_stays_recorded_and_recreating_it_invalidates_old_certificates() {
         let user = "alice".to_owned();
-        let delete = UsersAsk::UserDelete { user: user.clone() };
-        let mut users = with(vec![create("alice", &["reader"]), delete.clone()]);
+        let delete = UsersRequest::UserDelete { user: user.clone() };
+        let mut users = users_with(vec![create("alice", &["reader"]), delete.clone()]);
         let alice = users.users.get(&user).unwrap();
         assert!(alice.deleted && alice.roles.is_empty());
-        assert!(refusal(&users, delete).contains("was deleted"));
-        change(&mut users, &catalog(), create("alice", &[])).unwrap();
-        assert_eq!(users.users.get(&user).unwrap().life, 1);
-        change(&mut users, &catalog(), create("alice", &[])).unwrap();
-        assert_eq!(users.users.get(&user).unwrap().life, 1, "asked again");
-        assert!(refusal(&users, create("alice", &["reader"])).contains("different roles"));
+        assert!(rejection_message(&users, delete).contains("was deleted"));
+        apply_request(&mut users, &catalog(), create("alice", &[])).unwrap();
+        assert_eq!(users.users.get(&user).unwrap().revocation_number, 1);
+        apply_request(&mut users, &catalog(), create("alice", &[])).unwrap();
+        assert_eq!(
+            users.users.get(&user).unwrap().revocation_number,
+            1,
+            "asked again"
+        );
+        assert!(
+            rejection_message(&users, create("alice", &["reader"])).contains("different roles")
+        );
     }
 
     #[test]
-    fn a_name_that_was_never_created_is_closed_once_all_nodes_know_how() {
-        let delete = |user: &str| UsersAsk::UserDelete {
+    fn deleting_an_unknown_user_blocks_the_name_from_the_required_feature_level() {
+        let delete = |user: &str| UsersRequest::UserDelete {
             user: user.to_owned(),
         };
-        let users = with(vec![]);
-        assert!(refusal(&users, delete("dora")).contains("does not exist"));
+        let users = users_with(vec![]);
+        assert!(rejection_message(&users, delete("dora")).contains("does not exist"));
         let catalog = Catalog {
-            level: Level::AGREED_TIME,
+            level: FeatureLevel::AGREED_TIME,
             ..catalog()
         };
         let after = catalog.users_after(&users, delete("dora")).unwrap();
@@ -367,68 +399,86 @@ mod tests {
         assert!(catalog.users_after(&users, delete("do ra")).is_err());
         let again = catalog.users_after(&after, create("dora", &[])).unwrap();
         assert_eq!(
-            again.users.get("dora").unwrap().life,
+            again.users.get("dora").unwrap().revocation_number,
             1,
             "old certificates stay closed"
         );
     }
 
     #[test]
-    fn what_is_revoked_is_gone_within_what_was_named_or_the_wider_grant_is() {
-        let both = [Right::Read, Right::Write];
-        let users = with(vec![
-            UsersAsk::Grant(rights(&both, eu())),
-            UsersAsk::Revoke(rights(&[Right::Write], orders())),
+    fn revoke_removes_narrower_grants_and_reports_a_broader_one() {
+        let both = [Permission::Read, Permission::Write];
+        let users = users_with(vec![
+            UsersRequest::Grant(shop_permissions(&both, eu())),
+            UsersRequest::Revoke(shop_permissions(&[Permission::Write], orders())),
         ]);
-        let left = users.roles.get("shop").unwrap();
-        let eu_of_orders = On::Prefix(KeyspaceId(2), "eu/".into());
-        assert_eq!(left, &[(eu_of_orders, [Right::Read].into())].into());
-        let users = with(vec![UsersAsk::Grant(rights(&both, orders()))]);
-        let told = refusal(&users, UsersAsk::Revoke(rights(&[Right::Write], eu())));
-        assert!(told.contains("on keyspace orders"), "{told}");
-        let gone = with(vec![
-            UsersAsk::Grant(rights(&both, orders())),
-            UsersAsk::Revoke(rights(&both, Where::Everything)),
+        let remaining = users.roles.get("shop").unwrap();
+        let eu_of_orders = GrantScope::Prefix(KeyspaceId(2), "eu/".into());
+        assert_eq!(
+            remaining,
+            &[(eu_of_orders, [Permission::Read].into())].into()
+        );
+        let users = users_with(vec![UsersRequest::Grant(shop_permissions(&both, orders()))]);
+        let message = rejection_message(
+            &users,
+            UsersRequest::Revoke(shop_permissions(&[Permission::Write], eu())),
+        );
+        assert!(message.contains("on keyspace orders"), "{message}");
+        let revoked = users_with(vec![
+            UsersRequest::Grant(shop_permissions(&both, orders())),
+            UsersRequest::Revoke(shop_permissions(&both, GrantScopeByName::Everything)),
         ]);
-        assert_eq!(gone.roles.get("shop"), Some(&Grants::new()));
+        assert_eq!(revoked.roles.get("shop"), Some(&Grants::new()));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
-        let users = with(vec![]);
-        let grant = |all: &[Right], on| refusal(&users, UsersAsk::Grant(rights(all, on)));
-        assert!(grant(&[Right::Admin], eu()).contains("a whole keyspace"));
-        assert!(grant(&[Right::Metrics], orders()).contains("whole cluster"));
+    fn invalid_requests_are_rejected() {
+        let users = users_with(vec![]);
+        let grant = |all: &[Permission], scope| {
+            rejection_message(&users, UsersRequest::Grant(shop_permissions(all, scope)))
+        };
+        assert!(grant(&[Permission::Admin], eu()).contains("a whole keyspace"));
+        assert!(grant(&[Permission::Metrics], orders()).contains("whole cluster"));
         assert!(grant(&[], orders()).contains("at least one permission"));
         assert!(
-            grant(&[Right::Read], Where::Keyspace("none".to_owned()))
-                .contains("keyspace does not exist")
+            grant(
+                &[Permission::Read],
+                GrantScopeByName::Keyspace("none".to_owned())
+            )
+            .contains("keyspace does not exist")
         );
         assert!(
-            refusal(&users, create("alice", &["nobody"]))
+            rejection_message(&users, create("alice", &["nobody"]))
                 .contains("role \"nobody\" does not exist")
         );
-        assert!(refusal(&users, create("al ice", &[])).contains("invalid user or role name"));
+        assert!(
+            rejection_message(&users, create("al ice", &[])).contains("invalid user or role name")
+        );
         let role = "reader".to_owned();
-        assert!(refusal(&users, UsersAsk::RoleDelete { role }).contains("is built in"));
+        assert!(
+            rejection_message(&users, UsersRequest::RoleDelete { role }).contains("is built in")
+        );
     }
 
     #[test]
-    fn a_role_that_is_deleted_is_nobodys() {
+    fn deleted_role_is_removed_from_its_users() {
         let role = "shop".to_owned();
-        let users = with(vec![
+        let users = users_with(vec![
             create("alice", &["shop", "reader"]),
-            UsersAsk::RoleDelete { role: role.clone() },
-            UsersAsk::RoleCreate { role },
+            UsersRequest::RoleDelete { role: role.clone() },
+            UsersRequest::RoleCreate { role },
         ]);
         assert_eq!(users.users.get("alice").unwrap().roles, roles(&["reader"]));
     }
 
     #[test]
-    fn certificates_end_once_for_whoever_asks_twice() {
+    fn retried_certificate_revocation_applies_once() {
         let user = "alice".to_owned();
-        let end = UsersAsk::EndCertificates { user, life: 0 };
-        let users = with(vec![create("alice", &[]), end.clone(), end]);
-        assert_eq!(users.users.get("alice").unwrap().life, 1);
+        let end = UsersRequest::RevokeCertificates {
+            user,
+            revocation_number: 0,
+        };
+        let users = users_with(vec![create("alice", &[]), end.clone(), end]);
+        assert_eq!(users.users.get("alice").unwrap().revocation_number, 1);
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::nodes::{check_name, refused};
+use super::nodes::{check_name, invalid_argument};
 use crate::api::request::Response;
 use crate::catalog::Catalog;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::ZONES_MAX;
 
@@ -17,24 +17,26 @@ pub(super) fn add(
     name: String,
     is_witness: bool,
 ) -> Result<Response, Error> {
-    if let Ok(zone) = named(catalog, &name) {
+    if let Ok(zone) = zone_by_name(catalog, &name) {
         // An identical request is a retry after a lost response, and succeeds.
         if catalog.zone_states.witnesses.contains(&zone) == is_witness {
             return Ok(Response::ZoneAdded(zone));
         }
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {name} already exists with a different type (regular zone or vote-only witness). The type cannot be changed; choose \
              another name"
         )));
     }
     check_name("zone", &name)?;
     if catalog.zones.len() >= ZONES_MAX {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "the cluster has reached its limit of {ZONES_MAX} zones"
         )));
     }
     let greatest = catalog.zones.keys().next_back().copied();
-    let last = greatest.unwrap_or_default().max(catalog.zone_states.last);
+    let last = greatest
+        .unwrap_or_default()
+        .max(catalog.zone_states.last_id);
     let zone = ZoneId(last.0.saturating_add(1));
     catalog.zones.insert(zone, name);
     if is_witness {
@@ -43,12 +45,12 @@ pub(super) fn add(
     Ok(Response::ZoneAdded(zone))
 }
 
-pub(super) fn named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
+pub(super) fn zone_by_name(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
     let mut zones = catalog.zones.iter();
-    let found = zones.find(|(_, known)| *known == name);
+    let found = zones.find(|(_, zone_name)| *zone_name == name);
     let found = found.map(|(zone, _)| *zone);
     found.ok_or_else(|| {
-        refused(format!(
+        invalid_argument(format!(
             "no zone is named {name:?}; to list the zones: kv status"
         ))
     })
@@ -56,11 +58,11 @@ pub(super) fn named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
 
 /// Deletes a zone's record from the catalog. Below the feature level that records the highest zone
 /// id, the id can be reused, as in earlier releases.
-pub(super) fn forget(catalog: &mut Catalog, zone: ZoneId) {
-    if catalog.level >= Level::AGREED_TIME {
+pub(super) fn delete_record(catalog: &mut Catalog, zone: ZoneId) {
+    if catalog.level >= FeatureLevel::AGREED_TIME {
         let greatest = catalog.zones.keys().next_back().copied();
         let states = &mut catalog.zone_states;
-        states.last = greatest.unwrap_or_default().max(states.last);
+        states.last_id = greatest.unwrap_or_default().max(states.last_id);
         states.witnesses.remove(&zone);
     }
     catalog.zones.remove(&zone);
@@ -68,39 +70,39 @@ pub(super) fn forget(catalog: &mut Catalog, zone: ZoneId) {
 
 /// Removes a zone that has no nodes and no keyspaces.
 pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
-    let zone = named(catalog, name)?;
+    let zone = zone_by_name(catalog, name)?;
     if catalog.is_retiring(zone) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {name} is being retired and will be removed automatically; to follow the progress: kv zone retire {name}"
         )));
     }
     let nodes = catalog.nodes.values().filter(|node| node.zone == zone);
     let nodes: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
     if !nodes.is_empty() {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {name} still has nodes: {}. Drain and remove them first, or, if the zone is permanently lost: kv zone retire {name}",
             nodes.join(", ")
         )));
     }
     let keyspaces = catalog.keyspaces.values();
-    let there = keyspaces.filter(|keyspace| keyspace.policy.zones.contains(&zone));
-    let names: BTreeSet<&str> = there.map(|keyspace| keyspace.name.as_str()).collect();
+    let in_zone = keyspaces.filter(|keyspace| keyspace.policy.zones.contains(&zone));
+    let names: BTreeSet<&str> = in_zone.map(|keyspace| keyspace.name.as_str()).collect();
     if !names.is_empty() {
         // An alter leaves the keyspace's previous groups in the catalog without a name.
         let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
         if names.is_empty() {
-            return Err(refused(format!(
+            return Err(invalid_argument(format!(
                 "the cluster metadata still lists zone {name} as the former location of a keyspace that was moved. To remove the \
                  zone, retire it: kv zone retire {name}"
             )));
         }
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {name} is still used by these keyspaces: {}. Remove it from each of them first: kv keyspace alter KEYSPACE --zones \
              ZONES",
             names.join(", ")
         )));
     }
-    forget(catalog, zone);
+    delete_record(catalog, zone);
     Ok(Response::ZoneAdded(zone))
 }
 
@@ -117,35 +119,35 @@ mod tests {
         catalog
     }
 
-    fn refusal(catalog: &mut Catalog, name: &str) -> String {
+    fn rejection_message(catalog: &mut Catalog, name: &str) -> String {
         remove(catalog, name).unwrap_err().to_string()
     }
 
     #[test]
-    fn a_zone_that_was_mistyped_is_taken_back() {
+    fn empty_zone_can_be_removed() {
         let mut catalog = catalog();
         remove(&mut catalog, "b").unwrap();
         assert_eq!(catalog.zones.values().collect::<Vec<_>>(), ["a"]);
-        assert!(refusal(&mut catalog, "b").contains("no zone is named"));
+        assert!(rejection_message(&mut catalog, "b").contains("no zone is named"));
     }
 
     #[test]
-    fn a_witness_gets_no_keyspace_and_is_refused_by_name() {
+    fn witness_is_excluded_from_keyspaces_and_rejected_if_named() {
         let mut catalog = catalog();
         add(&mut catalog, "w".to_owned(), true).unwrap();
-        let all = Policy::default().settle(&catalog, ZoneId(1)).unwrap();
+        let all = Policy::default().resolve(&catalog, ZoneId(1)).unwrap();
         assert_eq!(all.zones, [ZoneId(1), ZoneId(2)]);
         let named = Policy {
             zones: vec![ZoneId(1), ZoneId(3)],
             ..Policy::default()
         };
-        let refused = named.settle(&catalog, ZoneId(1)).unwrap_err().to_string();
-        assert!(refused.contains("w is a witness"), "{refused}");
+        let message = named.resolve(&catalog, ZoneId(1)).unwrap_err().to_string();
+        assert!(message.contains("w is a witness"), "{message}");
         assert!(add(&mut catalog, "w".to_owned(), false).is_err());
     }
 
     #[test]
-    fn a_zone_with_a_node_or_a_keyspace_stays() {
+    fn zone_with_a_node_or_a_keyspace_cannot_be_removed() {
         let mut catalog = catalog();
         let record = NodeRecord {
             name: "n1".to_owned(),
@@ -162,8 +164,8 @@ mod tests {
         };
         let keyspace = Keyspace::new(KeyspaceId(1), "orders", 1, policy);
         catalog.keyspaces.insert(keyspace.id, keyspace);
-        assert!(refusal(&mut catalog, "a").contains("has nodes: n1"));
-        assert!(refusal(&mut catalog, "b").contains("keyspaces: orders"));
+        assert!(rejection_message(&mut catalog, "a").contains("has nodes: n1"));
+        assert!(rejection_message(&mut catalog, "b").contains("keyspaces: orders"));
         assert_eq!(catalog.zones.len(), 2);
     }
 
@@ -176,6 +178,6 @@ mod tests {
         };
         let previous = Keyspace::new(KeyspaceId(1), "", 1, policy);
         catalog.keyspaces.insert(previous.id, previous);
-        assert!(refusal(&mut catalog, "b").ends_with("kv zone retire b"));
+        assert!(rejection_message(&mut catalog, "b").ends_with("kv zone retire b"));
     }
 }

@@ -7,93 +7,92 @@
 use std::collections::BTreeMap;
 
 use crate::api::request::Response;
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// The known or presumed leader of each group.
 #[derive(Default)]
-pub(super) struct Leaders {
+pub(super) struct LeaderCache {
     /// The leader according to each replica on this core.
-    here: BTreeMap<GroupId, Option<NodeId>>,
+    local: BTreeMap<GroupId, Option<NodeId>>,
     /// The last reported leader of each group that has no replica on this core.
-    heard: BTreeMap<GroupId, NodeId>,
+    hints: BTreeMap<GroupId, NodeId>,
 }
 
-impl Desk {
+impl RequestTracker {
     /// Records the leader according to a replica on this core, when the replica is opened or the
     /// leader changes.
-    pub(crate) fn is_led_by(&mut self, group: GroupId, leader: Option<NodeId>) {
-        self.leaders.here.insert(group, leader);
+    pub(crate) fn set_local_leader(&mut self, group: GroupId, leader: Option<NodeId>) {
+        self.leaders.local.insert(group, leader);
     }
 
     /// Removes the entry of a group whose replica was removed from this core.
-    pub(crate) fn is_led_elsewhere(&mut self, group: GroupId) {
-        self.leaders.here.remove(&group);
+    pub(crate) fn remove_local_leader(&mut self, group: GroupId) {
+        self.leaders.local.remove(&group);
     }
 
     /// Returns the presumed leader of a group. For a group on this core, that is the leader that
     /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter.
-    pub(crate) fn leader(&self, node: &Node, group: GroupId) -> Option<NodeId> {
-        if let Some(known) = self.leaders.here.get(&group) {
+    pub(crate) fn presumed_leader(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
+        if let Some(known) = self.leaders.local.get(&group) {
             return *known;
         }
-        let voters = &node.placed(group)?.voters;
-        let heard = self.leaders.heard.get(&group).copied();
-        heard
-            .filter(|heard| voters.iter().any(|voter| voter.node() == *heard))
-            .or_else(|| node.nearest(group, |_| true))
+        let voters = &node.group_record(group)?.voters;
+        let hint = self.leaders.hints.get(&group).copied();
+        hint.filter(|hint| voters.iter().any(|voter| voter.node() == *hint))
+            .or_else(|| node.nearest_voter(group, |_| true))
     }
 
     /// Returns the presumed leader of a group, unless that is this core. Another core of this node
     /// is treated like another node.
-    pub(crate) fn leader_elsewhere(&self, node: &Node, group: GroupId) -> Option<NodeId> {
-        self.leader(node, group)
+    pub(crate) fn remote_leader(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
+        self.presumed_leader(node, group)
             .filter(|leader| !node.is_this_core(*leader, group))
     }
 
     /// Updates the cache from the response of a node that was presumed to lead `group`.
     pub(crate) fn learn_leader(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         group: GroupId,
-        asked: NodeId,
-        answer: &Result<Response, Error>,
+        target: NodeId,
+        result: &Result<Response, Error>,
     ) {
-        match answer {
-            Ok(_) => self.believe(group, asked),
+        match result {
+            Ok(_) => self.set_leader_hint(group, target),
             Err(Error::NotLeader {
                 leader: Some(leader),
-            }) => self.believe(group, *leader),
-            Err(error) if surely_leads_nothing(error) => self.believe_next(node, group, asked),
+            }) => self.set_leader_hint(group, *leader),
+            Err(error) if implies_not_leader(error) => self.try_next_voter(node, group, target),
             Err(_) => {}
         }
     }
 
     /// Makes the voter after `target` the presumed leader, because `target` did not respond or
     /// knows no leader.
-    pub(super) fn believe_next(&mut self, node: &Node, group: GroupId, asked: NodeId) {
-        let Some(record) = node.placed(group) else {
-            self.leaders.heard.remove(&group);
+    pub(super) fn try_next_voter(&mut self, node: &NodeContext, group: GroupId, target: NodeId) {
+        let Some(record) = node.group_record(group) else {
+            self.leaders.hints.remove(&group);
             return;
         };
         let mut voters = record.voters.iter().map(|voter| voter.node());
         let first = voters.clone().next();
-        let after = voters.find(|voter| *voter == asked).and(voters.next());
+        let after = voters.find(|voter| *voter == target).and(voters.next());
         if let Some(next) = after.or(first) {
-            self.believe(group, next);
+            self.set_leader_hint(group, next);
         }
     }
 
-    fn believe(&mut self, group: GroupId, leader: NodeId) {
-        if !self.leaders.here.contains_key(&group) {
-            self.leaders.heard.insert(group, leader);
+    fn set_leader_hint(&mut self, group: GroupId, leader: NodeId) {
+        if !self.leaders.local.contains_key(&group) {
+            self.leaders.hints.insert(group, leader);
         }
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether a request for `group` that is sent to `node` would arrive at this core.
     pub(super) fn is_this_core(&self, node: NodeId, group: GroupId) -> bool {
         node == self.config.node && self.is_own_shard(group.shard)
@@ -101,28 +100,28 @@ impl Node {
 
     /// Returns a voter of `group` that satisfies `is_eligible`: one in this node's zone if
     /// possible, and otherwise the first.
-    pub(super) fn nearest(
+    pub(super) fn nearest_voter(
         &self,
         group: GroupId,
-        wanted: impl Fn(&NodeId) -> bool,
+        is_eligible: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
         let zone = self.zone();
         let replicas = || {
-            let voters = self.placed(group).into_iter();
+            let voters = self.group_record(group).into_iter();
             let nodes = voters.flat_map(|record| &record.voters);
-            nodes.map(|voter| voter.node()).filter(&wanted)
+            nodes.map(|voter| voter.node()).filter(&is_eligible)
         };
-        let is_near = |node: &NodeId| {
+        let is_in_zone = |node: &NodeId| {
             let record = self.catalog.nodes.get(node);
             record.is_some_and(|record| record.zone == zone)
         };
-        replicas().find(is_near).or_else(|| replicas().next())
+        replicas().find(is_in_zone).or_else(|| replicas().next())
     }
 }
 
 /// Returns whether `error` shows that the responding node does not lead the requested group,
 /// without naming another leader.
-const fn surely_leads_nothing(error: &Error) -> bool {
+const fn implies_not_leader(error: &Error) -> bool {
     matches!(
         error,
         Error::NotLeader { leader: None }

@@ -7,67 +7,67 @@ use crate::api::handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::request::{Read, Response};
 use crate::api::transaction::TransactionId;
-use crate::error::{EffectOf, Error};
+use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::time::Now;
 
 /// The event that a waiter waits for.
 #[derive(Clone, Debug)]
-pub(crate) enum What {
+pub(crate) enum WaitReason {
     /// The commit of a write in a group. The last field is the number of zones in which the write
     /// must then be durable.
     Write(GroupId, OpId, u16),
     /// Acknowledgments from other zones for a committed write.
-    Reach(Box<Reach>),
+    ZoneAcks(Box<ZoneAckWait>),
     /// A read index of a group, for a linearizable read.
     Read(GroupId, Box<Read>),
     /// A read index of a group, for a replica that measures its staleness.
-    Measure(GroupId),
+    StalenessProbe(GroupId),
     /// The commit of a catalog change.
     Control,
     /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),
     /// A read index of the anchor shard, to report the outcome of a transaction.
-    Inquire(GroupId, TransactionId),
+    TxnInquiry(GroupId, TransactionId),
     /// A read index that confirms that this node has led the group continuously, in the given term,
     /// since a view was pinned.
-    Confirm(GroupId, u64),
+    ViewConfirm(GroupId, u64),
     /// The release of delayed responses whose writes are visible in the given view.
-    Pin(GroupId, u64),
+    ViewPin(GroupId, u64),
     /// The commit of a lease acquisition in a group.
-    Acquire(GroupId, Box<LeaseAcquire>),
+    LeaseAcquire(GroupId, Box<LeaseAcquire>),
     /// A read index of a group, for a lease renewal.
-    Renew(GroupId, LeaseRef),
+    LeaseRenew(GroupId, LeaseRef),
     /// The commit of the entry that ends a lease in a group.
-    EndLease(GroupId),
+    LeaseEnd(GroupId),
     /// The response of another shard about the state of its leases.
     LeaseCheck(Box<LeaseCheck>),
     /// A replica that is recent enough for a request's consistency level.
     Level(Box<LevelWait>),
     /// The switch of every mirror to a cut that is taken after the request arrived.
-    Mirrored,
+    MirrorCut,
     /// The result of an operation that the core started on its own behalf.
-    Own(Own),
+    Internal(InternalWait),
 }
 
-impl What {
+impl WaitReason {
     /// Returns the group that the waiter depends on, if any.
     pub(super) const fn group(&self) -> Option<GroupId> {
         match self {
-            Self::Write(of, ..)
-            | Self::Read(of, _)
-            | Self::Measure(of)
-            | Self::Inquire(of, _)
-            | Self::Confirm(of, _)
-            | Self::Pin(of, _)
-            | Self::Acquire(of, _)
-            | Self::Renew(of, _)
-            | Self::EndLease(of)
-            | Self::Own(Own::Decision { group: of, .. }) => Some(*of),
-            Self::Reach(reach) => Some(reach.group),
-            Self::LeaseCheck(check) => Some(check.asking),
+            Self::Write(id, ..)
+            | Self::Read(id, _)
+            | Self::StalenessProbe(id)
+            | Self::TxnInquiry(id, _)
+            | Self::ViewConfirm(id, _)
+            | Self::ViewPin(id, _)
+            | Self::LeaseAcquire(id, _)
+            | Self::LeaseRenew(id, _)
+            | Self::LeaseEnd(id)
+            | Self::Internal(InternalWait::Decision { group: id, .. }) => Some(*id),
+            Self::ZoneAcks(acks) => Some(acks.group),
+            Self::LeaseCheck(check) => Some(check.requester),
             Self::Level(wait) => Some(wait.group()),
-            Self::Control | Self::Forwarded(_) | Self::Mirrored | Self::Own(_) => None,
+            Self::Control | Self::Forwarded(_) | Self::MirrorCut | Self::Internal(_) => None,
         }
     }
 
@@ -77,17 +77,17 @@ impl What {
         matches!(
             self,
             Self::Write(..)
-                | Self::Reach(_)
-                | Self::Acquire(..)
-                | Self::EndLease(_)
-                | Self::Own(Own::Decision { .. })
+                | Self::ZoneAcks(_)
+                | Self::LeaseAcquire(..)
+                | Self::LeaseEnd(_)
+                | Self::Internal(InternalWait::Decision { .. })
         )
     }
 }
 
 /// The result that the core waits for after it has started an operation on its own behalf.
 #[derive(Clone, Debug)]
-pub(crate) enum Own {
+pub(crate) enum InternalWait {
     /// The vote of a shard on a transaction.
     Vote {
         id: TransactionId,
@@ -97,7 +97,7 @@ pub(crate) enum Own {
     /// The commit of a transaction's decision in the log of its anchor shard.
     Decision { id: TransactionId, group: GroupId },
     /// The acknowledgment that a shard has applied a transaction's decision.
-    Settle {
+    DecisionAck {
         anchor: GroupId,
         id: TransactionId,
         shard: ShardId,
@@ -105,19 +105,19 @@ pub(crate) enum Own {
     /// The outcome of a transaction that is prepared in `group`.
     Inquiry { group: GroupId, id: TransactionId },
     /// The response to pinning one shard of a view.
-    Pin(PinTarget),
+    ViewPin(PinTarget),
     /// The confirmation that the pinned state of one shard of a view is valid.
-    Confirm { view: u64, shard: ShardId },
+    ViewConfirm { view: u64, shard: ShardId },
     /// The progress of an origin group, from which a replica computes its staleness.
-    Measure(Measuring),
+    StalenessProbe(StalenessProbe),
     /// The response of one zone to a multi-zone read.
-    ZoneRead(ZoneAnswer),
+    ZoneRead(ZoneReadCall),
     /// A handover page for this successor group.
     Handover(GroupId, Box<HandoverRequest>),
     /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
         keyspace: KeyspaceId,
-        ask: MirrorAsk,
+        call: MirrorCall,
     },
 }
 
@@ -137,7 +137,7 @@ pub(crate) enum LevelWait {
     Read(GroupId, Box<Read>),
     /// A request for this node's state of a key waits until the group has applied the given log
     /// index.
-    Held(GroupId, Bytes, u64),
+    KeyState(GroupId, Bytes, u64),
     /// A read was forwarded to another node.
     Forwarded(GroupId),
 }
@@ -146,14 +146,14 @@ impl LevelWait {
     /// Returns the group whose replica has to catch up.
     pub(crate) const fn group(&self) -> GroupId {
         match self {
-            Self::Read(group, _) | Self::Held(group, ..) | Self::Forwarded(group) => *group,
+            Self::Read(group, _) | Self::KeyState(group, ..) | Self::Forwarded(group) => *group,
         }
     }
 }
 
 /// A committed write that waits for acknowledgments from other zones.
 #[derive(Clone, Debug)]
-pub(crate) struct Reach {
+pub(crate) struct ZoneAckWait {
     pub(crate) group: GroupId,
     /// In a multi-zone group, a replica that has the log up to this index has the write.
     pub(crate) index: u64,
@@ -164,9 +164,9 @@ pub(crate) struct Reach {
     pub(crate) response: Response,
 }
 
-impl Reach {
+impl ZoneAckWait {
     /// Returns the error for a write that had to reach `need` zones, but reached only `zones`.
-    pub(crate) fn not_reached(&self, zones: Vec<ZoneId>, need: u16) -> Error {
+    pub(crate) fn not_reached_error(&self, zones: Vec<ZoneId>, need: u16) -> Error {
         if let Response::Written(receipt) = &self.response {
             return Error::LevelNotReached {
                 dot: receipt.dot,
@@ -179,38 +179,38 @@ impl Reach {
             let op_id = transacted.op_id;
             return Error::OutcomeUnknown { op_id };
         }
-        let effect = EffectOf::Unknown;
+        let effect = EffectStatus::Unknown;
         Error::DeadlineExceeded { effect }
     }
 }
 
 /// An in-flight request with which a replica measures its staleness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Measuring {
+pub(crate) struct StalenessProbe {
     /// The group of the measuring replica.
     pub(crate) group: GroupId,
     /// The group whose leader received the request.
     pub(crate) origin: GroupId,
     /// The time at which the request was sent, by the replica's monotonic clock.
-    pub(crate) asked_ns: u64,
+    pub(crate) sent_ns: u64,
 }
 
 /// Identifies the request that a multi-zone read has sent to one zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ZoneAnswer {
+pub(crate) struct ZoneReadCall {
     /// The id of the multi-zone read.
     pub(crate) id: u64,
     /// The zone that the request was sent to.
     pub(crate) zone: ZoneId,
     /// The recipient in that zone.
-    pub(crate) asked: Asked,
+    pub(crate) target: ZoneTarget,
     /// The number of attempts so far.
     pub(crate) attempts: u32,
 }
 
 /// The recipient of a multi-zone read within one zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum ZoneTarget {
     /// The leader of a group, which returns the group's latest state.
     Leader(GroupId),
     /// A node with a replica or mirror of a shard, which returns the state of that copy.
@@ -221,7 +221,7 @@ pub(crate) enum Asked {
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseCheck {
     /// The requesting group, which stores the attached keys.
-    pub(crate) asking: GroupId,
+    pub(crate) requester: GroupId,
     /// The group that stores the leases.
     pub(crate) home: GroupId,
     /// The leases, in the order of the request.
@@ -230,27 +230,27 @@ pub(crate) struct LeaseCheck {
 
 /// The purpose of an internal call that mirroring makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MirrorAsk {
+pub(crate) enum MirrorCall {
     /// Opens a view that becomes a cut.
-    Opened { began: Now },
+    OpenView { started: Now },
     /// Polls the home zone for its newest cut.
     Cut { sent_ns: u64 },
     /// Polls the progress of a mirrored shard.
-    Part { shard: ShardId },
+    ShardProgress { shard: ShardId },
     /// Fetches a page of a shard.
     Page { shard: ShardId, view: u64 },
     /// Queries the generation that the holder of the mirror pointer serves.
     Pointer { sent_ns: u64 },
     /// Queries the generation that one node of a mirror zone serves.
-    Shown { node: NodeId },
+    NodeGeneration { node: NodeId },
     /// Polls the progress of a shard on the node that it is relocating to.
-    NextPart { shard: ShardId, round: u64 },
+    NextShardProgress { shard: ShardId, round: u64 },
     /// Queries the generation that the next holder of the mirror pointer serves.
     NextHolder { round: u64 },
 }
 
 /// The error for a request whose mirrors did not confirm a cut in time. They may still receive the
 /// cut later.
-pub(crate) const UNSEEN: Error = Error::DeadlineExceeded {
-    effect: EffectOf::Unknown,
+pub(crate) const MIRROR_TIMEOUT_ERROR: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
 };

@@ -26,10 +26,10 @@ use crate::api::origin::Origin;
 use crate::api::request::Request;
 use crate::catalog::policy::OnBreach;
 use crate::consensus::Group;
-use crate::desk::{Desk, Routed};
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::limits::THROTTLED_MAX;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::time::{MS, Now};
 
 /// The minimum time that a rejected client should wait before a retry, in milliseconds. It spans
@@ -38,7 +38,7 @@ const RETRY_AFTER_MS: u64 = 100;
 
 /// If the slowest zone has acknowledged nothing for this many milliseconds, throttled writes count
 /// as blocked.
-const STUCK_MS: u64 = 1_000;
+const STALL_MS: u64 = 1_000;
 
 /// The throttling state of a group whose keyspace has a lag bound.
 #[derive(Default)]
@@ -49,27 +49,27 @@ pub(crate) struct Backpressure {
     pub(crate) breach_ms: Option<u64>,
     /// The sequence number that the slowest zone had acknowledged at the last sample. `None` if
     /// there has been no sample since the last breach.
-    taken_in: Option<u64>,
+    acked: Option<u64>,
     /// The time at which `acked` last increased.
-    moved_ns: u64,
+    last_progress_ns: u64,
     /// The budget for admitting queued writes. Each acknowledged write adds one, and each admitted
     /// write costs two.
-    halves: u64,
+    half_credits: u64,
     queue: VecDeque<(Routed, Request)>,
 }
 
 /// One measurement of how far the other zones trail a group, together with the keyspace's lag
 /// policy.
-struct Behind {
+struct LagSample {
     lag_ms: u64,
     bound_ms: u64,
     on_breach: OnBreach,
     /// The highest sequence number of this group's writes that every other zone has acknowledged.
-    taken_in: u64,
+    acked: u64,
 }
 
 impl Backpressure {
-    fn refusal(&self) -> Error {
+    fn rate_limit_error(&self) -> Error {
         Error::RateLimited {
             retry_after_ms: RETRY_AFTER_MS,
             lag_ms: self.breach_ms.unwrap_or(0),
@@ -78,12 +78,12 @@ impl Backpressure {
 
     /// Returns whether new writes cannot succeed now: they are rejected, or are queued while the
     /// slowest zone makes no progress.
-    pub(crate) fn lets_nothing_through(&self, now: Now) -> bool {
-        let stuck_ns = STUCK_MS.saturating_mul(MS);
+    pub(crate) fn is_blocking_writes(&self, now: Now) -> bool {
+        let stall_ns = STALL_MS.saturating_mul(MS);
         self.breach_ms.is_some()
             && match self.on_breach {
                 OnBreach::Reject => true,
-                OnBreach::Throttle => self.moved_ns.saturating_add(stuck_ns) <= now.mono_ns,
+                OnBreach::Throttle => self.last_progress_ns.saturating_add(stall_ns) <= now.mono_ns,
             }
     }
 
@@ -94,20 +94,20 @@ impl Backpressure {
 
     /// Applies the lag policy to a request at its group's leader. Returns the request if it may
     /// proceed now, or `None` if it was queued or rejected.
-    pub(crate) fn hold_back(
+    pub(crate) fn admit(
         &mut self,
-        desk: &mut Desk,
+        tracker: &mut RequestTracker,
         routed: Routed,
         request: Request,
     ) -> Option<(Routed, Request)> {
         if self.breach_ms.is_none() || !is_new_write(&request) {
             return Some((routed, request));
         }
-        let full = self.queue.len() >= THROTTLED_MAX;
+        let is_full = self.queue.len() >= THROTTLED_MAX;
         match self.on_breach {
-            OnBreach::Throttle if !full => self.queue.push_back((routed, request)),
+            OnBreach::Throttle if !is_full => self.queue.push_back((routed, request)),
             OnBreach::Throttle | OnBreach::Reject => {
-                desk.answer(routed.origin, Err(self.refusal()));
+                tracker.respond(routed.origin, Err(self.rate_limit_error()));
             }
         }
         None
@@ -115,43 +115,47 @@ impl Backpressure {
 
     /// Clears the breach, because the keyspace no longer has a bound or this replica is no longer
     /// the leader.
-    pub(crate) const fn end(&mut self) {
+    pub(crate) const fn clear_breach(&mut self) {
         self.breach_ms = None;
     }
 
     /// Updates the breach and the admission budget from a new lag sample.
-    fn look_at(&mut self, now: Now, behind: &Behind) {
-        let before = self.taken_in.unwrap_or_else(|| {
-            self.moved_ns = now.mono_ns;
-            behind.taken_in
+    fn record_sample(&mut self, now: Now, sample: &LagSample) {
+        let previous = self.acked.unwrap_or_else(|| {
+            self.last_progress_ns = now.mono_ns;
+            sample.acked
         });
-        self.on_breach = behind.on_breach;
-        self.breach_ms = (behind.lag_ms > behind.bound_ms).then_some(behind.lag_ms);
-        let more = behind.taken_in.saturating_sub(before);
-        self.taken_in = Some(behind.taken_in);
-        if more > 0 {
-            self.moved_ns = now.mono_ns;
+        self.on_breach = sample.on_breach;
+        self.breach_ms = (sample.lag_ms > sample.bound_ms).then_some(sample.lag_ms);
+        let newly_acked = sample.acked.saturating_sub(previous);
+        self.acked = Some(sample.acked);
+        if newly_acked > 0 {
+            self.last_progress_ns = now.mono_ns;
         }
         // Unused budget is not carried over, because it would admit a burst of writes later.
-        self.halves = more.saturating_add(self.halves % 2);
-        self.settle();
+        self.half_credits = newly_acked.saturating_add(self.half_credits % 2);
+        self.reset_if_idle();
     }
 
     /// Removes and returns the queued requests that may proceed now. Rejects those that are close
     /// to their deadline.
-    pub(crate) fn let_through(&mut self, now: Now, desk: &mut Desk) -> VecDeque<(Routed, Request)> {
+    pub(crate) fn release_queued(
+        &mut self,
+        now: Now,
+        tracker: &mut RequestTracker,
+    ) -> VecDeque<(Routed, Request)> {
         let allowed = match self.breach_ms {
-            Some(_) => usize::try_from(self.halves / 2).unwrap_or(usize::MAX),
+            Some(_) => usize::try_from(self.half_credits / 2).unwrap_or(usize::MAX),
             None => self.queue.len(),
         };
-        self.halves %= 2;
-        let late = |routed: &Routed| routed.deadline_ns <= now.after_ms(RETRY_AFTER_MS);
-        let refusal = self.refusal();
+        self.half_credits %= 2;
+        let is_late = |routed: &Routed| routed.deadline_ns <= now.after_ms(RETRY_AFTER_MS);
+        let error = self.rate_limit_error();
         self.queue.retain(|(routed, _)| {
-            if late(routed) {
-                desk.answer(routed.origin, Err(refusal.clone()));
+            if is_late(routed) {
+                tracker.respond(routed.origin, Err(error.clone()));
             }
-            !late(routed)
+            !is_late(routed)
         });
         let rest = self.queue.split_off(allowed.min(self.queue.len()));
         std::mem::replace(&mut self.queue, rest)
@@ -163,28 +167,31 @@ impl Backpressure {
     }
 
     /// Discards the earlier samples if the lag is within the bound and no write is queued.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn reset_if_idle(&mut self) {
         if self.is_idle() {
             *self = Self::default();
         }
     }
 
     /// Samples the lag, if this replica is the leader and its keyspace has a lag bound.
-    pub(crate) fn look_at_lag(&mut self, progress: &ZoneProgress<'_>) {
+    pub(crate) fn sample_lag(&mut self, progress: &ZoneProgress<'_>) {
         let (node, group) = (progress.node, progress.group);
         let Some((bound_ms, on_breach)) = lag_bound(group, node) else {
             return;
         };
-        let Some(zones) = group.shard().and_then(|_| node.reported(progress.lag())) else {
+        let Some(zones) = group
+            .shard()
+            .and_then(|_| node.ok_or_report(progress.lag()))
+        else {
             return;
         };
-        let behind = Behind {
+        let sample = LagSample {
             lag_ms: zones.iter().map(|lag| lag.lag_ms).max().unwrap_or(0),
             bound_ms,
             on_breach,
-            taken_in: progress.taken_in(),
+            acked: progress.min_acked(),
         };
-        self.look_at(node.now, &behind);
+        self.record_sample(node.now, &sample);
     }
 }
 
@@ -201,19 +208,19 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
         | Request::AlterReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
-        | Request::Conflicts(_)
+        | Request::SetConflictPolicy(_)
         | Request::KeyspaceDelete { .. }
         | Request::Lag { .. }
         | Request::Groups
         | Request::Backup(_)
-        | Request::Copies
+        | Request::ReplicaHealth
         | Request::UpgradeFinish
         | Request::Reincarnate { .. }
         | Request::ViewOpen { .. }
         | Request::ViewClose { .. }
         | Request::AtHome(_)
         | Request::Mirrors { .. }
-        | Request::Inner(_)
+        | Request::Internal(_)
         | Request::LeaseAcquire(_)
         | Request::LeaseRenew { .. }
         | Request::LeaseEnd { .. } => false,
@@ -222,8 +229,8 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
 
 /// Returns the lag bound in milliseconds and the policy for a breach. `None` if the keyspace has no
 /// bound or this replica is not the leader.
-pub(crate) fn lag_bound(group: &Group, node: &Node) -> Option<(u64, OnBreach)> {
+pub(crate) fn lag_bound(group: &Group, node: &NodeContext) -> Option<(u64, OnBreach)> {
     let policy = &node.catalog.keyspaces.get(&group.id.keyspace)?.policy;
-    let bound_ms = policy.max_lag_ms.filter(|_| group.leads())?;
+    let bound_ms = policy.max_lag_ms.filter(|_| group.is_leader())?;
     Some((bound_ms, policy.on_breach))
 }

@@ -7,29 +7,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::inner::{InnerRequest, InnerResponse};
+use crate::api::inner::{InternalRequest, InternalResponse};
 use crate::api::output::Stage;
 use crate::api::request::Response;
-use crate::api::transaction::{TransactionId, Verdict};
+use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::api::write::Waiter;
 use crate::consensus::{Group, Proposer};
-use crate::desk::pending::Own;
-use crate::desk::{Desk, Question, To};
+use crate::desk::pending::InternalWait;
+use crate::desk::{CallTarget, InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::limits::{INQUIRE_AFTER_MS, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::ResolveOp;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::Shard;
 use crate::time::Now;
 
 /// How long the leader waits for a participant's response before it sends the decision again.
-const SETTLE_RETRY_MS: u64 = 500;
+const RESOLVE_RETRY_MS: u64 = 500;
 
 /// The maximum number of decisions that are sent, and of inquiries that are made, in one tick of a
 /// group. The rest wait for the next tick.
-const ROUND_MAX: usize = 512;
+const PER_TICK_MAX: usize = 512;
 
 /// The number of completed decisions that are batched into one `Forget` entry.
 const FORGET_MAX: usize = 256;
@@ -39,205 +39,226 @@ const FORGET_MAX: usize = 256;
 /// The client may already have been notified of a commit, and the participants' prepared writes are
 /// all that remains of the transaction, so they are committed. Index 0 distinguishes this verdict,
 /// because no log entry has that index.
-const LOST: Verdict = Verdict::Committed {
+const DISK_LOST_VERDICT: TxnDecision = TxnDecision::Committed {
     succeeded: true,
-    at: 0,
+    index: 0,
 };
 
 /// The commit decisions that a leader is sending to participants, and the inquiry timers of its own
 /// prepared transactions.
 #[derive(Debug, Default)]
-pub(crate) struct Decisions {
-    settling: BTreeMap<TransactionId, Settling>,
+pub(crate) struct PendingDecisions {
+    deliveries: BTreeMap<TransactionId, DecisionDelivery>,
     /// The decisions that every participant has applied, to be removed by the next `Forget` entry.
-    followed: Vec<TransactionId>,
+    completed: Vec<TransactionId>,
     /// For each prepared transaction, the time at which its anchor is next queried for the verdict.
-    ask_ns: BTreeMap<TransactionId, u64>,
+    inquire_due_ns: BTreeMap<TransactionId, u64>,
 }
 
 /// The progress of sending one commit decision to its participants.
 #[derive(Debug)]
-struct Settling {
-    verdict: Verdict,
+struct DecisionDelivery {
+    verdict: TxnDecision,
     remaining: BTreeSet<ShardId>,
-    told_ns: u64,
-    forgetting_ns: u64,
+    sent_ns: u64,
+    forget_queued_ns: u64,
 }
 
-impl Settling {
+impl DecisionDelivery {
     fn is_due(&self, now: Now) -> bool {
         let last = Now {
-            mono_ns: self.told_ns.max(self.forgetting_ns),
+            mono_ns: self.sent_ns.max(self.forget_queued_ns),
             ..now
         };
-        now.mono_ns >= last.after_ms(SETTLE_RETRY_MS)
+        now.mono_ns >= last.after_ms(RESOLVE_RETRY_MS)
     }
 }
 
-impl Decisions {
+impl PendingDecisions {
     /// Returns whether there is no decision to send, to forget or to wait for.
     pub(super) fn is_empty(&self) -> bool {
-        self.settling.is_empty() && self.followed.is_empty() && self.ask_ns.is_empty()
+        self.deliveries.is_empty() && self.completed.is_empty() && self.inquire_due_ns.is_empty()
     }
 
     /// Starts to send a stored decision to its participants. Returns the `Resolve` calls to make.
-    fn settle(&mut self, node: &Node, shard: &Shard, id: TransactionId) -> Vec<Question> {
+    fn start_delivery(
+        &mut self,
+        node: &NodeContext,
+        shard: &Shard,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
         let Some((at, decided)) = shard.locks().decided().get(&id) else {
             return Vec::new();
         };
-        let settling = Settling {
-            verdict: Verdict::Committed {
+        let delivery = DecisionDelivery {
+            verdict: TxnDecision::Committed {
                 succeeded: decided.succeeded,
-                at: *at,
+                index: *at,
             },
             remaining: decided.others.iter().copied().collect(),
-            told_ns: 0,
-            forgetting_ns: 0,
+            sent_ns: 0,
+            forget_queued_ns: 0,
         };
-        self.settling.insert(id, settling);
-        self.tell(node, shard.group(), id)
+        self.deliveries.insert(id, delivery);
+        self.send_to_remaining(node, shard.group(), id)
     }
 
-    fn tell(&mut self, node: &Node, anchor: GroupId, id: TransactionId) -> Vec<Question> {
-        let Some(settling) = self.settling.get_mut(&id) else {
+    fn send_to_remaining(
+        &mut self,
+        node: &NodeContext,
+        anchor: GroupId,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
+        let Some(delivery) = self.deliveries.get_mut(&id) else {
             return Vec::new();
         };
-        settling.told_ns = node.now.mono_ns;
-        let (verdict, remaining) = (settling.verdict, settling.remaining.iter());
-        let questions = remaining.filter_map(|shard| {
-            let request = InnerRequest::Resolve {
+        delivery.sent_ns = node.now.mono_ns;
+        let (verdict, remaining) = (delivery.verdict, delivery.remaining.iter());
+        let calls = remaining.filter_map(|shard| {
+            let request = InternalRequest::Resolve {
                 keyspace: anchor.keyspace,
                 shard: *shard,
                 id,
                 verdict,
             };
             let shard = *shard;
-            Some(Question::new(
-                To::Leader(node.own_group(anchor.keyspace, shard)?),
+            Some(InternalCall::new(
+                CallTarget::Leader(node.serving_group(anchor.keyspace, shard)?),
                 request,
                 (
-                    Own::Settle { anchor, id, shard },
+                    InternalWait::DecisionAck { anchor, id, shard },
                     node.now.after_ms(PREPARE_MS_MAX),
                 ),
             ))
         });
-        questions.collect()
+        calls.collect()
     }
 
     /// Records that a participant has applied a decision. Returns a `Forget` operation once
     /// `FORGET_MAX` decisions have been applied by all their participants.
-    fn part_followed(
+    fn record_resolved(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         id: TransactionId,
         shard: ShardId,
     ) -> Option<Op> {
-        let settling = self.settling.get_mut(&id)?;
-        settling.remaining.remove(&shard);
-        if !settling.remaining.is_empty() {
+        let delivery = self.deliveries.get_mut(&id)?;
+        delivery.remaining.remove(&shard);
+        if !delivery.remaining.is_empty() {
             return None;
         }
-        desk.stage(node, id, Stage::Followed);
-        self.followed.push(id);
-        (self.followed.len() >= FORGET_MAX).then(|| self.forget())?
+        tracker.observe_txn_stage(node, id, Stage::Followed);
+        self.completed.push(id);
+        (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
     }
 
     /// Returns the `Forget` operation for the decisions that all participants have applied, if
     /// there are any.
-    fn forget(&mut self) -> Option<Op> {
-        let ids = std::mem::take(&mut self.followed);
-        (!ids.is_empty()).then_some(Op::Forget { ids })
+    fn take_forget_op(&mut self) -> Option<Op> {
+        let ids = std::mem::take(&mut self.completed);
+        (!ids.is_empty()).then_some(Op::ForgetDecisions { ids })
     }
 
     /// Resumes the delivery of decisions made by former leaders, and resends those that have not
     /// been acknowledged. Skips the attempts for which `is_coordinated` is true, because their
     /// coordinator is still active.
-    fn follow_up(
+    fn retry_deliveries(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         shard: &Shard,
         is_coordinated: impl Fn(&TransactionId) -> bool,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let decided = shard.locks().decided();
         let due = decided.keys().filter(|id| {
-            let settling = self.settling.get(id);
-            settling.is_none_or(|settling| settling.is_due(node.now)) && !is_coordinated(id)
+            let delivery = self.deliveries.get(id);
+            delivery.is_none_or(|delivery| delivery.is_due(node.now)) && !is_coordinated(id)
         });
-        let due: Vec<TransactionId> = due.take(ROUND_MAX).copied().collect();
-        let mut questions = Vec::new();
+        let due: Vec<TransactionId> = due.take(PER_TICK_MAX).copied().collect();
+        let mut calls = Vec::new();
         for id in due {
-            match self.settling.get_mut(&id) {
-                None => questions.extend(self.settle(node, shard, id)),
-                Some(settling) if settling.remaining.is_empty() => {
-                    settling.forgetting_ns = node.now.mono_ns;
-                    self.followed.push(id);
+            match self.deliveries.get_mut(&id) {
+                None => calls.extend(self.start_delivery(node, shard, id)),
+                Some(delivery) if delivery.remaining.is_empty() => {
+                    delivery.forget_queued_ns = node.now.mono_ns;
+                    self.completed.push(id);
                 }
-                Some(_) => questions.extend(self.tell(node, shard.group(), id)),
+                Some(_) => calls.extend(self.send_to_remaining(node, shard.group(), id)),
             }
         }
-        self.settling.retain(|id, _| decided.contains_key(id));
-        questions
+        self.deliveries.retain(|id, _| decided.contains_key(id));
+        calls
     }
 
     /// Returns the `Inquire` calls for transactions that have been prepared for a while without a
     /// verdict.
-    fn inquire(&mut self, node: &Node, desk: &mut Desk, shard: &Shard) -> Vec<Question> {
+    fn send_due_inquiries(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        shard: &Shard,
+    ) -> Vec<InternalCall> {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
-        self.ask_ns.retain(|id, _| prepared.contains_key(id));
-        let again_ns = node.now.after_ms(INQUIRE_AFTER_MS);
-        let mut questions = Vec::new();
+        self.inquire_due_ns
+            .retain(|id, _| prepared.contains_key(id));
+        let next_due_ns = node.now.after_ms(INQUIRE_AFTER_MS);
+        let mut calls = Vec::new();
         for (id, part) in prepared {
-            let ask_ns = self.ask_ns.entry(*id).or_insert(again_ns);
-            if *ask_ns > node.now.mono_ns || questions.len() >= ROUND_MAX {
+            let due_ns = self.inquire_due_ns.entry(*id).or_insert(next_due_ns);
+            if *due_ns > node.now.mono_ns || calls.len() >= PER_TICK_MAX {
                 continue;
             }
-            *ask_ns = again_ns;
-            desk.stage(node, *id, Stage::Inquired);
-            let Some(anchor) = node.own_group(group.keyspace, part.anchor) else {
+            *due_ns = next_due_ns;
+            tracker.observe_txn_stage(node, *id, Stage::Inquired);
+            let Some(anchor) = node.serving_group(group.keyspace, part.anchor) else {
                 continue;
             };
-            let request = InnerRequest::Inquire {
+            let request = InternalRequest::QueryOutcome {
                 keyspace: group.keyspace,
                 shard: part.anchor,
                 id: *id,
             };
-            questions.push(Question::new(
-                To::Leader(anchor),
+            calls.push(InternalCall::new(
+                CallTarget::Leader(anchor),
                 request,
                 (
-                    Own::Inquiry { group, id: *id },
+                    InternalWait::Inquiry { group, id: *id },
                     node.now.after_ms(PREPARE_MS_MAX),
                 ),
             ));
         }
-        questions
+        calls
     }
 
     /// Starts to send a decision that was just applied to its participants. Returns the calls to
     /// make.
-    pub(crate) fn carry(&mut self, group: &Group, node: &Node, id: TransactionId) -> Vec<Question> {
+    pub(crate) fn deliver_decision(
+        &mut self,
+        group: &Group,
+        node: &NodeContext,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
         let Some(shard) = group.shard() else {
             return Vec::new();
         };
-        self.settle(node, shard, id)
+        self.start_delivery(node, shard, id)
     }
 
     /// Handles the result of a `Resolve` call. Success means that the participant has applied the
     /// decision; after a failure, a later tick resends it.
-    pub(crate) fn followed(
+    pub(crate) fn handle_resolve_response(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         id: TransactionId,
         shard: ShardId,
         result: &Result<Response, Error>,
     ) {
-        let forgets = result
+        let forget_op = result
             .is_ok()
-            .then(|| self.part_followed(node, desk, id, shard));
-        if let Some(op) = forgets.flatten().filter(|_| proposer.leads()) {
+            .then(|| self.record_resolved(node, tracker, id, shard));
+        if let Some(op) = forget_op.flatten().filter(|_| proposer.is_leader()) {
             proposer.enqueue(op);
         }
     }
@@ -247,28 +268,28 @@ impl Decisions {
     pub(crate) fn tick_decisions(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         is_coordinated: impl Fn(&TransactionId) -> bool,
-    ) -> Vec<Question> {
-        if !proposer.is_current() {
+    ) -> Vec<InternalCall> {
+        if !proposer.has_applied_in_term() {
             return Vec::new();
         }
-        if let Some(op) = self.forget() {
+        if let Some(op) = self.take_forget_op() {
             proposer.enqueue(op);
         }
         let Some(shard) = proposer.shard() else {
             return Vec::new();
         };
-        let mut questions = self.follow_up(node, shard, is_coordinated);
-        questions.extend(self.inquire(node, desk, shard));
-        questions
+        let mut calls = self.retry_deliveries(node, shard, is_coordinated);
+        calls.extend(self.send_due_inquiries(node, tracker, shard));
+        calls
     }
 }
 
 /// Handles the anchor shard's response to an inquiry. If the response contains a verdict, proposes
 /// to resolve the prepared transaction with it.
-pub(crate) fn inquired(
+pub(crate) fn handle_inquiry_response(
     proposer: &mut Proposer<'_>,
     id: TransactionId,
     result: &Result<Response, Error>,
@@ -277,18 +298,18 @@ pub(crate) fn inquired(
         .shard()
         .and_then(|shard| shard.locks().prepared().get(&id));
     if let Some(part) = part
-        && proposer.leads()
-        && let Ok(Response::Inner(inner)) = result
-        && let InnerResponse::Inquired(Some(verdict)) = **inner
+        && proposer.is_leader()
+        && let Ok(Response::Internal(inner)) = result
+        && let InternalResponse::Outcome(Some(verdict)) = **inner
     {
         let verdict = match verdict {
             // Whether the other shards' comparisons held is no longer known, so use this shard's
             // result.
-            LOST => Verdict::Committed {
-                succeeded: part.holds,
-                at: 0,
+            DISK_LOST_VERDICT => TxnDecision::Committed {
+                succeeded: part.comparisons_hold,
+                index: 0,
             },
-            Verdict::Committed { .. } | Verdict::Aborted => verdict,
+            TxnDecision::Committed { .. } | TxnDecision::Aborted => verdict,
         };
         proposer.enqueue(Op::Resolve(ResolveOp {
             id,
@@ -300,18 +321,22 @@ pub(crate) fn inquired(
 
 /// Returns the verdict on an attempt, or `None` while this core is still coordinating it. The
 /// caller must have confirmed that this node leads the anchor shard.
-pub(crate) fn verdict(group: &Group, id: TransactionId, is_coordinated: bool) -> Option<Verdict> {
+pub(crate) fn find_verdict(
+    group: &Group,
+    id: TransactionId,
+    is_coordinated: bool,
+) -> Option<TxnDecision> {
     let decided = group
         .shard()
         .and_then(|shard| shard.locks().decided().get(&id));
     if let Some((at, decided)) = decided {
-        return Some(Verdict::Committed {
+        return Some(TxnDecision::Committed {
             succeeded: decided.succeeded,
-            at: *at,
+            index: *at,
         });
     }
     if id.is_older_than(group.id) {
-        return Some(LOST);
+        return Some(DISK_LOST_VERDICT);
     }
-    (!is_coordinated).then_some(Verdict::Aborted)
+    (!is_coordinated).then_some(TxnDecision::Aborted)
 }

@@ -7,18 +7,18 @@
 use std::collections::BTreeMap;
 
 use crate::api::handover::{AdoptOp, HandoverPosition, HandoverRequest, LeasePosition};
-use crate::api::inner::{InnerRequest, InnerResponse};
+use crate::api::inner::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
 use crate::catalog::handover::LeaseTransfer;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::consensus::{Group, Proposer};
-use crate::desk::pending::Own;
-use crate::desk::{Question, To};
+use crate::desk::pending::InternalWait;
+use crate::desk::{CallTarget, InternalCall};
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::Op;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::store::keys::HandoverKey;
 use crate::time::Now;
 
@@ -90,15 +90,15 @@ impl HandoverPolls {
     pub(crate) fn handover_requests(
         &mut self,
         group: &Group,
-        node: &Node,
-    ) -> Result<Vec<Question>, Error> {
+        node: &NodeContext,
+    ) -> Result<Vec<InternalCall>, Error> {
         let old = node.catalog.handover_source(group.id.keyspace);
         let new = node.catalog.keyspaces.get(&group.id.keyspace);
         let Some((old, new)) = old.zip(new).filter(|_| can_adopt(group)) else {
             return Ok(Vec::new());
         };
         let round = old.alter.as_ref().map_or(0, |alter| alter.sealing);
-        if round > 0 && node.config.planted.ready_before_handover.is_on() {
+        if round > 0 && node.config.injected_bugs.ready_before_handover.is_on() {
             return Ok(Vec::new());
         }
         let progress = HandoverKey::load(&*node.engine, group.id.into())?;
@@ -117,13 +117,17 @@ impl HandoverPolls {
             };
             // A group that was recreated during a round has no lease position. The round then times
             // out.
-            let is_wanted =
+            let is_needed =
                 round == 0 || !matches!(request.from.leases, None | Some(LeasePosition::End));
-            if is_wanted && self.start(&request, node.now) {
-                let own = Own::Handover(group.id, Box::new(request.clone()));
-                let pending = (own, node.now.after_ms(PAGE_TIMEOUT_MS));
-                let request = InnerRequest::Handover(request);
-                requests.push(Question::new(To::Leader(source), request, pending));
+            if is_needed && self.start(&request, node.now) {
+                let wait = InternalWait::Handover(group.id, Box::new(request.clone()));
+                let pending = (wait, node.now.after_ms(PAGE_TIMEOUT_MS));
+                let request = InternalRequest::Handover(request);
+                requests.push(InternalCall::new(
+                    CallTarget::Leader(source),
+                    request,
+                    pending,
+                ));
             }
         }
         Ok(requests)
@@ -133,7 +137,7 @@ impl HandoverPolls {
     pub(crate) fn receive_handover_page(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
+        node: &NodeContext,
         request: HandoverRequest,
         result: Result<Response, Error>,
     ) {
@@ -142,8 +146,8 @@ impl HandoverPolls {
             return;
         };
         let sources = handover_sources(proposer.group(), old);
-        if let Ok(Response::Inner(inner)) = result
-            && let InnerResponse::HandoverPage(page) = *inner
+        if let Ok(Response::Internal(inner)) = result
+            && let InternalResponse::HandoverPage(page) = *inner
         {
             self.finish(&request, Some(page.has_backlog), node.now);
             if page.next != request.from {
@@ -161,7 +165,7 @@ impl HandoverPolls {
 
     /// Returns whether so few op ids remain to be fetched that a sealing round can start. True if
     /// there is no handover.
-    pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &Node) -> bool {
+    pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &NodeContext) -> bool {
         let old = node.catalog.handover_source(group.id.keyspace);
         let sources = old.map(|old| handover_sources(group, old));
         let mut sources = sources.into_iter().flatten();
@@ -171,9 +175,13 @@ impl HandoverPolls {
 
 /// Returns whether this group has adopted everything that the old groups held when they were sealed
 /// in `round`. True if there is no handover.
-pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Result<bool, Error> {
+pub(crate) fn is_handover_complete(
+    group: &Group,
+    node: &NodeContext,
+    round: u64,
+) -> Result<bool, Error> {
     let old = node.catalog.handover_source(group.id.keyspace);
-    let Some(old) = old.filter(|_| !node.config.planted.ready_before_handover.is_on()) else {
+    let Some(old) = old.filter(|_| !node.config.injected_bugs.ready_before_handover.is_on()) else {
         return Ok(true);
     };
     let progress = HandoverKey::load(&*node.engine, group.id.into())?;
@@ -182,10 +190,12 @@ pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Re
 }
 
 fn can_adopt(group: &Group) -> bool {
-    let level = group.shard().map(|shard| shard.meta().level);
+    let level = group.shard().map(|shard| shard.meta().feature_level);
     // A group that lost its disk must first log its own op id floor, because an adopted floor would
     // be mistaken for that one.
-    group.is_current() && level >= Some(Level::HANDOVER) && !group.is_to_mark_loss()
+    group.has_applied_in_term()
+        && level >= Some(FeatureLevel::HANDOVER)
+        && !group.is_loss_marker_pending()
 }
 
 fn handover_sources(group: &Group, old: &Keyspace) -> Vec<GroupId> {

@@ -7,54 +7,56 @@
 /// The attempts of an acquisition to which a lease's grant has been sent, as far as the leader
 /// knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum GrantRecipients {
     /// This leader granted the lease, and has not sent the grant to any attempt yet.
-    Nobody,
+    Empty,
     /// Only the attempt with this number has received the grant.
-    One(u64),
+    Single(u64),
     /// Several attempts have received the grant, the holder has renewed the lease, or an earlier
     /// leader may have sent the grant to any attempt.
-    Others,
+    ManyOrUnknown,
 }
 
-impl Heard {
+impl GrantRecipients {
     /// Adds `attempt` to the recipients. `None` represents a renewal, which proves that a holder
     /// knows of the lease.
-    pub(super) fn and(self, attempt: Option<u64>) -> Self {
+    pub(super) fn with_recipient(self, attempt: Option<u64>) -> Self {
         match (self, attempt) {
-            (Self::Nobody, Some(attempt)) => Self::One(attempt),
-            (Self::One(known), Some(attempt)) if known == attempt => self,
-            (Self::Nobody | Self::One(_) | Self::Others, _) => Self::Others,
+            (Self::Empty, Some(attempt)) => Self::Single(attempt),
+            (Self::Single(known), Some(attempt)) if known == attempt => self,
+            (Self::Empty | Self::Single(_) | Self::ManyOrUnknown, _) => Self::ManyOrUnknown,
         }
     }
 
     /// Returns whether no attempt other than `attempt` can have received the grant.
-    pub(super) fn is_at_most(self, attempt: u64) -> bool {
+    pub(super) fn is_limited_to(self, attempt: u64) -> bool {
         match self {
-            Self::Nobody => true,
-            Self::One(known) => known == attempt,
-            Self::Others => false,
+            Self::Empty => true,
+            Self::Single(known) => known == attempt,
+            Self::ManyOrUnknown => false,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Heard;
+    use super::GrantRecipients;
 
     #[test]
-    fn a_lease_is_an_attempts_own_until_another_hears_of_it() {
-        let once = Heard::Nobody.and(Some(1));
+    fn grant_is_limited_to_one_attempt_until_another_receives_it() {
+        let single = GrantRecipients::Empty.with_recipient(Some(1));
         assert!(
-            Heard::Nobody.is_at_most(1) && once.is_at_most(1) && once.and(Some(1)).is_at_most(1)
+            GrantRecipients::Empty.is_limited_to(1)
+                && single.is_limited_to(1)
+                && single.with_recipient(Some(1)).is_limited_to(1)
         );
-        assert!(!once.is_at_most(2));
-        for heard in [
-            once.and(Some(2)),
-            once.and(None),
-            Heard::Others.and(Some(1)),
+        assert!(!single.is_limited_to(2));
+        for recipients in [
+            single.with_recipient(Some(2)),
+            single.with_recipient(None),
+            GrantRecipients::ManyOrUnknown.with_recipient(Some(1)),
         ] {
-            assert!(!heard.is_at_most(1), "{heard:?}");
+            assert!(!recipients.is_limited_to(1), "{recipients:?}");
         }
     }
 }

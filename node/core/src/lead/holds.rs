@@ -22,124 +22,138 @@ use crate::time::Now;
 
 /// The open holds of one group, and the responses that they delay.
 #[derive(Debug, Default)]
-pub(crate) struct Holds {
+pub(crate) struct ViewBarrier {
     /// The open holds by hold number, which is the order in which they began. Each value is the
     /// view id and the time at which the hold expires.
-    open: BTreeMap<u64, (u64, u64)>,
-    begun: u64,
-    held: VecDeque<Held>,
+    holds: BTreeMap<u64, (u64, u64)>,
+    newest_hold: u64,
+    delayed: VecDeque<HeldResponses>,
 }
 
 /// Responses that became ready while holds were open.
 #[derive(Debug)]
-struct Held {
+struct HeldResponses {
     /// The number of the newest hold at that time. The responses are released once all holds up to
     /// this one have ended.
-    through: u64,
-    said: Said,
+    through_hold: u64,
+    responses: ReadyResponses,
 }
 
 /// The write outcomes and read tickets for which a group is ready to respond.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct ReadyResponses {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) reads: Vec<RequestId>,
 }
 
-impl Holds {
+impl ViewBarrier {
     /// Starts to hold back responses for `view`, at most until `until_ns`.
-    pub(crate) fn begin(&mut self, view: u64, until_ns: u64) {
-        self.begun = self.begun.saturating_add(1);
-        self.open.insert(self.begun, (view, until_ns));
+    pub(crate) fn begin_hold(&mut self, view: u64, until_ns: u64) {
+        self.newest_hold = self.newest_hold.saturating_add(1);
+        self.holds.insert(self.newest_hold, (view, until_ns));
     }
 
     /// Returns the views with older holds, if these still delay outcomes from before the hold of
     /// `view` began.
-    pub(crate) fn ahead_of(&self, view: u64) -> Vec<u64> {
-        let own = self.number_of(view);
-        let shown = |held: &Held| held.through < own && !held.said.outcomes.is_empty();
-        if !self.held.iter().any(shown) {
+    pub(crate) fn views_ahead_of(&self, view: u64) -> Vec<u64> {
+        let own = self.hold_number(view);
+        let is_in_view = |entry: &HeldResponses| {
+            entry.through_hold < own && !entry.responses.outcomes.is_empty()
+        };
+        if !self.delayed.iter().any(is_in_view) {
             return Vec::new();
         }
-        self.open.range(..own).map(|(_, (of, _))| *of).collect()
+        self.holds.range(..own).map(|(_, (id, _))| *id).collect()
     }
 
     /// Delays the pin response with `ticket` until all responses from before the hold of `view`
     /// have been released.
-    pub(crate) fn defer(&mut self, view: u64, ticket: RequestId) {
-        let own = self.number_of(view);
-        let place = self.held.partition_point(|held| held.through < own);
-        let held = Held {
-            through: own.saturating_sub(1),
-            said: Said {
+    pub(crate) fn defer_pin(&mut self, view: u64, ticket: RequestId) {
+        let own = self.hold_number(view);
+        let position = self
+            .delayed
+            .partition_point(|entry| entry.through_hold < own);
+        let entry = HeldResponses {
+            through_hold: own.saturating_sub(1),
+            responses: ReadyResponses {
                 outcomes: Vec::new(),
                 reads: vec![ticket],
             },
         };
-        self.held.insert(place, held);
+        self.delayed.insert(position, entry);
     }
 
-    fn number_of(&self, view: u64) -> u64 {
-        let open = self.open.iter().find(|(_, (of, _))| *of == view);
+    fn hold_number(&self, view: u64) -> u64 {
+        let open = self.holds.iter().find(|(_, (id, _))| *id == view);
         open.map_or(0, |(number, _)| *number)
     }
 
     /// Ends the hold of `view`.
-    pub(crate) fn end(&mut self, view: u64) {
-        self.open.retain(|_, (of, _)| *of != view);
+    pub(crate) fn end_hold(&mut self, view: u64) {
+        self.holds.retain(|_, (id, _)| *id != view);
     }
 
     /// Ends the holds that have lasted too long. Returns the ids of their views, which are now
     /// invalid.
-    pub(crate) fn expire(&mut self, now: Now) -> Vec<u64> {
-        let late = self
-            .open
+    pub(crate) fn expire_holds(&mut self, now: Now) -> Vec<u64> {
+        let expired = self
+            .holds
             .values()
             .filter(|(_, until)| *until <= now.mono_ns);
-        let late: Vec<u64> = late.map(|(view, _)| *view).collect();
-        for view in &late {
-            self.end(*view);
+        let expired: Vec<u64> = expired.map(|(view, _)| *view).collect();
+        for view in &expired {
+            self.end_hold(*view);
         }
-        late
+        expired
     }
 
     /// Ends all holds, because this replica is no longer the leader. The delayed responses may be
     /// sent, since all of them are committed. Views that relied on the holds are rejected at their
     /// confirmation.
-    pub(super) fn released(mut self) -> Self {
-        self.open.clear();
+    pub(super) fn without_holds(mut self) -> Self {
+        self.holds.clear();
         self
     }
 
     /// Passes new responses through the barrier. Returns the responses, earlier or new, that no
     /// hold delays any longer.
-    pub(crate) fn pass(&mut self, said: Said) -> Said {
-        if self.open.is_empty() && self.held.is_empty() {
-            return said;
+    pub(crate) fn pass_through(&mut self, responses: ReadyResponses) -> ReadyResponses {
+        if self.holds.is_empty() && self.delayed.is_empty() {
+            return responses;
         }
-        if !said.outcomes.is_empty() || !said.reads.is_empty() {
-            let through = if self.open.is_empty() { 0 } else { self.begun };
-            self.held.push_back(Held { through, said });
+        if !responses.outcomes.is_empty() || !responses.reads.is_empty() {
+            let through = if self.holds.is_empty() {
+                0
+            } else {
+                self.newest_hold
+            };
+            self.delayed.push_back(HeldResponses {
+                through_hold: through,
+                responses,
+            });
         }
-        let first_open = self.open.keys().next().copied().unwrap_or(u64::MAX);
-        let mut free = Said::default();
-        while let Some(held) = self.held.pop_front_if(|held| held.through < first_open) {
-            free.outcomes.extend(held.said.outcomes);
-            free.reads.extend(held.said.reads);
+        let first_open = self.holds.keys().next().copied().unwrap_or(u64::MAX);
+        let mut released = ReadyResponses::default();
+        while let Some(entry) = self
+            .delayed
+            .pop_front_if(|entry| entry.through_hold < first_open)
+        {
+            released.outcomes.extend(entry.responses.outcomes);
+            released.reads.extend(entry.responses.reads);
         }
-        free
+        released
     }
 
     /// Returns whether no hold is open and no response is delayed.
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty() && self.held.is_empty()
+        self.holds.is_empty() && self.delayed.is_empty()
     }
 
     /// Returns whether any delayed response may be released now.
-    pub(crate) fn is_due(&self) -> bool {
-        let first_open = self.open.keys().next().copied().unwrap_or(u64::MAX);
-        self.held
+    pub(crate) fn has_releasable(&self) -> bool {
+        let first_open = self.holds.keys().next().copied().unwrap_or(u64::MAX);
+        self.delayed
             .front()
-            .is_some_and(|held| held.through < first_open)
+            .is_some_and(|entry| entry.through_hold < first_open)
     }
 }

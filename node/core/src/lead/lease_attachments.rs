@@ -9,51 +9,51 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::lease_timers::is_adopting;
-use super::leases::Leases;
+use super::leases::LeaseTable;
 use crate::api::lease::{LeaseRecord, LeaseRef};
-use crate::api::request::{Answer, Response};
+use crate::api::request::{ReadResult, Response};
 use crate::consensus::{Group, Proposer};
 use crate::desk::pending::LeaseCheck;
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
-use crate::limits::LEASES_ASKED_MAX;
+use crate::limits::LEASES_CHECKED_MAX;
 use crate::log::command::Op;
-use crate::node::Node;
-use crate::store::keys::{LeasedKey, Place};
+use crate::node::NodeContext;
+use crate::store::keys::{LeasedKey, ShardPrefix};
 
 /// The interval between two rounds of lease checks.
-const ASK_MS: u64 = 1_000;
+const CHECK_INTERVAL_MS: u64 = 1_000;
 
-impl Leases {
+impl LeaseTable {
     /// Returns the checks for the next batch of leases that have attached keys in this shard. Empty
     /// if no round is due.
-    pub(crate) fn leases_to_check(&mut self, group: &Group, node: &Node) -> Vec<LeaseCheck> {
-        if self.ask_due_ns > node.now.mono_ns || is_adopting(group, node) {
+    pub(crate) fn leases_to_check(&mut self, group: &Group, node: &NodeContext) -> Vec<LeaseCheck> {
+        if self.check_due_ns > node.now.mono_ns || is_adopting(group, node) {
             return Vec::new();
         }
-        self.ask_due_ns = node.now.after_ms(ASK_MS);
-        let attached = node.with_attached_keys(group.id, self.asked.take().as_ref());
-        if attached.len() >= LEASES_ASKED_MAX {
-            self.asked = attached.last().cloned();
+        self.check_due_ns = node.now.after_ms(CHECK_INTERVAL_MS);
+        let attached = node.leases_with_attached_keys(group.id, self.last_checked.take().as_ref());
+        if attached.len() >= LEASES_CHECKED_MAX {
+            self.last_checked = attached.last().cloned();
         }
-        node.checks(group.id, attached)
+        node.lease_checks_by_home(group.id, attached)
     }
 }
 
 /// Handles a home shard's response to a lease check, and proposes `LeaseGone` for each lease that
 /// has ended.
-pub(crate) fn leases_checked(
+pub(crate) fn handle_check_response(
     proposer: &mut Proposer<'_>,
     check: LeaseCheck,
-    answer: Result<Response, Error>,
+    result: Result<Response, Error>,
 ) {
-    let gone = match answer {
-        Ok(Response::Read(Answer::Leases(told))) => check.gone(&told),
+    let ended = match result {
+        Ok(Response::Read(ReadResult::Leases(records))) => check.ended_leases(&records),
         Ok(_) | Err(_) => return,
     };
-    if proposer.leads() && !proposer.group().quarantined() {
-        for lease in gone {
-            proposer.enqueue(Op::LeaseGone { lease });
+    if proposer.is_leader() && !proposer.group().is_quarantined() {
+        for lease in ended {
+            proposer.enqueue(Op::RemoteLeaseEnded { lease });
         }
     }
 }
@@ -61,56 +61,59 @@ pub(crate) fn leases_checked(
 impl LeaseCheck {
     /// Returns the checked leases that have ended: those for which `records` has no record with the
     /// same token.
-    fn gone(self, answer: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
-        let stands = |(lease, held): &(LeaseRef, &Option<LeaseRecord>)| {
-            held.as_ref().is_some_and(|held| held.token == lease.token)
+    fn ended_leases(self, records: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
+        let is_active = |(lease, record): &(LeaseRef, &Option<LeaseRecord>)| {
+            record
+                .as_ref()
+                .is_some_and(|record| record.token == lease.token)
         };
-        let told = self.leases.into_iter().zip(answer);
-        told.filter(|told| !stands(told))
+        let checked = self.leases.into_iter().zip(records);
+        checked
+            .filter(|checked| !is_active(checked))
             .map(|(lease, _)| lease)
             .collect()
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns, in order, the next batch of leases to which keys of group `id` are attached,
     /// starting after the lease `after`.
-    fn with_attached_keys(&self, id: GroupId, after: Option<&LeaseRef>) -> Vec<LeaseRef> {
-        let place = Place::from(id);
-        let (mut from, to) = LeasedKey::all(place);
+    fn leases_with_attached_keys(&self, id: GroupId, after: Option<&LeaseRef>) -> Vec<LeaseRef> {
+        let prefix = ShardPrefix::from(id);
+        let (mut from, to) = LeasedKey::all(prefix);
         if let Some(after) = after {
-            from = LeasedKey::range(place, after).1;
+            from = LeasedKey::range(prefix, after).1;
         }
         let mut leases = Vec::new();
-        while leases.len() < LEASES_ASKED_MAX {
+        while leases.len() < LEASES_CHECKED_MAX {
             let mut found = None;
             let scanned = self.engine.scan(&from, &to, &mut |stored, _| {
-                found = Some(LeasedKey::parts(stored).map(|(lease, _)| lease));
+                found = Some(LeasedKey::decode(stored).map(|(lease, _)| lease));
                 ControlFlow::Break(())
             });
             let found = scanned
                 .map_err(Error::from)
                 .and_then(|()| found.transpose());
-            let Some(lease) = self.reported(found).flatten() else {
+            let Some(lease) = self.ok_or_report(found).flatten() else {
                 break;
             };
-            from = LeasedKey::range(place, &lease).1;
+            from = LeasedKey::range(prefix, &lease).1;
             leases.push(lease);
         }
         leases
     }
 
     /// Groups `leases` into one check per home shard.
-    fn checks(&self, asking: GroupId, leases: Vec<LeaseRef>) -> Vec<LeaseCheck> {
+    fn lease_checks_by_home(&self, requester: GroupId, leases: Vec<LeaseRef>) -> Vec<LeaseCheck> {
         let mut checks: Vec<LeaseCheck> = Vec::new();
         for lease in leases {
-            let Some(home) = self.home_of(asking, &lease.name) else {
+            let Some(home) = self.lease_home_group(requester, &lease.name) else {
                 continue;
             };
             match checks.iter_mut().find(|check| check.home == home) {
                 Some(check) => check.leases.push(lease),
                 None => checks.push(LeaseCheck {
-                    asking,
+                    requester,
                     home,
                     leases: vec![lease],
                 }),
@@ -119,10 +122,12 @@ impl Node {
         checks
     }
 
-    fn home_of(&self, asking: GroupId, name: &Bytes) -> Option<GroupId> {
-        let keyspace = self.catalog.keyspaces.get(&asking.keyspace)?;
+    fn lease_home_group(&self, requester: GroupId, name: &Bytes) -> Option<GroupId> {
+        let keyspace = self.catalog.keyspaces.get(&requester.keyspace)?;
         let shard: ShardId = keyspace.shard_of(name);
-        let record = self.catalog.group_of(asking.keyspace, shard, asking.zone)?;
+        let record = self
+            .catalog
+            .group_of(requester.keyspace, shard, requester.zone)?;
         Some(record.id)
     }
 }

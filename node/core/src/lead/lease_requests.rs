@@ -3,61 +3,62 @@
 
 use bytes::Bytes;
 
-use super::leases::{Leases, Waits};
-use crate::api::lease::{AcquireOp, Holding, LeaseAcquire, LeaseOutcome, LeaseRef};
+use super::leases::{LeaseTable, PendingAcquire};
+use crate::api::lease::{AcquireOp, LeaseAcquire, LeaseGrant, LeaseOutcome, LeaseRef};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
-use crate::consensus::gate::Asked;
+use crate::consensus::gate::AccessKind;
 use crate::consensus::{Group, Proposer};
-use crate::desk::pending::What;
+use crate::desk::pending::WaitReason;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Routed};
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, LEASES_MAX};
 use crate::log::command::Op;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::leases;
 
-impl Leases {
+impl LeaseTable {
     /// Handles an acquisition or its withdrawal. Returns the acquisition if the caller should
     /// propose it, provided that the group may grant leases now. Returns `None` if the request was
     /// rejected, queued or a withdrawal.
-    pub(crate) fn ask_for_lease(
+    pub(crate) fn handle_acquire(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         acquire: LeaseAcquire,
-    ) -> Option<Waits> {
-        if acquire.is_withdrawn() {
-            self.withdraw(proposer, node, desk, routed, &acquire);
+    ) -> Option<PendingAcquire> {
+        if acquire.is_cancellation() {
+            self.withdraw(proposer, node, tracker, routed, &acquire);
             return None;
         }
         if let Err(error) = self.check_acquire(proposer.group(), node, &acquire) {
-            desk.answer(routed.origin, Err(error));
+            tracker.respond(routed.origin, Err(error));
             return None;
         }
-        let held = self.is_held(&acquire.name);
-        let waits = Waits {
+        let is_held = self.is_held(&acquire.name);
+        let pending = PendingAcquire {
             origin: routed.origin,
             deadline_ns: routed.deadline_ns,
             acquire,
         };
         // A request that is not queued may be a retry by an owner that missed the response. Apply
         // detects that case.
-        if held && waits.acquire.wait && !node.owns(proposer.id(), &waits.acquire) {
-            self.wait_for_lease(desk, waits);
+        if is_held && pending.acquire.wait && !node.is_lease_owner(proposer.id(), &pending.acquire)
+        {
+            self.queue_acquire(tracker, pending);
             return None;
         }
-        Some(waits)
+        Some(pending)
     }
 
     fn check_acquire(
         &self,
         group: &Group,
-        node: &Node,
+        node: &NodeContext,
         acquire: &LeaseAcquire,
     ) -> Result<(), Error> {
         check_name(&acquire.name)?;
@@ -75,7 +76,7 @@ impl Leases {
             // unknown to this group.
             return Err(Error::KeyspaceMoving);
         }
-        group.gate(node, Asked::Lease)?;
+        group.check_preconditions(node, AccessKind::Lease)?;
         if self.len() >= LEASES_MAX {
             let what = "the shard's lease table".to_owned();
             return Err(Error::Overloaded { what });
@@ -85,111 +86,112 @@ impl Leases {
 
     /// Queues a request until its lease is free. Responds to the attempt that it replaces, or to
     /// the request itself if the queue is full.
-    pub(crate) fn wait_for_lease(&mut self, desk: &mut Desk, waits: Waits) {
-        match self.wait(waits) {
+    pub(crate) fn queue_acquire(&mut self, tracker: &mut RequestTracker, pending: PendingAcquire) {
+        match self.push_waiter(pending) {
             Ok(earlier) => {
                 // The client has retried, and no longer waits for the earlier attempt.
                 if let Some(earlier) = earlier {
-                    desk.answer(earlier.origin, Err(Error::LeaseHeld));
+                    tracker.respond(earlier.origin, Err(Error::LeaseHeld));
                 }
             }
-            Err(refused) => {
+            Err(rejected) => {
                 let what = "the queue of requests waiting for a lease".to_owned();
-                desk.answer(refused.origin, Err(Error::Overloaded { what }));
+                tracker.respond(rejected.origin, Err(Error::Overloaded { what }));
             }
         }
     }
 
     /// Completes a renewal whose read index is confirmed, applied and written. Restarts the lease's
     /// TTL, or fails with `LEASE_LOST`.
-    pub(crate) fn renewed(
+    pub(crate) fn complete_renewal(
         &mut self,
         group: &Group,
-        node: &Node,
+        node: &NodeContext,
         lease: &LeaseRef,
     ) -> Result<Response, Error> {
-        if group.sealed() {
+        if group.is_sealed() {
             // The successor may already be counting this lease's TTL, and would miss the renewal.
             return Err(Error::KeyspaceMoving);
         }
-        let standing = leases::load(&*node.engine, group.id.into(), &lease.name)?;
-        let holding = standing
-            .filter(|standing| standing.token == lease.token)
-            .map(|standing| Holding {
+        let record = leases::load(&*node.engine, group.id.into(), &lease.name)?;
+        let holding = record
+            .filter(|record| record.token == lease.token)
+            .map(|record| LeaseGrant {
                 lease: lease.clone(),
-                ttl_ms: standing.ttl_ms,
+                ttl_ms: record.ttl_ms,
             });
-        let confirmed =
-            holding.filter(|holding| group.leads() && self.confirm(holding, None, node.now));
+        let confirmed = holding
+            .filter(|holding| group.is_leader() && self.restart_ttl(holding, None, node.now));
         confirmed.map(Response::LeaseHeld).ok_or(Error::LeaseLost)
     }
 
     /// Proposes to end a lease that its holder has released.
-    pub(crate) fn end_lease(
+    pub(crate) fn propose_release(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         lease: LeaseRef,
     ) {
         if !self.take_over_leases(proposer.group(), node) {
             // Until this leader has loaded the leases, it could not stop a renewal in flight from
             // being confirmed after the release.
-            desk.answer(routed.origin, Err(Error::NoQuorum));
+            tracker.respond(routed.origin, Err(Error::NoQuorum));
             return;
         }
-        if let Some(ticket) = desk.ticket(routed, What::EndLease(proposer.id())) {
-            self.ending(&lease, node.now);
+        if let Some(ticket) = tracker.register_request(routed, WaitReason::LeaseEnd(proposer.id()))
+        {
+            self.mark_ending(&lease, node.now);
             proposer.enqueue(Op::LeaseEnd {
                 leases: vec![lease],
-                waiter: Some(node.proposer(ticket)),
+                waiter: Some(node.proposal_waiter(ticket)),
             });
         }
     }
 
     /// Responds to a lease request whose entry has been applied and written, or queues an
     /// acquisition that must wait.
-    pub(crate) fn lease_outcome(
+    pub(crate) fn handle_outcome(
         &mut self,
         group: &Group,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         waiter: Waiter,
         outcome: LeaseOutcome,
     ) {
-        let answer = match (outcome, &waiter.what) {
-            (LeaseOutcome::Granted(holding), What::Acquire(_, acquire))
-                if group.leads()
-                    && self.confirm(&holding, Some(acquire.op_id.stamp_ms), node.now) =>
+        let result = match (outcome, &waiter.reason) {
+            (LeaseOutcome::Granted(holding), WaitReason::LeaseAcquire(_, acquire))
+                if group.is_leader()
+                    && self.restart_ttl(&holding, Some(acquire.op_id.stamp_ms), node.now) =>
             {
                 Ok(Response::LeaseHeld(holding))
             }
             // Either another owner holds the lease, or it was granted to an earlier attempt and its
             // end has been proposed, so it will become free.
-            (LeaseOutcome::Granted(_) | LeaseOutcome::Held, _) => {
-                self.not_granted(desk, waiter);
+            (LeaseOutcome::Granted(_) | LeaseOutcome::HeldByOther, _) => {
+                self.queue_or_reject(tracker, waiter);
                 return;
             }
             (LeaseOutcome::Ended, _) => Ok(Response::LeaseEnded),
             (LeaseOutcome::Moving, _) => Err(Error::KeyspaceMoving),
             (LeaseOutcome::NotHeld, _) => Err(Error::LeaseLost),
         };
-        desk.answer(waiter.origin, answer);
+        tracker.respond(waiter.origin, result);
     }
 
-    fn not_granted(&mut self, desk: &mut Desk, waiter: Waiter) {
-        if let What::Acquire(_, acquire) = waiter.what
+    fn queue_or_reject(&mut self, tracker: &mut RequestTracker, waiter: Waiter) {
+        if let WaitReason::LeaseAcquire(_, acquire) = waiter.reason
             && acquire.wait
         {
-            let waits = Waits {
+            let pending = PendingAcquire {
                 origin: waiter.origin,
                 deadline_ns: waiter.deadline_ns,
                 acquire: *acquire,
             };
-            self.wait_for_lease(desk, waits);
+            self.queue_acquire(tracker, pending);
         } else {
-            desk.answer(waiter.origin, Err(Error::LeaseHeld));
+            tracker.respond(waiter.origin, Err(Error::LeaseHeld));
         }
     }
 }
@@ -197,38 +199,38 @@ impl Leases {
 /// Proposes an acquisition, and registers the request to wait for the outcome.
 pub(crate) fn propose_acquire(
     proposer: &mut Proposer<'_>,
-    node: &Node,
-    desk: &mut Desk,
-    waits: Waits,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    pending: PendingAcquire,
 ) {
-    let Waits {
+    let PendingAcquire {
         origin,
         deadline_ns,
         acquire,
-    } = waits;
+    } = pending;
     let routed = Routed {
         origin,
         deadline_ns,
-        bounded: false,
+        deadline_capped: false,
         group: proposer.id(),
     };
-    let what = What::Acquire(proposer.id(), Box::new(acquire.clone()));
-    if let Some(ticket) = desk.ticket(&routed, what) {
+    let reason = WaitReason::LeaseAcquire(proposer.id(), Box::new(acquire.clone()));
+    if let Some(ticket) = tracker.register_request(&routed, reason) {
         proposer.enqueue(Op::LeaseAcquire(AcquireOp {
             name: acquire.name,
             ttl_ms: acquire.ttl_ms,
             owner: acquire.op_id.id,
-            waiter: node.proposer(ticket),
+            waiter: node.proposal_waiter(ticket),
         }));
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether the stored lease is owned by this acquisition's op id.
-    pub(crate) fn owns(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
-        let held = leases::load(&*self.engine, group.into(), &acquire.name);
-        let held = self.reported(held).flatten();
-        held.is_some_and(|held| held.owner == acquire.op_id.id)
+    pub(crate) fn is_lease_owner(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
+        let record = leases::load(&*self.engine, group.into(), &acquire.name);
+        let record = self.ok_or_report(record).flatten();
+        record.is_some_and(|record| record.owner == acquire.op_id.id)
     }
 }
 

@@ -1,83 +1,87 @@
 //! The leader's timers, which end leases and expire versions once their TTL has passed.
 
-use super::leases::Leases;
+use super::leases::LeaseTable;
 use crate::consensus::{Group, Proposer};
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::limits::EXPIRE_KEYS_MAX;
 use crate::log::command::Op;
-use crate::node::Node;
-use crate::store::keys::Place;
+use crate::node::NodeContext;
+use crate::store::keys::ShardPrefix;
 
 /// The interval between two scans for expired versions.
-const EXPIRE_MS: u64 = 1_000;
+const EXPIRY_SCAN_MS: u64 = 1_000;
 
 /// The shorter interval after a scan that reached its limit.
-const EXPIRE_MORE_MS: u64 = 100;
+const BACKLOG_SCAN_MS: u64 = 100;
 
-impl Leases {
+impl LeaseTable {
     /// Rejects queued acquisitions that have timed out, and proposes to end expired leases. Returns
     /// whether this replica is a leader that may act on leases.
-    pub(crate) fn tend_leases(
+    pub(crate) fn tick(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
     ) -> bool {
-        for waits in self.overdue(node.now) {
-            desk.answer(
-                waits.origin,
-                Err(self.forgotten.not_granted_yet(proposer.group(), node)),
+        for pending in self.take_timed_out(node.now) {
+            tracker.respond(
+                pending.origin,
+                Err(self.grace_period.not_granted_error(proposer.group(), node)),
             );
         }
         if is_adopting(proposer.group(), node) {
-            return proposer.group().established() && !proposer.group().quarantined();
+            return proposer.group().has_committed_in_term() && !proposer.group().is_quarantined();
         }
-        let leads =
-            self.take_over_leases(proposer.group(), node) && !proposer.group().quarantined();
-        if leads {
-            let leases = self.due(node.now);
+        let is_leader =
+            self.take_over_leases(proposer.group(), node) && !proposer.group().is_quarantined();
+        if is_leader {
+            let leases = self.take_due(node.now);
             if !leases.is_empty() {
                 let waiter = None;
                 proposer.enqueue(Op::LeaseEnd { leases, waiter });
             }
         }
-        leads
+        is_leader
     }
 
     /// Loads the stored leases and gives each its full TTL, once per leadership. Returns false if
     /// this replica is not the leader, or does not yet know the group's current state.
-    pub(super) fn take_over_leases(&mut self, group: &Group, node: &Node) -> bool {
-        let place = Place::from(group.id);
-        group.is_current()
+    pub(super) fn take_over_leases(&mut self, group: &Group, node: &NodeContext) -> bool {
+        let prefix = ShardPrefix::from(group.id);
+        group.has_applied_in_term()
             && !is_adopting(group, node)
             && group.shard().is_some()
             && node
-                .reported(self.take_over(node.now, &*node.engine, place))
+                .ok_or_report(self.take_over(node.now, &*node.engine, prefix))
                 .is_some()
     }
 
     /// Proposes the expiry of versions whose TTL has passed, for at most `cleanup_budget` keys, and
     /// subtracts the number of keys from the budget.
-    pub(crate) fn expire_due(
+    pub(crate) fn expire_versions(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        clears_left: &mut usize,
+        node: &NodeContext,
+        cleanup_budget: &mut usize,
     ) {
         let now = node.now;
-        let may = node.time_told.is_certain && *clears_left > 0;
-        if !may || self.expire_due_ns > now.mono_ns {
+        let can_expire = node.clock_state.is_certain && *cleanup_budget > 0;
+        if !can_expire || self.expire_due_ns > now.mono_ns {
             return;
         }
-        let limit = EXPIRE_KEYS_MAX.min(*clears_left);
+        let limit = EXPIRE_KEYS_MAX.min(*cleanup_budget);
         let shard = proposer.shard_mut();
-        let keys = shard.map(|shard| shard.due(&*node.engine, now.wall_ms, limit));
+        let keys = shard.map(|shard| shard.due_keys(&*node.engine, now.wall_ms, limit));
         let keys = keys
-            .and_then(|keys| node.reported(keys))
+            .and_then(|keys| node.ok_or_report(keys))
             .unwrap_or_default();
-        *clears_left = clears_left.saturating_sub(keys.len());
-        let more = keys.len() >= limit;
-        let after_ms = if more { EXPIRE_MORE_MS } else { EXPIRE_MS };
+        *cleanup_budget = cleanup_budget.saturating_sub(keys.len());
+        let has_more = keys.len() >= limit;
+        let after_ms = if has_more {
+            BACKLOG_SCAN_MS
+        } else {
+            EXPIRY_SCAN_MS
+        };
         self.expire_due_ns = now.after_ms(after_ms);
         if !keys.is_empty() {
             proposer.enqueue(Op::Expire { keys });
@@ -88,6 +92,6 @@ impl Leases {
 /// Returns whether this is a successor group that has not opened. Its leases are incomplete and the
 /// old groups may renew them, so it must neither expire them nor search for keys whose lease has
 /// ended.
-pub(super) fn is_adopting(group: &Group, node: &Node) -> bool {
+pub(super) fn is_adopting(group: &Group, node: &NodeContext) -> bool {
     node.catalog.handover_source(group.id.keyspace).is_some()
 }

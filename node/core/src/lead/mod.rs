@@ -26,10 +26,10 @@ pub(crate) mod zone_acks;
 pub(crate) mod zone_progress;
 
 use backpressure::Backpressure;
-use decisions::Decisions;
+use decisions::PendingDecisions;
 use handover::HandoverPolls;
-use holds::Holds;
-use leases::Leases;
+use holds::ViewBarrier;
+use leases::LeaseTable;
 use zone_acks::ZoneAckWaiters;
 
 use crate::api::origin::Origin;
@@ -37,38 +37,38 @@ use crate::api::origin::Origin;
 /// The volatile state of a group's leader: leases, view barrier, transaction decisions,
 /// backpressure, handover polls, and writes that wait for other zones.
 #[derive(Default)]
-pub(crate) struct Lead {
-    pub(crate) leases: Leases,
-    pub(crate) holds: Holds,
-    pub(crate) decisions: Decisions,
+pub(crate) struct LeaderState {
+    pub(crate) leases: LeaseTable,
+    pub(crate) view_barrier: ViewBarrier,
+    pub(crate) decisions: PendingDecisions,
     pub(crate) backpressure: Backpressure,
     pub(crate) handover_polls: HandoverPolls,
     pub(crate) zone_acks: ZoneAckWaiters,
 }
 
-impl Lead {
+impl LeaderState {
     /// Resets the state after this replica gained or lost the leadership.
     ///
     /// Returns the origins of the requests that were queued for a lease, which the caller must
     /// respond to. Every other request that is dropped here has a ticket in the request tracker.
-    pub(crate) fn end(&mut self) -> Vec<Origin> {
+    pub(crate) fn reset(&mut self) -> Vec<Origin> {
         let former = std::mem::take(self);
-        self.holds = former.holds.released();
+        self.view_barrier = former.view_barrier.without_holds();
         self.backpressure = former.backpressure;
         former.leases.into_origins().collect()
     }
 
     /// Removes all requests that wait here without a ticket, and returns their origins. Called when
     /// the replica stops serving.
-    pub(crate) fn give_up(&mut self) -> Vec<Origin> {
-        let for_leases = std::mem::take(&mut self.leases).into_origins();
-        let held_back = std::mem::take(&mut self.backpressure).into_origins();
-        for_leases.chain(held_back).collect()
+    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
+        let lease_waiters = std::mem::take(&mut self.leases).into_origins();
+        let throttled = std::mem::take(&mut self.backpressure).into_origins();
+        lease_waiters.chain(throttled).collect()
     }
 
     /// Returns whether no lease is active or awaited, no response is held back for a view, and no
     /// transaction decision is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        self.leases.is_empty() && self.holds.is_empty() && self.decisions.is_empty()
+        self.leases.is_empty() && self.view_barrier.is_empty() && self.decisions.is_empty()
     }
 }

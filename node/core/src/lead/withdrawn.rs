@@ -8,51 +8,52 @@
 //! has received, or is about to receive. In that case the client has missed a response and retried,
 //! and is the rightful holder.
 
-use super::leases::Leases;
+use super::leases::LeaseTable;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::consensus::{Group, Proposer};
-use crate::desk::{Desk, Routed};
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::shard::leases;
 
-impl Leases {
+impl LeaseTable {
     /// Withdraws an attempt. The response is that of a release, so it is `LEASE_LOST` if there is
     /// no lease to end.
     pub(super) fn withdraw(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         attempt: &LeaseAcquire,
     ) {
-        if let Some(left) = self.leave(attempt) {
-            desk.answer(left.origin, Err(Error::LeaseHeld));
+        if let Some(removed) = self.remove_waiter(attempt) {
+            tracker.respond(removed.origin, Err(Error::LeaseHeld));
         }
-        match self.unheard(proposer.group(), node, desk, attempt) {
-            Some(lease) => self.end_lease(proposer, node, desk, routed, lease),
-            None => desk.answer(routed.origin, Err(Error::LeaseLost)),
+        match self.revocable_lease(proposer.group(), node, tracker, attempt) {
+            Some(lease) => self.propose_release(proposer, node, tracker, routed, lease),
+            None => tracker.respond(routed.origin, Err(Error::LeaseLost)),
         }
     }
 
     /// Returns the lease that was granted to `attempt`, if no other attempt can know of the grant.
-    fn unheard(
+    fn revocable_lease(
         &self,
         group: &Group,
-        node: &Node,
-        desk: &Desk,
+        node: &NodeContext,
+        tracker: &RequestTracker,
         attempt: &LeaseAcquire,
     ) -> Option<LeaseRef> {
-        let held = node.reported(leases::load(&*node.engine, group.id.into(), &attempt.name))??;
+        let record =
+            node.ok_or_report(leases::load(&*node.engine, group.id.into(), &attempt.name))??;
         let lease = LeaseRef {
             name: attempt.name.clone(),
-            token: held.token,
+            token: record.token,
         };
         let (owner, stamp_ms) = (attempt.op_id.id, attempt.op_id.stamp_ms);
-        let is_unheard = held.owner == owner
-            && self.is_unheard(&lease, stamp_ms)
-            && !desk.waiting.is_asked_again(group.id, attempt);
-        is_unheard.then_some(lease)
+        let is_revocable = record.owner == owner
+            && self.is_known_only_to(&lease, stamp_ms)
+            && !tracker.waiters.has_other_attempt(group.id, attempt);
+        is_revocable.then_some(lease)
     }
 }

@@ -8,22 +8,26 @@ use meridian_causal::{VersionVector, ZoneId};
 use crate::api::request::{Response, ZoneLag};
 use crate::catalog::ends;
 use crate::consensus::Group;
-use crate::desk::pending::Reach;
+use crate::desk::pending::ZoneAckWait;
 use crate::error::Error;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replication::Replicator;
 use crate::shard::{Shard, outbox};
 
 /// Read-only access to the zones that hold a group's writes, and to the lag of the other zones.
 pub(crate) struct ZoneProgress<'a> {
-    pub(super) node: &'a Node,
+    pub(super) node: &'a NodeContext,
     pub(super) group: &'a Group,
     replication: &'a Replicator,
 }
 
 impl<'a> ZoneProgress<'a> {
     /// Creates a `ZoneProgress` that borrows the components of one replica.
-    pub(crate) const fn new(node: &'a Node, group: &'a Group, replication: &'a Replicator) -> Self {
+    pub(crate) const fn new(
+        node: &'a NodeContext,
+        group: &'a Group,
+        replication: &'a Replicator,
+    ) -> Self {
         Self {
             node,
             group,
@@ -33,31 +37,37 @@ impl<'a> ZoneProgress<'a> {
 
     /// Returns the zones that hold a write, or `None` if they are too few. The flag is set if the
     /// group is degraded, that is, accepts a majority because other zones are missing.
-    pub(super) fn enough(&self, reach: &Reach) -> Option<(Vec<ZoneId>, bool)> {
-        if self.group.waits_for_all() && !(self.group.leads() && self.group.all_hold(reach.index)) {
+    pub(super) fn holders_if_enough(&self, wait: &ZoneAckWait) -> Option<(Vec<ZoneId>, bool)> {
+        if self.group.is_ack_all_enforced()
+            && !(self.group.is_leader() && self.group.is_durable_in_all_zones(wait.index))
+        {
             return None;
         }
-        let zones = self.zones_with(reach);
-        if reach.zones > 1 && zones.len() < usize::from(reach.zones) {
+        let zones = self.zones_holding(wait);
+        if wait.zones > 1 && zones.len() < usize::from(wait.zones) {
             return None;
         }
-        Some((zones, !self.group.degraded().is_empty()))
+        Some((zones, !self.group.degraded_zones().is_empty()))
     }
 
     /// Returns the zones that are known to hold a write durably.
-    fn zones_with(&self, reach: &Reach) -> Vec<ZoneId> {
+    fn zones_holding(&self, wait: &ZoneAckWait) -> Vec<ZoneId> {
         if self.group.id.spans_zones() {
-            let holders = self.group.leads().then(|| self.group.holders(reach.index));
+            let holders = self
+                .group
+                .is_leader()
+                .then(|| self.group.zones_with_entry(wait.index));
             return holders.unwrap_or_default();
         }
         let mut zones = vec![self.group.id.zone];
-        if let Response::Written(receipt) = &reach.response
-            && reach.zones > 1
+        if let Response::Written(receipt) = &wait.response
+            && wait.zones > 1
         {
-            let others = ends::others(&self.node.catalog, self.group.id).filter(|other| {
-                let known = self.replication.known(other.incarnation);
-                known.is_some_and(|known| known.covers(receipt.dot))
-            });
+            let others =
+                ends::other_zone_groups(&self.node.catalog, self.group.id).filter(|other| {
+                    let known = self.replication.known_vector(other.incarnation);
+                    known.is_some_and(|known| known.covers(receipt.dot))
+                });
             zones.extend(others.map(|other| other.id.zone));
             zones.sort();
             zones.dedup();
@@ -67,13 +77,13 @@ impl<'a> ZoneProgress<'a> {
 
     /// Returns the error for a waiting write whose deadline has passed, or whose group this replica
     /// no longer leads.
-    pub(crate) fn not_reached(&self, reach: &Reach) -> Error {
-        let all = self
+    pub(crate) fn not_reached_error(&self, wait: &ZoneAckWait) -> Error {
+        let all_zones = self
             .group
-            .waits_for_all()
-            .then(|| self.group.zones_of_keyspace());
-        let need = all.unwrap_or_default().max(reach.zones);
-        reach.not_reached(self.zones_with(reach), need)
+            .is_ack_all_enforced()
+            .then(|| self.group.keyspace_zone_count());
+        let need = all_zones.unwrap_or_default().max(wait.zones);
+        wait.not_reached_error(self.zones_holding(wait), need)
     }
 
     /// Returns the replication lag of each other zone.
@@ -82,16 +92,16 @@ impl<'a> ZoneProgress<'a> {
         let Some(meta) = self.group.shard().map(Shard::meta) else {
             return Err(Error::NotLeader { leader: None });
         };
-        if let Some(lags) = self.group.behind(now) {
+        if let Some(lags) = self.group.zone_lags(now) {
             return Ok(lags);
         }
-        let nothing = VersionVector::default();
-        let others = ends::others(&self.node.catalog, self.group.id);
+        let empty = VersionVector::default();
+        let others = ends::other_zone_groups(&self.node.catalog, self.group.id);
         others
             .map(|other| {
-                let told = self.replication.known(other.incarnation);
-                let acked = told.unwrap_or(&nothing).get(meta.incarnation);
-                let (entries, bytes, oldest) = outbox::pending(
+                let reported = self.replication.known_vector(other.incarnation);
+                let acked = reported.unwrap_or(&empty).get(meta.incarnation);
+                let (entries, bytes, oldest) = outbox::backlog(
                     &*self.node.engine,
                     meta,
                     self.group.id,
@@ -106,19 +116,23 @@ impl<'a> ZoneProgress<'a> {
                     entries,
                     bytes,
                 };
-                Ok(if told.is_some() { lag } else { lag.untold() })
+                Ok(if reported.is_some() {
+                    lag
+                } else {
+                    lag.into_unreported()
+                })
             })
             .collect()
     }
 
     /// Returns the highest sequence number of this group's writes that every other zone has
     /// acknowledged.
-    pub(super) fn taken_in(&self) -> u64 {
+    pub(super) fn min_acked(&self) -> u64 {
         let Some(own) = self.group.shard().map(|shard| shard.meta().incarnation) else {
             return 0;
         };
-        let acked = ends::others(&self.node.catalog, self.group.id).map(|other| {
-            let known = self.replication.known(other.incarnation);
+        let acked = ends::other_zone_groups(&self.node.catalog, self.group.id).map(|other| {
+            let known = self.replication.known_vector(other.incarnation);
             known.map_or(0, |known| known.get(own))
         });
         acked.min().unwrap_or(0)

@@ -11,13 +11,13 @@ use crate::api::origin::Origin;
 use crate::api::request::{Query, Read, ReadLevel, Request, Response};
 use crate::core::Core;
 use crate::desk::Routed;
-use crate::desk::pending::{LeaseCheck, What};
+use crate::desk::pending::{LeaseCheck, WaitReason};
 use crate::error::Error;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::reads;
 
 /// How long a lease check waits for its response.
-const ANSWER_MS: u64 = 900;
+const CHECK_TIMEOUT_MS: u64 = 900;
 
 impl LeaseCheck {
     fn query(&self) -> Query {
@@ -29,18 +29,18 @@ impl LeaseCheck {
 }
 
 impl Core {
-    pub(super) fn ask_home(&mut self, check: LeaseCheck) {
+    pub(super) fn send_lease_check(&mut self, check: LeaseCheck) {
         let home = check.home;
         let routed = Routed {
             origin: Origin::Core,
-            deadline_ns: self.node.now.after_ms(ANSWER_MS),
-            bounded: false,
+            deadline_ns: self.node.now.after_ms(CHECK_TIMEOUT_MS),
+            deadline_capped: false,
             group: home,
         };
         let query = check.query();
-        let what = What::LeaseCheck(Box::new(check));
-        if self.groups.leads(home) {
-            self.await_index(&routed, what);
+        let reason = WaitReason::LeaseCheck(Box::new(check));
+        if self.groups.is_leader(home) {
+            self.await_read_index(&routed, reason);
             return;
         }
         let read = Read {
@@ -49,17 +49,17 @@ impl Core {
             query,
             session: None,
         };
-        self.desk
-            .forward_to_leader(&self.node, &routed, what, Request::Read(read));
+        self.tracker
+            .forward_to_leader(&self.node, &routed, reason, Request::Read(read));
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Serves a lease check from a home shard on this core. The shard's read index must have been
     /// applied.
-    pub(crate) fn check_leases(&self, check: &LeaseCheck) -> Result<Response, Error> {
+    pub(crate) fn serve_lease_check(&self, check: &LeaseCheck) -> Result<Response, Error> {
         let keyspace = check.home.keyspace;
-        let shards = self.shards_of(keyspace);
+        let shards = self.shard_count(keyspace);
         reads::serve(&*self.engine, keyspace, shards, &check.query()).map(Response::Read)
     }
 }

@@ -10,33 +10,48 @@
 use crate::catalog::AlterReport;
 use crate::core::Core;
 use crate::ids::GroupId;
-use crate::lead::forgotten::Withheld;
-use crate::lead::leases::Waits;
+use crate::lead::forgotten::GrantBlocker;
+use crate::lead::leases::PendingAcquire;
 
 impl Core {
     /// Returns the acquisition if it may be proposed. If the group cannot grant leases now, queues
     /// or rejects the acquisition and returns `None`.
-    pub(super) fn withhold(&mut self, id: GroupId, waits: Waits) -> Option<Waits> {
-        let withheld = self.in_group(id, |replica, node, _| {
-            replica.lead.leases.forgotten.withheld(&replica.group, node)
+    pub(super) fn admit_lease_acquire(
+        &mut self,
+        id: GroupId,
+        pending: PendingAcquire,
+    ) -> Option<PendingAcquire> {
+        let blocker = self.with_group(id, |replica, node, _| {
+            replica
+                .leader_state
+                .leases
+                .grace_period
+                .grant_blocker(&replica.group, node)
         });
         // A retry by an owner that missed the response is never blocked.
-        let Some(withheld) = withheld.filter(|_| !self.node.owns(id, &waits.acquire)) else {
-            return Some(waits);
+        let Some(blocker) = blocker.filter(|_| !self.node.is_lease_owner(id, &pending.acquire))
+        else {
+            return Some(pending);
         };
-        let is_first = withheld == Withheld::ToBeNoted;
+        let is_first = blocker == GrantBlocker::FirstLeaseUnrecorded;
         if is_first {
             let now = self.node.now;
-            self.in_group(id, |replica, _, _| replica.lead.leases.forgotten.want(now));
-            self.may_grant(id);
+            self.with_group(id, |replica, _, _| {
+                replica
+                    .leader_state
+                    .leases
+                    .grace_period
+                    .record_first_request(now)
+            });
+            self.check_can_grant_leases(id);
         }
-        self.in_group(id, |replica, node, desk| {
-            let leases = &mut replica.lead.leases;
-            if is_first || waits.acquire.wait {
-                leases.wait_for_lease(desk, waits);
+        self.with_group(id, |replica, node, tracker| {
+            let leases = &mut replica.leader_state.leases;
+            if is_first || pending.acquire.wait {
+                leases.queue_acquire(tracker, pending);
             } else {
-                let error = leases.forgotten.not_granted_yet(&replica.group, node);
-                desk.answer(waits.origin, Err(error));
+                let error = leases.grace_period.not_granted_error(&replica.group, node);
+                tracker.respond(pending.origin, Err(error));
             }
         });
         None
@@ -44,17 +59,17 @@ impl Core {
 
     /// Returns whether a group may grant leases now. Also sends the control group any lease report
     /// that is due.
-    pub(super) fn may_grant(&mut self, id: GroupId) -> bool {
-        let (report, may_grant) = self.in_group(id, |replica, node, _| {
+    pub(super) fn check_can_grant_leases(&mut self, id: GroupId) -> bool {
+        let (report, can_grant) = self.with_group(id, |replica, node, _| {
             replica
-                .lead
+                .leader_state
                 .leases
-                .forgotten
-                .lease_report(&replica.group, node)
+                .grace_period
+                .poll_report(&replica.group, node)
         });
         if let Some((report, attempt)) = report {
-            self.tell_alter(id, AlterReport::Leases(report), attempt);
+            self.send_alter_report(id, AlterReport::Leases(report), attempt);
         }
-        may_grant
+        can_grant
     }
 }

@@ -26,38 +26,38 @@ use crate::lead::lease_requests::propose_acquire;
 
 impl Core {
     /// Handles a lease acquisition at the leader of the lease's shard.
-    pub(crate) fn lease_acquire(&mut self, routed: &Routed, acquire: LeaseAcquire) {
+    pub(crate) fn handle_lease_acquire(&mut self, routed: &Routed, acquire: LeaseAcquire) {
         let id = routed.group;
-        let waits = self.in_group(id, |replica, node, desk| {
+        let pending = self.with_group(id, |replica, node, tracker| {
             let proposer = &mut replica.group.proposer();
             replica
-                .lead
+                .leader_state
                 .leases
-                .ask_for_lease(proposer, node, desk, routed, acquire)
+                .handle_acquire(proposer, node, tracker, routed, acquire)
         });
-        if let Some(waits) = waits.and_then(|waits| self.withhold(id, waits)) {
-            self.with_proposer(id, |proposer, node, desk| {
-                propose_acquire(proposer, node, desk, waits);
+        if let Some(pending) = pending.and_then(|pending| self.admit_lease_acquire(id, pending)) {
+            self.with_proposer(id, |proposer, node, tracker| {
+                propose_acquire(proposer, node, tracker, pending);
             });
         }
     }
 
     /// Offers the leases that have ended in this turn to their first waiters.
-    pub(crate) fn offer_freed(&mut self, id: GroupId) {
+    pub(crate) fn grant_freed_leases(&mut self, id: GroupId) {
         let freed = self.groups.get_mut(&id);
-        let freed = freed.map(|replica| replica.lead.leases.take_freed());
-        self.offer(id, freed.unwrap_or_default());
+        let freed = freed.map(|replica| replica.leader_state.leases.take_freed());
+        self.offer_leases_to_waiters(id, freed.unwrap_or_default());
     }
 
-    fn offer(&mut self, id: GroupId, names: Vec<Bytes>) {
-        if names.is_empty() || !self.may_grant(id) {
+    fn offer_leases_to_waiters(&mut self, id: GroupId, names: Vec<Bytes>) {
+        if names.is_empty() || !self.check_can_grant_leases(id) {
             // The waiters stay queued, and a later tick finds them again.
             return;
         }
-        self.in_group(id, |replica, node, desk| {
+        self.with_group(id, |replica, node, tracker| {
             for name in names {
-                if let Some(waits) = replica.lead.leases.first(&name, node.now) {
-                    propose_acquire(&mut replica.group.proposer(), node, desk, waits);
+                if let Some(pending) = replica.leader_state.leases.pop_waiter(&name, node.now) {
+                    propose_acquire(&mut replica.group.proposer(), node, tracker, pending);
                 }
             }
         });
@@ -65,27 +65,29 @@ impl Core {
 
     /// Runs a leader's periodic work for leases and expiry: ends expired leases, offers free ones,
     /// expires versions, and checks the leases of attached keys.
-    pub(crate) fn tend(&mut self, id: GroupId) {
+    pub(crate) fn tick_leases(&mut self, id: GroupId) {
         let now = self.node.now;
-        let grants = self.in_group(id, |replica, node, desk| {
+        let is_leader = self.with_group(id, |replica, node, tracker| {
             let proposer = &mut replica.group.proposer();
-            replica.lead.leases.tend_leases(proposer, node, desk)
+            replica.leader_state.leases.tick(proposer, node, tracker)
         });
-        if !grants {
+        if !is_leader {
             return;
         }
-        self.may_grant(id);
-        let wanted = self.in_group(id, |replica, _, _| replica.lead.leases.free_and_wanted(now));
-        self.offer(id, wanted);
-        let mut clears_left = self.clears_left;
-        let checks = self.in_group(id, |replica, node, _| {
-            let leases = &mut replica.lead.leases;
-            leases.expire_due(&mut replica.group.proposer(), node, &mut clears_left);
+        self.check_can_grant_leases(id);
+        let free_names = self.with_group(id, |replica, _, _| {
+            replica.leader_state.leases.free_names_with_waiters(now)
+        });
+        self.offer_leases_to_waiters(id, free_names);
+        let mut cleanup_budget = self.cleanup_budget;
+        let checks = self.with_group(id, |replica, node, _| {
+            let leases = &mut replica.leader_state.leases;
+            leases.expire_versions(&mut replica.group.proposer(), node, &mut cleanup_budget);
             leases.leases_to_check(&replica.group, node)
         });
-        self.clears_left = clears_left;
+        self.cleanup_budget = cleanup_budget;
         for check in checks {
-            self.ask_home(check);
+            self.send_lease_check(check);
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, NotCounted, OpId, VersionVector, ZoneId,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, UpdateError, VersionVector, ZoneId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,9 +13,9 @@ use crate::api::handover::AdoptOp;
 use crate::api::lease::{AcquireOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::transaction::TransactionId;
-use crate::api::write::{Crowding, Effect, Waiter, WriteIntent};
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::api::write::{Effect, SiblingOverflow, Waiter, WriteIntent};
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::store::record;
@@ -63,31 +63,31 @@ impl Command {
     }
 
     /// Whether an encoded command begins with the agreed time.
-    pub(crate) fn has_time(entry: &[u8]) -> bool {
+    pub(crate) fn has_agreed_time(entry: &[u8]) -> bool {
         entry.first() == Some(&COMMAND_FORMAT)
     }
 
     /// Decodes the output of [`Command::encode`].
     pub fn decode(entry: &[u8]) -> Result<Self, Error> {
-        let damaged = |reason: &dyn std::fmt::Display| Error::Corruption {
+        let corruption = |reason: &dyn std::fmt::Display| Error::Corruption {
             detail: format!("cannot decode a log entry: {reason}"),
         };
         match entry.split_first() {
             Some((&FORMAT_WITHOUT_TIME, body)) => {
-                record::decode_body(body).map_err(|error| damaged(&error))
+                record::decode_body(body).map_err(|error| corruption(&error))
             }
             Some((&COMMAND_FORMAT, body)) => {
                 let (agreed_ms, command): (u64, Self) =
-                    record::decode_body(body).map_err(|error| damaged(&error))?;
+                    record::decode_body(body).map_err(|error| corruption(&error))?;
                 Ok(Self {
                     agreed_ms: Some(agreed_ms),
                     ..command
                 })
             }
-            Some((format, _)) => Err(damaged(&format!(
+            Some((format, _)) => Err(corruption(&format!(
                 "unsupported format {format} (expected {COMMAND_FORMAT})"
             ))),
-            None => Err(damaged(&"the entry is empty")),
+            None => Err(corruption(&"the entry is empty")),
         }
     }
 }
@@ -99,19 +99,19 @@ impl Op {
         let variable = match self {
             Self::Write(write) => write.variable_bytes(),
             Self::Merge { effects, .. } => effects.iter().map(Effect::encoded_bytes).sum(),
-            Self::CompareBegin { snapshot, .. } | Self::CompareEnd { snapshot } => {
+            Self::AntiEntropyBegin { snapshot, .. } | Self::AntiEntropyEnd { snapshot } => {
                 snapshot.len() * DOT_BYTES
             }
-            Self::CompareJoin {
+            Self::AntiEntropyJoin {
                 snapshot,
                 from,
                 to,
                 states,
-            } => joined_bytes(snapshot, (from, to), states),
-            Self::CompareJoinAt(join) => {
-                joined_bytes(&join.snapshot, (&join.from, &join.to), &join.states)
+            } => join_op_bytes(snapshot, (from, to), states),
+            Self::AntiEntropyJoinAt(join) => {
+                join_op_bytes(&join.snapshot, (&join.from, &join.to), &join.states)
             }
-            Self::CompareRemember {
+            Self::AntiEntropyOpIds {
                 snapshot,
                 operations,
                 ..
@@ -119,7 +119,9 @@ impl Op {
                 let bytes = |(id, record): &(Bytes, Bytes)| id.len() + record.len() + DOT_BYTES;
                 snapshot.len() * DOT_BYTES + operations.iter().map(bytes).sum::<usize>()
             }
-            Self::Trim { through } | Self::Found { base: through } => through.len() * DOT_BYTES,
+            Self::TrimOutbox { through } | Self::SetPromotionBase { base: through } => {
+                through.len() * DOT_BYTES
+            }
             Self::DropTombstones { keys } => keys
                 .iter()
                 .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
@@ -128,30 +130,31 @@ impl Op {
             Self::Prepare(op) => op.part.encoded_bytes(),
             Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
             Self::Adopt(op) => op.encoded_bytes(),
-            Self::Forget { ids } => ids.len() * DOT_BYTES,
+            Self::ForgetDecisions { ids } => ids.len() * DOT_BYTES,
             Self::EvictOpIds { .. }
             | Self::Quarantine { .. }
             | Self::TakeIncarnation { .. }
             | Self::Seal { .. }
             | Self::SealKeepingLeases { .. }
             | Self::Unseal { .. }
-            | Self::Rise { .. }
+            | Self::RaiseLevel { .. }
             | Self::Backup(_)
-            | Self::Conflicts(_)
-            | Self::Forgot { .. }
+            | Self::SetConflictPolicy(_)
+            | Self::MarkOpIdsLost { .. }
             | Self::Fence { .. }
             | Self::Resolve(_) => 0,
-            Self::Degrade { short } => short.len() * DOT_BYTES,
+            Self::Degrade { zones } => zones.len() * DOT_BYTES,
             Self::LeaseAcquire(acquire) => acquire.name.len(),
             Self::LeaseEnd { leases, .. } => leases.iter().map(LeaseRef::encoded_bytes).sum(),
             Self::LeasedWrite { lease, write, .. } => {
                 lease.encoded_bytes() + write.variable_bytes()
             }
-            Self::LeaseGone { lease } => lease.encoded_bytes(),
-            Self::Expire { keys } | Self::DropLost { keys } | Self::Lost { keys } => keys
-                .iter()
-                .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
-                .sum(),
+            Self::RemoteLeaseEnded { lease } => lease.encoded_bytes(),
+            Self::Expire { keys } | Self::DropLwwLosers { keys } | Self::MarkLwwLosers { keys } => {
+                keys.iter()
+                    .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
+                    .sum()
+            }
         };
         FIXED_BYTES + variable
     }
@@ -163,7 +166,7 @@ const FIXED_BYTES: usize = 128;
 /// Size allowance for a dot, or for one entry of a version vector.
 const DOT_BYTES: usize = 20;
 
-fn joined_bytes(
+fn join_op_bytes(
     snapshot: &VersionVector,
     (from, to): (&Bytes, &Bytes),
     states: &[(Bytes, Bytes)],
@@ -197,8 +200,8 @@ impl WriteOp {
 impl Effect {
     /// Whether this effect belongs to the same transaction as the `previous` one. Such effects are
     /// replicated together.
-    pub fn continues(&self, before: &Self) -> bool {
-        self.transaction.is_some() && self.transaction == before.transaction
+    pub fn is_same_transaction(&self, previous: &Self) -> bool {
+        self.transaction.is_some() && self.transaction == previous.transaction
     }
 
     /// Returns an upper estimate of the encoded size in bytes.
@@ -224,7 +227,7 @@ pub enum Op {
     /// Starts an anti-entropy round with the zone `source` (protocol rule 11). Until
     /// [`Op::AntiEntropyEnd`], merges have no effect for the incarnations in which `snapshot` is
     /// ahead of this shard.
-    CompareBegin {
+    AntiEntropyBegin {
         /// The zone from which this shard catches up.
         source: ZoneId,
         /// The version vector of the source's view.
@@ -233,7 +236,7 @@ pub enum Op {
     /// Joins the source's complete key states in `[from, to)` with the local ones. A local key in
     /// the range that is not in `states` is joined with an empty set. Has no effect unless the
     /// anti-entropy round `snapshot` is in progress.
-    CompareJoin {
+    AntiEntropyJoin {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
         /// The first key of the range.
@@ -245,13 +248,13 @@ pub enum Op {
     },
     /// Ends an anti-entropy round after every range is joined. The shard's version vector becomes
     /// the maximum of itself and `snapshot`.
-    CompareEnd {
+    AntiEntropyEnd {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
     },
     /// Drops the outbox effects at or below `through`, because every zone has them or the outbox
     /// exceeds its bound.
-    Trim {
+    TrimOutbox {
         /// The last counter to drop, for each incarnation.
         through: VersionVector,
     },
@@ -296,7 +299,7 @@ pub enum Op {
     /// Commits or aborts a prepared part.
     Resolve(ResolveOp),
     /// Removes the decisions that every participating shard has applied.
-    Forget {
+    ForgetDecisions {
         /// The ids of the transaction attempts.
         ids: Vec<TransactionId>,
     },
@@ -314,13 +317,13 @@ pub enum Op {
         /// The lease to which the write is attached.
         lease: LeaseRef,
         /// Whether the lease is stored in this shard.
-        home: bool,
+        is_local_lease: bool,
         /// The write.
         write: WriteOp,
     },
     /// Deletes this shard's keys that are attached to a lease of another shard, because that lease
     /// has ended.
-    LeaseGone {
+    RemoteLeaseEnded {
         /// The lease that has ended.
         lease: LeaseRef,
     },
@@ -346,11 +349,11 @@ pub enum Op {
     /// (protocol rule 20).
     Degrade {
         /// The degraded zones, in ascending order.
-        short: Vec<ZoneId>,
+        zones: Vec<ZoneId>,
     },
     /// Adds op ids that the anti-entropy source remembers and this shard may not have. Has no
     /// effect unless the anti-entropy round `snapshot` is in progress.
-    CompareRemember {
+    AntiEntropyOpIds {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
         /// The source's op id floor. From now on, op ids with a timestamp below this count as
@@ -363,39 +366,39 @@ pub enum Op {
     /// A write beyond `base` that arrives from another zone is one that the mirror had missed, and
     /// is listed as recovered (`shard::recovered_writes`). Has no effect if the shard already has a
     /// base.
-    Found {
+    SetPromotionBase {
         /// The version vector of the mirror's generation.
         base: VersionVector,
     },
     /// Raises the log to the cluster's feature level. Later entries are applied according to that
     /// level.
-    Rise {
+    RaiseLevel {
         /// The new feature level.
-        level: Level,
+        level: FeatureLevel,
     },
     /// Like [`Op::AntiEntropyJoin`], but also restores versions that one side expired too early,
     /// from the other side's copy (protocol rule 4).
-    CompareJoinAt(Box<JoinAt>),
+    AntiEntropyJoinAt(Box<JoinAtOp>),
     /// Records the start or completion of a backup. Has no effect below the feature level that
     /// introduced backups.
-    Backup(BackupNote),
+    Backup(BackupEvent),
     /// Sets the conflict policy, which determines the versions that later writes see.
-    Conflicts(Conflicts),
+    SetConflictPolicy(ConflictPolicy),
     /// Drops LWW losers whose retention time has passed. Has no effect on versions that are not
     /// losers.
-    DropLost {
+    DropLwwLosers {
         /// Each key with the dots of the versions to drop.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Starts the retention time of LWW losers, once every zone has the winning version. Has no
     /// effect on versions that are not losers, or below feature level `AGREED_TIME`.
-    Lost {
+    MarkLwwLosers {
         /// Each key with the dots of its losing versions.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Records that the group may have forgotten earlier operations, because they were executed on
     /// a lost disk or after this store was copied.
-    Forgot {
+    MarkOpIdsLost {
         /// From now on, an unknown op id with a timestamp before this gets `OUTCOME_UNKNOWN`.
         before_ms: u64,
     },
@@ -404,7 +407,7 @@ pub enum Op {
         /// The last incarnation of the lost zone's group.
         incarnation: Incarnation,
         /// The stage that the fencing has reached.
-        fence: Fence,
+        stage: FenceStage,
     },
     /// Like [`Op::Seal`], but keys stay attached to their leases, which the successor adopts.
     /// Requires feature level `HANDOVER`.
@@ -419,26 +422,26 @@ pub enum Op {
 
 /// A stage in fencing off the writes of a zone that is permanently lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fence {
+pub enum FenceStage {
     /// The zone's writes are no longer accepted, except through anti-entropy with the surviving
     /// zones. Its final counter is still open.
     Open,
     /// This shard has every write of the zone that survived anywhere, so the zone's counter is
     /// final.
-    Last,
+    Final,
     /// All zones have those writes, and nothing is retained for the lost zone. Has no effect before
     /// [`FenceStage::Final`].
-    Gone,
+    Released,
 }
 
 /// A backup's notification to a shard, which controls the shard's deletion log
 /// (`shard::deletion_log`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BackupNote {
+pub enum BackupEvent {
     /// A backup has started. Deleted keys are logged from now on.
-    Begins,
+    Started,
     /// A backup has completed.
-    Whole {
+    Completed {
         /// Deletions up to this log index are removed from the deletion log.
         through: u64,
         /// The time of the backup's cut, in milliseconds since 1970.
@@ -449,9 +452,9 @@ pub enum BackupNote {
 /// Another zone's complete key states in a range, with the time that determines which versions
 /// expired too early.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct JoinAt {
+pub struct JoinAtOp {
     /// Versions that expire after this agreed time should still be live.
-    pub ends_after_ms: u64,
+    pub expires_after_ms: u64,
     /// Identifies the anti-entropy round.
     pub snapshot: VersionVector,
     /// The first key of the range.
@@ -481,7 +484,7 @@ pub struct WriteOp {
 
 impl WriteOp {
     /// Creates the log operation for a client's `write`, whose outcome goes to `waiter`.
-    pub(crate) fn of(write: Write, waiter: Waiter) -> Self {
+    pub(crate) fn new(write: Write, waiter: Waiter) -> Self {
         Self {
             key: write.key,
             content: write.content,
@@ -519,30 +522,30 @@ pub enum WriteOutcome {
     OpIdReused,
     /// The key's current value cannot be incremented or kept, as the write required. The write had
     /// no effect.
-    NotCounted(NotCounted),
+    UpdateFailed(UpdateError),
     /// The key's siblings would exceed the limit on their number or size. The write had no effect.
-    Crowded(Crowding),
+    SiblingOverflow(SiblingOverflow),
     /// A prepared transaction has locked the key. The write had no effect, and must be proposed
     /// again once the transaction is resolved.
     Locked,
     /// The lease to which the write was to be attached is not active. The write had no effect.
     LeaseNotFound,
     /// The shard is sealed. The write had no effect in this group.
-    Moving,
+    Sealed,
 }
 
 impl WriteOutcome {
     /// Whether the outcome was just determined from the key's current versions, as opposed to a
     /// retry or a rejection before the key was examined.
-    pub(crate) const fn is_judged(&self) -> bool {
+    pub(crate) const fn is_decided_by_key_state(&self) -> bool {
         match self {
             Self::Written { repeated, .. } => !*repeated,
-            Self::VersionMismatch { .. } | Self::NotCounted(_) | Self::Crowded(_) => true,
+            Self::VersionMismatch { .. } | Self::UpdateFailed(_) | Self::SiblingOverflow(_) => true,
             Self::OutcomeUnknown
             | Self::OpIdReused
             | Self::Locked
             | Self::LeaseNotFound
-            | Self::Moving => false,
+            | Self::Sealed => false,
         }
     }
 }
@@ -579,7 +582,7 @@ mod tests {
         };
         Op::LeasedWrite {
             lease,
-            home: true,
+            is_local_lease: true,
             write,
         }
     }
@@ -616,25 +619,25 @@ mod tests {
                 first: counter,
                 effects: vec![effect],
             },
-            Op::CompareBegin {
+            Op::AntiEntropyBegin {
                 source: ZoneId(1),
                 snapshot: snapshot.clone(),
             },
-            Op::CompareJoin {
+            Op::AntiEntropyJoin {
                 snapshot: snapshot.clone(),
                 from,
                 to,
                 states,
             },
-            Op::CompareEnd {
+            Op::AntiEntropyEnd {
                 snapshot: snapshot.clone(),
             },
-            Op::CompareRemember {
+            Op::AntiEntropyOpIds {
                 snapshot: snapshot.clone(),
                 floor_ms: counter,
                 operations: vec![(key.clone(), key.clone())],
             },
-            Op::Trim { through: snapshot },
+            Op::TrimOutbox { through: snapshot },
             Op::DropTombstones {
                 keys: vec![(key.clone(), vec![dot])],
             },
@@ -673,32 +676,32 @@ mod tests {
                 waiter: Some(Waiter::default()),
             },
             leased_write(lease.clone(), key.clone()),
-            Op::LeaseGone { lease },
+            Op::RemoteLeaseEnded { lease },
             Op::Expire {
                 keys: vec![(key.clone(), vec![dot, dot])],
             },
-            Op::Rise {
-                level: Level::NEWEST,
+            Op::RaiseLevel {
+                level: FeatureLevel::NEWEST,
             },
-            Op::Backup(BackupNote::Begins),
-            Op::Conflicts(Conflicts::Newest { keep_ms: counter }),
-            Op::DropLost {
+            Op::Backup(BackupEvent::Started),
+            Op::SetConflictPolicy(ConflictPolicy::Newest { keep_ms: counter }),
+            Op::DropLwwLosers {
                 keys: vec![(key.clone(), vec![dot, dot])],
             },
-            Op::Lost {
+            Op::MarkLwwLosers {
                 keys: vec![(key.clone(), vec![dot, dot])],
             },
-            Op::Forgot { before_ms: counter },
+            Op::MarkOpIdsLost { before_ms: counter },
             Op::Fence {
                 incarnation: dot.incarnation,
-                fence: Fence::Gone,
+                stage: FenceStage::Released,
             },
-            Op::Backup(BackupNote::Whole {
+            Op::Backup(BackupEvent::Completed {
                 through: counter,
                 cut_ms: counter,
             }),
-            Op::CompareJoinAt(Box::new(JoinAt {
-                ends_after_ms: counter,
+            Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+                expires_after_ms: counter,
                 snapshot: VersionVector::from_iter([(dot.incarnation, dot.counter)]),
                 from: key.clone(),
                 to: key.clone(),
@@ -709,7 +712,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_command_reads_back_and_one_cut_short_is_refused(
+        fn command_round_trips_and_a_truncated_one_is_rejected(
             key in prop::collection::vec(any::<u8>(), 0..40), counter: u64, agreed_ms: Option<u64>,
         ) {
             let command = Command { hlc: Hlc(counter), agreed_ms, ops: every_op(&Bytes::from(key), counter) };
@@ -723,7 +726,7 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_never_panic(mut entry: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(mut entry: Vec<u8>) {
             let _decided = Command::decode(&entry).is_ok();
             if let Some(format) = entry.first_mut() {
                 *format = COMMAND_FORMAT;
@@ -733,7 +736,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_another_format_is_refused_by_number() {
+    fn entry_with_an_unknown_format_or_trailing_bytes_is_rejected() {
         let detail = "cannot decode a log entry: unsupported format 9 (expected 2)".to_owned();
         assert_eq!(
             Command::decode(&[9, 1, 1]),
@@ -750,7 +753,7 @@ mod tests {
     }
 
     #[test]
-    fn the_estimate_of_an_operations_bytes_is_not_below_them() {
+    fn estimated_op_size_is_a_close_upper_bound() {
         for op in every_op(&Bytes::from(vec![1; 500]), 1 << 40) {
             let bytes = Command {
                 hlc: Hlc(u64::MAX),

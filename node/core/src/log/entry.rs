@@ -11,14 +11,14 @@ pub(crate) struct EntryRecord<'a> {
     pub(crate) format: u8,
     pub(crate) kind: i32,
     pub(crate) term: u64,
-    #[serde(borrow, serialize_with = "whole")]
+    #[serde(borrow, serialize_with = "serialize_as_bytes")]
     pub(crate) data: &'a [u8],
-    #[serde(borrow, serialize_with = "whole")]
+    #[serde(borrow, serialize_with = "serialize_as_bytes")]
     pub(crate) context: &'a [u8],
 }
 
 /// Serializes a byte slice with a single copy. The output is the same as for a sequence of
 /// individual bytes.
-fn whole<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }

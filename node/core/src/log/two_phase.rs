@@ -15,7 +15,7 @@
 use meridian_causal::{CausalContext, OpId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::transaction::{Action, Compare, Part, TransactionId, Verdict};
+use crate::api::transaction::{Action, Compare, TransactionId, TransactionPart, TxnDecision};
 use crate::api::write::{Waiter, WriteIntent};
 use crate::ids::ShardId;
 use crate::store::promises::Intent;
@@ -26,7 +26,7 @@ pub struct TransactOp {
     /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
     /// The transaction's comparisons and actions.
-    pub part: Part,
+    pub part: TransactionPart,
     /// The request that waits for the outcome.
     pub waiter: Waiter,
 }
@@ -43,10 +43,10 @@ pub struct PrepareOp {
     /// The number of participating shards.
     pub parts: u16,
     /// This shard's part of the transaction.
-    pub part: Part,
+    pub part: TransactionPart,
     /// Whether a failed comparison aborts the transaction immediately, because it has no
     /// `otherwise` actions.
-    pub refuse: bool,
+    pub abort_on_mismatch: bool,
     /// The request that waits for this shard's vote.
     pub waiter: Waiter,
 }
@@ -59,13 +59,13 @@ pub struct DecideOp {
     /// The transaction's op id.
     pub op_id: OpId,
     /// The anchor shard's part of the transaction.
-    pub part: Part,
+    pub part: TransactionPart,
     /// The other participating shards, all of which are prepared.
     pub others: Vec<ShardId>,
     /// Whether all comparisons in the other shards hold.
     pub others_hold: bool,
     /// Whether a failed comparison aborts the transaction, because it has no `otherwise` actions.
-    pub refuse: bool,
+    pub abort_on_mismatch: bool,
     /// The request that waits for the outcome.
     pub waiter: Waiter,
 }
@@ -76,7 +76,7 @@ pub struct ResolveOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
     /// The anchor shard's decision.
-    pub verdict: Verdict,
+    pub verdict: TxnDecision,
     /// The request that waits until the part is resolved.
     pub waiter: Waiter,
 }
@@ -143,17 +143,17 @@ impl Intent {
     }
 }
 
-impl Part {
+impl TransactionPart {
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
-        let compared: usize = self.compare.iter().map(Compare::encoded_bytes).sum();
+        let compare_bytes: usize = self.compare.iter().map(Compare::encoded_bytes).sum();
         let actions = self.then.iter().chain(&self.otherwise);
-        compared + actions.map(Action::encoded_bytes).sum::<usize>()
+        compare_bytes + actions.map(Action::encoded_bytes).sum::<usize>()
     }
 
     /// Returns the actions to execute: `then` if the comparisons hold, and `otherwise` if they do
     /// not.
-    pub fn list(&self, holds: bool) -> &[Action] {
+    pub fn branch(&self, holds: bool) -> &[Action] {
         if holds { &self.then } else { &self.otherwise }
     }
 }

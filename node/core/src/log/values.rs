@@ -16,16 +16,16 @@ use crate::api::write::Effect;
 use crate::ids::KeyspaceId;
 use crate::log::command::Command;
 use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
-use crate::store::keys::{Kind, OutboxKey, VersionKey};
+use crate::store::keys::{OutboxKey, RecordKind, VersionKey};
 
 /// Calls `found`, in order, with the range of each byte string in `record` that may be a value and
 /// is at least `bytes_min` long.
 pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>)) {
-    let kind = key.first().and_then(|kind| Kind::from_number(*kind));
+    let kind = key.first().and_then(|kind| RecordKind::from_number(*kind));
     let ranges = match kind {
-        Some(Kind::Version | Kind::MirrorVersion) => in_version(key, record),
-        Some(Kind::Outbox) => in_outbox(key, record),
-        Some(Kind::RaftEntry) if !is_of_control(key) => in_entry(record),
+        Some(RecordKind::Version | RecordKind::MirrorVersion) => locate_in_version(key, record),
+        Some(RecordKind::Outbox) => locate_in_outbox(key, record),
+        Some(RecordKind::RaftEntry) if !is_control_key(key) => locate_in_entry(record),
         Some(_) | None => None,
     };
     let ranges = ranges.into_iter().flatten();
@@ -34,34 +34,37 @@ pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMu
         .for_each(found);
 }
 
-fn is_of_control(key: &[u8]) -> bool {
+fn is_control_key(key: &[u8]) -> bool {
     key.get(1..5) == Some(&KeyspaceId::CONTROL.0.to_be_bytes())
 }
 
-fn in_version(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
+fn locate_in_version(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
     let (_, set) = VersionKey::decode_record(key, record).ok()?;
-    let values = set.siblings().iter().filter_map(|one| one.content.value());
-    values.map(|value| place_in(record, value)).collect()
+    let values = set
+        .siblings()
+        .iter()
+        .filter_map(|sibling| sibling.content.value());
+    values.map(|value| subslice_range(record, value)).collect()
 }
 
-fn in_outbox(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
-    let frame = OutboxKey::open_record(key, record).ok()?;
-    strings::<Effect>(record, frame.effect)
+fn locate_in_outbox(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
+    let frame = OutboxKey::parse_record(key, record).ok()?;
+    byte_string_ranges::<Effect>(record, frame.effect)
 }
 
-fn in_entry(record: &Bytes) -> Option<Vec<Range<usize>>> {
+fn locate_in_entry(record: &Bytes) -> Option<Vec<Range<usize>>> {
     let entry: EntryRecord<'_> = postcard::from_bytes(record).ok()?;
     let (_format, body) = entry.data.split_first()?;
-    match (entry.format, Command::has_time(entry.data)) {
-        (ENTRY_FORMAT, true) => strings::<(u64, Command)>(record, body),
-        (ENTRY_FORMAT, false) => strings::<Command>(record, body),
+    match (entry.format, Command::has_agreed_time(entry.data)) {
+        (ENTRY_FORMAT, true) => byte_string_ranges::<(u64, Command)>(record, body),
+        (ENTRY_FORMAT, false) => byte_string_ranges::<Command>(record, body),
         _ => None,
     }
 }
 
 /// Returns the range that `part` occupies within `record`, or `None` if it is not a subslice of
 /// `record`.
-pub(crate) fn place_in(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
+pub(crate) fn subslice_range(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(record.as_ptr().addr())?;
     let end = start.checked_add(part.len())?;
     (end <= record.len()).then_some(start..end)
@@ -69,47 +72,47 @@ pub(crate) fn place_in(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
 
 /// Decodes `body`, a postcard-encoded `T` inside `record`, and returns the ranges of all its byte
 /// strings within `record`.
-fn strings<'de, T: Deserialize<'de>>(
+fn byte_string_ranges<'de, T: Deserialize<'de>>(
     record: &'de [u8],
     body: &'de [u8],
 ) -> Option<Vec<Range<usize>>> {
-    let mut reader = Deserializer::from_flavor(Noting {
+    let mut reader = Deserializer::from_flavor(RangeRecorder {
         record,
         rest: body,
-        taken: Vec::new(),
+        ranges: Vec::new(),
     });
     T::deserialize(&mut reader).ok()?;
     reader.finalize().ok()
 }
 
 /// A postcard input that records the range of each byte string that is read from it.
-struct Noting<'de> {
+struct RangeRecorder<'de> {
     record: &'de [u8],
     rest: &'de [u8],
-    taken: Vec<Range<usize>>,
+    ranges: Vec<Range<usize>>,
 }
 
-impl<'de> Flavor<'de> for Noting<'de> {
+impl<'de> Flavor<'de> for RangeRecorder<'de> {
     type Remainder = Vec<Range<usize>>;
     type Source = &'de [u8];
 
     fn pop(&mut self) -> postcard::Result<u8> {
-        let ends = postcard::Error::DeserializeUnexpectedEnd;
-        let (byte, rest) = self.rest.split_first().ok_or(ends)?;
+        let unexpected_end = postcard::Error::DeserializeUnexpectedEnd;
+        let (byte, rest) = self.rest.split_first().ok_or(unexpected_end)?;
         self.rest = rest;
         Ok(*byte)
     }
 
     fn try_take_n(&mut self, len: usize) -> postcard::Result<&'de [u8]> {
-        let ends = postcard::Error::DeserializeUnexpectedEnd;
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(ends)?;
+        let unexpected_end = postcard::Error::DeserializeUnexpectedEnd;
+        let (taken, rest) = self.rest.split_at_checked(len).ok_or(unexpected_end)?;
         self.rest = rest;
-        self.taken.extend(place_in(self.record, taken));
+        self.ranges.extend(subslice_range(self.record, taken));
         Ok(taken)
     }
 
     fn finalize(self) -> postcard::Result<Self::Remainder> {
-        Ok(self.taken)
+        Ok(self.ranges)
     }
 }
 
@@ -124,7 +127,7 @@ mod tests {
     use crate::api::write::{Waiter, WriteIntent};
     use crate::ids::GroupId;
     use crate::log::command::{Op, WriteOp};
-    use crate::store::keys::Place;
+    use crate::store::keys::ShardPrefix;
     use crate::store::keys::raft_log::RaftEntryKey;
     use crate::store::record::Header;
 
@@ -161,7 +164,7 @@ mod tests {
         Bytes::from(postcard::to_stdvec(&record).unwrap())
     }
 
-    fn found(key: &[u8], record: &Bytes) -> Vec<Bytes> {
+    fn located_values(key: &[u8], record: &Bytes) -> Vec<Bytes> {
         let mut found = Vec::new();
         locate(key, record, LARGE, &mut |range| {
             found.push(record.slice(range));
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_in_entries_versions_and_effects() {
+    fn values_are_located_in_entries_versions_and_effects() {
         let dot = |counter| Dot::new(Incarnation::new(ZoneId(1), 1), counter);
         let key = RaftEntryKey::encode(
             GroupId {
@@ -180,7 +183,10 @@ mod tests {
             5,
         );
         for agreed_ms in [None, Some(1 << 40)] {
-            assert_eq!(found(&key, &entry(agreed_ms)), [value(1), value(2)]);
+            assert_eq!(
+                located_values(&key, &entry(agreed_ms)),
+                [value(1), value(2)]
+            );
         }
         let sibling = |counter: u64, fill| Sibling {
             dot: dot(counter),
@@ -196,8 +202,8 @@ mod tests {
             set.apply(sibling(counter, fill), &CausalContext::new(), &received);
         }
         let record = VersionKey::encode_record(Header::default(), &set);
-        let key = VersionKey::encode(Place::NODE, b"key");
-        assert_eq!(found(&key, &record), [value(3), value(4)]);
+        let key = VersionKey::encode(ShardPrefix::NODE, b"key");
+        assert_eq!(located_values(&key, &record), [value(3), value(4)]);
         let effect = Effect {
             key: Bytes::from_static(b"key"),
             content: Content::Value(value(5)),
@@ -209,13 +215,13 @@ mod tests {
         };
         let (record, _) = OutboxKey::encode_record(Header::default(), 0, 1, &effect);
         assert_eq!(
-            found(&OutboxKey::encode(Place::NODE, dot(1)), &record),
+            located_values(&OutboxKey::encode(ShardPrefix::NODE, dot(1)), &record),
             [value(5)]
         );
     }
 
     #[test]
-    fn nothing_is_found_in_what_does_not_read_or_is_of_no_client() {
+    fn nothing_is_located_in_malformed_or_internal_records() {
         let entry = entry(None);
         let key = RaftEntryKey::encode(
             GroupId {
@@ -224,9 +230,9 @@ mod tests {
             },
             5,
         );
-        assert!(found(&key, &entry.slice(..entry.len() - 1)).is_empty());
-        assert!(found(&RaftEntryKey::encode(GroupId::CONTROL, 5), &entry).is_empty());
-        assert!(found(&[0x7e], &entry).is_empty());
-        assert!(found(&[], &entry).is_empty());
+        assert!(located_values(&key, &entry.slice(..entry.len() - 1)).is_empty());
+        assert!(located_values(&RaftEntryKey::encode(GroupId::CONTROL, 5), &entry).is_empty());
+        assert!(located_values(&[0x7e], &entry).is_empty());
+        assert!(located_values(&[], &entry).is_empty());
     }
 }

@@ -35,20 +35,22 @@ use meridian_storage::Read;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::api::clearance::{Clearance, Denial};
-use crate::api::message::{Admission as Message, PeerMessage, Standing};
+use crate::api::clearance::{StoreRejection, StoreValidity};
+use crate::api::message::{Admission as Message, BootstrapState, PeerMessage};
 use crate::api::output::{Notice, Outputs};
 use crate::catalog::Catalog;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
-use crate::ids::{Generation, NodeId, ReplicaId};
-use crate::membership::clearance::{Testimony, hello_after_ms, testimony};
+use crate::ids::{NodeId, ReplicaId, StoreGeneration};
+use crate::membership::clearance::{StoreReport, hello_interval_ms, store_report};
 use crate::membership::contacts::Contacts;
-use crate::membership::copied::{Known, Progress, progress_after_ms};
-use crate::membership::hearing::Hearing;
+use crate::membership::copied::{KnownStorePosition, StoreProgress, progress_interval_ms};
+use crate::membership::hearing::Reachability;
 use crate::membership::{detours, store_id};
-use crate::store::keys::{DenialKey, NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey};
+use crate::store::keys::{
+    NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey, StoreRejectionKey,
+};
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
@@ -56,69 +58,69 @@ use crate::time::Now;
 const NO_STORE: u128 = 0;
 
 /// Interval between rounds of hellos while the node's store is not registered in the catalog.
-pub(super) const HELLO_MS: u64 = 500;
+pub(super) const HELLO_INTERVAL_MS: u64 = 500;
 
 /// The parts of the core that the hello protocol uses.
-pub(crate) struct Around<'a> {
+pub(crate) struct BootstrapContext<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
-    pub(crate) clearance: Clearance,
-    pub(crate) hearing: &'a mut Hearing,
+    pub(crate) store_validity: StoreValidity,
+    pub(crate) reachability: &'a mut Reachability,
     pub(crate) contacts: &'a Contacts,
     /// The store's progress counter (see `rollback_detection`). `boot_id` distinguishes this start
     /// of the node from other starts.
     pub(crate) progress: u64,
-    pub(crate) run: u64,
+    pub(crate) boot_id: u64,
     pub(crate) out: &'a mut Outputs,
 }
 
 /// A node's state in the hello protocol: its own store id, and the store ids that other nodes have
 /// sent.
-pub(crate) struct Admission {
+pub(crate) struct Bootstrap {
     identity: NodeIdentity,
     /// Whether `identity` is durable.
-    written: bool,
+    identity_durable: bool,
     wiped: bool,
-    answers: BTreeMap<NodeId, u128>,
+    responses: BTreeMap<NodeId, u128>,
     hello_due_ns: u64,
     /// The progress counter sent in the last hello. A newer value is sent no later than the first
     /// tick after `progress_due_ns`.
-    told_progress: u64,
+    sent_progress: u64,
     progress_due_ns: u64,
-    pass_on_due_ns: u64,
+    forward_due_ns: u64,
     /// The first store id received from each node.
-    stores: BTreeMap<NodeId, u128>,
+    first_store_ids: BTreeMap<NodeId, u128>,
     /// The latest hello from each node, from which the control group's leader registers stores.
-    heard: BTreeMap<NodeId, Heard>,
-    pub(super) progress: Progress,
+    latest_hellos: BTreeMap<NodeId, PeerHello>,
+    pub(super) progress: StoreProgress,
     /// Records to persist in the next turn. `held_responses` are sent only once these are durable.
-    unwritten: Vec<(Vec<u8>, Bytes)>,
-    answers_held: Vec<(NodeId, PeerMessage)>,
+    pending_writes: Vec<(Vec<u8>, Bytes)>,
+    held_responses: Vec<(NodeId, PeerMessage)>,
 }
 
 /// A store that the catalog should register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Unregistered {
+pub(crate) struct UnregisteredStore {
     pub(crate) node: NodeId,
     pub(crate) store: u128,
     pub(crate) wiped: bool,
     /// The node's generation in the catalog when its hello was received.
-    pub(crate) generation: Generation,
+    pub(crate) generation: StoreGeneration,
 }
 
 /// The state of a peer's store, according to the peer's latest hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Heard {
+struct PeerHello {
     store: u128,
-    standing: Standing,
+    state: BootstrapState,
     /// The peer's generation in the catalog when the hello was received. This record is outdated
     /// once that generation changes.
-    generation: Generation,
+    generation: StoreGeneration,
     /// The highest progress counters received for this store.
-    known: Known,
+    position: KnownStorePosition,
 }
 
-impl Admission {
+impl Bootstrap {
     /// Loads the node's identity and the store ids of its peers. An empty store gets a new random
     /// id.
     ///
@@ -135,13 +137,12 @@ impl Admission {
         let stored = stored
             .map(|bytes| NodeIdentityKey::decode_record(&key, &bytes))
             .transpose()?;
-        if let Some(found) = stored
-            .as_ref()
-            .filter(|found| (&found.cluster, found.node) != (&config.seed.cluster, config.node))
-        {
+        if let Some(identity) = stored.as_ref().filter(|identity| {
+            (&identity.cluster, identity.node) != (&config.seed.cluster, config.node)
+        }) {
             return Err(OpenError::ForeignStore {
-                cluster: found.cluster.clone(),
-                node: found.node,
+                cluster: identity.cluster.clone(),
+                node: identity.node,
                 wanted_cluster: config.seed.cluster.clone(),
                 wanted_node: config.node,
             });
@@ -152,30 +153,30 @@ impl Admission {
             store: store_id::new(config.announcement.level, rng.random()),
             admitted: None,
         };
-        let mut admission = Self {
-            written: stored.is_some(),
+        let mut bootstrap = Self {
+            identity_durable: stored.is_some(),
             identity: stored.unwrap_or(fresh),
-            wiped: config.joins,
-            answers: BTreeMap::new(),
+            wiped: config.is_joining,
+            responses: BTreeMap::new(),
             hello_due_ns: 0,
-            told_progress: 0,
+            sent_progress: 0,
             progress_due_ns: 0,
-            pass_on_due_ns: 0,
-            stores: load_stores(read)?,
-            heard: BTreeMap::new(),
+            forward_due_ns: 0,
+            first_store_ids: load_stores(read)?,
+            latest_hellos: BTreeMap::new(),
             progress: load_progress(read, synced_to)?,
-            unwritten: Vec::new(),
-            answers_held: Vec::new(),
+            pending_writes: Vec::new(),
+            held_responses: Vec::new(),
         };
-        if !admission.written {
-            admission.store_identity();
+        if !bootstrap.identity_durable {
+            bootstrap.persist_identity();
         }
-        Ok(admission)
+        Ok(bootstrap)
     }
 
     /// Returns this node's replica id, once its membership is durable.
-    pub(crate) fn replica(&self, node: NodeId) -> Option<ReplicaId> {
-        let generation = self.identity.admitted.filter(|_| self.written)?;
+    pub(crate) fn replica_id(&self, node: NodeId) -> Option<ReplicaId> {
+        let generation = self.identity.admitted.filter(|_| self.identity_durable)?;
         Some(ReplicaId::new(node, generation))
     }
 
@@ -183,9 +184,9 @@ impl Admission {
         &self.identity
     }
 
-    fn store_identity(&mut self) {
-        self.written = false;
-        self.unwritten.push((
+    fn persist_identity(&mut self) {
+        self.identity_durable = false;
+        self.pending_writes.push((
             NodeIdentityKey::encode(),
             NodeIdentityKey::encode_record(&self.identity),
         ));
@@ -193,69 +194,72 @@ impl Admission {
 
     /// Returns whether any records are waiting to be persisted.
     pub(crate) fn has_writes(&self) -> bool {
-        !self.unwritten.is_empty()
+        !self.pending_writes.is_empty()
     }
 
     /// Adds the pending records to the turn's writes. The caller must sync that turn.
-    pub(crate) fn collect(&mut self, work: &mut Workspace<'_>) {
-        for (key, value) in self.unwritten.drain(..) {
+    pub(crate) fn collect_writes(&mut self, work: &mut Workspace<'_>) {
+        for (key, value) in self.pending_writes.drain(..) {
             work.put(key, value);
         }
     }
 
     /// Records that the turn's writes are durable, and sends the responses that were waiting for
     /// them.
-    pub(crate) fn settle(&mut self, out: &mut Outputs) {
-        self.written = true;
-        self.progress.settle();
-        out.messages.append(&mut self.answers_held);
+    pub(crate) fn on_durable(&mut self, out: &mut Outputs) {
+        self.identity_durable = true;
+        self.progress.on_durable();
+        out.messages.append(&mut self.held_responses);
     }
 
     /// Persists that this store must not serve any more, so that the rejection also holds after a
     /// restart at which no peer is reachable.
-    pub(super) fn deny(&mut self, denial: Denial) {
-        self.unwritten
-            .push((DenialKey::encode(), DenialKey::encode_record(denial)));
+    pub(super) fn persist_rejection(&mut self, rejection: StoreRejection) {
+        self.pending_writes.push((
+            StoreRejectionKey::encode(),
+            StoreRejectionKey::encode_record(rejection),
+        ));
     }
 
     /// Sends a round of hellos if one is due. Returns `true` if a reachability check also ran.
-    pub(crate) fn tick(&mut self, now: Now, around: &mut Around<'_>) -> bool {
-        self.found_if_unknown(around);
-        self.unwritten.extend(self.progress.tick(now));
-        let record = around.catalog.nodes.get(&around.config.node);
+    pub(crate) fn tick(&mut self, now: Now, ctx: &mut BootstrapContext<'_>) -> bool {
+        self.try_become_initial_member(ctx);
+        self.pending_writes.extend(self.progress.tick(now));
+        let record = ctx.catalog.nodes.get(&ctx.config.node);
         let registered = record.is_some_and(|record| record.store == Some(self.identity.store));
-        let pause_ms = hello_after_ms(around.clearance, registered);
-        let is_further =
-            around.progress != self.told_progress && now.mono_ns >= self.progress_due_ns;
-        let is_due = self.written && (now.mono_ns >= self.hello_due_ns || is_further);
-        let Some(pause_ms) = pause_ms.filter(|_| is_due) else {
+        let interval_ms = hello_interval_ms(ctx.store_validity, registered);
+        let has_progressed =
+            ctx.progress != self.sent_progress && now.mono_ns >= self.progress_due_ns;
+        let is_due = self.identity_durable && (now.mono_ns >= self.hello_due_ns || has_progressed);
+        let Some(interval_ms) = interval_ms.filter(|_| is_due) else {
             return false;
         };
-        self.hello_due_ns = now.after_ms(pause_ms);
-        let others = others(around.config, around.catalog);
-        self.told_progress = around.progress;
-        self.progress_due_ns = now.after_ms(progress_after_ms(others.len()));
-        let has_looked = around.hearing.look(now, &others);
-        let unheard = detours::are_known(around.catalog).then(|| around.hearing.unheard());
-        let standing = match (self.identity.admitted, self.wiped) {
-            (Some(_), _) => Standing::Member,
-            (None, true) => Standing::Wiped,
-            (None, false) => Standing::Asking,
+        self.hello_due_ns = now.after_ms(interval_ms);
+        let peers = other_nodes(ctx.config, ctx.catalog);
+        self.sent_progress = ctx.progress;
+        self.progress_due_ns = now.after_ms(progress_interval_ms(peers.len()));
+        let has_checked = ctx.reachability.check_if_due(now, &peers);
+        let unreachable =
+            detours::is_supported(ctx.catalog).then(|| ctx.reachability.unreachable_nodes());
+        let state = match (self.identity.admitted, self.wiped) {
+            (Some(_), _) => BootstrapState::Member,
+            (None, true) => BootstrapState::Wiped,
+            (None, false) => BootstrapState::Checking,
         };
         let hello = Message::Hello {
-            cluster: around.config.seed.cluster.clone(),
+            cluster: ctx.config.seed.cluster.clone(),
             store: self.identity.store,
-            standing,
-            unheard: unheard.map(Iterator::collect),
-            contact_ages_ms: contact_ages_ms(now, around),
-            progress: around.progress,
-            run: around.run,
+            state,
+            unreachable: unreachable.map(Iterator::collect),
+            contact_ages_ms: contact_ages_ms(now, ctx),
+            progress: ctx.progress,
+            run: ctx.boot_id,
         };
-        for node in others {
+        for node in peers {
             let hello = PeerMessage::Admission(hello.clone());
-            around.out.messages.push((node, hello));
+            ctx.out.messages.push((node, hello));
         }
-        has_looked
+        has_checked
     }
 
     /// Handles a hello, or a response to a hello, from another node.
@@ -267,81 +271,89 @@ impl Admission {
         &mut self,
         from: NodeId,
         message: Message,
-        around: &mut Around<'_>,
-    ) -> Option<(Testimony, u64)> {
+        ctx: &mut BootstrapContext<'_>,
+    ) -> Option<(StoreReport, u64)> {
         match message {
             // A rejected store does not respond, because its information about other nodes is
             // outdated too.
-            Message::Hello { .. } if matches!(around.clearance, Clearance::Denied(_)) => None,
+            Message::Hello { .. } if matches!(ctx.store_validity, StoreValidity::Rejected(_)) => {
+                None
+            }
             Message::Hello {
                 cluster,
                 store,
-                standing,
-                unheard,
+                state,
+                unreachable,
                 contact_ages_ms: _,
                 progress,
-                run,
+                run: boot_id,
             } => {
-                let mut seed = around.config.seed.nodes.iter();
+                let mut seed = ctx.config.seed.nodes.iter();
                 // A node that joins an existing cluster knows no store ids until it has the
                 // catalog, so it must not confirm any.
-                let is_founding = around.catalog.revision == 0 && !around.config.joins;
-                let known = around.catalog.nodes.contains_key(&from)
-                    || is_founding && seed.any(|node| node.id == from);
-                if known && cluster == around.config.seed.cluster && self.written {
-                    let record = around.catalog.nodes.get(&from);
-                    let before = self.heard.get(&from).filter(|heard| heard.store == store);
-                    let mut known = before.map_or_else(Known::default, |heard| heard.known);
-                    known.hear(run, progress);
-                    let heard = Heard {
+                let is_bootstrapping = ctx.catalog.revision == 0 && !ctx.config.is_joining;
+                let known = ctx.catalog.nodes.contains_key(&from)
+                    || is_bootstrapping && seed.any(|node| node.id == from);
+                if known && cluster == ctx.config.seed.cluster && self.identity_durable {
+                    let record = ctx.catalog.nodes.get(&from);
+                    let previous = self
+                        .latest_hellos
+                        .get(&from)
+                        .filter(|hello| hello.store == store);
+                    let mut known =
+                        previous.map_or_else(KnownStorePosition::default, |hello| hello.position);
+                    known.record(boot_id, progress);
+                    let hello = PeerHello {
                         store,
-                        standing,
+                        state,
                         generation: record.map_or(0, |record| record.generation),
-                        known,
+                        position: known,
                     };
-                    self.heard.insert(from, heard);
+                    self.latest_hellos.insert(from, hello);
                     // A node that is not a member yet may have no catalog, and then responds to no
                     // hello. Its own hello therefore counts as a response.
-                    if standing != Standing::Member {
-                        around.hearing.answers(from);
+                    if state != BootstrapState::Member {
+                        ctx.reachability.record_response(from);
                     }
-                    around.hearing.told(from, unheard);
-                    self.answer(from, heard, run, around);
-                } else if standing == Standing::Member && self.lacks_catalog(&cluster, around) {
-                    let answer = Message::Known {
+                    ctx.reachability.record_report(from, unreachable);
+                    self.respond_to_hello(from, hello, boot_id, ctx);
+                } else if state == BootstrapState::Member
+                    && self.is_joining_without_catalog(&cluster, ctx)
+                {
+                    let response = Message::HelloResponse {
                         store,
                         on_record: store,
                         admitted: None,
-                        instead: None,
-                        run,
-                        earlier: 0,
+                        replaced_by: None,
+                        run: boot_id,
+                        earlier_progress: 0,
                     };
-                    let answer = PeerMessage::Admission(answer);
-                    around.out.messages.push((from, answer));
+                    let response = PeerMessage::Admission(response);
+                    ctx.out.messages.push((from, response));
                 }
                 None
             }
-            Message::Known {
+            Message::HelloResponse {
                 store,
                 on_record,
                 admitted,
-                instead,
-                run,
-                earlier,
+                replaced_by: instead,
+                run: boot_id,
+                earlier_progress: earlier,
             } => {
                 if store != self.identity.store {
                     return None;
                 }
-                around.hearing.answers(from);
-                if let Some(own) = self.identity.admitted {
+                ctx.reachability.record_response(from);
+                if let Some(own_generation) = self.identity.admitted {
                     // A node of an earlier release has only this way to indicate that a later store
                     // than the node's first one is registered.
                     let later = (on_record == NO_STORE).then_some(1);
-                    let instead = instead.or(later.filter(|_| own == 0));
-                    let earlier = if run == around.run { earlier } else { 0 };
-                    return Some((testimony(own, admitted, instead), earlier));
+                    let instead = instead.or(later.filter(|_| own_generation == 0));
+                    let earlier = if boot_id == ctx.boot_id { earlier } else { 0 };
+                    return Some((store_report(own_generation, admitted, instead), earlier));
                 }
-                self.learn(from, on_record, admitted, around);
+                self.handle_response(from, on_record, admitted, ctx);
                 None
             }
         }
@@ -352,104 +364,111 @@ impl Admission {
     /// Such a node responds to the hellos of members without vouching for any store. Without this,
     /// members would consider it unreachable and would not relay the catalog to it while it is
     /// partitioned from the control group's leader.
-    fn lacks_catalog(&self, cluster: &str, around: &Around<'_>) -> bool {
-        let is_new = around.config.joins && around.catalog.revision == 0;
-        is_new && self.written && cluster == around.config.seed.cluster
+    fn is_joining_without_catalog(&self, cluster: &str, ctx: &BootstrapContext<'_>) -> bool {
+        let is_new = ctx.config.is_joining && ctx.catalog.revision == 0;
+        is_new && self.identity_durable && cluster == ctx.config.seed.cluster
     }
 
-    fn answer(&mut self, from: NodeId, heard: Heard, run: u64, around: &mut Around<'_>) {
-        let store = heard.store;
-        let record = around.catalog.nodes.get(&from);
-        let own = record.filter(|record| record.store == Some(store));
-        let admitted = own.map(|record| record.generation);
-        let new = !self.stores.contains_key(&from);
-        let first = *self.stores.entry(from).or_insert(store);
-        let may_found = record.is_none_or(|record| record.generation == 0);
+    fn respond_to_hello(
+        &mut self,
+        from: NodeId,
+        hello: PeerHello,
+        boot_id: u64,
+        ctx: &mut BootstrapContext<'_>,
+    ) {
+        let store = hello.store;
+        let record = ctx.catalog.nodes.get(&from);
+        let matching = record.filter(|record| record.store == Some(store));
+        let admitted = matching.map(|record| record.generation);
+        let is_new = !self.first_store_ids.contains_key(&from);
+        let first = *self.first_store_ids.entry(from).or_insert(store);
+        let can_bootstrap = record.is_none_or(|record| record.generation == 0);
         // Prefer the catalog's record: if this node joined later than the sender, the first store
         // id that it received was the sender's newest one.
         let registered = record.and_then(|record| record.store);
         let first = registered.unwrap_or(first);
-        let on_record = if may_found { first } else { NO_STORE };
-        let other = record.filter(|_| registered.is_some_and(|registered| registered != store));
-        let answer = (
+        let on_record = if can_bootstrap { first } else { NO_STORE };
+        let replacement =
+            record.filter(|_| registered.is_some_and(|registered| registered != store));
+        let response = (
             from,
-            PeerMessage::Admission(Message::Known {
+            PeerMessage::Admission(Message::HelloResponse {
                 store,
                 on_record,
                 admitted,
-                instead: other.map(|record| record.generation),
-                run,
-                earlier: heard.known.earlier(run),
+                replaced_by: replacement.map(|record| record.generation),
+                run: boot_id,
+                earlier_progress: hello.position.highest_from_other_boots(boot_id),
             }),
         );
-        if new {
-            self.unwritten.push((
+        if is_new {
+            self.pending_writes.push((
                 PeerStoreKey::encode(from),
                 PeerStoreKey::encode_record(store),
             ));
         }
         if self.has_writes() {
-            self.answers_held.push(answer);
+            self.held_responses.push(response);
         } else {
-            around.out.messages.push(answer);
+            ctx.out.messages.push(response);
         }
     }
 
-    fn learn(
+    fn handle_response(
         &mut self,
         from: NodeId,
         on_record: u128,
-        admitted: Option<Generation>,
-        around: &mut Around<'_>,
+        admitted: Option<StoreGeneration>,
+        ctx: &mut BootstrapContext<'_>,
     ) {
-        self.answers.insert(from, on_record);
+        self.responses.insert(from, on_record);
         if on_record != self.identity.store && !self.wiped {
             self.wiped = true;
             self.hello_due_ns = 0;
-            around.out.notices.push(Notice::Wiped);
+            ctx.out.notices.push(Notice::Wiped);
         }
         match admitted {
             Some(generation) if self.wiped && generation > 0 => {
-                self.become_member(generation, around.out);
+                self.become_member(generation, ctx.out);
             }
-            Some(_) | None => self.found_if_unknown(around),
+            Some(_) | None => self.try_become_initial_member(ctx),
         }
     }
 
     /// Makes this node an initial member if a majority of the other nodes have never seen a
     /// different store id for it.
-    fn found_if_unknown(&mut self, around: &mut Around<'_>) {
-        let others = around
+    fn try_become_initial_member(&mut self, ctx: &mut BootstrapContext<'_>) {
+        let others = ctx
             .config
             .seed
             .nodes
             .iter()
-            .filter(|node| node.id != around.config.node)
+            .filter(|node| node.id != ctx.config.node)
             .count();
         let majority = if others == 0 {
             0
         } else {
             (others / 2).saturating_add(1)
         };
-        let member = self.identity.admitted.is_some();
-        if self.written && !member && !self.wiped && self.answers.len() >= majority {
-            self.become_member(0, around.out);
+        let is_member = self.identity.admitted.is_some();
+        if self.identity_durable && !is_member && !self.wiped && self.responses.len() >= majority {
+            self.become_member(0, ctx.out);
         }
     }
 
-    fn become_member(&mut self, generation: Generation, out: &mut Outputs) {
+    fn become_member(&mut self, generation: StoreGeneration, out: &mut Outputs) {
         self.identity.admitted = Some(generation);
         self.hello_due_ns = 0;
-        self.store_identity();
+        self.persist_identity();
         out.notices.push(Notice::Admitted);
     }
 
     /// Returns whether unregistered stores are due to be forwarded to the control group's leader,
     /// and if so restarts the timer. The interval equals that of hellos.
-    pub(crate) fn may_pass_on(&mut self, now: Now) -> bool {
-        let due = now.mono_ns >= self.pass_on_due_ns;
+    pub(crate) fn poll_forward_timer(&mut self, now: Now) -> bool {
+        let due = now.mono_ns >= self.forward_due_ns;
         if due {
-            self.pass_on_due_ns = now.after_ms(HELLO_MS);
+            self.forward_due_ns = now.after_ms(HELLO_INTERVAL_MS);
         }
         due
     }
@@ -457,32 +476,39 @@ impl Admission {
     /// Returns the stores that the control group's leader should register. Each entry includes
     /// whether the node was wiped, and the node's generation in the catalog when its hello was
     /// received.
-    pub(crate) fn unregistered(&self, config: &CoreConfig, catalog: &Catalog) -> Vec<Unregistered> {
+    pub(crate) fn unregistered_stores(
+        &self,
+        config: &CoreConfig,
+        catalog: &Catalog,
+    ) -> Vec<UnregisteredStore> {
         let own = self.identity.admitted.map(|_| {
             let record = catalog.nodes.get(&config.node);
-            let heard = Heard {
+            let hello = PeerHello {
                 store: self.identity.store,
-                standing: Standing::Member,
+                state: BootstrapState::Member,
                 generation: record.map_or(0, |record| record.generation),
-                known: Known::default(),
+                position: KnownStorePosition::default(),
             };
-            (config.node, heard)
+            (config.node, hello)
         });
-        let heard = self.heard.iter().map(|(node, said)| (*node, *said));
-        let due = heard.chain(own).filter(|(node, heard)| {
+        let hello = self
+            .latest_hellos
+            .iter()
+            .map(|(node, latest)| (*node, *latest));
+        let due = hello.chain(own).filter(|(node, hello)| {
             let record = catalog.nodes.get(node);
-            let record = record.filter(|record| record.generation == heard.generation);
-            record.is_some_and(|record| match heard.standing {
-                Standing::Asking => false,
-                Standing::Wiped => record.store != Some(heard.store),
-                Standing::Member => record.store.is_none(),
+            let record = record.filter(|record| record.generation == hello.generation);
+            record.is_some_and(|record| match hello.state {
+                BootstrapState::Checking => false,
+                BootstrapState::Wiped => record.store != Some(hello.store),
+                BootstrapState::Member => record.store.is_none(),
             })
         });
-        due.map(|(node, heard)| Unregistered {
+        due.map(|(node, hello)| UnregisteredStore {
             node,
-            store: heard.store,
-            wiped: heard.standing == Standing::Wiped,
-            generation: heard.generation,
+            store: hello.store,
+            wiped: hello.state == BootstrapState::Wiped,
+            generation: hello.generation,
         })
         .collect()
     }
@@ -490,16 +516,19 @@ impl Admission {
 
 /// Returns the age of the last contact with each node that counts as unreachable although that
 /// contact is recent.
-fn contact_ages_ms(now: Now, around: &Around<'_>) -> BTreeMap<NodeId, u64> {
-    if around.catalog.level < Level::CONTACT_AGES {
+fn contact_ages_ms(now: Now, ctx: &BootstrapContext<'_>) -> BTreeMap<NodeId, u64> {
+    if ctx.catalog.level < FeatureLevel::CONTACT_AGES {
         return BTreeMap::new();
     }
-    let age = |node| Some((node, around.contacts.recent_age_ms(now, node)?));
-    around.hearing.unheard().filter_map(age).collect()
+    let age = |node| Some((node, ctx.contacts.recent_age_ms(now, node)?));
+    ctx.reachability
+        .unreachable_nodes()
+        .filter_map(age)
+        .collect()
 }
 
 /// Returns all other nodes: from the catalog, or from the cluster file while there is no catalog.
-fn others(config: &CoreConfig, catalog: &Catalog) -> Vec<NodeId> {
+fn other_nodes(config: &CoreConfig, catalog: &Catalog) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = catalog.nodes.keys().copied().collect();
     if catalog.revision == 0 {
         nodes = config.seed.nodes.iter().map(|node| node.id).collect();
@@ -508,31 +537,34 @@ fn others(config: &CoreConfig, catalog: &Catalog) -> Vec<NodeId> {
     nodes
 }
 
-fn load_progress(read: &dyn Read, synced_to: u64) -> Result<Progress, Error> {
+fn load_progress(read: &dyn Read, synced_to: u64) -> Result<StoreProgress, Error> {
     let stored = StoreOffsetKey::encode();
     let record = read.get(&stored)?;
     let offset = record.map(|record| StoreOffsetKey::decode_record(&stored, &record));
-    Ok(Progress::begin(offset.transpose()?.unwrap_or(0), synced_to))
+    Ok(StoreProgress::new(
+        offset.transpose()?.unwrap_or(0),
+        synced_to,
+    ))
 }
 
 fn load_stores(read: &dyn Read) -> Result<BTreeMap<NodeId, u128>, Error> {
     let (from, to) = PeerStoreKey::range();
-    let mut found = Ok(BTreeMap::new());
+    let mut result = Ok(BTreeMap::new());
     read.scan(&from, &to, &mut |key, value| {
         let record = PeerStoreKey::node(key)
             .and_then(|node| Ok((node, PeerStoreKey::decode_record(key, value)?)));
-        match (record, &mut found) {
+        match (record, &mut result) {
             (Ok((node, store)), Ok(stores)) => {
                 stores.insert(node, store);
                 ControlFlow::Continue(())
             }
             (Err(error), _) => {
-                found = Err(error);
+                result = Err(error);
                 ControlFlow::Break(())
             }
             (Ok(_), Err(_)) => ControlFlow::Break(()),
         }
     })
     .map_err(Error::from)?;
-    found
+    result
 }

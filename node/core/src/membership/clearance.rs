@@ -22,33 +22,33 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::clearance::{Clearance, Denial};
-use crate::api::message::Admission as Said;
+use crate::api::clearance::{StoreRejection, StoreValidity};
+use crate::api::message::Admission;
 use crate::api::origin::Origin;
 use crate::api::request::Request;
 use crate::catalog::Catalog;
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::ids::{Generation, NodeId};
-use crate::membership::Members;
-use crate::membership::admission::{Admission, Around, HELLO_MS};
-use crate::node::Node;
-use crate::store::keys::{DenialKey, NodeIdentity};
+use crate::ids::{NodeId, StoreGeneration};
+use crate::membership::Membership;
+use crate::membership::admission::{Bootstrap, BootstrapContext, HELLO_INTERVAL_MS};
+use crate::node::NodeContext;
+use crate::store::keys::{NodeIdentity, StoreRejectionKey};
 use crate::time::Now;
 
 /// Interval between rounds of hellos while the node is waiting for responses before it serves
 /// clients.
-const ASK_MS: u64 = 100;
+const CHECK_INTERVAL_MS: u64 = 100;
 
 /// Interval between rounds of hellos while the node is serving. A peer that does not respond
 /// becomes unreachable (`reachability`).
-const ASK_AGAIN_MS: u64 = 1_000;
+const RECHECK_INTERVAL_MS: u64 = 1_000;
 
 /// A peer's report on the store of the node that sent it a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Testimony {
+pub(crate) enum StoreReport {
     /// The store is registered in the peer's catalog.
-    OnRecord,
+    Registered,
     /// The peer's catalog has no store for the node, or only an earlier one.
     Unknown,
     /// Another store has replaced this one.
@@ -59,35 +59,35 @@ pub(crate) enum Testimony {
 ///
 /// `admitted` is set if the peer's catalog has this store. `replacement` is the node's generation
 /// if that catalog has a different store.
-pub(super) fn testimony(
-    own: Generation,
-    admitted: Option<Generation>,
-    instead: Option<Generation>,
-) -> Testimony {
-    match (admitted, instead) {
-        (Some(_), _) => Testimony::OnRecord,
+pub(super) fn store_report(
+    own: StoreGeneration,
+    admitted: Option<StoreGeneration>,
+    replacement: Option<StoreGeneration>,
+) -> StoreReport {
+    match (admitted, replacement) {
+        (Some(_), _) => StoreReport::Registered,
         // The peer's catalog is outdated.
-        (None, Some(other)) if other < own => Testimony::Unknown,
-        (None, Some(_)) => Testimony::Replaced,
-        (None, None) => Testimony::Unknown,
+        (None, Some(other)) if other < own => StoreReport::Unknown,
+        (None, Some(_)) => StoreReport::Replaced,
+        (None, None) => StoreReport::Unknown,
     }
 }
 
 /// Returns the interval until the next round of hellos, or `None` if the node sends no more hellos.
-pub(super) const fn hello_after_ms(clearance: Clearance, is_registered: bool) -> Option<u64> {
-    match clearance {
-        Clearance::Asked => Some(ASK_MS),
-        Clearance::Given if is_registered => Some(ASK_AGAIN_MS),
-        Clearance::Given => Some(HELLO_MS),
-        Clearance::Denied(_) => None,
+pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bool) -> Option<u64> {
+    match validity {
+        StoreValidity::Checking => Some(CHECK_INTERVAL_MS),
+        StoreValidity::Valid if is_registered => Some(RECHECK_INTERVAL_MS),
+        StoreValidity::Valid => Some(HELLO_INTERVAL_MS),
+        StoreValidity::Rejected(_) => None,
     }
 }
 
 /// The peers that have responded about this node's store since the node started.
 #[derive(Debug, Default)]
-pub(crate) struct Asked {
-    since: Now,
-    answered: BTreeSet<NodeId>,
+pub(crate) struct ValidityPoll {
+    started: Now,
+    responded: BTreeSet<NodeId>,
 }
 
 /// Returns whether the catalog has a different store registered for the node, with a generation
@@ -100,112 +100,115 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
         .is_some_and(|(record, own)| record.generation >= own)
 }
 
-impl Members {
+impl Membership {
     /// Initializes the store's validity at startup. Loads a persisted rejection if there is one.
     /// Otherwise, if the stored catalog lists other nodes, the store must be checked with them
     /// before the node serves.
-    pub(crate) fn begin_clearance(&mut self, node: &Node) -> Result<(), Error> {
-        if node.config.planted.old_disk_serves.is_on() {
+    pub(crate) fn init_store_validity(&mut self, node: &NodeContext) -> Result<(), Error> {
+        if node.config.injected_bugs.old_disk_serves.is_on() {
             return Ok(());
         }
-        let stored = DenialKey::encode();
-        let denial = node.engine.get(&stored)?;
-        let denial = denial.map(|record| DenialKey::decode_record(&stored, &record));
+        let key = StoreRejectionKey::encode();
+        let rejection = node.engine.get(&key)?;
+        let rejection = rejection.map(|record| StoreRejectionKey::decode_record(&key, &record));
         let own = node.config.node;
-        self.asked.since = node.now;
-        if let Some(denial) = denial.transpose()? {
-            self.clearance = Clearance::Denied(denial);
+        self.validity_poll.started = node.now;
+        if let Some(rejection) = rejection.transpose()? {
+            self.store_validity = StoreValidity::Rejected(rejection);
         } else if node.catalog.nodes.keys().any(|other| *other != own)
-            && self.clearance == Clearance::Given
+            && self.store_validity == StoreValidity::Valid
         {
-            self.clearance = Clearance::Asked;
+            self.store_validity = StoreValidity::Checking;
         }
         Ok(())
     }
 
     /// Declares the store valid once all other nodes have responded or the timeout has passed.
-    pub(crate) fn tick_clearance(&mut self, node: &Node, desk: &mut Desk) {
-        let (own, asked) = (node.config.node, &self.asked);
+    pub(crate) fn tick_store_validity(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+        let (own, poll) = (node.config.node, &self.validity_poll);
         let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
-        let have_answered = others.all(|other| asked.answered.contains(other));
-        let waited = node.now.mono_ns >= asked.since.after_ms(node.config.timing.clearance_ms);
-        if self.admission.is_some()
-            && self.clearance == Clearance::Asked
-            && (have_answered || waited)
+        let all_responded = others.all(|other| poll.responded.contains(other));
+        let timed_out = node.now.mono_ns
+            >= poll
+                .started
+                .after_ms(node.config.timing.store_validation_ms);
+        if self.bootstrap.is_some()
+            && self.store_validity == StoreValidity::Checking
+            && (all_responded || timed_out)
         {
-            self.learn_clearance(node, desk, Clearance::Given);
+            self.set_store_validity(node, desk, StoreValidity::Valid);
         }
     }
 
     /// Calls `action` with the hello protocol's state and its context. Returns `None` on every core
     /// except core 0.
-    fn admit<T>(
+    fn with_bootstrap<T>(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
-        act: impl FnOnce(&mut Admission, &mut Around<'_>) -> T,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        action: impl FnOnce(&mut Bootstrap, &mut BootstrapContext<'_>) -> T,
     ) -> Option<T> {
-        let progress = self.progress(node);
-        let mut around = Around {
+        let progress = self.store_progress(node);
+        let mut ctx = BootstrapContext {
             config: &node.config,
             catalog: &node.catalog,
-            clearance: self.clearance,
-            hearing: &mut self.hearing,
+            store_validity: self.store_validity,
+            reachability: &mut self.reachability,
             contacts: &self.contacts,
             progress,
-            run: node.boot,
+            boot_id: node.boot_id,
             out: &mut desk.out,
         };
-        let admission = self.admission.as_mut()?;
-        Some(act(admission, &mut around))
+        let bootstrap = self.bootstrap.as_mut()?;
+        Some(action(bootstrap, &mut ctx))
     }
 
     /// Sends hellos if they are due, and updates the relay routes after each reachability check.
-    pub(crate) fn tick_admission(&mut self, node: &Node, desk: &mut Desk) {
-        let ticked = self.admit(node, &mut *desk, |admission, around| {
-            admission.tick(node.now, around)
+    pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+        let has_checked = self.with_bootstrap(node, &mut *desk, |bootstrap, ctx| {
+            bootstrap.tick(node.now, ctx)
         });
-        if ticked == Some(true) {
+        if has_checked == Some(true) {
             let nodes = &node.catalog.nodes;
             self.contacts.retain(|other| nodes.contains_key(other));
-            self.find_detours(node, desk);
+            self.update_relay_routes(node, desk);
         }
     }
 
     /// Handles a hello or a response to one. For a response about this node's store, returns the
     /// peer's report and the highest progress counter that the peer received from earlier starts of
     /// this node.
-    pub(super) fn hear(
+    pub(super) fn handle_hello_message(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
         from: NodeId,
-        said: Said,
-    ) -> Option<(Testimony, u64)> {
+        message: Admission,
+    ) -> Option<(StoreReport, u64)> {
         // A node that responds is directly reachable, so any earlier relay route to it is obsolete.
-        if matches!(said, Said::Known { .. }) {
-            self.strangers.remove(&from);
+        if matches!(message, Admission::HelloResponse { .. }) {
+            self.unknown_node_relays.remove(&from);
         }
-        self.record_contact(node, from, &said);
-        let heard = self.admit(node, desk, |admission, around| {
-            admission.receive(from, said, around)
+        self.record_contact(node, from, &message);
+        let report = self.with_bootstrap(node, desk, |bootstrap, ctx| {
+            bootstrap.receive(from, message, ctx)
         });
-        let heard = heard.flatten();
-        if heard.is_some() {
-            self.asked.answered.insert(from);
+        let report = report.flatten();
+        if report.is_some() {
+            self.validity_poll.responded.insert(from);
         }
-        heard
+        report
     }
 
     /// Records a message as a contact with its sender, and the sender's own contacts if it is a
     /// hello.
-    fn record_contact(&mut self, node: &Node, from: NodeId, message: &Said) {
+    fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &Admission) {
         if !node.catalog.nodes.contains_key(&from) {
             return;
         }
         self.contacts.record(node.now, from);
-        if let Said::Hello {
-            unheard: Some(unreachable),
+        if let Admission::Hello {
+            unreachable: Some(unreachable),
             contact_ages_ms,
             ..
         } = message
@@ -216,41 +219,41 @@ impl Members {
     }
 
     /// Sets the store's validity, and returns whether it changed. A rejection is final.
-    pub(super) fn learn_clearance(
+    pub(super) fn set_store_validity(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
-        clearance: Clearance,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        validity: StoreValidity,
     ) -> bool {
-        let known = self.clearance;
-        if node.config.planted.old_disk_serves.is_on()
-            || known == clearance
-            || matches!(known, Clearance::Denied(_))
+        let current = self.store_validity;
+        if node.config.injected_bugs.old_disk_serves.is_on()
+            || current == validity
+            || matches!(current, StoreValidity::Rejected(_))
         {
             return false;
         }
-        self.clearance = clearance;
-        if let Some(admission) = &mut self.admission {
+        self.store_validity = validity;
+        if let Some(bootstrap) = &mut self.bootstrap {
             // Only a replacement is persisted. A removed node is notified of its removal again at
             // every start.
-            if clearance == Clearance::Denied(Denial::Replaced) {
-                admission.deny(Denial::Replaced);
+            if validity == StoreValidity::Rejected(StoreRejection::Replaced) {
+                bootstrap.persist_rejection(StoreRejection::Replaced);
             }
-            desk.out.clearance = Some(clearance);
+            desk.out.store_validity = Some(validity);
         }
         true
     }
 
     /// Returns whether a request may be served, given the store's validity. Status requests and
     /// this node's internal requests are always accepted, so that its groups keep running.
-    pub(crate) fn may_take(&self, node: &Node, origin: Origin, request: &Request) -> bool {
-        let is_own = match origin {
+    pub(crate) fn can_accept(&self, node: &NodeContext, origin: Origin, request: &Request) -> bool {
+        let is_internal = match origin {
             Origin::Driver(_) => false,
             Origin::Peer(from, _) => from == node.config.node,
-            Origin::Core | Origin::Inner(_) => true,
+            Origin::Core | Origin::Internal(_) => true,
         };
         let is_status = matches!(request, Request::Groups | Request::Lag { .. });
-        is_own || is_status || self.clearance == Clearance::Given
+        is_internal || is_status || self.store_validity == StoreValidity::Valid
     }
 }
 
@@ -259,16 +262,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_store_that_is_not_older_takes_the_place_of_another() {
-        let said = [
-            (0, Some(0), None, Testimony::OnRecord),
-            (0, None, Some(1), Testimony::Replaced),
-            (2, None, Some(1), Testimony::Unknown),
-            (2, None, Some(2), Testimony::Replaced),
-            (0, None, None, Testimony::Unknown),
+    fn store_is_replaced_only_by_one_that_is_not_older() {
+        let cases = [
+            (0, Some(0), None, StoreReport::Registered),
+            (0, None, Some(1), StoreReport::Replaced),
+            (2, None, Some(1), StoreReport::Unknown),
+            (2, None, Some(2), StoreReport::Replaced),
+            (0, None, None, StoreReport::Unknown),
         ];
-        for (own, admitted, instead, expected) in said {
-            assert_eq!(testimony(own, admitted, instead), expected);
+        for (own, admitted, replacement, expected) in cases {
+            assert_eq!(store_report(own, admitted, replacement), expected);
         }
     }
 }

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_direct_contact_is_recent_for_five_seconds() {
+    fn direct_contact_is_recent_for_five_seconds() {
         let mut contacts = Contacts::default();
         assert_eq!(contacts.recent_age_ms(at(0), PEER), None);
         contacts.record(at(1_000), PEER);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reported_age_counts_although_the_link_is_reported_as_down() {
+    fn reported_age_counts_although_the_link_is_reported_as_down() {
         let mut contacts = Contacts::default();
         contacts.record_report(at(10_000), PEER, &[THIRD], &BTreeMap::new());
         assert!(!contacts.has_reached(at(10_000), PEER, THIRD));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn without_ages_the_last_contact_follows_from_the_first_report_of_the_loss() {
+    fn without_ages_the_last_contact_is_inferred_from_the_first_unreachable_report() {
         let mut contacts = Contacts::default();
         contacts.record_report(at(10_000), PEER, &[], &BTreeMap::new());
         assert!(contacts.has_reached(at(10_000), PEER, THIRD));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_absurd_age_and_a_removed_peer_are_no_evidence() {
+    fn huge_age_or_removed_peer_is_not_evidence_of_contact() {
         let mut contacts = Contacts::default();
         contacts.record_report(at(10_000), PEER, &[THIRD], &[(THIRD, u64::MAX)].into());
         assert!(!contacts.has_reached(at(10_000), PEER, THIRD));

@@ -30,153 +30,185 @@ use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 
-use super::Members;
-use super::hearing::Hearing;
+use super::Membership;
+use super::hearing::Reachability;
 use crate::api::address;
-use crate::api::detour::{Detour, Detours};
-use crate::api::fitness::Unfit;
+use crate::api::detour::{RelayRoutes, RelayedMessage};
+use crate::api::fitness::IneligibleNodes;
 use crate::api::message::PeerMessage;
 use crate::catalog::Catalog;
-use crate::catalog::level::Level;
-use crate::desk::Desk;
+use crate::catalog::level::FeatureLevel;
+use crate::desk::RequestTracker;
 use crate::ids::NodeId;
 use crate::limits::NODES_MAX;
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// Returns whether every node supports relayed messages, so that hellos may list the nodes that
 /// their sender cannot reach.
-pub(super) fn are_known(catalog: &Catalog) -> bool {
-    catalog.level >= Level::AGREED_TIME
+pub(super) fn is_supported(catalog: &Catalog) -> bool {
+    catalog.level >= FeatureLevel::AGREED_TIME
 }
 
 /// Chooses a relay for each node that is unreachable from `own`. Nodes for which there is no relay
 /// are omitted.
-fn find(catalog: &Catalog, own: NodeId, hearing: &Hearing, unfit: &Unfit) -> Detours {
-    let detour = |to: NodeId| {
-        let able = able_to_reach(catalog, own, to, hearing);
-        Some((to, one_of(&able, to, unfit)?))
+fn compute_routes(
+    catalog: &Catalog,
+    own: NodeId,
+    reachability: &Reachability,
+    ineligible: &IneligibleNodes,
+) -> RelayRoutes {
+    let route = |to: NodeId| {
+        let candidates = relay_candidates(catalog, own, to, reachability);
+        Some((to, choose_relay(&candidates, to, ineligible)?))
     };
-    hearing.unheard().filter_map(detour).collect()
+    reachability.unreachable_nodes().filter_map(route).collect()
 }
 
 /// Returns the nodes that can relay messages from `own` to the unreachable node `to`.
-fn able_to_reach(catalog: &Catalog, own: NodeId, to: NodeId, hearing: &Hearing) -> Vec<NodeId> {
+fn relay_candidates(
+    catalog: &Catalog,
+    own: NodeId,
+    to: NodeId,
+    reachability: &Reachability,
+) -> Vec<NodeId> {
     let zone_of = |node| catalog.nodes.get(&node).map(|record| record.zone);
-    let (Some(here), Some(there)) = (zone_of(own), zone_of(to)) else {
+    let (Some(own_zone), Some(target_zone)) = (zone_of(own), zone_of(to)) else {
         return Vec::new();
     };
     let nodes = |zone: ZoneId| {
         let nodes = catalog.nodes.iter();
         nodes.filter_map(move |(node, record)| (record.zone == zone).then_some(*node))
     };
-    let beside = nodes(here).chain(nodes(there));
-    let hear_it: Vec<NodeId> = beside
-        .filter(|node| hearing.is_heard_by(*node, to))
+    let in_either_zone = nodes(own_zone).chain(nodes(target_zone));
+    let one_hop: Vec<NodeId> = in_either_zone
+        .filter(|node| reachability.can_peer_reach(*node, to))
         .collect();
-    if !hear_it.is_empty() || nodes(there).any(|node| node == own || hearing.hears(node)) {
-        return hear_it;
+    if !one_hop.is_empty()
+        || nodes(target_zone).any(|node| node == own || reachability.is_reachable(node))
+    {
+        return one_hop;
     }
-    let hears_any = |node: &NodeId| nodes(there).any(|other| hearing.is_heard_by(*node, other));
-    nodes(here).filter(hears_any).collect()
+    let reaches_zone =
+        |node: &NodeId| nodes(target_zone).any(|other| reachability.can_peer_reach(*node, other));
+    nodes(own_zone).filter(reaches_zone).collect()
 }
 
 /// Chooses the relay for `to` from `candidates`. The choice depends on `to`, so that no single node
 /// relays all traffic. If possible, nodes that are shutting down or have disk problems are avoided.
-fn one_of(able: &[NodeId], to: NodeId, unfit: &Unfit) -> Option<NodeId> {
-    let is_fit = |node: &&NodeId| !unfit.contains_key(node);
-    let fit: Vec<NodeId> = able.iter().filter(is_fit).copied().collect();
-    let from = if fit.is_empty() { able } else { &fit };
-    let turn = usize::try_from(to.0).unwrap_or(0).checked_rem(from.len())?;
-    from.get(turn).copied()
+fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &IneligibleNodes) -> Option<NodeId> {
+    let is_healthy = |node: &&NodeId| !ineligible.contains_key(node);
+    let healthy: Vec<NodeId> = candidates.iter().filter(is_healthy).copied().collect();
+    let pool = if healthy.is_empty() {
+        candidates
+    } else {
+        &healthy
+    };
+    let index = usize::try_from(to.0).unwrap_or(0).checked_rem(pool.len())?;
+    pool.get(index).copied()
 }
 
-impl Members {
+impl Membership {
     /// Recomputes the relay routes on core 0 after a reachability check.
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
     /// their unreachable nodes in hellos, all nodes support relaying.
-    pub(super) fn find_detours(&mut self, node: &Node, desk: &mut Desk) {
-        let found = find(&node.catalog, node.config.node, &self.hearing, &self.unfit);
+    pub(super) fn update_relay_routes(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+        let routes = compute_routes(
+            &node.catalog,
+            node.config.node,
+            &self.reachability,
+            &self.ineligible,
+        );
         let nodes = &node.catalog.nodes;
-        self.strangers.retain(|other, _| !nodes.contains_key(other));
-        if *self.detours != found && !node.config.planted.no_detours.is_on() {
-            self.detours = Arc::new(found);
-            desk.out.detours = Some(Arc::clone(&self.detours));
+        self.unknown_node_relays
+            .retain(|other, _| !nodes.contains_key(other));
+        if *self.relays != routes && !node.config.injected_bugs.no_relays.is_on() {
+            self.relays = Arc::new(routes);
+            desk.out.relay_routes = Some(Arc::clone(&self.relays));
         }
     }
 
     /// Returns the relay for messages to `to`, or `None` if they are sent directly.
-    fn detour_to(&self, node: &Node, to: NodeId) -> Option<NodeId> {
-        let known = self.detours.get(&to);
-        let is_stranger = || !node.catalog.nodes.contains_key(&to);
-        let answered = || self.strangers.get(&to).filter(|_| is_stranger());
-        known.or_else(answered).copied()
+    fn relay_for(&self, node: &NodeContext, to: NodeId) -> Option<NodeId> {
+        let route = self.relays.get(&to);
+        let is_unknown = || !node.catalog.nodes.contains_key(&to);
+        let return_route = || self.unknown_node_relays.get(&to).filter(|_| is_unknown());
+        route.or_else(return_route).copied()
     }
 
     /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
     /// every point at which a driver may collect the outgoing messages.
-    pub(crate) fn take_detours(&self, node: &Node, desk: &mut Desk) {
-        if self.detours.is_empty() && self.strangers.is_empty() {
+    pub(crate) fn relay_outgoing(&self, node: &NodeContext, desk: &mut RequestTracker) {
+        if self.relays.is_empty() && self.unknown_node_relays.is_empty() {
             return;
         }
         let messages = std::mem::take(&mut desk.out.messages).into_iter();
-        let messages = messages.map(|(to, message)| self.on_its_way(node, to, message));
+        let messages = messages.map(|(to, message)| self.route_message(node, to, message));
         desk.out.messages = messages.collect();
     }
 
     /// Returns the next hop of a message for `to`, and the message to send there, wrapped for
     /// relaying if needed.
-    fn on_its_way(&self, node: &Node, to: NodeId, message: PeerMessage) -> (NodeId, PeerMessage) {
-        let Some(by) = self.detour_to(node, to) else {
+    fn route_message(
+        &self,
+        node: &NodeContext,
+        to: NodeId,
+        message: PeerMessage,
+    ) -> (NodeId, PeerMessage) {
+        let Some(via) = self.relay_for(node, to) else {
             return (to, message);
         };
-        let detour = match message {
-            PeerMessage::Admission(_) | PeerMessage::Detour(Detour { again: false, .. }) => {
+        let relayed = match message {
+            PeerMessage::Admission(_)
+            | PeerMessage::Relayed(RelayedMessage {
+                can_relay_again: false,
+                ..
+            }) => {
                 return (to, message);
             }
-            PeerMessage::Detour(detour) => Detour {
-                again: false,
-                ..detour
+            PeerMessage::Relayed(relayed) => RelayedMessage {
+                can_relay_again: false,
+                ..relayed
             },
             PeerMessage::Raft { .. }
             | PeerMessage::Forward { .. }
-            | PeerMessage::Forwarded { .. }
+            | PeerMessage::ForwardResponse { .. }
             | PeerMessage::Replication { .. }
-            | PeerMessage::RaftSnapshot { .. } => Detour {
+            | PeerMessage::RaftSnapshot { .. } => RelayedMessage {
                 from: node.config.node,
                 to,
-                again: true,
+                can_relay_again: true,
                 message: Box::new(address::outgoing(
                     message,
                     u64::from(node.config.core_index),
                 )),
             },
         };
-        (by, PeerMessage::Detour(detour))
+        (via, PeerMessage::Relayed(relayed))
     }
 
     /// Handles a relayed message received from the node `via`. If the message is for this node,
     /// returns its original sender and its content. Otherwise forwards it and returns `None`.
-    pub(crate) fn detoured(
+    pub(crate) fn receive_relayed(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
-        by: NodeId,
-        detour: Detour,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        via: NodeId,
+        relayed: RelayedMessage,
     ) -> Option<(NodeId, PeerMessage)> {
         // Links from a removed node are rejected, so its relayed messages are dropped too.
-        if node.catalog.has_removed(detour.from) {
+        if node.catalog.has_removed(relayed.from) {
             return None;
         }
-        if detour.to != node.config.node {
-            let message = (detour.to, PeerMessage::Detour(detour));
+        if relayed.to != node.config.node {
+            let message = (relayed.to, PeerMessage::Relayed(relayed));
             desk.out.messages.push(message);
             return None;
         }
-        let is_stranger = !node.catalog.nodes.contains_key(&detour.from);
-        if is_stranger && self.strangers.len() < NODES_MAX {
-            self.strangers.insert(detour.from, by);
+        let is_unknown = !node.catalog.nodes.contains_key(&relayed.from);
+        if is_unknown && self.unknown_node_relays.len() < NODES_MAX {
+            self.unknown_node_relays.insert(relayed.from, via);
         }
-        Some((detour.from, address::as_known(*detour.message)))
+        Some((relayed.from, address::strip_core_index(*relayed.message)))
     }
 }

@@ -12,51 +12,57 @@ use std::sync::Arc;
 
 use raft::eraftpb::MessageType;
 
-use crate::api::fitness::Fitness;
+use crate::api::fitness::NodeCondition;
 use crate::api::message::{PeerMessage, RaftSnapshot, Replication};
 use crate::ids::{GroupId, NodeId};
-use crate::limits::HANDOVERS_MAX;
-use crate::membership::Members;
-use crate::node::Node;
+use crate::limits::LEADER_TRANSFERS_MAX;
+use crate::membership::Membership;
+use crate::node::NodeContext;
 use crate::replica::groups::Groups;
 
-impl Members {
+impl Membership {
     /// Records the condition that a node has reported. The node may be this one.
-    pub(crate) fn learn_fitness(&mut self, node: NodeId, fitness: Fitness) {
-        let unfit = Arc::make_mut(&mut self.unfit);
-        match fitness {
-            Fitness::Fit => unfit.remove(&node),
-            Fitness::Low | Fitness::Full | Fitness::Stopping | Fitness::Damaged => {
-                unfit.insert(node, fitness)
-            }
+    pub(crate) fn record_condition(&mut self, node: NodeId, condition: NodeCondition) {
+        let ineligible = Arc::make_mut(&mut self.ineligible);
+        match condition {
+            NodeCondition::Healthy => ineligible.remove(&node),
+            NodeCondition::DiskLow
+            | NodeCondition::DiskFull
+            | NodeCondition::Stopping
+            | NodeCondition::Damaged => ineligible.insert(node, condition),
         };
     }
 
     /// Passes the current set of ineligible nodes to every group. A draining node is treated like
     /// one that is shutting down.
-    pub(crate) fn share_fitness(&self, node: &Node, groups: &mut Groups) {
-        let mut unfit = Arc::clone(&self.unfit);
-        for drained in &node.catalog.members.draining {
-            if !unfit.contains_key(drained) {
-                Arc::make_mut(&mut unfit).insert(*drained, Fitness::Stopping);
+    pub(crate) fn share_conditions(&self, node: &NodeContext, groups: &mut Groups) {
+        let mut ineligible = Arc::clone(&self.ineligible);
+        for draining in &node.catalog.members.draining {
+            if !ineligible.contains_key(draining) {
+                Arc::make_mut(&mut ineligible).insert(*draining, NodeCondition::Stopping);
             }
         }
         for group in groups.groups_mut() {
-            group.unfit = Arc::clone(&unfit);
+            group.ineligible_nodes = Arc::clone(&ineligible);
         }
     }
 
     /// Starts leadership transfers for the groups that another node should lead. The number of
     /// concurrent transfers is limited, because each one briefly leaves its group without a leader.
-    pub(crate) fn tick_handovers(&self, node: &Node, groups: &mut Groups, awake: &[GroupId]) {
-        self.share_fitness(node, groups);
-        let under_way = awake.iter().filter_map(|id| groups.group(*id));
-        let under_way = under_way.filter(|group| group.is_handing_over());
-        let mut left = HANDOVERS_MAX.saturating_sub(under_way.count());
+    pub(crate) fn tick_leader_transfers(
+        &self,
+        node: &NodeContext,
+        groups: &mut Groups,
+        awake: &[GroupId],
+    ) {
+        self.share_conditions(node, groups);
+        let in_progress = awake.iter().filter_map(|id| groups.group(*id));
+        let in_progress = in_progress.filter(|group| group.is_transferring_leadership());
+        let mut transfers_left = LEADER_TRANSFERS_MAX.saturating_sub(in_progress.count());
         for id in awake {
             let group = groups.group_mut(*id);
-            if group.is_some_and(|group| group.hand_over(left > 0)) {
-                left = left.saturating_sub(1);
+            if group.is_some_and(|group| group.tick_leader_transfer(transfers_left > 0)) {
+                transfers_left = transfers_left.saturating_sub(1);
                 groups.active.insert(*id);
             }
         }
@@ -67,29 +73,32 @@ impl Members {
     /// Messages that would have to be stored are then dropped, as a link could drop them, and their
     /// senders retry. This lets the core keep serving reads, which it could not do while blocked on
     /// the engine waiting for free space.
-    pub(crate) fn is_full(&self, node: &Node) -> bool {
-        self.unfit.get(&node.config.node) == Some(&Fitness::Full)
+    pub(crate) fn is_disk_full(&self, node: &NodeContext) -> bool {
+        self.ineligible.get(&node.config.node) == Some(&NodeCondition::DiskFull)
     }
 
     /// Returns the nodes that are in contact with a peer that this node is in contact with. Only
     /// core 0 tracks this.
-    pub(crate) fn reached_by_peers(&self, node: &Node) -> BTreeSet<NodeId> {
+    pub(crate) fn reached_by_peers(&self, node: &NodeContext) -> BTreeSet<NodeId> {
         let nodes = || node.catalog.nodes.keys().copied();
         let is_reached =
-            |other: &NodeId| nodes().any(|peer| self.hearing.is_heard_by(peer, *other));
+            |other: &NodeId| nodes().any(|peer| self.reachability.can_peer_reach(peer, *other));
         nodes().filter(is_reached).collect()
     }
 
     /// Returns whether this node's disk is low on space or full.
-    pub(crate) fn has_little_room(&self, node: &Node) -> bool {
-        let own = self.unfit.get(&node.config.node);
-        matches!(own, Some(Fitness::Low | Fitness::Full))
+    pub(crate) fn is_low_on_disk(&self, node: &NodeContext) -> bool {
+        let condition = self.ineligible.get(&node.config.node);
+        matches!(
+            condition,
+            Some(NodeCondition::DiskLow | NodeCondition::DiskFull)
+        )
     }
 }
 
 /// Returns whether every receiver of this message writes its content to disk. Replication messages
 /// from another zone are excluded, because only a leader stores them.
-pub(crate) fn is_stored(message: &PeerMessage) -> bool {
+pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft { message, .. } => {
             let is_snapshot = message.msg_type == i32::from(MessageType::MsgSnapshot);
@@ -98,18 +107,18 @@ pub(crate) fn is_stored(message: &PeerMessage) -> bool {
         PeerMessage::RaftSnapshot { body, .. } => matches!(body, RaftSnapshot::Page { .. }),
         PeerMessage::Replication { .. }
         | PeerMessage::Forward { .. }
-        | PeerMessage::Forwarded { .. }
+        | PeerMessage::ForwardResponse { .. }
         | PeerMessage::Admission(_)
-        | PeerMessage::Detour(_) => false,
+        | PeerMessage::Relayed(_) => false,
     }
 }
 
 /// Returns whether a leader would append the content of this replication message to its log.
-pub(crate) const fn is_merged(body: &Replication) -> bool {
+pub(crate) const fn is_logged_by_leader(body: &Replication) -> bool {
     matches!(
         body,
         Replication::Effects { .. }
-            | Replication::CompareStates { .. }
-            | Replication::CompareRecalled { .. }
+            | Replication::AntiEntropyStates { .. }
+            | Replication::AntiEntropyOpIds { .. }
     )
 }

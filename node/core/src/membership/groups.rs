@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::clearance::{Clearance, Denial};
+use crate::api::clearance::{StoreRejection, StoreValidity};
 use crate::api::output::Notice;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
 use crate::consensus::log::GroupLog;
-use crate::consensus::{Group, Machine};
+use crate::consensus::{Group, StateMachine};
 use crate::control;
-use crate::control::Control;
+use crate::control::ControlState;
 use crate::core::Core;
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::ids::{Generation, GroupId, ReplicaId};
-use crate::membership::Members;
+use crate::ids::{GroupId, ReplicaId, StoreGeneration};
+use crate::membership::Membership;
 use crate::membership::clearance::is_replaced;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::keys::{NodeIdentity, NodeIdentityKey};
@@ -28,44 +28,43 @@ impl Core {
     /// Loads the catalog from the store at startup, and opens the groups that it places on this
     /// core.
     pub(crate) fn open_groups(&mut self) -> Result<(), Error> {
-        let identity = self.node.identity()?;
+        let identity = self.node.stored_identity()?;
         let admitted = identity.as_ref().and_then(|identity| identity.admitted);
-        if let Some(control) = Control::load(&*self.node.engine, self.node.config.planted)?
-            && !self
-                .node
-                .is_of_former_generation(control.catalog(), admitted)
+        if let Some(control) =
+            ControlState::load(&*self.node.engine, self.node.config.injected_bugs)?
+            && !self.node.predates_generation(control.catalog(), admitted)
         {
-            self.node.check_level(control.catalog())?;
+            self.node.check_catalog_level(control.catalog())?;
             if identity.is_some_and(|identity| is_replaced(&identity, control.catalog())) {
-                self.learn_clearance(Clearance::Denied(Denial::Replaced));
+                self.update_store_validity(StoreValidity::Rejected(StoreRejection::Replaced));
             } else {
                 self.node.set_catalog(Arc::clone(control.catalog()));
                 self.node.users = Arc::clone(control.users());
             }
         }
-        self.open_control()?;
-        self.place_groups(self.node.now)?;
-        self.erase_leftovers()
+        self.open_control_group()?;
+        self.apply_placement(self.node.now)?;
+        self.erase_orphaned_groups()
     }
 
     /// Opens the control group once this node has become a member. Called repeatedly, and does
     /// nothing once the group is open.
     pub(crate) fn join_cluster(&mut self) {
-        if self.groups.contains_key(&GroupId::CONTROL) || self.members.admission.is_none() {
+        if self.groups.contains_key(&GroupId::CONTROL) || self.members.bootstrap.is_none() {
             return;
         }
         let opened = self
-            .open_control()
-            .and_then(|()| self.place_groups(self.node.now));
-        self.desk.report(opened);
+            .open_control_group()
+            .and_then(|()| self.apply_placement(self.node.now));
+        self.tracker.report_read_error(opened);
     }
 
-    fn open_control(&mut self) -> Result<(), Error> {
+    fn open_control_group(&mut self) -> Result<(), Error> {
         let Some(replica) = self
             .members
-            .admission
+            .bootstrap
             .as_ref()
-            .and_then(|admission| admission.replica(self.node.config.node))
+            .and_then(|bootstrap| bootstrap.replica_id(self.node.config.node))
         else {
             return Ok(());
         };
@@ -78,23 +77,23 @@ impl Core {
                 control::control_voters(seed),
                 control::control_learners(seed),
             );
-            GroupLog::create(id, Group::first_members(replica, &voters, &learners))
+            GroupLog::create(id, Group::initial_conf_state(replica, &voters, &learners))
         });
-        let control = if log.installing() {
+        let control = if log.is_installing() {
             None
         } else {
-            Control::load(&*self.node.engine, self.node.config.planted)?
+            ControlState::load(&*self.node.engine, self.node.config.injected_bugs)?
         };
-        let machine = Machine::Control(Box::new(
-            control.unwrap_or_else(|| Control::create(self.node.config.planted)),
+        let machine = StateMachine::Control(Box::new(
+            control.unwrap_or_else(|| ControlState::new(self.node.config.injected_bugs)),
         ));
         let mut group = Group::open(id, replica, log, machine, &self.node.config)?;
-        let first = control::control_voters(seed).first() == Some(&replica);
-        if group.alone() || (fresh && first) {
+        let is_first_voter = control::control_voters(seed).first() == Some(&replica);
+        if group.is_only_voter() || (fresh && is_first_voter) {
             group.campaign(&mut self.rng);
         }
-        group.impose_timeout(&mut self.rng);
-        self.desk.is_led_by(id, group.leader());
+        group.override_election_timeout(&mut self.rng);
+        self.tracker.set_local_leader(id, group.leader());
         self.groups.insert(id, Replica::new(group));
         self.after_raft(id);
         Ok(())
@@ -102,61 +101,65 @@ impl Core {
 
     /// Installs the control group's current catalog and users on this core, after that group has
     /// applied entries.
-    pub(crate) fn read_catalog(&mut self) -> Result<(), Error> {
+    pub(crate) fn refresh_catalog(&mut self) -> Result<(), Error> {
         let (catalog, users) = match self
             .groups
             .group(GroupId::CONTROL)
             .map(|group| &group.machine)
         {
-            Some(Machine::Control(control)) => {
+            Some(StateMachine::Control(control)) => {
                 (Arc::clone(control.catalog()), Arc::clone(control.users()))
             }
-            Some(Machine::Data(_)) | None => return Ok(()),
+            Some(StateMachine::Data(_)) | None => return Ok(()),
         };
-        let admitted = self.members.replica(&self.node).map(ReplicaId::generation);
-        let is_former = self.node.is_of_former_generation(&catalog, admitted);
-        if let Some(admission) = &self.members.admission
-            && is_replaced(admission.identity(), &catalog)
+        let admitted = self
+            .members
+            .replica_id(&self.node)
+            .map(ReplicaId::generation);
+        let is_outdated = self.node.predates_generation(&catalog, admitted);
+        if let Some(bootstrap) = &self.members.bootstrap
+            && is_replaced(bootstrap.identity(), &catalog)
         {
             // Following this catalog would open groups under replica ids that belong to another
             // store (rule 6), and erase the groups in this store.
-            self.learn_clearance(Clearance::Denied(Denial::Replaced));
+            self.update_store_validity(StoreValidity::Rejected(StoreRejection::Replaced));
             return Ok(());
         }
-        if users.revision > self.node.users.revision && !is_former {
+        if users.revision > self.node.users.revision && !is_outdated {
             self.node.users = Arc::clone(&users);
-            self.desk.out.users = Some(users);
+            self.tracker.out.users = Some(users);
         }
-        if catalog.revision > self.node.catalog.revision && !is_former {
-            self.node.check_level(&catalog)?;
+        if catalog.revision > self.node.catalog.revision && !is_outdated {
+            self.node.check_catalog_level(&catalog)?;
             self.node.set_catalog(Arc::clone(&catalog));
-            self.desk.out.catalog = Some(catalog);
-            self.members.check_seed(&self.node, &mut self.desk);
-            self.place_groups(self.node.now)?;
+            self.tracker.out.catalog = Some(catalog);
+            self.members
+                .report_seed_differences(&self.node, &mut self.tracker);
+            self.apply_placement(self.node.now)?;
         }
         Ok(())
     }
 
     /// Installs a newer catalog received from another core of this node.
-    pub(crate) fn adopt(&mut self, catalog: Arc<Catalog>) {
-        if catalog.revision > self.node.catalog.revision && self.members.admission.is_none() {
+    pub(crate) fn adopt_catalog(&mut self, catalog: Arc<Catalog>) {
+        if catalog.revision > self.node.catalog.revision && self.members.bootstrap.is_none() {
             self.node.set_catalog(catalog);
-            let placed = self.place_groups(self.node.now);
-            self.desk.report(placed);
+            let placed = self.apply_placement(self.node.now);
+            self.tracker.report_read_error(placed);
         }
     }
 
     /// Opens the groups whose opening was deferred, once the pending erasures are complete.
-    pub(crate) fn place_again(&mut self) {
-        if self.dropped.is_empty() && std::mem::take(&mut self.members.places_again) {
-            let placed = self.place_groups(self.node.now);
-            self.desk.report(placed);
+    pub(crate) fn open_deferred_groups(&mut self) {
+        if self.ranges_to_delete.is_empty() && std::mem::take(&mut self.members.open_deferred) {
+            let placed = self.apply_placement(self.node.now);
+            self.tracker.report_read_error(placed);
         }
     }
 
     /// Returns whether any group's records are scheduled for erasure but still on disk.
     fn is_erasing(&self) -> bool {
-        self.members.erasing || !self.dropped.is_empty()
+        self.members.erasing || !self.ranges_to_delete.is_empty()
     }
 
     /// Opens the groups that the catalog places on this core, and drops those that it no longer
@@ -164,8 +167,8 @@ impl Core {
     ///
     /// A replica that is leaving its group stays open until the catalog records that it has left,
     /// because it may hold the only copy of the data.
-    fn place_groups(&mut self, _now: Now) -> Result<(), Error> {
-        let Some(replica) = self.members.replica(&self.node) else {
+    fn apply_placement(&mut self, _now: Now) -> Result<(), Error> {
+        let Some(replica) = self.members.replica_id(&self.node) else {
             return Ok(());
         };
         let catalog = Arc::clone(&self.node.catalog);
@@ -173,45 +176,48 @@ impl Core {
             .keyspaces
             .values()
             .flat_map(|keyspace| &keyspace.groups);
-        let erases = self.node.config.planted.erase_before_left.is_on();
-        let is_wanted = |record: &GroupRecord, own| !erases || record.voters.contains(&own);
+        let erase_early = self.node.config.injected_bugs.erase_before_removal.is_on();
+        let is_kept =
+            |record: &GroupRecord, replica_id| !erase_early || record.voters.contains(&replica_id);
         let member = |record| {
-            let own = catalog.member_on(record, replica.node(), replica.generation());
-            own.filter(|own| is_wanted(record, *own))
+            let replica_id = catalog.member_on(record, replica.node(), replica.generation());
+            replica_id.filter(|replica_id| is_kept(record, *replica_id))
         };
-        let mine: BTreeMap<GroupId, (&GroupRecord, ReplicaId)> = records
+        let local: BTreeMap<GroupId, (&GroupRecord, ReplicaId)> = records
             .filter(|record| self.node.is_own_shard(record.id.shard))
             .filter_map(|record| Some((record.id, (record, member(record)?))))
             .collect();
         let stays = |group: &Group| {
-            let placed = mine.get(&group.id);
-            group.id == GroupId::CONTROL || placed.is_some_and(|(_, own)| *own == group.replica)
+            let placed = local.get(&group.id);
+            group.id == GroupId::CONTROL
+                || placed.is_some_and(|(_, replica_id)| *replica_id == group.replica)
         };
         let groups = self.groups.groups();
-        let gone: Vec<GroupId> = groups
+        let removed: Vec<GroupId> = groups
             .filter(|group| !stays(group))
             .map(|group| group.id)
             .collect();
-        for id in &gone {
+        for id in &removed {
             self.drop_group(*id);
         }
         for group in self.groups.groups_mut() {
-            group.span(&catalog, self.node.config.planted.commit_in_one_zone);
+            group.update_zones(&catalog, self.node.config.injected_bugs.commit_in_one_zone);
             group.wake();
         }
-        for (record, replica) in mine.into_values() {
+        for (record, replica) in local.into_values() {
             if !self.groups.contains_key(&record.id) {
                 if self.is_erasing() {
                     // The pending erasure may be for this same group. Opening it now would load its
                     // old log on top of erased data.
-                    self.members.places_again = true;
+                    self.members.open_deferred = true;
                 } else {
                     self.open_group(record, replica)?;
                 }
             }
             if let Some(group) = self.groups.group_mut(record.id) {
                 group.disk_lost = record.disk_lost;
-                group.marks_loss = record.disk_lost && catalog.level >= Level::AGREED_TIME;
+                group.needs_loss_marker =
+                    record.disk_lost && catalog.level >= FeatureLevel::AGREED_TIME;
             }
         }
         Ok(())
@@ -219,36 +225,39 @@ impl Core {
 
     fn open_group(&mut self, record: &GroupRecord, replica: ReplicaId) -> Result<(), Error> {
         let id = record.id;
-        let planted = self.node.config.planted;
+        let injected_bugs = self.node.config.injected_bugs;
         let loaded = GroupLog::load(id, &*self.node.engine)?;
         let fresh = loaded.is_none();
         let log = loaded.unwrap_or_else(|| {
-            GroupLog::create(id, Group::first_members(replica, &record.founders, &[]))
+            GroupLog::create(
+                id,
+                Group::initial_conf_state(replica, &record.initial_voters, &[]),
+            )
         });
-        let shard = if log.installing() {
+        let shard = if log.is_installing() {
             None
         } else {
-            Shard::load(id, &*self.node.engine, planted)?
+            Shard::load(id, &*self.node.engine, injected_bugs)?
         };
-        let shard = shard.unwrap_or_else(|| Shard::create(id, record.incarnation, planted));
+        let shard = shard.unwrap_or_else(|| Shard::create(id, record.incarnation, injected_bugs));
         let mut group = Group::open(
             id,
             replica,
             log,
-            Machine::Data(Box::new(shard)),
+            StateMachine::Data(Box::new(shard)),
             &self.node.config,
         )?;
         group.opened_ns = self.node.now.mono_ns;
-        group.span(&self.node.catalog, planted.commit_in_one_zone);
-        if group.alone() || (fresh && record.founders.first() == Some(&replica)) {
+        group.update_zones(&self.node.catalog, injected_bugs.commit_in_one_zone);
+        if group.is_only_voter() || (fresh && record.initial_voters.first() == Some(&replica)) {
             group.campaign(&mut self.rng);
         }
-        group.impose_timeout(&mut self.rng);
-        if self.members.is_distrusted(self.node.now, fresh) {
-            group.distrust();
+        group.override_election_timeout(&mut self.rng);
+        if self.members.is_group_rolled_back(self.node.now, fresh) {
+            group.mark_rolled_back();
         }
-        self.node.note_stamps(&group);
-        self.desk.is_led_by(id, group.leader());
+        self.node.record_op_id_stamps(&group);
+        self.tracker.set_local_leader(id, group.leader());
         self.groups.insert(id, Replica::new(group));
         self.after_raft(id);
         Ok(())
@@ -259,18 +268,22 @@ impl Core {
     fn drop_group(&mut self, id: GroupId) {
         if let Some(replica) = self.groups.remove(&id) {
             self.groups.active.remove(&id);
-            self.desk.is_led_elsewhere(id);
-            self.group_ended(replica);
-            self.erase(id);
+            self.tracker.remove_local_leader(id);
+            self.cancel_group_waiters(replica);
+            self.erase_group(id);
         }
     }
 }
 
-impl Members {
+impl Membership {
     /// Reports, once per start, how the cluster file differs from the catalog.
-    pub(crate) fn check_seed(&mut self, node: &Node, desk: &mut Desk) {
-        let is_told = self.admission.is_none() || node.config.joins;
-        if is_told || self.seed_checked || node.catalog.revision == 0 {
+    pub(crate) fn report_seed_differences(
+        &mut self,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+    ) {
+        let should_skip = self.bootstrap.is_none() || node.config.is_joining;
+        if should_skip || self.seed_checked || node.catalog.revision == 0 {
             return;
         }
         self.seed_checked = true;
@@ -280,13 +293,13 @@ impl Members {
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether `catalog` predates this node's readmission after a disk loss.
     ///
     /// The node sees such catalogs while it replays the control group's log, and must skip them.
     /// The other cores rely on the catalog alone, and would open groups under the old replica id,
     /// whose votes and entries are lost (rule 6).
-    fn is_of_former_generation(&self, catalog: &Catalog, admitted: Option<Generation>) -> bool {
+    fn predates_generation(&self, catalog: &Catalog, admitted: Option<StoreGeneration>) -> bool {
         let placed = catalog.replica_of(self.config.node);
         let placed = placed.map(ReplicaId::generation);
         admitted
@@ -295,23 +308,23 @@ impl Node {
     }
 
     /// Reads this node's identity from the store. Works on any core.
-    fn identity(&self) -> Result<Option<NodeIdentity>, Error> {
-        let stored = NodeIdentityKey::encode();
-        let record = self.engine.get(&stored)?;
-        let identity = record.map(|record| NodeIdentityKey::decode_record(&stored, &record));
+    fn stored_identity(&self) -> Result<Option<NodeIdentity>, Error> {
+        let key = NodeIdentityKey::encode();
+        let record = self.engine.get(&key)?;
+        let identity = record.map(|record| NodeIdentityKey::decode_record(&key, &record));
         identity.transpose()
     }
 
     /// Loads a group's state machine from the store, after a Raft snapshot has been installed.
-    pub(crate) fn load_machine(&self, id: GroupId) -> Result<Machine, Error> {
+    pub(crate) fn load_state_machine(&self, id: GroupId) -> Result<StateMachine, Error> {
         if id == GroupId::CONTROL {
-            let control = Control::load(&*self.engine, self.config.planted)?;
-            return Ok(Machine::Control(Box::new(
-                control.unwrap_or_else(|| Control::create(self.config.planted)),
+            let control = ControlState::load(&*self.engine, self.config.injected_bugs)?;
+            return Ok(StateMachine::Control(Box::new(
+                control.unwrap_or_else(|| ControlState::new(self.config.injected_bugs)),
             )));
         }
-        match Shard::load(id, &*self.engine, self.config.planted)? {
-            Some(shard) => Ok(Machine::Data(Box::new(shard))),
+        match Shard::load(id, &*self.engine, self.config.injected_bugs)? {
+            Some(shard) => Ok(StateMachine::Data(Box::new(shard))),
             None => Err(Error::Corruption {
                 detail: format!("a Raft snapshot of group {id} contained no state"),
             }),
@@ -320,10 +333,10 @@ impl Node {
 
     /// Updates the highest op id timestamp seen on this core from the group's shard. Called when a
     /// group is opened or has applied entries.
-    pub(crate) fn note_stamps(&mut self, group: &Group) {
+    pub(crate) fn record_op_id_stamps(&mut self, group: &Group) {
         if let Some(shard) = group.shard() {
-            let seen_ms = &mut self.time_told.stamp_ms;
-            *seen_ms = shard.stamp_ms().max(*seen_ms);
+            let seen_ms = &mut self.clock_state.stamp_ms;
+            *seen_ms = shard.max_op_id_time_ms().max(*seen_ms);
         }
     }
 }

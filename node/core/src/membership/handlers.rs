@@ -5,116 +5,141 @@
 use meridian_causal::ZoneId;
 use rand::Rng;
 
-use crate::api::clearance::{Clearance, Denial};
-use crate::api::message::Admission as Said;
+use crate::api::clearance::{StoreRejection, StoreValidity};
+use crate::api::message::Admission;
 use crate::api::request::Response;
 use crate::catalog::AlterReport;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::control::ControlOp;
 use crate::core::Core;
 use crate::desk::Routed;
-use crate::error::{EffectOf, Error};
+use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId};
-use crate::membership::clearance::Testimony;
+use crate::membership::clearance::StoreReport;
 
 impl Core {
     /// Returns whether this node may serve from its store.
-    pub const fn clearance(&self) -> Clearance {
-        self.members.clearance
+    pub const fn store_validity(&self) -> StoreValidity {
+        self.members.store_validity
     }
 
     /// Handles a hello or a response to one, and acts on any report about this node's store.
-    pub(crate) fn admission_message(&mut self, from: NodeId, said: Said) {
-        let heard = self.members.hear(&self.node, &mut self.desk, from, said);
-        let Some((testimony, earlier)) = heard else {
+    pub(crate) fn handle_bootstrap_message(&mut self, from: NodeId, message: Admission) {
+        let result =
+            self.members
+                .handle_hello_message(&self.node, &mut self.tracker, from, message);
+        let Some((report, earlier)) = result else {
             return;
         };
-        if testimony == Testimony::Replaced {
-            self.learn_clearance(Clearance::Denied(Denial::Replaced));
+        if report == StoreReport::Replaced {
+            self.update_store_validity(StoreValidity::Rejected(StoreRejection::Replaced));
         }
-        if testimony == Testimony::OnRecord {
-            self.members
-                .compare_progress(&self.node, &mut self.desk, &mut self.groups, earlier);
+        if report == StoreReport::Registered {
+            self.members.check_for_rollback(
+                &self.node,
+                &mut self.tracker,
+                &mut self.groups,
+                earlier,
+            );
         }
-        self.members.tick_clearance(&self.node, &mut self.desk);
+        self.members
+            .tick_store_validity(&self.node, &mut self.tracker);
     }
 
     /// Updates the store's validity. If the store is now rejected, fails all waiting client
     /// requests. Writes that were already proposed may still commit, so their outcome is reported
     /// as unknown.
-    pub(crate) fn learn_clearance(&mut self, clearance: Clearance) {
-        let is_denied = matches!(clearance, Clearance::Denied(_));
+    pub(crate) fn update_store_validity(&mut self, validity: StoreValidity) {
+        let is_rejected = matches!(validity, StoreValidity::Rejected(_));
         if !self
             .members
-            .learn_clearance(&self.node, &mut self.desk, clearance)
-            || !is_denied
+            .set_store_validity(&self.node, &mut self.tracker, validity)
+            || !is_rejected
         {
             return;
         }
-        for waiter in self.desk.waiting.of_clients(self.node.config.node) {
-            let unseen = waiter.what.unseen();
-            let is_undone = unseen.effect() == EffectOf::None;
-            let error = if is_undone {
+        for waiter in self
+            .tracker
+            .waiters
+            .take_client_requests(self.node.config.node)
+        {
+            let timeout_error = waiter.reason.timeout_error();
+            let had_no_effect = timeout_error.effect() == EffectStatus::None;
+            let error = if had_no_effect {
                 Error::NotAdmitted
             } else {
-                unseen
+                timeout_error
             };
-            self.desk.answer(waiter.origin, Err(error));
+            self.tracker.respond(waiter.origin, Err(error));
         }
-        for origin in self.without_ticket() {
-            self.desk.answer(origin, Err(Error::NotAdmitted));
+        for origin in self.take_unticketed_requests() {
+            self.tracker.respond(origin, Err(Error::NotAdmitted));
         }
     }
 
     /// Handles a report from another group on the control group's leader.
-    pub(crate) fn hear_report(&mut self, routed: &Routed, group: GroupId, report: AlterReport) {
+    pub(crate) fn handle_group_report(
+        &mut self,
+        routed: &Routed,
+        group: GroupId,
+        report: AlterReport,
+    ) {
         if let AlterReport::Retired { zone, since } = report {
-            return self.hear_retired(routed, group, zone, since);
+            return self.handle_retire_report(routed, group, zone, since);
         }
         let AlterReport::Empty { replica, revision } = report else {
-            return self.control(routed, ControlOp::AlterReport { group, report });
+            return self.propose_control_op(routed, ControlOp::AlterReport { group, report });
         };
         let catalog = &self.node.catalog;
-        let counts = revision == catalog.revision && catalog.level >= Level::LOST_GROUPS;
-        let early = self.node.config.planted.found_anew_early.is_on();
-        if counts && (self.members.empty.hear(catalog, group, replica) || early) {
+        let is_current = revision == catalog.revision && catalog.level >= FeatureLevel::LOST_GROUPS;
+        let recreate_early = self.node.config.injected_bugs.recreate_group_early.is_on();
+        if is_current
+            && (self
+                .members
+                .empty_replicas
+                .record_report(catalog, group, replica)
+                || recreate_early)
+        {
             let nonce = self.rng.random();
-            let op = ControlOp::FoundAnew {
+            let op = ControlOp::RecreateGroup {
                 group,
                 revision,
                 nonce,
             };
-            self.control(routed, op);
+            self.propose_control_op(routed, op);
         } else {
-            let heard = Response::NodeChanged(replica.node());
-            self.desk.answer(routed.origin, Ok(heard));
+            let response = Response::NodeChanged(replica.node());
+            self.tracker.respond(routed.origin, Ok(response));
         }
     }
 
     /// Handles a group's report that it has completed a stage of retiring a lost zone. Proposes the
     /// stage as done for the group's zone once all groups there have reported.
-    fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: ZoneId, since: u64) {
+    fn handle_retire_report(&mut self, routed: &Routed, group: GroupId, lost: ZoneId, since: u64) {
         let catalog = &self.node.catalog;
-        if self.members.hear_through(catalog, group, lost, since) {
-            let by = group.zone;
-            return self.control(
+        if self
+            .members
+            .record_retire_report(catalog, group, lost, since)
+        {
+            let reporter = group.zone;
+            return self.propose_control_op(
                 routed,
-                ControlOp::Retired {
+                ControlOp::RetireStageDone {
                     lost: (lost, since),
-                    by,
+                    reporter,
                 },
             );
         }
-        let heard = Response::ZoneAdded(lost);
-        self.desk.answer(routed.origin, Ok(heard));
+        let response = Response::ZoneAdded(lost);
+        self.tracker.respond(routed.origin, Ok(response));
     }
 
     /// Handles an operator's request to finish the upgrade by raising the feature level.
     pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
         let level = self.node.config.announcement.level;
-        match self.members.refuse_rise(&self.node, level) {
-            Some(error) => self.desk.answer(routed.origin, Err(error)),
-            None => self.control(routed, ControlOp::Rise { level }),
+        match self.members.level_raise_error(&self.node, level) {
+            Some(error) => self.tracker.respond(routed.origin, Err(error)),
+            None => self.propose_control_op(routed, ControlOp::RaiseFeatureLevel { level }),
         }
     }
 }

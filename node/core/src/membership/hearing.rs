@@ -14,42 +14,42 @@ use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
 /// Interval between reachability checks. It is longer than any round trip.
-const LOOK_MS: u64 = 1_000;
+const CHECK_INTERVAL_MS: u64 = 1_000;
 
 /// Number of consecutive checks without a response after which a node is unreachable.
-const MISSED_MAX: u32 = 2;
+const MISSED_CHECKS_MAX: u32 = 2;
 
 /// Number of consecutive checks with a response after which an unreachable node is reachable again.
 /// A flapping link therefore counts as down.
-const STEADY_MIN: u32 = 5;
+const RECOVERY_CHECKS_MIN: u32 = 5;
 
 /// The state of the link from this node to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Contact {
+enum LinkState {
     /// The peer has never responded.
     #[default]
     Unknown,
     /// The peer is reachable. `missed` counts the checks since its last response.
-    Heard { missed: u32 },
+    Up { missed: u32 },
     /// The peer is unreachable. `responded` counts the consecutive checks that have since found a
     /// response.
-    Lost { answered: u32 },
+    Down { responded: u32 },
 }
 
-impl Contact {
+impl LinkState {
     /// Returns the state after one more check.
-    const fn after(self, has_answered: bool) -> Self {
-        match (self, has_answered) {
+    const fn after_check(self, has_responded: bool) -> Self {
+        match (self, has_responded) {
             (Self::Unknown, false) => Self::Unknown,
-            (Self::Unknown | Self::Heard { .. }, true) => Self::Heard { missed: 0 },
-            (Self::Heard { missed }, false) if missed + 1 < MISSED_MAX => {
-                Self::Heard { missed: missed + 1 }
+            (Self::Unknown | Self::Up { .. }, true) => Self::Up { missed: 0 },
+            (Self::Up { missed }, false) if missed + 1 < MISSED_CHECKS_MAX => {
+                Self::Up { missed: missed + 1 }
             }
-            (Self::Heard { .. } | Self::Lost { .. }, false) => Self::Lost { answered: 0 },
-            (Self::Lost { answered }, true) if answered + 1 < STEADY_MIN => Self::Lost {
-                answered: answered + 1,
+            (Self::Up { .. } | Self::Down { .. }, false) => Self::Down { responded: 0 },
+            (Self::Down { responded }, true) if responded + 1 < RECOVERY_CHECKS_MIN => Self::Down {
+                responded: responded + 1,
             },
-            (Self::Lost { .. }, true) => Self::Heard { missed: 0 },
+            (Self::Down { .. }, true) => Self::Up { missed: 0 },
         }
     }
 }
@@ -57,29 +57,31 @@ impl Contact {
 /// The reachability of each peer from this node, and the peers' own reports. Tracked only on
 /// core 0.
 #[derive(Debug, Default)]
-pub(crate) struct Hearing {
-    contacts: BTreeMap<NodeId, Contact>,
+pub(crate) struct Reachability {
+    links: BTreeMap<NodeId, LinkState>,
     /// The peers that have responded since the last check.
-    answered: BTreeSet<NodeId>,
+    responded: BTreeSet<NodeId>,
     /// The nodes that each peer cannot reach, according to its latest hello.
-    said: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    look_due_ns: u64,
+    peer_reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    check_due_ns: u64,
     /// The time since which each unreachable peer has been unreachable.
-    silent_since: BTreeMap<NodeId, Now>,
+    unreachable_since: BTreeMap<NodeId, Now>,
 }
 
-impl Hearing {
+impl Reachability {
     /// Records that `node` has responded to a hello.
-    pub(super) fn answers(&mut self, node: NodeId) {
-        self.answered.insert(node);
+    pub(super) fn record_response(&mut self, node: NodeId) {
+        self.responded.insert(node);
     }
 
     /// Records the nodes that `node` reports as unreachable. `None` means that its hello had no
     /// such list.
-    pub(super) fn told(&mut self, node: NodeId, unheard: Option<Vec<NodeId>>) {
-        match unheard {
-            Some(unheard) => self.said.insert(node, unheard.into_iter().collect()),
-            None => self.said.remove(&node),
+    pub(super) fn record_report(&mut self, node: NodeId, unreachable: Option<Vec<NodeId>>) {
+        match unreachable {
+            Some(unreachable) => self
+                .peer_reports
+                .insert(node, unreachable.into_iter().collect()),
+            None => self.peer_reports.remove(&node),
         };
     }
 
@@ -88,45 +90,48 @@ impl Hearing {
     ///
     /// Call this only immediately before sending a round of hellos. A core that was paused has sent
     /// no hellos, and must not count the missing responses against its peers.
-    pub(super) fn look(&mut self, now: Now, others: &[NodeId]) -> bool {
-        if now.mono_ns < self.look_due_ns {
+    pub(super) fn check_if_due(&mut self, now: Now, peers: &[NodeId]) -> bool {
+        if now.mono_ns < self.check_due_ns {
             return false;
         }
-        self.look_due_ns = now.after_ms(LOOK_MS);
-        let answered = std::mem::take(&mut self.answered);
-        let contact = |node: &NodeId| {
-            let before = self.contacts.get(node).copied().unwrap_or_default();
-            (*node, before.after(answered.contains(node)))
+        self.check_due_ns = now.after_ms(CHECK_INTERVAL_MS);
+        let responded = std::mem::take(&mut self.responded);
+        let next_state = |node: &NodeId| {
+            let before = self.links.get(node).copied().unwrap_or_default();
+            (*node, before.after_check(responded.contains(node)))
         };
-        self.contacts = others.iter().map(contact).collect();
-        self.said.retain(|node, _| others.contains(node));
-        let silent = others.iter().filter(|node| !self.hears(**node));
-        let since = |node: &NodeId| self.silent_since.get(node).copied().unwrap_or(now);
-        self.silent_since = silent.map(|node| (*node, since(node))).collect();
+        self.links = peers.iter().map(next_state).collect();
+        self.peer_reports.retain(|node, _| peers.contains(node));
+        let unreachable = peers.iter().filter(|node| !self.is_reachable(**node));
+        let since = |node: &NodeId| self.unreachable_since.get(node).copied().unwrap_or(now);
+        self.unreachable_since = unreachable.map(|node| (*node, since(node))).collect();
         true
     }
 
     /// Returns the nodes that are unreachable from this node.
-    pub(super) fn unheard(&self) -> impl Iterator<Item = NodeId> {
-        let unheard = self.contacts.keys().filter(|node| !self.hears(**node));
-        unheard.copied()
+    pub(super) fn unreachable_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let unreachable = self.links.keys().filter(|node| !self.is_reachable(**node));
+        unreachable.copied()
     }
 
     /// Returns whether `node` is reachable from this node.
-    pub(super) fn hears(&self, node: NodeId) -> bool {
-        matches!(self.contacts.get(&node), Some(Contact::Heard { .. }))
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        matches!(self.links.get(&node), Some(LinkState::Up { .. }))
     }
 
     /// Returns how long `node` has been unreachable, in milliseconds, or 0 if it is reachable.
-    pub(super) fn silent_ms(&self, node: NodeId, now: Now) -> u64 {
-        let since = self.silent_since.get(&node);
+    pub(super) fn unreachable_ms(&self, node: NodeId, now: Now) -> u64 {
+        let since = self.unreachable_since.get(&node);
         since.map_or(0, |since| now.mono_ns.saturating_sub(since.mono_ns) / MS)
     }
 
     /// Returns whether `node` is reachable from this node and reports that it can reach `other`.
-    pub(super) fn is_heard_by(&self, node: NodeId, other: NodeId) -> bool {
-        let said = self.said.get(&node).filter(|_| self.hears(node));
-        node != other && said.is_some_and(|unheard| !unheard.contains(&other))
+    pub(super) fn can_peer_reach(&self, node: NodeId, other: NodeId) -> bool {
+        let report = self
+            .peer_reports
+            .get(&node)
+            .filter(|_| self.is_reachable(node));
+        node != other && report.is_some_and(|unreachable| !unreachable.contains(&other))
     }
 }
 
@@ -138,74 +143,86 @@ mod tests {
 
     /// Runs one check for each element of `responses`, which specifies whether the peer responded.
     /// Returns whether the peer is reachable after each check.
-    fn heard(answers: &[bool]) -> Vec<bool> {
-        let mut hearing = Hearing::default();
-        let mut look = |second: u64, has_answered: &bool| {
-            if *has_answered {
-                hearing.answers(OTHER);
+    fn reachable_after_each_check(responses: &[bool]) -> Vec<bool> {
+        let mut reachability = Reachability::default();
+        let mut check = |second: u64, has_responded: &bool| {
+            if *has_responded {
+                reachability.record_response(OTHER);
             }
             let now = Now {
-                mono_ns: second * LOOK_MS * MS,
+                mono_ns: second * CHECK_INTERVAL_MS * MS,
                 wall_ms: 0,
             };
-            assert!(hearing.look(now, &[OTHER]));
-            hearing.hears(OTHER)
+            assert!(reachability.check_if_due(now, &[OTHER]));
+            reachability.is_reachable(OTHER)
         };
-        let looks = (0..).zip(answers);
-        looks.map(|(second, answer)| look(second, answer)).collect()
+        let checks = (0..).zip(responses);
+        checks
+            .map(|(second, response)| check(second, response))
+            .collect()
     }
 
     #[test]
-    fn a_node_is_heard_from_its_first_answer_until_it_misses_two_looks() {
+    fn node_is_reachable_from_its_first_response_until_it_misses_two_checks() {
         assert_eq!(
-            heard(&[false, true, false, true, false, false]),
+            reachable_after_each_check(&[false, true, false, true, false, false]),
             [false, true, true, true, true, false]
         );
     }
 
     #[test]
-    fn a_link_that_comes_and_goes_is_relied_on_once_it_stays() {
+    fn flapping_link_counts_as_up_only_once_it_is_stable() {
         let flaps = [true, false, false, true, true, false, true, true, true];
-        let mut answers = flaps.to_vec();
-        answers.extend([true; 2]);
-        let heard = heard(&answers);
-        assert_eq!(heard.iter().filter(|heard| **heard).count(), 3, "{heard:?}");
-        assert!(heard.ends_with(&[false, true]), "{heard:?}");
+        let mut responses = flaps.to_vec();
+        responses.extend([true; 2]);
+        let reachable = reachable_after_each_check(&responses);
+        assert_eq!(
+            reachable.iter().filter(|reachable| **reachable).count(),
+            3,
+            "{reachable:?}"
+        );
+        assert!(reachable.ends_with(&[false, true]), "{reachable:?}");
     }
 
     #[test]
-    fn silence_counts_from_the_first_look_that_misses_a_node_and_ends_with_an_answer() {
-        let mut hearing = Hearing::default();
-        let mut look = |second: u64, answers: bool| {
-            if answers {
-                hearing.answers(OTHER);
+    fn unreachable_time_starts_at_the_check_that_finds_it_and_resets_on_a_response() {
+        let mut reachability = Reachability::default();
+        let mut check = |second: u64, has_responded: bool| {
+            if has_responded {
+                reachability.record_response(OTHER);
             }
             let now = Now {
-                mono_ns: second * LOOK_MS * MS,
+                mono_ns: second * CHECK_INTERVAL_MS * MS,
                 wall_ms: 0,
             };
-            hearing.look(now, &[OTHER]);
-            hearing.silent_ms(OTHER, now)
+            reachability.check_if_due(now, &[OTHER]);
+            reachability.unreachable_ms(OTHER, now)
         };
-        let silent = [false, false, true, false, false, false].iter().zip(1..);
-        let silent: Vec<u64> = silent
-            .map(|(answers, second)| look(second, *answers))
+        let durations = [false, false, true, false, false, false].iter().zip(1..);
+        let durations: Vec<u64> = durations
+            .map(|(has_responded, second)| check(second, *has_responded))
             .collect();
-        assert_eq!(silent, [0, 1_000, 0, 0, 0, 1_000]);
+        assert_eq!(durations, [0, 1_000, 0, 0, 0, 1_000]);
     }
 
     #[test]
-    fn what_a_silent_node_said_last_counts_no_longer() {
-        let mut hearing = Hearing::default();
+    fn peer_report_counts_only_while_the_peer_is_reachable_and_keeps_reporting() {
+        let mut reachability = Reachability::default();
         let third = NodeId(3);
-        hearing.told(OTHER, Some(Vec::new()));
-        assert!(!hearing.is_heard_by(OTHER, third), "it has not answered");
-        hearing.answers(OTHER);
-        hearing.look(Now::default(), &[OTHER, third]);
-        assert!(hearing.is_heard_by(OTHER, third));
-        hearing.told(OTHER, Some(vec![third]));
-        assert!(!hearing.is_heard_by(OTHER, third));
-        hearing.told(OTHER, None);
-        assert!(!hearing.is_heard_by(OTHER, third), "it says nothing of it");
+        reachability.record_report(OTHER, Some(Vec::new()));
+        assert!(
+            !reachability.can_peer_reach(OTHER, third),
+            "it has not answered"
+        );
+        reachability.record_response(OTHER);
+        reachability.check_if_due(Now::default(), &[OTHER, third]);
+        assert!(reachability.can_peer_reach(OTHER, third));
+        reachability.record_report(OTHER, Some(vec![third]));
+        assert!(!reachability.can_peer_reach(OTHER, third));
+        reachability.record_report(OTHER, None);
+        assert!(
+            !reachability.can_peer_reach(OTHER, third),
+            "it says nothing of it"
+        );
     }
 }

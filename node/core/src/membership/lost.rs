@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{AlterReport, Catalog};
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicaId};
@@ -20,36 +20,45 @@ use crate::ids::{GroupId, ReplicaId};
 /// The replicas that have reported being empty at catalog revision `revision`. Tracked on the
 /// control group's leader.
 #[derive(Debug, Default)]
-pub(super) struct Empty {
+pub(super) struct EmptyReplicas {
     revision: u64,
     replicas: BTreeMap<GroupId, BTreeSet<ReplicaId>>,
 }
 
-impl Empty {
+impl EmptyReplicas {
     /// Records that `replica` is empty. Returns `true` once every replica of the group has reported
     /// this or is known to have lost its disk.
-    pub(super) fn hear(&mut self, catalog: &Catalog, group: GroupId, replica: ReplicaId) -> bool {
+    pub(super) fn record_report(
+        &mut self,
+        catalog: &Catalog,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> bool {
         if self.revision != catalog.revision {
             self.revision = catalog.revision;
             self.replicas.clear();
         }
-        let said = self.replicas.entry(group).or_default();
-        said.insert(replica);
+        let reported = self.replicas.entry(group).or_default();
+        reported.insert(replica);
         let record = catalog.group_of(group.keyspace, group.shard, group.zone);
         let Some(record) = record.filter(|record| record.id == group) else {
             return false;
         };
-        let mut members = record.voters.iter().copied().chain(catalog.leaving(group));
-        members.all(|member| said.contains(&member) || catalog.is_of_former_disk(member))
+        let mut members = record
+            .voters
+            .iter()
+            .copied()
+            .chain(catalog.leaving_replicas(group));
+        members.all(|member| reported.contains(&member) || catalog.is_on_lost_disk(member))
     }
 }
 
 /// Returns the report for the control group's leader if this replica has no leader and its log has
 /// no Raft configuration.
 pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
-    let is_empty = group.leader().is_none() && group.is_empty();
-    let is_known = catalog.level >= Level::LOST_GROUPS;
-    (is_empty && is_known).then_some(AlterReport::Empty {
+    let is_empty = group.leader().is_none() && group.has_no_members();
+    let is_supported = catalog.level >= FeatureLevel::LOST_GROUPS;
+    (is_empty && is_supported).then_some(AlterReport::Empty {
         replica: group.replica,
         revision: catalog.revision,
     })
@@ -62,7 +71,7 @@ mod tests {
     use super::*;
     use crate::catalog::Policy;
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
-    use crate::control::found;
+    use crate::control::initial_catalog;
     use crate::ids::NodeId;
 
     fn catalog() -> Catalog {
@@ -81,31 +90,31 @@ mod tests {
             }],
             nodes: (1..=3).map(node).collect(),
         };
-        found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
+        initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
-    fn of_first_group(catalog: &Catalog) -> (GroupId, Vec<ReplicaId>) {
+    fn first_group_and_voters(catalog: &Catalog) -> (GroupId, Vec<ReplicaId>) {
         let keyspace = catalog.keyspaces.values().next().unwrap();
         (keyspace.groups[0].id, keyspace.groups[0].voters.clone())
     }
 
     #[test]
-    fn a_group_is_lost_once_all_have_said_so() {
+    fn group_is_lost_once_all_replicas_report_empty() {
         let catalog = catalog();
-        let (group, voters) = of_first_group(&catalog);
-        let mut empty = Empty::default();
-        let heard = [0, 1, 0, 2].map(|voter| empty.hear(&catalog, group, voters[voter]));
-        assert_eq!(heard, [false, false, false, true]);
+        let (group, voters) = first_group_and_voters(&catalog);
+        let mut empty = EmptyReplicas::default();
+        let is_lost = [0, 1, 0, 2].map(|voter| empty.record_report(&catalog, group, voters[voter]));
+        assert_eq!(is_lost, [false, false, false, true]);
     }
 
     #[test]
-    fn what_was_said_before_the_catalog_changed_does_not_count() {
+    fn reports_from_before_a_catalog_change_are_ignored() {
         let mut catalog = catalog();
-        let (group, voters) = of_first_group(&catalog);
-        let mut empty = Empty::default();
-        assert!(!empty.hear(&catalog, group, voters[0]));
-        assert!(!empty.hear(&catalog, group, voters[1]));
+        let (group, voters) = first_group_and_voters(&catalog);
+        let mut empty = EmptyReplicas::default();
+        assert!(!empty.record_report(&catalog, group, voters[0]));
+        assert!(!empty.record_report(&catalog, group, voters[1]));
         catalog.revision += 1;
-        assert!(!empty.hear(&catalog, group, voters[2]));
+        assert!(!empty.record_report(&catalog, group, voters[2]));
     }
 }

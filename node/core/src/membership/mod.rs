@@ -43,65 +43,65 @@ pub(crate) mod upgrade;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::clearance::Clearance;
-use crate::api::detour::Detours;
-use crate::api::fitness::Unfit;
+use crate::api::clearance::StoreValidity;
+use crate::api::detour::RelayRoutes;
+use crate::api::fitness::IneligibleNodes;
 use crate::ids::{KeyspaceId, ReplicaId};
-use crate::membership::admission::Admission;
-use crate::membership::clearance::Asked;
+use crate::membership::admission::Bootstrap;
+use crate::membership::clearance::ValidityPoll;
 use crate::membership::contacts::Contacts;
-use crate::membership::hearing::Hearing;
-use crate::membership::upgrade::Upgrade;
-use crate::node::Node;
+use crate::membership::hearing::Reachability;
+use crate::membership::upgrade::UpgradeTracker;
+use crate::node::NodeContext;
 use crate::time::Now;
 
 /// A core's membership state: its knowledge of the cluster's nodes, and of this node's role
 /// according to the catalog.
 #[derive(Default)]
-pub(crate) struct Members {
+pub(crate) struct Membership {
     /// State of the hello protocol. `Some` only on core 0.
-    pub(crate) admission: Option<Admission>,
+    pub(crate) bootstrap: Option<Bootstrap>,
     seed_checked: bool,
-    clearance: Clearance,
-    asked: Asked,
+    store_validity: StoreValidity,
+    validity_poll: ValidityPoll,
     /// The reachability of other nodes. Tracked only on core 0.
-    hearing: Hearing,
+    reachability: Reachability,
     contacts: Contacts,
-    pub(crate) detours: Arc<Detours>,
+    pub(crate) relays: Arc<RelayRoutes>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
-    strangers: Detours,
+    unknown_node_relays: RelayRoutes,
     /// The time at which this core first saw each sealing round in progress, by keyspace and round.
     sealing_since: BTreeMap<(KeyspaceId, u64), Now>,
     /// The nodes that should not lead groups or are short of disk space. May include this node.
-    unfit: Arc<Unfit>,
-    upgrade: Upgrade,
+    ineligible: Arc<IneligibleNodes>,
+    upgrade: UpgradeTracker,
     /// Whether the batch that is being written erases groups.
     pub(crate) erasing: bool,
     /// Whether groups were placed on this core while others were being erased. They are opened once
     /// the erasure is complete.
-    places_again: bool,
-    empty: lost::Empty,
-    through: retired::Through,
+    open_deferred: bool,
+    empty_replicas: lost::EmptyReplicas,
+    retire_progress: retired::RetireProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
-    copy_since: Option<Now>,
+    rollback_detected_at: Option<Now>,
     /// The last catalog revision for which the planner found nothing to move.
-    level_at: Option<u64>,
+    balanced_revision: Option<u64>,
 }
 
-impl Members {
+impl Membership {
     /// Creates the membership state. `bootstrap` is `Some` only on core 0.
-    pub(crate) fn of(admission: Option<Admission>) -> Self {
+    pub(crate) fn new(bootstrap: Option<Bootstrap>) -> Self {
         Self {
-            admission,
+            bootstrap,
             ..Self::default()
         }
     }
 
     /// Returns this node's replica id, or `None` if the node is not a member.
-    pub(crate) fn replica(&self, node: &Node) -> Option<ReplicaId> {
-        match &self.admission {
-            Some(admission) => admission.replica(node.config.node),
+    pub(crate) fn replica_id(&self, node: &NodeContext) -> Option<ReplicaId> {
+        match &self.bootstrap {
+            Some(bootstrap) => bootstrap.replica_id(node.config.node),
             None => node.catalog.replica_of(node.config.node),
         }
     }

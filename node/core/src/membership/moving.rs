@@ -7,24 +7,24 @@
 
 use rand::Rng;
 
-use crate::api::node::NodeAsk;
+use crate::api::node::NodeRequest;
 use crate::api::request::{Request, Response};
 use crate::catalog::{AlterReport, Catalog};
-use crate::consensus::members::Wanted;
+use crate::consensus::members::TargetMembers;
 use crate::consensus::{Group, Proposer};
 use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
 use crate::core::Core;
 use crate::desk::Routed;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
-use crate::membership::Members;
-use crate::node::Node;
+use crate::membership::Membership;
+use crate::node::NodeContext;
 
 impl Core {
     /// Handles a request to change the nodes or zones on the control group's leader.
-    pub(crate) fn change_nodes(&mut self, routed: &Routed, ask: Box<NodeAsk>) {
-        let op = match *ask {
-            NodeAsk::Admit {
+    pub(crate) fn handle_node_request(&mut self, routed: &Routed, request: Box<NodeRequest>) {
+        let op = match *request {
+            NodeRequest::Admit {
                 node,
                 store,
                 wiped,
@@ -32,8 +32,8 @@ impl Core {
             } => {
                 let record = self.node.catalog.nodes.get(&node);
                 if record.is_none_or(|record| record.generation != generation) {
-                    let answer = Ok(Response::NodeChanged(node));
-                    return self.desk.answer(routed.origin, answer);
+                    let response = Ok(Response::NodeChanged(node));
+                    return self.tracker.respond(routed.origin, response);
                 }
                 let nonce = self.rng.random();
                 ControlOp::Admit {
@@ -43,97 +43,107 @@ impl Core {
                     nonce,
                 }
             }
-            NodeAsk::ZoneRetire { ref name, force } if !force => {
-                if let Err(refused) = self.members.check_lost(&self.node, name) {
-                    return self.desk.answer(routed.origin, Err(refused));
+            NodeRequest::ZoneRetire { ref name, force } if !force => {
+                if let Err(error) = self.members.check_zone_is_lost(&self.node, name) {
+                    return self.tracker.respond(routed.origin, Err(error));
                 }
-                ControlOp::Nodes(ask)
+                ControlOp::Nodes(request)
             }
-            NodeAsk::Add(_)
-            | NodeAsk::Address { .. }
-            | NodeAsk::Drain { .. }
-            | NodeAsk::Resume { .. }
-            | NodeAsk::Remove { .. }
-            | NodeAsk::ZoneAdd { .. }
-            | NodeAsk::ZoneRemove { .. }
-            | NodeAsk::WitnessAdd { .. }
-            | NodeAsk::ZoneRetire { .. } => ControlOp::Nodes(ask),
+            NodeRequest::Add(_)
+            | NodeRequest::Address { .. }
+            | NodeRequest::Drain { .. }
+            | NodeRequest::Resume { .. }
+            | NodeRequest::Remove { .. }
+            | NodeRequest::ZoneAdd { .. }
+            | NodeRequest::ZoneRemove { .. }
+            | NodeRequest::WitnessAdd { .. }
+            | NodeRequest::ZoneRetire { .. } => ControlOp::Nodes(request),
         };
-        self.control(routed, op);
+        self.propose_control_op(routed, op);
     }
 
     /// Forwards the unregistered stores from received hellos to the control group's leader, unless
     /// this node is that leader.
-    pub(crate) fn pass_on_stores(&mut self) {
-        if self.groups.leads(GroupId::CONTROL) {
+    pub(crate) fn forward_unregistered_stores(&mut self) {
+        if self.groups.is_leader(GroupId::CONTROL) {
             return;
         }
-        for ask in self.members.stores_to_pass_on(&self.node) {
-            self.ask_control(0, Request::Nodes(Box::new(ask)));
+        for request in self.members.admit_requests_due(&self.node) {
+            self.send_to_control_group(0, Request::Nodes(Box::new(request)));
         }
     }
 }
 
-impl Members {
+impl Membership {
     /// Rejects a request that needs a higher feature level than the cluster has, because some node
     /// may not support it yet.
-    pub(crate) fn check_level_of(&self, node: &Node, request: &Request) -> Result<(), Error> {
+    pub(crate) fn check_feature_level(
+        &self,
+        node: &NodeContext,
+        request: &Request,
+    ) -> Result<(), Error> {
         if matches!(request, Request::UpgradeFinish) {
             // Check here, because a node of an older release would not understand the request.
-            let refusal = self.refuse_rise(node, node.config.announcement.level);
-            return refusal.map_or(Ok(()), Err);
+            let rejection = self.level_raise_error(node, node.config.announcement.level);
+            return rejection.map_or(Ok(()), Err);
         }
-        let level = request.level();
+        let level = request.required_level();
         if node.catalog.level >= level {
             return Ok(());
         }
         if node.catalog.revision == 0 {
             return Err(Error::NotAdmitted);
         }
-        let finish = || {
+        let upgrade_error = || {
             Error::InvalidArgument {
             message: "this operation is not available until the cluster upgrade is finished: kv upgrade finish"
                 .to_owned(),
         }
         };
-        Err(self.refuse_rise(node, level).unwrap_or_else(finish))
+        Err(self
+            .level_raise_error(node, level)
+            .unwrap_or_else(upgrade_error))
     }
 
-    fn stores_to_pass_on(&mut self, node: &Node) -> Vec<NodeAsk> {
-        let Some(admission) = &mut self.admission else {
+    fn admit_requests_due(&mut self, node: &NodeContext) -> Vec<NodeRequest> {
+        let Some(bootstrap) = &mut self.bootstrap else {
             return Vec::new();
         };
-        if !node.catalog.has_members() || !admission.may_pass_on(node.now) {
+        if !node.catalog.supports_membership_changes() || !bootstrap.poll_forward_timer(node.now) {
             return Vec::new();
         }
-        let said = admission.unregistered(&node.config, &node.catalog);
-        let asks = said.into_iter().map(|said| NodeAsk::Admit {
-            node: said.node,
-            store: said.store,
-            wiped: said.wiped,
-            generation: said.generation,
-        });
-        asks.collect()
+        let unregistered = bootstrap.unregistered_stores(&node.config, &node.catalog);
+        let requests = unregistered
+            .into_iter()
+            .map(|unregistered| NodeRequest::Admit {
+                node: unregistered.node,
+                store: unregistered.store,
+                wiped: unregistered.wiped,
+                generation: unregistered.generation,
+            });
+        requests.collect()
     }
 
     /// Returns the commands for the group and mirror moves that should start now. Called on the
     /// control group's leader.
-    pub(crate) fn moves_due(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
+    pub(crate) fn plan_moves(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
         // Planning visits every shard, and the same catalog always gives the same plan, so an empty
         // result is cached.
-        if self.level_at == Some(catalog.revision) {
+        if self.balanced_revision == Some(catalog.revision) {
             return Vec::new();
         }
-        let place = next_moves(catalog).into_iter();
-        let place = place.map(|plan| ControlOp::Place {
+        let group_moves = next_moves(catalog).into_iter();
+        let group_moves = group_moves.map(|plan| ControlOp::MoveGroup {
             group: plan.group,
-            was: plan.was,
+            expected: plan.expected,
             nodes: plan.nodes,
         });
-        let mirror = next_mirrors(catalog).into_iter();
-        let moves: Vec<ControlOp> = place.chain(mirror.map(ControlOp::Mirror)).collect();
+        let mirror_moves = next_mirrors(catalog).into_iter();
+        let moves: Vec<ControlOp> = group_moves
+            .chain(mirror_moves.map(ControlOp::MoveMirror))
+            .collect();
         if moves.is_empty() {
-            self.level_at = Some(catalog.revision);
+            self.balanced_revision = Some(catalog.revision);
         }
         moves
     }
@@ -145,52 +155,57 @@ impl Members {
 /// The command is correct only as the direct successor of the state it was computed from, so it
 /// waits until the whole log is applied.
 pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<ControlOp> {
-    let is_idle = !group.has_work() && group.machine.applied() == group.log().last();
+    let is_idle = !group.has_work() && group.machine.applied() == group.log().last_entry_index();
     is_idle.then(|| spread_control_voters(catalog))?
 }
 
 /// Returns the report for the control group's leader if this group is being moved and its Raft
 /// configuration now matches the catalog.
-pub(super) fn settled_report(
+pub(super) fn move_done_report(
     proposer: &mut Proposer<'_>,
     catalog: &Catalog,
 ) -> Option<AlterReport> {
-    if !catalog.members.moving.contains_key(&proposer.id()) || !proposer.is_current() {
+    if !catalog
+        .members
+        .reconfigurations
+        .contains_key(&proposer.id())
+        || !proposer.has_applied_in_term()
+    {
         return None;
     }
-    let wanted = wanted_members(catalog, proposer.id());
+    let target = target_members(catalog, proposer.id());
     proposer
-        .has_settled(&wanted)
+        .confirm_members(&target)
         .then_some(AlterReport::Settled {
-            voters: wanted.voters,
-            revision: wanted.revision,
+            voters: target.voters,
+            revision: target.revision,
         })
 }
 
 /// Returns the members that a group should have according to the catalog.
-pub(crate) fn wanted_members(catalog: &Catalog, id: GroupId) -> Wanted {
-    let wanted = Wanted {
+pub(crate) fn target_members(catalog: &Catalog, id: GroupId) -> TargetMembers {
+    let target = TargetMembers {
         revision: catalog.revision,
-        is_moving: catalog.members.moving.contains_key(&id),
-        ..Wanted::default()
+        is_reconfiguring: catalog.members.reconfigurations.contains_key(&id),
+        ..TargetMembers::default()
     };
     if id != GroupId::CONTROL {
         let record = catalog.group_of(id.keyspace, id.shard, id.zone);
         let record = record.filter(|record| record.id == id);
-        return Wanted {
+        return TargetMembers {
             voters: record.map_or_else(Vec::new, |record| record.voters.clone()),
-            founders: record.map_or_else(Vec::new, |record| record.founders.clone()),
-            ..wanted
+            initial_voters: record.map_or_else(Vec::new, |record| record.initial_voters.clone()),
+            ..target
         };
     }
     let voters = catalog.control_voters.clone();
     let nodes = catalog.nodes.iter();
-    let come = nodes.filter(|(_, record)| !record.is_awaited());
-    let all = come.map(|(node, record)| ReplicaId::new(*node, record.generation));
+    let joined = nodes.filter(|(_, record)| !record.is_pending_join());
+    let all = joined.map(|(node, record)| ReplicaId::new(*node, record.generation));
     let learners = all.filter(|replica| !voters.contains(replica)).collect();
-    Wanted {
+    TargetMembers {
         voters,
         learners,
-        ..wanted
+        ..target
     }
 }

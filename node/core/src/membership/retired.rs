@@ -9,20 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 
-use crate::api::request::{AlterAsk, KeyspaceAlter};
+use crate::api::request::{AlterRequest, KeyspaceAlter};
 use crate::catalog::{Catalog, Keyspace, Mode};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
-use crate::membership::Members;
+use crate::membership::Membership;
 use crate::membership::contacts::RECENT_MS;
-use crate::node::Node;
+use crate::node::NodeContext;
 
-fn refusal(catalog: &Catalog, old: &Keyspace, lost: ZoneId, silent_ms: u64) -> Error {
+fn unreachable_zone_error(
+    catalog: &Catalog,
+    old: &Keyspace,
+    lost: ZoneId,
+    unreachable_ms: u64,
+) -> Error {
     let (zone, name) = (
         catalog.zones.get(&lost).map_or("", String::as_str),
         &old.name,
     );
-    let way_out = if old.policy.home == Some(lost) && old.policy.mode == Mode::Snapshot {
+    let remedy = if old.policy.home == Some(lost) && old.policy.mode == Mode::Snapshot {
         format!(
             "promote one of the keyspace's mirrors, for example: {}",
             catalog.promote_hint(old)
@@ -33,8 +38,8 @@ fn refusal(catalog: &Catalog, old: &Keyspace, lost: ZoneId, silent_ms: u64) -> E
     Error::InvalidArgument {
         message: format!(
             "cannot move keyspace {name}: zone {zone} has been unreachable for {} s. Wait for the zone to return. If it is \
-             permanently lost, {way_out}",
-            silent_ms / 1_000
+             permanently lost, {remedy}",
+            unreachable_ms / 1_000
         ),
     }
 }
@@ -42,80 +47,99 @@ fn refusal(catalog: &Catalog, old: &Keyspace, lost: ZoneId, silent_ms: u64) -> E
 /// The groups that have completed a retirement stage, keyed by the lost zone and the catalog
 /// revision at which the stage started.
 #[derive(Debug, Default)]
-pub(super) struct Through {
+pub(super) struct RetireProgress {
     groups: BTreeMap<(ZoneId, u64), BTreeSet<GroupId>>,
 }
 
-impl Through {
+impl RetireProgress {
     /// Records that `group` has completed a stage. Returns `true` once all groups in its zone that
     /// share a keyspace with the lost zone have reported that stage.
-    fn hear(&mut self, catalog: &Catalog, group: GroupId, lost: ZoneId, since: u64) -> bool {
-        let retiring = &catalog.zone_states.retiring;
-        let is_under_way = |zone, since| {
-            let found = retiring.get(&zone);
-            found.is_some_and(|retiring| retiring.since == since)
-        };
-        self.groups
-            .retain(|(zone, since), _| is_under_way(*zone, *since));
-        if !is_under_way(lost, since) {
-            return false;
-        }
-        let said = self.groups.entry((lost, since)).or_default();
-        said.insert(group);
-        let keyspaces = catalog.keyspaces.values();
-        let shared = keyspaces.filter(|keyspace| keyspace.has_groups_in(lost));
-        let groups = shared.flat_map(|keyspace| &keyspace.groups);
-        let mut own = groups.filter(|other| other.id.zone == group.zone);
-        own.all(|other| said.contains(&other.id))
-    }
-}
-
-/// An alter is rejected if it depends on a zone that has been unreachable for this long.
-const SILENT_MS: u64 = 10_000;
-
-impl Members {
-    /// Rejects an alter that would have to wait for a zone that has been unreachable for a while.
-    /// Only that zone has its own latest writes.
-    pub(crate) fn check_alter(&self, node: &Node, asked: &KeyspaceAlter) -> Result<(), Error> {
-        let (catalog, now) = (&node.catalog, node.now);
-        let (AlterAsk::Change(change), Some(old)) =
-            (&asked.ask, catalog.keyspace_named(&asked.name))
-        else {
-            return Ok(());
-        };
-        let Ok(new) = change.clone().apply(&old.policy, catalog, asked.near) else {
-            return Ok(());
-        };
-        if new.same_walls(&old.policy) {
-            return Ok(());
-        }
-        let silent_ms = |zone: ZoneId| {
-            let nodes = catalog.nodes.iter().filter(|(_, node)| node.zone == zone);
-            let silent = nodes.map(|(id, _)| self.hearing.silent_ms(*id, now));
-            silent.min().unwrap_or(0)
-        };
-        let mut needed = old.policy.writers().chain(new.writers());
-        let Some(lost) = needed.find(|zone| silent_ms(*zone) >= SILENT_MS) else {
-            return Ok(());
-        };
-        Err(refusal(catalog, old, lost, silent_ms(lost)))
-    }
-
-    /// Records that `group` has completed a retirement stage. Returns whether all groups in its
-    /// zone have.
-    pub(crate) fn hear_through(
+    fn record_report(
         &mut self,
         catalog: &Catalog,
         group: GroupId,
         lost: ZoneId,
         since: u64,
     ) -> bool {
-        self.through.hear(catalog, group, lost, since)
+        let retiring = &catalog.zone_states.retiring;
+        let is_in_progress = |zone, since| {
+            let current = retiring.get(&zone);
+            current.is_some_and(|retiring| retiring.since == since)
+        };
+        self.groups
+            .retain(|(zone, since), _| is_in_progress(*zone, *since));
+        if !is_in_progress(lost, since) {
+            return false;
+        }
+        let reported = self.groups.entry((lost, since)).or_default();
+        reported.insert(group);
+        let keyspaces = catalog.keyspaces.values();
+        let shared = keyspaces.filter(|keyspace| keyspace.has_groups_in(lost));
+        let groups = shared.flat_map(|keyspace| &keyspace.groups);
+        let mut in_zone = groups.filter(|other| other.id.zone == group.zone);
+        in_zone.all(|other| reported.contains(&other.id))
+    }
+}
+
+/// An alter is rejected if it depends on a zone that has been unreachable for this long.
+const ZONE_UNREACHABLE_MS: u64 = 10_000;
+
+impl Membership {
+    /// Rejects an alter that would have to wait for a zone that has been unreachable for a while.
+    /// Only that zone has its own latest writes.
+    pub(crate) fn check_alter(
+        &self,
+        node: &NodeContext,
+        request: &KeyspaceAlter,
+    ) -> Result<(), Error> {
+        let (catalog, now) = (&node.catalog, node.now);
+        let (AlterRequest::Change(change), Some(old)) =
+            (&request.request, catalog.keyspace_named(&request.name))
+        else {
+            return Ok(());
+        };
+        let Ok(new) = change
+            .clone()
+            .apply(&old.policy, catalog, request.local_zone)
+        else {
+            return Ok(());
+        };
+        if new.has_same_placement(&old.policy) {
+            return Ok(());
+        }
+        let unreachable_ms = |zone: ZoneId| {
+            let nodes = catalog.nodes.iter().filter(|(_, node)| node.zone == zone);
+            let durations = nodes.map(|(id, _)| self.reachability.unreachable_ms(*id, now));
+            durations.min().unwrap_or(0)
+        };
+        let mut needed = old.policy.writable_zones().chain(new.writable_zones());
+        let Some(lost) = needed.find(|zone| unreachable_ms(*zone) >= ZONE_UNREACHABLE_MS) else {
+            return Ok(());
+        };
+        Err(unreachable_zone_error(
+            catalog,
+            old,
+            lost,
+            unreachable_ms(lost),
+        ))
+    }
+
+    /// Records that `group` has completed a retirement stage. Returns whether all groups in its
+    /// zone have.
+    pub(crate) fn record_retire_report(
+        &mut self,
+        catalog: &Catalog,
+        group: GroupId,
+        lost: ZoneId,
+        since: u64,
+    ) -> bool {
+        self.retire_progress
+            .record_report(catalog, group, lost, since)
     }
 
     /// Rejects the retirement of a zone that is alive: this node, or a node that it reaches,
     /// belongs to the zone or has recently reached it.
-    pub(crate) fn check_lost(&self, node: &Node, name: &str) -> Result<(), Error> {
+    pub(crate) fn check_zone_is_lost(&self, node: &NodeContext, name: &str) -> Result<(), Error> {
         let catalog = &node.catalog;
         let mut members = catalog.nodes.iter().filter(|(_, record)| {
             let zone = catalog.zones.get(&record.zone);
@@ -146,12 +170,13 @@ impl Members {
 
     /// Returns a node that has recently reached `target`: this node, or a peer that this node
     /// reaches.
-    fn reached_by(&self, node: &Node, target: NodeId) -> Option<NodeId> {
+    fn reached_by(&self, node: &NodeContext, target: NodeId) -> Option<NodeId> {
         let (own, now) = (node.config.node, node.now);
         // After a pause of this process every timestamp is old, but `reachability` has not missed a
         // response.
         let reaches = |other: NodeId| {
-            self.hearing.hears(other) || self.contacts.recent_age_ms(now, other).is_some()
+            self.reachability.is_reachable(other)
+                || self.contacts.recent_age_ms(now, other).is_some()
         };
         if target == own || reaches(target) {
             return Some(own);

@@ -11,19 +11,19 @@
 //! Releases up to `9b32469` generate all 128 bits at random.
 
 use crate::catalog::Catalog;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 
 /// Distinguishes a store id that contains a feature level from a fully random one: `MRDN` in ASCII.
 const TAG: u128 = 0x4d52_444e;
 
 /// Returns the upper half of the store ids that a release with the feature level `level` creates.
-fn prefix(level: Level) -> u128 {
+fn prefix(level: FeatureLevel) -> u128 {
     TAG << 32 | u128::from(level.0)
 }
 
 /// Returns the id for a store created by a release that supports `level`. Uses the lower half of
 /// `random`.
-pub(super) fn new(level: Level, random: u128) -> u128 {
+pub(super) fn new(level: FeatureLevel, random: u128) -> u128 {
     prefix(level) << 64 | random & u128::from(u64::MAX)
 }
 
@@ -34,9 +34,9 @@ impl Catalog {
     ///
     /// At least one node must still have its first store. Without this, an old cluster whose disks
     /// were all replaced would look like a new one.
-    pub fn is_bootstrapping(&self, level: Level) -> bool {
+    pub fn is_bootstrapping(&self, level: FeatureLevel) -> bool {
         let mut stores = self.nodes.values().filter_map(|node| node.store);
-        self.level == Level::FIRST
+        self.level == FeatureLevel::FIRST
             && stores.all(|store| store >> 64 == prefix(level))
             && self.nodes.values().any(|node| node.generation == 0)
     }

@@ -15,93 +15,98 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_causal::ZoneId;
 
 use super::Mirrors;
-use super::nodes::{Nodes, nodes_of};
-use crate::api::inner::InnerResponse;
-use crate::api::mirror::{Cut, MirrorStatus, MirrorWant, ZoneMirror, ZoneReport};
+use super::nodes::{NodeCutProgress, nodes_in_zones};
+use crate::api::inner::InternalResponse;
+use crate::api::mirror::{Cut, MirrorRequest, MirrorStatus, ZoneMirror, ZoneReport};
 use crate::api::request::{Request, Response};
 use crate::api::transaction::OpenView;
 use crate::catalog::mirrors::mirror_zones;
-use crate::desk::pending::{MirrorAsk, Own, What};
-use crate::desk::{Desk, Question, Routed, To};
+use crate::desk::pending::{InternalWait, MirrorCall, WaitReason};
+use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
-use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_ASKED_MAX, MIRROR_LISTENS_MS};
-use crate::node::Node;
+use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_CONTACT_TIMEOUT_MS, MIRROR_WAITERS_MAX};
+use crate::node::NodeContext;
 use crate::time::{MS, Now};
 
 /// Timeout for opening a cut, in milliseconds. It covers every attempt to open the view, plus a
 /// margin.
-const OPEN_MS_MAX: u64 = 5_000;
+const OPEN_TIMEOUT_MS: u64 = 5_000;
 
 /// Delay before retrying a cut that failed to open, in milliseconds.
 const RETRY_MS: u64 = 100;
 
 /// How long a cut stays open after it was taken although a newer one exists, in milliseconds. A
 /// zone that was offered the cut may not yet have reported that it is receiving it.
-const GRACE_MS: u64 = 500;
+const SUPERSEDED_GRACE_MS: u64 = 500;
 
 /// The open cuts of one keyspace, the last report from each mirror zone, and the requests that wait
 /// for a new cut.
 #[derive(Default)]
-pub(super) struct Cuts {
+pub(super) struct KeyspaceCuts {
     due_ns: u64,
-    opening: bool,
+    is_opening: bool,
     open: VecDeque<OpenCut>,
-    zones: BTreeMap<ZoneId, Heard>,
-    pub(super) asked: Vec<Asked>,
-    pub(super) nodes: Nodes,
-    last_ms: u64,
+    zone_reports: BTreeMap<ZoneId, ReceivedZoneReport>,
+    pub(super) waiters: Vec<CutWaiter>,
+    pub(super) node_progress: NodeCutProgress,
+    last_cut_ms: u64,
 }
 
 struct OpenCut {
     cut: Cut,
     view: OpenView,
     began: Now,
-    used_ns: u64,
+    last_used_ns: u64,
 }
 
-struct Heard {
+struct ReceivedZoneReport {
     report: ZoneReport,
     at_ns: u64,
 }
 
 /// A request (`kv mirror now`) that waits until every node of the mirror zones serves a cut that
 /// began after the request arrived.
-pub(super) struct Asked {
+pub(super) struct CutWaiter {
     ticket: RequestId,
     at_ns: u64,
     /// The timestamp of the awaited cut, once it has been taken.
     cut_ms: Option<u64>,
 }
 
-impl Cuts {
-    fn listened_to(&self, now: Now) -> bool {
-        let recent = |heard: &Heard| now.mono_ns <= heard.at_ns + MIRROR_LISTENS_MS * MS;
-        self.zones.values().any(recent)
+impl KeyspaceCuts {
+    fn has_active_mirror(&self, now: Now) -> bool {
+        let recent = |latest: &ReceivedZoneReport| {
+            now.mono_ns <= latest.at_ns + MIRROR_CONTACT_TIMEOUT_MS * MS
+        };
+        self.zone_reports.values().any(recent)
     }
 
-    fn wanted(&self, now: Now) -> bool {
+    fn is_cut_due(&self, now: Now) -> bool {
         let due = now.mono_ns >= self.due_ns;
-        let asked = self.asked.iter().any(|asked| asked.cut_ms.is_none());
-        let retry = self.due_ns.saturating_sub(now.mono_ns) <= RETRY_MS * MS;
-        !self.opening && self.listened_to(now) && (due || (asked && !retry))
+        let requested = self
+            .waiters
+            .iter()
+            .any(|requested| requested.cut_ms.is_none());
+        let due_soon = self.due_ns.saturating_sub(now.mono_ns) <= RETRY_MS * MS;
+        !self.is_opening && self.has_active_mirror(now) && (due || (requested && !due_soon))
     }
 
     /// Returns the timestamp of the newest cut that a request waits for and that the coordinators
     /// of all `zones` already serve. Only the other nodes of those zones remain to be checked.
-    pub(super) fn awaited_ms(&self, zones: &[ZoneId]) -> Option<u64> {
-        let taken = self.asked.iter().filter_map(|asked| asked.cut_ms);
+    pub(super) fn awaited_cut_ms(&self, zones: &[ZoneId]) -> Option<u64> {
+        let taken = self.waiters.iter().filter_map(|waiter| waiter.cut_ms);
         taken
-            .filter(|cut_ms| self.shown_by_all(zones, *cut_ms))
+            .filter(|cut_ms| self.is_served_by_all(zones, *cut_ms))
             .max()
     }
 
-    fn shown_by_all(&self, zones: &[ZoneId], cut_ms: u64) -> bool {
-        let shows = |zone: &ZoneId| {
-            let heard = self.zones.get(zone);
-            heard.is_some_and(|heard| heard.report.cut_ms >= cut_ms)
+    fn is_served_by_all(&self, zones: &[ZoneId], cut_ms: u64) -> bool {
+        let serves = |zone: &ZoneId| {
+            let latest = self.zone_reports.get(zone);
+            latest.is_some_and(|latest| latest.report.cut_ms >= cut_ms)
         };
-        zones.iter().all(shows)
+        zones.iter().all(serves)
     }
 
     /// Removes the cuts that are no longer needed and returns their views. A cut is not needed if
@@ -112,12 +117,16 @@ impl Cuts {
         let mut idle = Vec::new();
         for open in std::mem::take(&mut self.open) {
             let superseded = open.cut.time_ms < newest;
-            let timeout_ms = if superseded { GRACE_MS } else { CUT_IDLE_MS };
-            let unused = now.mono_ns > open.used_ns + timeout_ms * MS;
-            let shown = self.shown_by_all(zones, open.cut.time_ms);
+            let timeout_ms = if superseded {
+                SUPERSEDED_GRACE_MS
+            } else {
+                CUT_IDLE_MS
+            };
+            let unused = now.mono_ns > open.last_used_ns + timeout_ms * MS;
+            let served = self.is_served_by_all(zones, open.cut.time_ms);
             // A zone that serves the cut may still need it for the nodes to which its mirror is
             // moving.
-            if (shown || unused) && !self.received(now, open.cut.view) {
+            if (served || unused) && !self.is_being_received(now, open.cut.view) {
                 idle.push(open.view);
             } else {
                 self.open.push_back(open);
@@ -128,77 +137,85 @@ impl Cuts {
 
     /// Returns whether any zone has recently reported that it is receiving the cut with this view
     /// id.
-    fn received(&self, now: Now, view: u64) -> bool {
-        let receives = |heard: &Heard| {
-            let recent = now.mono_ns <= heard.at_ns + CUT_IDLE_MS * MS;
-            recent && heard.report.receiving == Some(view)
+    fn is_being_received(&self, now: Now, view: u64) -> bool {
+        let receives = |latest: &ReceivedZoneReport| {
+            let recent = now.mono_ns <= latest.at_ns + CUT_IDLE_MS * MS;
+            recent && latest.report.receiving == Some(view)
         };
-        self.zones.values().any(receives)
+        self.zone_reports.values().any(receives)
     }
 
     fn take_lost(&mut self, view: u64) -> Option<OpenView> {
-        let place = self.open.iter().position(|open| open.cut.view == view)?;
-        self.open.remove(place).map(|open| open.view)
+        let index = self.open.iter().position(|open| open.cut.view == view)?;
+        self.open.remove(index).map(|open| open.view)
     }
 }
 
 impl Mirrors {
     /// Returns whether the mirror in `zone` is known to serve a generation of `keyspace`.
-    pub(crate) fn is_shown_in(&self, keyspace: KeyspaceId, zone: ZoneId) -> bool {
+    pub(crate) fn is_served_in(&self, keyspace: KeyspaceId, zone: ZoneId) -> bool {
         let cuts = self.cuts.get(&keyspace);
-        let heard = cuts.and_then(|cuts| cuts.zones.get(&zone));
-        heard.is_some_and(|heard| heard.report.generation > 0)
+        let latest = cuts.and_then(|cuts| cuts.zone_reports.get(&zone));
+        latest.is_some_and(|latest| latest.report.generation > 0)
     }
 
     /// Closes idle cuts and opens a new one if it is due, for a keyspace whose first shard this
     /// core leads. Returns the calls to send.
-    pub(super) fn tend_cuts(&mut self, node: &Node, keyspace: KeyspaceId) -> Vec<Question> {
+    pub(super) fn maintain_cuts(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> Vec<InternalCall> {
         let zones = mirror_zones(&node.catalog, keyspace);
         let cuts = self.cuts.entry(keyspace).or_default();
         let idle = cuts.take_idle(node.now, &zones);
-        let mut questions: Vec<Question> = idle.iter().flat_map(OpenView::closing).collect();
-        if cuts.wanted(node.now) && cuts.open.len() < CUTS_OPEN_MAX {
-            cuts.opening = true;
-            let ask = MirrorAsk::Opened { began: node.now };
-            let own = (
-                Own::Mirror { keyspace, ask },
-                node.now.after_ms(OPEN_MS_MAX),
+        let mut calls: Vec<InternalCall> = idle.iter().flat_map(OpenView::drop_calls).collect();
+        if cuts.is_cut_due(node.now) && cuts.open.len() < CUTS_OPEN_MAX {
+            cuts.is_opening = true;
+            let call = MirrorCall::OpenView { started: node.now };
+            let wait = (
+                InternalWait::Mirror { keyspace, call },
+                node.now.after_ms(OPEN_TIMEOUT_MS),
             );
-            let to = To::Node(node.config.node);
-            questions.push(Question::new(to, Request::ViewOpen { keyspace }, own));
+            let to = CallTarget::Node(node.config.node);
+            calls.push(InternalCall::new(to, Request::ViewOpen { keyspace }, wait));
         }
-        questions.extend(self.ask_nodes(node, keyspace, &zones));
-        questions
+        calls.extend(self.poll_mirror_nodes(node, keyspace, &zones));
+        calls
     }
 
     /// Handles the result of opening the view for a cut. If the cut is no longer needed, returns
     /// the calls that close its view.
-    pub(super) fn cut_opened(
+    pub(super) fn on_cut_opened(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         began: Now,
         result: Result<Response, Error>,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return match result {
-                Ok(Response::ViewOpened(view)) => view.closing().collect(),
+                Ok(Response::ViewOpened(view)) => view.drop_calls().collect(),
                 Ok(_) | Err(_) => Vec::new(),
             };
         };
-        cuts.opening = false;
+        cuts.is_opening = false;
         let Ok(Response::ViewOpened(view)) = result else {
             cuts.due_ns = node.now.after_ms(RETRY_MS);
             return Vec::new();
         };
-        let shown = cuts.zones.values().map(|heard| heard.report.cut_ms).max();
-        let before = cuts.last_ms.max(shown.unwrap_or(0));
-        let time_ms = began.wall_ms.max(before.saturating_add(1));
-        cuts.last_ms = time_ms;
+        let served_ms = cuts
+            .zone_reports
+            .values()
+            .map(|latest| latest.report.cut_ms)
+            .max();
+        let previous_ms = cuts.last_cut_ms.max(served_ms.unwrap_or(0));
+        let time_ms = began.wall_ms.max(previous_ms.saturating_add(1));
+        cuts.last_cut_ms = time_ms;
         cuts.due_ns = began.after_ms(node.mirror_interval(keyspace));
-        for asked in &mut cuts.asked {
-            if asked.at_ns <= began.mono_ns {
-                asked.cut_ms.get_or_insert(time_ms);
+        for waiter in &mut cuts.waiters {
+            if waiter.at_ns <= began.mono_ns {
+                waiter.cut_ms.get_or_insert(time_ms);
             }
         }
         cuts.open.push_back(OpenCut {
@@ -209,7 +226,7 @@ impl Mirrors {
             },
             view,
             began,
-            used_ns: node.now.mono_ns,
+            last_used_ns: node.now.mono_ns,
         });
         Vec::new()
     }
@@ -218,34 +235,34 @@ impl Mirrors {
     /// waiting requests. Returns the calls that close the views.
     pub(super) fn abandon_cuts(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         keyspace: KeyspaceId,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let Some(cuts) = self.cuts.remove(&keyspace) else {
             return Vec::new();
         };
-        let group = node.own_group(keyspace, ShardId(0));
-        let leader = group.and_then(|group| desk.leader_elsewhere(node, group));
-        for asked in cuts.asked {
-            if let Some(waiter) = desk.waiting.take(asked.ticket) {
-                desk.answer(waiter.origin, Err(Error::NotLeader { leader }));
+        let group = node.serving_group(keyspace, ShardId(0));
+        let leader = group.and_then(|group| tracker.remote_leader(node, group));
+        for cut_waiter in cuts.waiters {
+            if let Some(waiter) = tracker.waiters.take(cut_waiter.ticket) {
+                tracker.respond(waiter.origin, Err(Error::NotLeader { leader }));
             }
         }
         let open = cuts.open.iter();
-        open.flat_map(|open| open.view.closing()).collect()
+        open.flat_map(|open| open.view.drop_calls()).collect()
     }
 
     /// Records the report of a mirror zone's coordinator, and offers it the newest cut. If the zone
     /// reports a cut as lost, returns the calls that close its view.
-    pub(crate) fn hear_zone(
+    pub(crate) fn handle_cut_request(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         zone: ZoneId,
         report: ZoneReport,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let now = node.now;
         let keyspace = routed.group.keyspace;
         let zones = mirror_zones(&node.catalog, keyspace);
@@ -253,7 +270,10 @@ impl Mirrors {
         let Some(cuts) = cuts.filter(|_| zones.contains(&zone)) else {
             // This core is the leader but has not started taking cuts yet.
             let offer = None;
-            desk.answer(routed.origin, Ok(InnerResponse::MirrorCut { offer }.into()));
+            tracker.respond(
+                routed.origin,
+                Ok(InternalResponse::MirrorCut { offer }.into()),
+            );
             return Vec::new();
         };
         let lost = report.lost.and_then(|view| cuts.take_lost(view));
@@ -262,93 +282,102 @@ impl Mirrors {
         }
         for open in &mut cuts.open {
             if report.receiving == Some(open.cut.view) {
-                open.used_ns = now.mono_ns;
+                open.last_used_ns = now.mono_ns;
             }
         }
-        let shown_ms = report.cut_ms;
+        let served_ms = report.cut_ms;
         let at_ns = now.mono_ns;
-        cuts.zones.insert(zone, Heard { report, at_ns });
-        if cuts.open.is_empty() && shown_ms < cuts.last_ms {
+        cuts.zone_reports
+            .insert(zone, ReceivedZoneReport { report, at_ns });
+        if cuts.open.is_empty() && served_ms < cuts.last_cut_ms {
             // The zone missed the last cut, so take another one now.
             cuts.due_ns = cuts.due_ns.min(now.mono_ns);
         }
         let newest = cuts.open.back();
         let offer = newest
-            .filter(|open| open.cut.time_ms > shown_ms)
+            .filter(|open| open.cut.time_ms > served_ms)
             .map(|open| {
                 let age_ns = now.mono_ns.saturating_sub(open.began.mono_ns);
                 (open.cut.clone(), age_ns.div_ceil(MS))
             });
-        let answer = InnerResponse::MirrorCut { offer };
-        desk.answer(routed.origin, Ok(answer.into()));
-        self.answer_asked(node, desk, keyspace, &zones);
-        lost.iter().flat_map(OpenView::closing).collect()
+        let response = InternalResponse::MirrorCut { offer };
+        tracker.respond(routed.origin, Ok(response.into()));
+        self.respond_to_cut_waiters(node, tracker, keyspace, &zones);
+        lost.iter().flat_map(OpenView::drop_calls).collect()
     }
 
-    pub(super) fn answer_asked(
+    pub(super) fn respond_to_cut_waiters(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         keyspace: KeyspaceId,
         zones: &[ZoneId],
     ) {
-        let nodes = nodes_of(&node.catalog, zones);
+        let nodes = nodes_in_zones(&node.catalog, zones);
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return;
         };
-        let is_done = |asked: &Asked| {
-            let cut_ms = asked.cut_ms;
-            cut_ms.is_some_and(|cut_ms| cuts.nodes.all_show(&nodes, cut_ms))
+        let is_done = |waiting: &CutWaiter| {
+            let cut_ms = waiting.cut_ms;
+            cut_ms.is_some_and(|cut_ms| cuts.node_progress.all_serve(&nodes, cut_ms))
         };
-        let asked = std::mem::take(&mut cuts.asked).into_iter();
-        let (done, mut open): (Vec<Asked>, Vec<Asked>) = asked.partition(is_done);
-        open.retain(|asked| desk.waiting.get(asked.ticket).is_some());
-        cuts.asked = open;
-        for asked in done {
-            if let Some(waiter) = desk.waiting.take(asked.ticket) {
+        let waiting = std::mem::take(&mut cuts.waiters).into_iter();
+        let (done, mut pending): (Vec<CutWaiter>, Vec<CutWaiter>) = waiting.partition(is_done);
+        pending.retain(|waiting| tracker.waiters.get(waiting.ticket).is_some());
+        cuts.waiters = pending;
+        for waiting in done {
+            if let Some(waiter) = tracker.waiters.take(waiting.ticket) {
                 let status = Box::new(self.status(node, keyspace));
-                desk.answer(waiter.origin, Ok(Response::Mirror(status)));
+                tracker.respond(waiter.origin, Ok(Response::Mirror(status)));
             }
         }
     }
 
     /// Handles a request for the mirror status or for an immediate cut, on the core that takes the
     /// keyspace's cuts.
-    pub(crate) fn asked(
+    pub(crate) fn handle_mirror_request(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
-        want: MirrorWant,
+        request: MirrorRequest,
     ) {
         let keyspace = routed.group.keyspace;
         if mirror_zones(&node.catalog, keyspace).is_empty() {
-            desk.answer(routed.origin, Err(not_mirrored()));
+            tracker.respond(routed.origin, Err(not_mirrored_error()));
             return;
         }
-        match want {
-            MirrorWant::Now => self.take_now(node, desk, routed),
-            MirrorWant::Shown | MirrorWant::Status => {
+        match request {
+            MirrorRequest::CutNow => self.request_immediate_cut(node, tracker, routed),
+            MirrorRequest::CurrentGeneration | MirrorRequest::Status => {
                 let status = Box::new(self.status(node, keyspace));
-                desk.answer(routed.origin, Ok(Response::Mirror(status)));
+                tracker.respond(routed.origin, Ok(Response::Mirror(status)));
             }
         }
     }
 
     /// Requests an immediate cut. The response is sent once every node of the mirror zones serves
     /// that cut.
-    fn take_now(&mut self, node: &Node, desk: &mut Desk, routed: &Routed) {
+    fn request_immediate_cut(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        routed: &Routed,
+    ) {
         let keyspace = routed.group.keyspace;
-        let asked = self.cuts.get(&keyspace).map_or(0, |cuts| cuts.asked.len());
-        if asked >= MIRROR_ASKED_MAX {
+        let waiter_count = self
+            .cuts
+            .get(&keyspace)
+            .map_or(0, |cuts| cuts.waiters.len());
+        if waiter_count >= MIRROR_WAITERS_MAX {
             let what =
                 "the queue of requests waiting for a new snapshot to reach the mirrors".to_owned();
-            desk.answer(routed.origin, Err(Error::Overloaded { what }));
+            tracker.respond(routed.origin, Err(Error::Overloaded { what }));
             return;
         }
-        if let Some(ticket) = desk.ticket(routed, What::Mirrored) {
+        if let Some(ticket) = tracker.register_request(routed, WaitReason::MirrorCut) {
             let cuts = self.cuts.entry(keyspace).or_default();
-            cuts.asked.push(Asked {
+            cuts.waiters.push(CutWaiter {
                 ticket,
                 at_ns: node.now.mono_ns,
                 cut_ms: None,
@@ -356,7 +385,7 @@ impl Mirrors {
         }
     }
 
-    fn status(&self, node: &Node, keyspace: KeyspaceId) -> MirrorStatus {
+    fn status(&self, node: &NodeContext, keyspace: KeyspaceId) -> MirrorStatus {
         let now = node.now;
         let policy = node.catalog.keyspaces.get(&keyspace);
         let policy = policy.map(|found| &found.policy);
@@ -367,14 +396,15 @@ impl Mirrors {
             interval_ms: node.mirror_interval(keyspace),
             zones: zones
                 .map(|zone| {
-                    let heard = cuts.and_then(|cuts| cuts.zones.get(&zone));
-                    let report = heard.map(|heard| &heard.report);
-                    let shown = report.filter(|report| report.generation > 0);
+                    let latest = cuts.and_then(|cuts| cuts.zone_reports.get(&zone));
+                    let report = latest.map(|latest| &latest.report);
+                    let served = report.filter(|report| report.generation > 0);
                     ZoneMirror {
                         zone,
                         report: report.cloned().unwrap_or_default(),
-                        age_ms: shown.map(|report| now.wall_ms.saturating_sub(report.cut_ms)),
-                        heard_ms: heard.map(|heard| now.mono_ns.saturating_sub(heard.at_ns) / MS),
+                        age_ms: served.map(|report| now.wall_ms.saturating_sub(report.cut_ms)),
+                        since_contact_ms: latest
+                            .map(|latest| now.mono_ns.saturating_sub(latest.at_ns) / MS),
                     }
                 })
                 .collect(),
@@ -382,7 +412,7 @@ impl Mirrors {
     }
 }
 
-fn not_mirrored() -> Error {
+fn not_mirrored_error() -> Error {
     Error::InvalidArgument {
         message: "the keyspace has no mirrors: it is not in snapshot mode, or it has only one zone"
             .into(),

@@ -28,18 +28,18 @@ use crate::catalog::Keyspace;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{
-    KNOWN_BYTES_MAX, KNOWN_RANGE_KEYS, KNOWN_RANGES_MAX, MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS,
+    DELTA_BYTES_MAX, DELTA_RANGE_KEYS, DELTA_RANGES_MAX, MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS,
 };
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::groups::Groups;
 use crate::shard::versions;
-use crate::store::keys::{Parts, Place, VersionKey};
+use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
 /// Identifies this node's records of a shard of the predecessor keyspace, from which a new mirror
 /// can copy unchanged ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Base {
-    place: Place,
+pub(super) struct DeltaBase {
+    place: ShardPrefix,
     /// The generation to read if the records belong to a mirror, or `None` if they belong to a
     /// replica of a Raft group.
     generation: Option<u64>,
@@ -47,67 +47,67 @@ pub(super) struct Base {
 
 /// Consecutive key ranges, each given by its exclusive end key and its hash. An empty end key means
 /// the end of the shard.
-pub(super) type Ranges = Vec<(Bytes, u128)>;
+pub(super) type RangeHashes = Vec<(Bytes, u128)>;
 
 /// One page of the differences between a cut and the ranges that a mirror already has.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Differing {
+pub(super) struct DeltaPage {
     pub(super) records: Records,
     /// The ranges that are equal on both sides, as start key and exclusive end key.
-    pub(super) same: Vec<(Bytes, Bytes)>,
+    pub(super) equal_ranges: Vec<(Bytes, Bytes)>,
     /// The key at which the next page starts, or `None` at the end of the shard.
     pub(super) next: Option<Bytes>,
 }
 
 /// The records of one key range and their hash, read up to a size limit.
 #[derive(Default)]
-struct Range {
+struct HashedRange {
     records: Records,
     bytes: usize,
     hash: u128,
     /// The first key that was not read, if the size limit was reached.
-    cut: Option<Bytes>,
+    truncated_at: Option<Bytes>,
 }
 
-impl Base {
-    fn read<T>(
+impl DeltaBase {
+    fn with_reader<T>(
         &self,
         read: &dyn Read,
-        act: impl FnOnce(&dyn Read) -> Result<T, Error>,
+        read_fn: impl FnOnce(&dyn Read) -> Result<T, Error>,
     ) -> Result<T, Error> {
         match self.generation {
-            Some(generation) => act(&MirrorRead::new(read, generation)),
-            None => act(read),
+            Some(generation) => read_fn(&MirrorRead::new(read, generation)),
+            None => read_fn(read),
         }
     }
 
     /// Returns the hashes of consecutive key ranges, starting at `from`.
-    pub(super) fn ranges(&self, read: &dyn Read, from: &Bytes) -> Result<Ranges, Error> {
-        self.read(read, |shown| ranges(shown, self.place, from))
+    pub(super) fn range_hashes(&self, read: &dyn Read, from: &Bytes) -> Result<RangeHashes, Error> {
+        self.with_reader(read, |state| range_hashes(state, self.place, from))
     }
 
     /// Returns the records of a range if they still have the hash that was sent to the home zone.
-    pub(super) fn same(
+    pub(super) fn read_if_unchanged(
         &self,
         read: &dyn Read,
         (from, to): (&Bytes, &Bytes),
         hash: u128,
     ) -> Result<Option<Records>, Error> {
-        let range = self.read(read, |shown| range(shown, self.place, (from, to)))?;
-        let same = range.hash == hash && range.cut.is_none();
-        Ok(same.then_some(range.records))
+        let range = self.with_reader(read, |state| read_range(state, self.place, (from, to)))?;
+        let unchanged = range.hash == hash && range.truncated_at.is_none();
+        Ok(unchanged.then_some(range.records))
     }
 }
 
-fn ranges(read: &dyn Read, place: Place, from: &Bytes) -> Result<Ranges, Error> {
-    let mut ranges = Ranges::new();
+fn range_hashes(read: &dyn Read, place: ShardPrefix, from: &Bytes) -> Result<RangeHashes, Error> {
+    let mut ranges = RangeHashes::new();
     let (mut keys, mut bytes, mut sum, mut done) = (0, 0, 0_u128, true);
     versions::scan(read, place, (from, None), &mut |stored, record| {
-        if keys == KNOWN_RANGE_KEYS || bytes >= KNOWN_BYTES_MAX {
+        if keys == DELTA_RANGE_KEYS || bytes >= DELTA_BYTES_MAX {
             let end = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
             ranges.push((end, std::mem::take(&mut sum)));
             keys = 0;
-            if ranges.len() >= KNOWN_RANGES_MAX || bytes >= KNOWN_BYTES_MAX {
+            if ranges.len() >= DELTA_RANGES_MAX || bytes >= DELTA_BYTES_MAX {
                 done = false;
                 return Ok(ControlFlow::Break(()));
             }
@@ -123,15 +123,19 @@ fn ranges(read: &dyn Read, place: Place, from: &Bytes) -> Result<Ranges, Error> 
     Ok(ranges)
 }
 
-fn range(read: &dyn Read, place: Place, (from, to): (&Bytes, &Bytes)) -> Result<Range, Error> {
-    let mut range = Range::default();
+fn read_range(
+    read: &dyn Read,
+    place: ShardPrefix,
+    (from, to): (&Bytes, &Bytes),
+) -> Result<HashedRange, Error> {
+    let mut range = HashedRange::default();
     let end = (!to.is_empty()).then_some(to.as_ref());
     versions::scan(read, place, (from, end), &mut |stored, record| {
         let key = VersionKey::user_key(stored)?;
-        if range.bytes >= KNOWN_BYTES_MAX + MIRROR_PAGE_BYTES
+        if range.bytes >= DELTA_BYTES_MAX + MIRROR_PAGE_BYTES
             || range.records.len() >= MIRROR_PAGE_VISITS
         {
-            range.cut = Some(Bytes::copy_from_slice(key));
+            range.truncated_at = Some(Bytes::copy_from_slice(key));
             return Ok(ControlFlow::Break(()));
         }
         range.bytes += key.len() + record.len();
@@ -146,18 +150,18 @@ fn range(read: &dyn Read, place: Place, (from, to): (&Bytes, &Bytes)) -> Result<
 
 /// Compares a cut with a mirror's range hashes, starting at `from`. Returns the bounds of the equal
 /// ranges and the records of the others.
-pub(super) fn differing(
+pub(super) fn delta_page(
     state: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     from: &Bytes,
-    known: &[(Bytes, u128)],
-) -> Result<Differing, Error> {
-    let mut page = Differing::default();
+    hashes: &[(Bytes, u128)],
+) -> Result<DeltaPage, Error> {
+    let mut page = DeltaPage::default();
     let (mut start, mut bytes) = (from.clone(), 0);
-    for (end, hash) in known {
-        let found = range(state, place, (&start, end))?;
-        if found.hash == *hash && found.cut.is_none() {
-            page.same.push((start, end.clone()));
+    for (end, hash) in hashes {
+        let found = read_range(state, place, (&start, end))?;
+        if found.hash == *hash && found.truncated_at.is_none() {
+            page.equal_ranges.push((start, end.clone()));
         } else {
             if bytes > 0 && bytes + found.bytes > MIRROR_PAGE_BYTES {
                 page.next = Some(start);
@@ -165,8 +169,8 @@ pub(super) fn differing(
             }
             bytes += found.bytes;
             page.records.extend(found.records);
-            if found.cut.is_some() {
-                page.next = found.cut;
+            if found.truncated_at.is_some() {
+                page.next = found.truncated_at;
                 return Ok(page);
             }
         }
@@ -181,16 +185,16 @@ pub(super) fn differing(
 
 fn record_hash(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
     let key = VersionKey::user_key(stored)?;
-    let (_, set) = VersionKey::decode_visited(stored, record)?;
-    let is_map = Parts::show(VersionKey::parts(stored, record)?);
-    let of_map = is_map.then(|| blake3::keyed_hash(HASH_KEY, key));
-    let of_map = of_map.and_then(|hash| hash.as_bytes().first_chunk().copied());
-    Ok(set_hash(key, &set).wrapping_add(of_map.map_or(0, u128::from_be_bytes)))
+    let (_, set) = VersionKey::decode_borrowed(stored, record)?;
+    let is_map = SubkeySummary::has_visible_fields(VersionKey::subkey_summary(stored, record)?);
+    let map_hash = is_map.then(|| blake3::keyed_hash(HASH_KEY, key));
+    let map_hash = map_hash.and_then(|hash| hash.as_bytes().first_chunk().copied());
+    Ok(sibling_set_hash(key, &set).wrapping_add(map_hash.map_or(0, u128::from_be_bytes)))
 }
 
 /// Returns a key's contribution to the hash of its range. A record that marks the key as absent
 /// contributes 0.
-fn set_hash(key: &[u8], set: &SiblingSet) -> u128 {
+fn sibling_set_hash(key: &[u8], set: &SiblingSet) -> u128 {
     if set.is_empty() {
         return 0;
     }
@@ -219,34 +223,36 @@ const HASH_KEY: &[u8; 32] = b"meridian hash of mirrored ranges";
 impl Mirrors {
     /// Finds this node's copy of the same shard of the predecessor keyspace, either a mirror
     /// generation or a complete replica.
-    pub(super) fn base_of(
+    pub(super) fn find_delta_base(
         &self,
-        node: &Node,
+        node: &NodeContext,
         groups: &Groups,
         (keyspace, shard): (KeyspaceId, ShardId),
-    ) -> Option<Base> {
+    ) -> Option<DeltaBase> {
         let old = node.predecessor(keyspace)?;
-        let place = Place {
+        let place = ShardPrefix {
             keyspace: old.id,
             shard,
         };
-        let pointer = node.reported(node.pointer_shown(old.id)).flatten();
-        let part = self.parts.get(&(old.id, shard));
-        let held = pointer.and_then(|pointer| part?.held(pointer.generation));
-        if let Some(held) = held {
-            let generation = Some(held.generation);
-            return Some(Base { place, generation });
+        let pointer = node
+            .ok_or_report(node.load_mirror_pointer(old.id))
+            .flatten();
+        let mirror_shard = self.shards.get(&(old.id, shard));
+        let stored = pointer.and_then(|pointer| mirror_shard?.generation(pointer.generation));
+        if let Some(stored) = stored {
+            let generation = Some(stored.generation);
+            return Some(DeltaBase { place, generation });
         }
         let group = node.catalog.group_of(old.id, shard, node.zone())?.id;
         let replica = groups.group(group)?;
-        replica.whole().map(|_| Base {
+        replica.complete_shard().map(|_| DeltaBase {
             place,
             generation: None,
         })
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns the keyspace that `keyspace` replaced, whose data may still be on this node.
     fn predecessor(&self, keyspace: KeyspaceId) -> Option<&Keyspace> {
         let own = self.catalog.keyspaces.get(&keyspace)?;
@@ -265,11 +271,11 @@ mod tests {
     use crate::store::record::Header;
     use crate::store::workspace::Workspace;
 
-    const OLD: Place = Place {
+    const OLD: ShardPrefix = ShardPrefix {
         keyspace: KeyspaceId(1),
         shard: ShardId(0),
     };
-    const NEW: Place = Place {
+    const NEW: ShardPrefix = ShardPrefix {
         keyspace: KeyspaceId(2),
         shard: ShardId(0),
     };
@@ -279,7 +285,7 @@ mod tests {
     }
 
     /// Creates a shard from pairs of key number and dot counter. Each key has one version.
-    fn shard(place: Place, keys: impl Iterator<Item = (usize, u64)>) -> MemoryEngine {
+    fn shard(place: ShardPrefix, keys: impl Iterator<Item = (usize, u64)>) -> MemoryEngine {
         let engine = MemoryEngine::new();
         let mut work = Workspace::new(&engine, false);
         for (number, counter) in keys {
@@ -302,8 +308,8 @@ mod tests {
         engine
     }
 
-    fn base() -> Base {
-        Base {
+    fn base() -> DeltaBase {
+        DeltaBase {
             place: OLD,
             generation: None,
         }
@@ -311,15 +317,21 @@ mod tests {
 
     /// Fetches all delta pages. Returns the keys that were transferred and the keys that were
     /// copied locally.
-    fn fill(here: &MemoryEngine, cut: &MemoryEngine) -> (Vec<Bytes>, Vec<Bytes>) {
+    fn fetch_all_pages(local: &MemoryEngine, cut: &MemoryEngine) -> (Vec<Bytes>, Vec<Bytes>) {
         let (mut shipped, mut copied) = (Vec::new(), Vec::new());
         let mut from = Bytes::new();
         loop {
-            let known = base().ranges(here, &from).unwrap();
-            let page = differing(cut, NEW, &from, &known).unwrap();
-            for (first, end) in &page.same {
-                let told = known.iter().find(|(of, _)| of == end).unwrap();
-                let records = base().same(here, (first, end), told.1).unwrap().unwrap();
+            let known = base().range_hashes(local, &from).unwrap();
+            let page = delta_page(cut, NEW, &from, &known).unwrap();
+            for (first, end) in &page.equal_ranges {
+                let sent = known
+                    .iter()
+                    .find(|(range_end, _)| range_end == end)
+                    .unwrap();
+                let records = base()
+                    .read_if_unchanged(local, (first, end), sent.1)
+                    .unwrap()
+                    .unwrap();
                 copied.extend(records.into_iter().map(|(key, _)| key));
             }
             shipped.extend(page.records.into_iter().map(|(key, _)| key));
@@ -332,40 +344,42 @@ mod tests {
     }
 
     #[test]
-    fn only_ranges_that_differ_travel_and_every_key_arrives_once() {
+    fn only_differing_ranges_are_sent_and_every_key_arrives_once() {
         let keys = 20_000;
-        let here = shard(OLD, (0..keys).map(|n| (n, 1)));
+        let local = shard(OLD, (0..keys).map(|n| (n, 1)));
         let changed = [5, 7_777, 19_999];
         let cut = (0..keys + 10).filter(|n| *n != 300);
         let cut = shard(
             NEW,
             cut.map(|n| (n, if changed.contains(&n) { 2 } else { 1 })),
         );
-        let (shipped, copied) = fill(&here, &cut);
-        assert!(shipped.len() < 5 * KNOWN_RANGE_KEYS, "{}", shipped.len());
+        let (shipped, copied) = fetch_all_pages(&local, &cut);
+        assert!(shipped.len() < 5 * DELTA_RANGE_KEYS, "{}", shipped.len());
         assert!(changed.iter().all(|n| shipped.contains(&key(*n))));
         assert!(!shipped.contains(&key(300)) && !copied.contains(&key(300)));
         let mut all = [shipped, copied].concat();
         all.sort();
-        let wanted = (0..keys + 10).filter(|n| *n != 300).map(key);
-        assert_eq!(all, wanted.collect::<Vec<_>>());
+        let expected = (0..keys + 10).filter(|n| *n != 300).map(key);
+        assert_eq!(all, expected.collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_zone_that_has_nothing_gets_everything_within_bounds() {
-        let here = shard(OLD, std::iter::empty());
+    fn empty_zone_receives_all_keys_in_bounded_pages() {
+        let local = shard(OLD, std::iter::empty());
         let cut = shard(NEW, (0..40_000).map(|n| (n, 1)));
-        let (shipped, copied) = fill(&here, &cut);
+        let (shipped, copied) = fetch_all_pages(&local, &cut);
         assert_eq!((shipped.len(), copied.len()), (40_000, 0));
     }
 
     #[test]
-    fn a_range_that_has_changed_since_it_was_told_is_not_copied() {
-        let here = shard(OLD, (0..10).map(|n| (n, 1)));
-        let known = base().ranges(&here, &Bytes::new()).unwrap();
+    fn range_that_changed_after_its_hash_was_sent_is_not_copied() {
+        let local = shard(OLD, (0..10).map(|n| (n, 1)));
+        let known = base().range_hashes(&local, &Bytes::new()).unwrap();
         let later = shard(OLD, (0..10).map(|n| (n, 2)));
         let (end, hash) = known[0].clone();
-        let copied = base().same(&later, (&Bytes::new(), &end), hash).unwrap();
+        let copied = base()
+            .read_if_unchanged(&later, (&Bytes::new(), &end), hash)
+            .unwrap();
         assert_eq!(copied, None);
     }
 }

@@ -59,22 +59,22 @@ mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cuts::Cuts;
-use part::Part;
-use seed::Seed;
-use zone::Zone;
+use cuts::KeyspaceCuts;
+use part::MirrorShard;
+use seed::SeedSession;
+use zone::MirrorCoordinator;
 
 use crate::api::request::Response;
 use crate::catalog::AlterReport;
 use crate::catalog::mirrors::mirror_zones;
-use crate::desk::pending::MirrorAsk;
-use crate::desk::{Desk, Question};
+use crate::desk::pending::MirrorCall;
+use crate::desk::{InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::groups::Groups;
-use crate::replica::told::Told;
-use crate::store::keys::{MirrorPointerKey, Place, mirror_ranges, successor};
+use crate::replica::told::LastAlterReport;
+use crate::store::keys::{MirrorPointerKey, ShardPrefix, mirror_ranges, successor};
 use crate::store::workspace::Workspace;
 
 pub(crate) use reading::serve;
@@ -84,42 +84,42 @@ pub(crate) use reading::serve;
 #[derive(Default)]
 pub(crate) struct Mirrors {
     /// In the home zone: the cuts of each keyspace whose first shard this core leads.
-    cuts: BTreeMap<KeyspaceId, Cuts>,
+    cuts: BTreeMap<KeyspaceId, KeyspaceCuts>,
     /// In a mirror zone: the state of each keyspace whose pointer this node owns or follows.
-    zones: BTreeMap<KeyspaceId, Zone>,
+    coordinators: BTreeMap<KeyspaceId, MirrorCoordinator>,
     /// In a mirror zone: the shards that this core mirrors.
-    parts: BTreeMap<(KeyspaceId, ShardId), Part>,
+    shards: BTreeMap<(KeyspaceId, ShardId), MirrorShard>,
     /// In a mirror zone: the generations that are filling the groups of a successor keyspace, by
     /// anti-entropy session id.
-    seeds: BTreeMap<u64, Seed>,
+    seeds: BTreeMap<u64, SeedSession>,
     /// In a mirror zone: for each frozen mirror, when its generation was last reported to the
     /// control group.
-    stop_said: BTreeMap<KeyspaceId, Told>,
+    freeze_reports: BTreeMap<KeyspaceId, LastAlterReport>,
     loaded: bool,
 }
 
 /// A report that is due to be sent to the control group, if any. Contains the group on whose behalf
 /// it is sent, the report, and the number of attempts so far.
-type Due = Option<((GroupId, AlterReport), usize)>;
+type DueReport = Option<((GroupId, AlterReport), usize)>;
 
 /// A range of storage keys. The start is inclusive and the end is exclusive.
-type Range = (Vec<u8>, Vec<u8>);
+type KeyRange = (Vec<u8>, Vec<u8>);
 
 impl Mirrors {
     /// Loads the mirrored shards and the pointers from the store. Only the first call has an
     /// effect.
-    fn load(&mut self, node: &Node, desk: &mut Desk) {
+    fn load(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         if !std::mem::replace(&mut self.loaded, true) {
             let loaded = self
-                .load_parts(node)
+                .load_shards(node)
                 .and_then(|()| self.load_pointers(node));
-            desk.report(loaded);
+            tracker.report_read_error(loaded);
         }
     }
 
     /// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that
     /// was replaced is kept until this zone serves a generation of the successor.
-    fn keeps(&self, node: &Node, keyspace: KeyspaceId) -> bool {
+    fn retains_mirror(&self, node: &NodeContext, keyspace: KeyspaceId) -> bool {
         let (catalog, zone) = (&node.catalog, node.zone());
         if mirror_zones(catalog, keyspace).contains(&zone) {
             return true;
@@ -130,23 +130,26 @@ impl Mirrors {
             open.find(|open| open.lineage == moved.lineage)
         });
         successor.is_some_and(|successor| {
-            let shown = self.zones.get(&successor.id);
-            let shown = shown.and_then(|zone| zone.pointer.as_ref());
-            mirror_zones(catalog, successor.id).contains(&zone) && shown.is_none()
+            let current = self.coordinators.get(&successor.id);
+            let current = current.and_then(|zone| zone.pointer.as_ref());
+            mirror_zones(catalog, successor.id).contains(&zone) && current.is_none()
         })
     }
 
     /// Removes the state of mirrors that are no longer needed. Returns the storage ranges to
     /// delete.
-    fn drop_gone(&mut self, node: &Node) -> Vec<Range> {
-        let held = self.zones.keys().copied();
-        let held = held.chain(self.parts.keys().map(|(of, _)| *of));
-        let kept: BTreeSet<KeyspaceId> = held.filter(|of| self.keeps(node, *of)).collect();
-        let gone = self.parts.extract_if(.., |(of, _), _| !kept.contains(of));
-        let gone = gone.flat_map(|((keyspace, shard), _)| mirror_ranges(Place { keyspace, shard }));
-        let mut ranges: Vec<Range> = gone.collect();
-        let unshown = self.zones.extract_if(.., |of, _| !kept.contains(of));
-        ranges.extend(unshown.map(|(keyspace, _)| {
+    fn drop_obsolete(&mut self, node: &NodeContext) -> Vec<KeyRange> {
+        let mirrored = self.coordinators.keys().copied();
+        let mirrored = mirrored.chain(self.shards.keys().map(|(id, _)| *id));
+        let kept: BTreeSet<KeyspaceId> = mirrored
+            .filter(|id| self.retains_mirror(node, *id))
+            .collect();
+        let removed = self.shards.extract_if(.., |(id, _), _| !kept.contains(id));
+        let removed = removed
+            .flat_map(|((keyspace, shard), _)| mirror_ranges(ShardPrefix { keyspace, shard }));
+        let mut ranges: Vec<KeyRange> = removed.collect();
+        let removed_zones = self.coordinators.extract_if(.., |id, _| !kept.contains(id));
+        ranges.extend(removed_zones.map(|(keyspace, _)| {
             let pointer = MirrorPointerKey::encode(keyspace);
             let end = successor(&pointer);
             (pointer, end)
@@ -158,46 +161,58 @@ impl Mirrors {
 
     /// Adds this turn's mirror writes to the batch. Returns `true` if the batch must be synced
     /// before any message reports them.
-    pub(crate) fn collect(&mut self, node: &Node, work: &mut Workspace<'_>) -> Result<bool, Error> {
-        let pages = self.collect_parts(node, work)?;
-        Ok(self.collect_pointers(work) | pages)
+    pub(crate) fn write_pending(
+        &mut self,
+        node: &NodeContext,
+        work: &mut Workspace<'_>,
+    ) -> Result<bool, Error> {
+        let shards_need_sync = self.write_shards(node, work)?;
+        Ok(self.write_pointers(work) | shards_need_sync)
     }
 
     /// Updates the in-memory state after the turn's batch is written. Returns the next page
     /// requests.
-    pub(crate) fn settle(
+    pub(crate) fn on_batch_written(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         groups: &Groups,
-    ) -> Vec<Question> {
-        let questions = self.settle_parts(node, &mut *desk, groups);
-        self.settle_pointers(node, desk);
-        questions
+    ) -> Vec<InternalCall> {
+        let calls = self.on_shards_written(node, &mut *tracker, groups);
+        self.on_pointers_written(node, tracker);
+        calls
     }
 
     /// Handles the response to an internal call that this module made. Returns any follow-up calls.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         keyspace: KeyspaceId,
-        ask: MirrorAsk,
+        call: MirrorCall,
         result: Result<Response, Error>,
-    ) -> Vec<Question> {
-        match ask {
-            MirrorAsk::Opened { began } => return self.cut_opened(node, keyspace, began, result),
-            MirrorAsk::Cut { sent_ns } => self.cut_offered(node, keyspace, sent_ns, result),
-            MirrorAsk::Part { shard } => self.part_reported(node, keyspace, shard, result),
-            MirrorAsk::Page { shard, view } => {
-                self.page_arrived(node, (keyspace, shard), view, result);
+    ) -> Vec<InternalCall> {
+        match call {
+            MirrorCall::OpenView { started: began } => {
+                return self.on_cut_opened(node, keyspace, began, result);
             }
-            MirrorAsk::Pointer { sent_ns } => self.pointer_told(node, keyspace, sent_ns, result),
-            MirrorAsk::Shown { node: of } => self.node_shows(node, desk, keyspace, of, result),
-            MirrorAsk::NextPart { shard, round } => {
-                self.next_part_reported(keyspace, shard, round, result);
+            MirrorCall::Cut { sent_ns } => self.on_cut_offer(node, keyspace, sent_ns, result),
+            MirrorCall::ShardProgress { shard } => {
+                self.on_shard_report(node, keyspace, shard, result)
             }
-            MirrorAsk::NextHolder { round } => self.next_holder_shows(keyspace, round, result),
+            MirrorCall::Page { shard, view } => {
+                self.on_page_response(node, (keyspace, shard), view, result);
+            }
+            MirrorCall::Pointer { sent_ns } => {
+                self.on_pointer_response(node, keyspace, sent_ns, result)
+            }
+            MirrorCall::NodeGeneration { node: responder } => {
+                self.on_node_cut_report(node, tracker, keyspace, responder, result)
+            }
+            MirrorCall::NextShardProgress { shard, round } => {
+                self.on_target_shard_report(keyspace, shard, round, result);
+            }
+            MirrorCall::NextHolder { round } => self.on_target_generation(keyspace, round, result),
         }
         Vec::new()
     }

@@ -14,112 +14,120 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Due, Mirrors, Zone};
-use crate::api::inner::{InnerRequest, InnerResponse};
-use crate::api::mirror::{Order, PartReport};
-use crate::api::request::{Answer, Response};
-use crate::catalog::mirrors::{Mirror, MirrorMove};
+use super::{DueReport, MirrorCoordinator, Mirrors};
+use crate::api::inner::{InternalRequest, InternalResponse};
+use crate::api::mirror::{ReceiveOrder, ShardMirrorReport};
+use crate::api::request::{ReadResult, Response};
+use crate::catalog::mirrors::{MirrorMove, MirrorPlacement};
 use crate::catalog::{AlterReport, Keyspace, MirrorStep};
 use crate::config::BugSwitch;
-use crate::desk::pending::{MirrorAsk, Own};
-use crate::desk::{Question, To};
+use crate::desk::pending::{InternalWait, MirrorCall};
+use crate::desk::{CallTarget, InternalCall};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::node::Node;
-use crate::replica::told::Told;
+use crate::node::NodeContext;
+use crate::replica::told::LastAlterReport;
 use crate::time::Now;
 
 /// Timeout for a request to a target node, in milliseconds.
-const ANSWER_MS_MAX: u64 = 1_000;
+const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 
 /// How often target nodes are polled while they have nothing to receive, in milliseconds.
-const PACE_MS: u64 = 300;
+const POLL_INTERVAL_MS: u64 = 300;
 
 /// How long a sealed mirror waits for the target nodes before it continues without them, in
 /// milliseconds.
-const SEALED_MS_MAX: u64 = 3_000;
+const SEALED_TIMEOUT_MS: u64 = 3_000;
 
 /// The coordinator's record of the progress of the nodes to which a mirror is moving.
 #[derive(Default)]
-pub(super) struct Moving {
+pub(super) struct Relocation {
     round: u64,
     /// The last report for each shard whose target node is responsive.
-    parts: BTreeMap<ShardId, PartReport>,
-    asked: BTreeSet<ShardId>,
+    reports: BTreeMap<ShardId, ShardMirrorReport>,
+    in_flight: BTreeSet<ShardId>,
     due_ns: u64,
     /// The current generation as known to the future coordinator.
-    pointed: u64,
-    told: Told,
+    target_generation: u64,
+    last_report: LastAlterReport,
     sealed_since: Option<Now>,
 }
 
-impl Moving {
+impl Relocation {
     /// Returns whether a responsive target node has yet to receive `cut`, given as generation and
     /// view id.
-    pub(super) fn lacks(&self, cut: (u64, u64)) -> bool {
-        self.parts.values().any(|part| part.have != cut)
+    pub(super) fn is_missing(&self, cut: (u64, u64)) -> bool {
+        self.reports.values().any(|report| report.durable != cut)
     }
 
     /// Returns the last report of the target node of `shard`, if that node is responsive.
-    pub(super) fn part(&self, shard: ShardId) -> Option<&PartReport> {
-        self.parts.get(&shard)
+    pub(super) fn shard_report(&self, shard: ShardId) -> Option<&ShardMirrorReport> {
+        self.reports.get(&shard)
     }
 
     /// Returns the highest generation number on any target node.
-    pub(super) fn greatest(&self) -> u64 {
-        let parts = self.parts.values();
-        parts.map(PartReport::greatest).max().unwrap_or(0)
+    pub(super) fn max_generation(&self) -> u64 {
+        let reports = self.reports.values();
+        reports
+            .map(ShardMirrorReport::max_generation)
+            .max()
+            .unwrap_or(0)
     }
 
-    fn has_all(&self, mirror: &Mirror, shown: (u64, u64)) -> bool {
+    fn is_caught_up(&self, mirror: &MirrorPlacement, current: (u64, u64)) -> bool {
         let has = |shard| {
-            self.parts
+            self.reports
                 .get(&shard)
-                .is_some_and(|part| part.have == shown)
+                .is_some_and(|report| report.durable == current)
         };
-        let holder = mirror.moving().next().filter(|(shard, _)| shard.0 == 0);
-        mirror.moving().all(|(shard, _)| has(shard))
-            && (holder.is_none() || self.pointed == shown.0)
+        let new_coordinator = mirror
+            .moving_shards()
+            .next()
+            .filter(|(shard, _)| shard.0 == 0);
+        mirror.moving_shards().all(|(shard, _)| has(shard))
+            && (new_coordinator.is_none() || self.target_generation == current.0)
     }
 }
 
-impl Zone {
+impl MirrorCoordinator {
     /// Clears the active order once its generation is current and the target nodes have it too.
     pub(super) fn finish_order(&mut self) {
-        let shown = self.shown();
-        let moving = &self.moving;
-        let is_done =
-            |order: &mut Order| (order.generation, order.cut.view) == shown && !moving.lacks(shown);
+        let current = self.current();
+        let relocation = &self.relocation;
+        let is_done = |order: &mut ReceiveOrder| {
+            (order.generation, order.cut.view) == current && !relocation.is_missing(current)
+        };
         if self.order.take_if(is_done).is_some() {
-            self.hurry();
+            self.poll_now();
         }
     }
 
     /// Returns the relocation progress to report to the control group, if any. `injected_bug`
     /// treats the target nodes as having all data.
-    fn step(
+    fn relocation_step(
         &mut self,
         now: Now,
-        mirror: &Mirror,
+        mirror: &MirrorPlacement,
         next: &MirrorMove,
-        planted: BugSwitch,
+        injected_bug: BugSwitch,
     ) -> Option<MirrorStep> {
         if !next.is_sealed {
-            self.moving.sealed_since = None;
+            self.relocation.sealed_since = None;
         }
         if self.is_writing() {
             return None;
         }
-        let has_all = planted.is_on() || self.moving.has_all(mirror, self.shown());
+        let caught_up =
+            injected_bug.is_on() || self.relocation.is_caught_up(mirror, self.current());
         if !next.is_sealed {
-            return has_all.then_some(MirrorStep::Filled);
+            return caught_up.then_some(MirrorStep::Filled);
         }
         if self.order.is_some() {
             return None;
         }
-        let since = *self.moving.sealed_since.get_or_insert(now);
-        let is_late = now.mono_ns >= since.after_ms(SEALED_MS_MAX);
-        match (has_all, is_late) {
+        let since = *self.relocation.sealed_since.get_or_insert(now);
+        let is_late = now.mono_ns >= since.after_ms(SEALED_TIMEOUT_MS);
+        match (caught_up, is_late) {
             (true, _) => Some(MirrorStep::HandedOver),
             (false, true) => Some(MirrorStep::Behind),
             (false, false) => None,
@@ -130,132 +138,153 @@ impl Zone {
 impl Mirrors {
     /// Runs the coordinator's periodic relocation work. Returns the calls to the target nodes, and
     /// the report that is due for the control group.
-    pub(super) fn tend_move(&mut self, node: &Node, keyspace: KeyspaceId) -> (Vec<Question>, Due) {
+    pub(super) fn drive_relocation(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> (Vec<InternalCall>, DueReport) {
         let mirror = node.catalog.members.mirrors.get(&(keyspace, node.zone()));
-        let Some(zone) = self.zones.get_mut(&keyspace) else {
+        let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
             return (Vec::new(), None);
         };
         let Some((mirror, next)) = mirror.and_then(|mirror| Some((mirror, mirror.next.as_ref()?)))
         else {
-            zone.moving = Moving::default();
-            zone.finish_order();
+            coordinator.relocation = Relocation::default();
+            coordinator.finish_order();
             return (Vec::new(), None);
         };
-        if zone.moving.round != next.round {
-            zone.moving = Moving {
+        if coordinator.relocation.round != next.round {
+            coordinator.relocation = Relocation {
                 round: next.round,
-                ..Moving::default()
+                ..Relocation::default()
             };
         }
-        zone.renumber();
+        coordinator.drop_ambiguous_order();
         let found = node.catalog.keyspaces.get(&keyspace);
-        let at_rest = found.is_some_and(Keyspace::is_at_rest);
-        let planted = node.config.planted.mirror_moves_empty;
-        let step = zone.step(node.now, mirror, next, planted);
-        let questions = zone.ask_next(node.now, keyspace, mirror);
+        let at_rest = found.is_some_and(Keyspace::is_stable);
+        let injected_bug = node.config.injected_bugs.mirror_moves_empty;
+        let step = coordinator.relocation_step(node.now, mirror, next, injected_bug);
+        let calls = coordinator.poll_target_nodes(node.now, keyspace, mirror);
         let step = step.filter(|_| at_rest);
-        let told = step.and_then(|step| zone.tell_step(node, keyspace, step));
-        (questions, told)
+        let report = step.and_then(|step| coordinator.report_step(node, keyspace, step));
+        (calls, report)
     }
 
     /// Handles a target node's progress report for a shard, or its failure to respond.
-    pub(super) fn next_part_reported(
+    pub(super) fn on_target_shard_report(
         &mut self,
         keyspace: KeyspaceId,
         shard: ShardId,
         round: u64,
         result: Result<Response, Error>,
     ) {
-        let zone = self.zones.get_mut(&keyspace);
-        let Some(zone) = zone.filter(|zone| zone.moving.round == round) else {
+        let coordinator = self.coordinators.get_mut(&keyspace);
+        let Some(coordinator) =
+            coordinator.filter(|coordinator| coordinator.relocation.round == round)
+        else {
             return;
         };
-        zone.moving.asked.remove(&shard);
-        zone.moving.parts.remove(&shard);
-        if let Ok(Response::Inner(inner)) = result
-            && let InnerResponse::MirrorPart(report) = *inner
+        coordinator.relocation.in_flight.remove(&shard);
+        coordinator.relocation.reports.remove(&shard);
+        if let Ok(Response::Internal(inner)) = result
+            && let InternalResponse::MirrorProgress(report) = *inner
             && !report.lost
         {
-            zone.moving.parts.insert(shard, report);
+            coordinator.relocation.reports.insert(shard, report);
         }
-        zone.finish_order();
+        coordinator.finish_order();
     }
 
     /// Records which generation the future coordinator knows as current.
-    pub(super) fn next_holder_shows(
+    pub(super) fn on_target_generation(
         &mut self,
         keyspace: KeyspaceId,
         round: u64,
         result: Result<Response, Error>,
     ) {
-        let zone = self.zones.get_mut(&keyspace);
-        if let Some(zone) = zone.filter(|zone| zone.moving.round == round) {
-            zone.moving.pointed = match result {
-                Ok(Response::Read(Answer::Mirrored(_, stamp))) => stamp.generation,
+        let coordinator = self.coordinators.get_mut(&keyspace);
+        if let Some(coordinator) =
+            coordinator.filter(|coordinator| coordinator.relocation.round == round)
+        {
+            coordinator.relocation.target_generation = match result {
+                Ok(Response::Read(ReadResult::Mirrored(_, stamp))) => stamp.generation,
                 Ok(_) | Err(_) => 0,
             };
         }
     }
 }
 
-impl Zone {
+impl MirrorCoordinator {
     /// Returns the calls that send the active order to the target nodes and poll their progress.
-    fn ask_next(&mut self, now: Now, keyspace: KeyspaceId, mirror: &Mirror) -> Vec<Question> {
-        let is_due = now.mono_ns >= self.moving.due_ns;
+    fn poll_target_nodes(
+        &mut self,
+        now: Now,
+        keyspace: KeyspaceId,
+        mirror: &MirrorPlacement,
+    ) -> Vec<InternalCall> {
+        let is_due = now.mono_ns >= self.relocation.due_ns;
         if !is_due && self.order.is_none() {
             return Vec::new();
         }
-        let (pointed, round) = (self.shown().0, self.moving.round);
-        let deadline_ns = now.after_ms(ANSWER_MS_MAX);
+        let (pointed, round) = (self.current().0, self.relocation.round);
+        let deadline_ns = now.after_ms(RESPONSE_TIMEOUT_MS);
         if is_due {
-            self.moving.due_ns = now.after_ms(PACE_MS);
+            self.relocation.due_ns = now.after_ms(POLL_INTERVAL_MS);
         }
-        let own = |ask| (Own::Mirror { keyspace, ask }, deadline_ns);
-        let mut questions = Vec::new();
-        for (shard, node) in mirror.moving() {
-            if self.moving.asked.insert(shard) {
-                let request = InnerRequest::MirrorReceive {
+        let wait = |call| (InternalWait::Mirror { keyspace, call }, deadline_ns);
+        let mut calls = Vec::new();
+        for (shard, node) in mirror.moving_shards() {
+            if self.relocation.in_flight.insert(shard) {
+                let request = InternalRequest::MirrorReceive {
                     keyspace,
                     shard,
                     order: self.order.clone(),
-                    pointed,
+                    served_generation: pointed,
                 };
-                let own = own(MirrorAsk::NextPart { shard, round });
-                questions.push(Question::new(To::Node(node), request, own));
+                let wait = wait(MirrorCall::NextShardProgress { shard, round });
+                calls.push(InternalCall::new(CallTarget::Node(node), request, wait));
             }
         }
-        let holder = mirror.moving().next().filter(|(shard, _)| shard.0 == 0);
-        if let Some((shard, node)) = holder.filter(|_| is_due) {
+        let new_coordinator = mirror
+            .moving_shards()
+            .next()
+            .filter(|(shard, _)| shard.0 == 0);
+        if let Some((shard, node)) = new_coordinator.filter(|_| is_due) {
             // The key is empty because only the generation in the response matters.
-            let request = InnerRequest::Held {
+            let request = InternalRequest::ZoneKeyState {
                 keyspace,
                 shard,
                 key: Bytes::new(),
             };
-            let own = own(MirrorAsk::NextHolder { round });
-            questions.push(Question::new(To::Node(node), request, own));
+            let wait = wait(MirrorCall::NextHolder { round });
+            calls.push(InternalCall::new(CallTarget::Node(node), request, wait));
         }
-        questions
+        calls
     }
 
-    fn tell_step(&mut self, node: &Node, keyspace: KeyspaceId, step: MirrorStep) -> Due {
+    fn report_step(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+        step: MirrorStep,
+    ) -> DueReport {
         let report = AlterReport::Mirror {
             zone: node.zone(),
-            round: self.moving.round,
+            round: self.relocation.round,
             step,
         };
-        let told = &mut self.moving.told;
-        told.is_due(&report, node.now).then(|| {
+        let last_report = &mut self.relocation.last_report;
+        last_report.try_record(&report, node.now).then(|| {
             let group = node.home_group(keyspace, ShardId(0));
-            ((group, report), told.attempts)
+            ((group, report), last_report.attempts)
         })
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns this zone's mirror of `keyspace` and its planned move, if the mirror is being
     /// relocated.
-    fn moving_mirror(&self, keyspace: KeyspaceId) -> Option<(&Mirror, &MirrorMove)> {
+    fn relocating_mirror(&self, keyspace: KeyspaceId) -> Option<(&MirrorPlacement, &MirrorMove)> {
         let place = (keyspace, self.zone());
         let mirror = self.catalog.members.mirrors.get(&place)?;
         Some((mirror, mirror.next.as_ref()?))
@@ -264,7 +293,7 @@ impl Node {
     /// Returns whether the target nodes are about to take over the mirror, in which case it accepts
     /// no new cut.
     pub(super) fn is_mirror_sealed(&self, keyspace: KeyspaceId) -> bool {
-        let moving = self.moving_mirror(keyspace);
+        let moving = self.relocating_mirror(keyspace);
         moving.is_some_and(|(_, next)| next.is_sealed)
     }
 }

@@ -11,89 +11,92 @@ use bytes::Bytes;
 use meridian_causal::ZoneId;
 
 use super::Mirrors;
-use crate::api::inner::InnerRequest;
+use crate::api::inner::InternalRequest;
 use crate::api::origin::Origin;
-use crate::api::request::{Answer, Response};
+use crate::api::request::{ReadResult, Response};
 use crate::catalog::Catalog;
 use crate::catalog::mirrors::mirror_zones;
-use crate::desk::pending::{MirrorAsk, Own};
-use crate::desk::{Desk, Question, To};
+use crate::desk::pending::{InternalWait, MirrorCall};
+use crate::desk::{CallTarget, InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// Timeout for a node to report the cut that it serves, in milliseconds. After that, the request is
 /// sent again.
-const ANSWER_MS_MAX: u64 = 500;
+const RESPONSE_TIMEOUT_MS: u64 = 500;
 
 /// The cuts that the nodes of the mirror zones have reported serving.
 #[derive(Default)]
-pub(super) struct Nodes {
+pub(super) struct NodeCutProgress {
     /// For each node, the timestamp of the newest cut that it serves.
-    shown_ms: BTreeMap<NodeId, u64>,
-    asked: BTreeSet<NodeId>,
+    served_ms: BTreeMap<NodeId, u64>,
+    in_flight: BTreeSet<NodeId>,
 }
 
-impl Nodes {
+impl NodeCutProgress {
     /// Returns whether all `nodes` serve the cut with timestamp `cut_ms` or a later one.
-    pub(super) fn all_show(&self, nodes: &[NodeId], cut_ms: u64) -> bool {
-        nodes.iter().all(|node| self.shows(*node, cut_ms))
+    pub(super) fn all_serve(&self, nodes: &[NodeId], cut_ms: u64) -> bool {
+        nodes.iter().all(|node| self.serves(*node, cut_ms))
     }
 
-    fn shows(&self, node: NodeId, cut_ms: u64) -> bool {
-        self.shown_ms
+    fn serves(&self, node: NodeId, cut_ms: u64) -> bool {
+        self.served_ms
             .get(&node)
-            .is_some_and(|shown_ms| *shown_ms >= cut_ms)
+            .is_some_and(|served_ms| *served_ms >= cut_ms)
     }
 }
 
 /// Returns all nodes in `zones`.
-pub(super) fn nodes_of(catalog: &Catalog, zones: &[ZoneId]) -> Vec<NodeId> {
+pub(super) fn nodes_in_zones(catalog: &Catalog, zones: &[ZoneId]) -> Vec<NodeId> {
     let nodes = catalog.nodes.iter();
-    let such = nodes.filter(|(_, record)| zones.contains(&record.zone));
-    such.map(|(node, _)| *node).collect()
+    let in_zones = nodes.filter(|(_, record)| zones.contains(&record.zone));
+    in_zones.map(|(node, _)| *node).collect()
 }
 
 impl Mirrors {
     /// Returns a call for each node that is not yet known to serve the awaited cut and has no call
     /// in flight.
-    pub(super) fn ask_nodes(
+    pub(super) fn poll_mirror_nodes(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         zones: &[ZoneId],
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return Vec::new();
         };
-        let Some(cut_ms) = cuts.awaited_ms(zones) else {
-            cuts.nodes.shown_ms.clear();
+        let Some(cut_ms) = cuts.awaited_cut_ms(zones) else {
+            cuts.node_progress.served_ms.clear();
             return Vec::new();
         };
-        let mut behind = nodes_of(&node.catalog, zones);
-        behind.retain(|other| !cuts.nodes.shows(*other, cut_ms) && cuts.nodes.asked.insert(*other));
-        let ask = |node_asked: NodeId| {
+        let mut behind = nodes_in_zones(&node.catalog, zones);
+        behind.retain(|other| {
+            !cuts.node_progress.serves(*other, cut_ms)
+                && cuts.node_progress.in_flight.insert(*other)
+        });
+        let call = |target: NodeId| {
             // The key is empty because only the cut in the response matters.
-            let request = InnerRequest::Held {
+            let request = InternalRequest::ZoneKeyState {
                 keyspace,
                 shard: ShardId(0),
                 key: Bytes::new(),
             };
-            let ask = MirrorAsk::Shown { node: node_asked };
-            let own = (
-                Own::Mirror { keyspace, ask },
-                node.now.after_ms(ANSWER_MS_MAX),
+            let call = MirrorCall::NodeGeneration { node: target };
+            let wait = (
+                InternalWait::Mirror { keyspace, call },
+                node.now.after_ms(RESPONSE_TIMEOUT_MS),
             );
-            Question::new(To::Node(node_asked), request, own)
+            InternalCall::new(CallTarget::Node(target), request, wait)
         };
-        behind.into_iter().map(ask).collect()
+        behind.into_iter().map(call).collect()
     }
 
     /// Handles a node's report of the cut that it serves, or its failure to respond.
-    pub(super) fn node_shows(
+    pub(super) fn on_node_cut_report(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         keyspace: KeyspaceId,
         peer: NodeId,
         result: Result<Response, Error>,
@@ -101,35 +104,36 @@ impl Mirrors {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return;
         };
-        cuts.nodes.asked.remove(&peer);
+        cuts.node_progress.in_flight.remove(&peer);
         let cut_ms = match result {
-            Ok(Response::Read(Answer::Mirrored(_, stamp))) => stamp.cut_ms,
+            Ok(Response::Read(ReadResult::Mirrored(_, stamp))) => stamp.cut_ms,
             // A node of an older release treats the request as a key lookup and tries to redirect
             // it.
             Err(Error::NotLeader { .. }) => u64::MAX,
             Ok(_) | Err(_) => return,
         };
-        cuts.nodes.shown_ms.insert(peer, cut_ms);
+        cuts.node_progress.served_ms.insert(peer, cut_ms);
         let zones = mirror_zones(&node.catalog, keyspace);
-        self.answer_asked(node, desk, keyspace, &zones);
+        self.respond_to_cut_waiters(node, tracker, keyspace, &zones);
     }
 
     /// Responds to another node's request for the cut that this node serves.
-    pub(crate) fn say_shown(
+    pub(crate) fn report_current_cut(
         &self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         origin: Origin,
         keyspace: KeyspaceId,
     ) {
-        let shown = self.shown(node, keyspace).and_then(|stamp| {
-            let answer = stamp.map(|stamp| Answer::Mirrored(Box::new(Answer::Holds(true)), stamp));
-            let unshown = Error::Stale {
+        let response = self.current_stamp(node, keyspace).and_then(|stamp| {
+            let result = stamp
+                .map(|stamp| ReadResult::Mirrored(Box::new(ReadResult::Validated(true)), stamp));
+            let stale = Error::Stale {
                 behind_ms: None,
                 node: None,
             };
-            answer.map(Response::Read).ok_or(unshown)
+            result.map(Response::Read).ok_or(stale)
         });
-        desk.answer(origin, shown);
+        tracker.respond(origin, response);
     }
 }

@@ -12,19 +12,19 @@ use bytes::Bytes;
 use meridian_storage::{Read, StorageError, Visitor};
 
 use super::Mirrors;
-use crate::api::mirror::{MirrorStamp, MirrorWant};
+use crate::api::mirror::{MirrorRequest, MirrorStamp};
 use crate::api::origin::{Origin, Requester};
-use crate::api::output::{Pinned, ReleasedRead};
+use crate::api::output::{PinnedState, ReleasedRead};
 use crate::api::request::{
-    Answer, Filter, Query, Read as ReadRequest, ReadLevel, Request, Response,
+    Filter, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response,
 };
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
-use crate::desk::{Desk, Routed};
+use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::node::Node;
-use crate::store::keys::mirror::place_of;
-use crate::store::keys::{Kind, MirrorVersionKey, VersionKey};
+use crate::node::NodeContext;
+use crate::store::keys::mirror::decode_shard_prefix;
+use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
 
 /// A storage adapter that presents one mirror generation under the storage keys of an ordinary
 /// shard.
@@ -38,31 +38,31 @@ impl<'r> MirrorRead<'r> {
         Self { read, generation }
     }
 
-    fn translate(stored: &[u8]) -> Result<Vec<u8>, StorageError> {
-        let place = place_of(stored).map_err(damaged)?;
-        let user_key = VersionKey::user_key(stored).map_err(damaged)?;
-        Ok(MirrorVersionKey::start(place, user_key))
+    fn mirror_key_for(stored: &[u8]) -> Result<Vec<u8>, StorageError> {
+        let place = decode_shard_prefix(stored).map_err(to_corruption)?;
+        let user_key = VersionKey::user_key(stored).map_err(to_corruption)?;
+        Ok(MirrorVersionKey::key_prefix(place, user_key))
     }
 }
 
-fn damaged(error: Error) -> StorageError {
+fn to_corruption(error: Error) -> StorageError {
     StorageError::Corruption {
         detail: error.to_string(),
     }
 }
 
-fn is_version(stored: &[u8]) -> bool {
-    stored.first() == Some(&Kind::Version.number())
+fn is_version_key(stored: &[u8]) -> bool {
+    stored.first() == Some(&RecordKind::Version.number())
 }
 
 impl Read for MirrorRead<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        if !is_version(key) {
+        if !is_version_key(key) {
             return Ok(None);
         }
-        let place = place_of(key).map_err(damaged)?;
-        let user_key = VersionKey::user_key(key).map_err(damaged)?;
-        let (from, to) = MirrorVersionKey::versions(place, user_key, self.generation);
+        let place = decode_shard_prefix(key).map_err(to_corruption)?;
+        let user_key = VersionKey::user_key(key).map_err(to_corruption)?;
+        let (from, to) = MirrorVersionKey::versions_range(place, user_key, self.generation);
         let mut found = None;
         self.read.scan(&from, &to, &mut |_, record| {
             found = Some(Bytes::copy_from_slice(record));
@@ -73,26 +73,27 @@ impl Read for MirrorRead<'_> {
 
     /// Scans version records within a single shard. Ranges of any other record kind are empty.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
-        if !is_version(from) || from >= to {
+        if !is_version_key(from) || from >= to {
             return Ok(());
         }
-        let place = place_of(from).map_err(damaged)?;
-        let within = is_version(to) && place_of(to).is_ok_and(|end| end == place);
-        let end = if within {
-            Self::translate(to)?
+        let place = decode_shard_prefix(from).map_err(to_corruption)?;
+        let same_shard =
+            is_version_key(to) && decode_shard_prefix(to).is_ok_and(|end| end == place);
+        let end = if same_shard {
+            Self::mirror_key_for(to)?
         } else {
             MirrorVersionKey::all(place).1
         };
         let mut last: Option<Vec<u8>> = None;
         let mut outcome = Ok(());
         self.read.scan_partial(
-            &Self::translate(from)?,
+            &Self::mirror_key_for(from)?,
             &end,
             &mut |stored, record, is_damaged| {
                 let (user_key, generation) = match MirrorVersionKey::decode(stored) {
                     Ok(decoded) => decoded,
                     Err(error) => {
-                        outcome = Err(damaged(error));
+                        outcome = Err(to_corruption(error));
                         return ControlFlow::Break(());
                     }
                 };
@@ -133,37 +134,37 @@ pub(crate) fn serve(
     shards: u16,
     query: &Query,
     stamp: MirrorStamp,
-) -> Result<Answer, Error> {
-    let shown = MirrorRead::new(read, stamp.generation);
-    let answer = crate::reads::serve(&shown, keyspace, shards, query)?;
-    Ok(Answer::Mirrored(Box::new(answer), stamp))
+) -> Result<ReadResult, Error> {
+    let state = MirrorRead::new(read, stamp.generation);
+    let result = crate::reads::serve(&state, keyspace, shards, query)?;
+    Ok(ReadResult::Mirrored(Box::new(result), stamp))
 }
 
 /// Returns whether a mirror can serve `query`. The unsupported queries belong to transactions or
 /// leases, or need indexes that a mirror does not keep.
-pub(crate) const fn shown_by(query: &Query) -> bool {
+pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
     match query {
         Query::Get { .. } | Query::Digest { .. } => true,
         Query::Scan { filter, .. } => !matches!(filter, Filter::Conflicts),
-        Query::Examine { .. }
+        Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Count { .. }
         | Query::Range { .. }
         | Query::Validate { .. }
         | Query::Leases { .. }
-        | Query::Changed(_)
-        | Query::Touched(_)
-        | Query::Returned { .. } => false,
+        | Query::BackupDelta(_)
+        | Query::Invalidation(_)
+        | Query::RecoveredWrites { .. } => false,
     }
 }
 
 impl Mirrors {
     /// Handles a client request if it addresses a keyspace that this zone mirrors. Otherwise
     /// returns the request for normal processing.
-    pub(crate) fn take(
+    pub(crate) fn intercept_request(
         &self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         Requester {
             origin,
             deadline_ns,
@@ -182,10 +183,12 @@ impl Mirrors {
             Request::LeaseAcquire(acquire) => acquire.keyspace,
             Request::Mirrors {
                 keyspace,
-                want: MirrorWant::Shown,
+                request: MirrorRequest::CurrentGeneration,
             } => {
-                let shown = self.shown(node, *keyspace).map(Response::MirrorShown);
-                desk.answer(origin, shown);
+                let served = self
+                    .current_stamp(node, *keyspace)
+                    .map(Response::MirrorGeneration);
+                tracker.respond(origin, served);
                 return None;
             }
             Request::KeyspaceCreate(_)
@@ -194,43 +197,43 @@ impl Mirrors {
             | Request::AlterReport { .. }
             | Request::Nodes(_)
             | Request::Users(_)
-            | Request::Conflicts(_)
+            | Request::SetConflictPolicy(_)
             | Request::Lag { .. }
             | Request::Groups
             | Request::Backup(_)
-            | Request::Copies
+            | Request::ReplicaHealth
             | Request::UpgradeFinish
             | Request::Reincarnate { .. }
             | Request::ViewClose { .. }
-            | Request::Inner(_)
+            | Request::Internal(_)
             | Request::AtHome(_)
             | Request::Mirrors { .. } => return Some(request),
         };
-        if !node.mirrors(keyspace) || asks_zones(&request) {
+        if !node.has_mirror_of(keyspace) || is_multi_zone_read(&request) {
             return Some(request);
         }
-        if let Some(old) = node.unfenced(keyspace) {
-            return Some(redirected(request, old));
+        if let Some(old) = node.unfenced_predecessor(keyspace) {
+            return Some(redirect_to(request, old));
         }
         let shard = request.shard(&node.catalog);
-        let shown = mirror_zones(&node.catalog, keyspace).contains(&node.zone());
+        let served = mirror_zones(&node.catalog, keyspace).contains(&node.zone());
         let routed = Routed {
-            bounded: false,
+            deadline_capped: false,
             origin,
             deadline_ns,
             group: node.home_group(keyspace, shard),
         };
-        let answered = if let Request::Read(read) = request
-            && shown
-            && shown_by(&read.query)
-            && asks_mirror(read.level)
+        let outcome = if let Request::Read(read) = request
+            && served
+            && is_supported_by_mirror(&read.query)
+            && is_mirror_level(read.level)
         {
-            self.read(node, &mut *desk, &routed, shard, read)
+            self.route_read(node, &mut *tracker, &routed, shard, read)
         } else {
-            Err(not_home(node, &*desk, keyspace, shard))
+            Err(not_home_error(node, &*tracker, keyspace, shard))
         };
-        if let Err(error) = answered {
-            desk.answer(origin, Err(error));
+        if let Err(error) = outcome {
+            tracker.respond(origin, Err(error));
         }
         None
     }
@@ -239,10 +242,10 @@ impl Mirrors {
     ///
     /// This is the only place where the request reads the pointer. A request that already names a
     /// generation does not read it.
-    pub(crate) fn read(
+    pub(crate) fn route_read(
         &self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         shard: ShardId,
         mut read: ReadRequest,
@@ -250,9 +253,9 @@ impl Mirrors {
         let generation = if let ReadLevel::Mirror { generation } = read.level {
             generation
         } else {
-            let shown = node.pointer_shown(read.keyspace)?;
-            fresh_enough(read.level, self.age_ms(node, read.keyspace))?;
-            shown.map_or(0, |shown| shown.generation)
+            let pointer = node.load_mirror_pointer(read.keyspace)?;
+            check_staleness(read.level, self.age_ms(node, read.keyspace))?;
+            pointer.map_or(0, |pointer| pointer.generation)
         };
         if generation == 0 {
             return Err(Error::Stale {
@@ -260,30 +263,32 @@ impl Mirrors {
                 node: None,
             });
         }
-        let holder = mirror_node(&node.catalog, (read.keyspace, shard), node.zone());
-        if holder == Some(node.config.node) {
-            return self.serve(node, desk, routed.origin, shard, generation, read);
+        let shard_node = mirror_node(&node.catalog, (read.keyspace, shard), node.zone());
+        if shard_node == Some(node.config.node) {
+            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
         }
         read.level = ReadLevel::Mirror { generation };
-        desk.forward_to(node, routed, holder, Request::Read(read));
+        tracker.forward_to(node, routed, shard_node, Request::Read(read));
         Ok(())
     }
 
-    fn serve(
+    fn serve_local_read(
         &self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         origin: Origin,
         shard: ShardId,
         generation: u64,
         read: ReadRequest,
     ) -> Result<(), Error> {
-        let part = self.parts.get(&(read.keyspace, shard));
-        let held = part.and_then(|part| part.held(generation));
-        let Some(held) = held.or_else(|| {
+        let mirror_shard = self.shards.get(&(read.keyspace, shard));
+        let stored = mirror_shard.and_then(|mirror_shard| mirror_shard.generation(generation));
+        let Some(stored) = stored.or_else(|| {
             // The injected bug serves the read even though the generation is not complete.
-            let early = node.config.planted.mirror_swap_early.is_on();
-            part.filter(|_| early).and_then(super::part::Part::newest)
+            let injected_bug = node.config.injected_bugs.mirror_swap_early.is_on();
+            mirror_shard
+                .filter(|_| injected_bug)
+                .and_then(super::part::MirrorShard::newest)
         }) else {
             // This node does not have the generation yet, or has already dropped it. It must never
             // serve a different generation instead.
@@ -292,23 +297,23 @@ impl Mirrors {
                 node: None,
             });
         };
-        let by_clock_ms = node.now.wall_ms.saturating_sub(held.cut_ms);
+        let wall_age_ms = node.now.wall_ms.saturating_sub(stored.cut_ms);
         let age_ms = self.age_ms(node, read.keyspace);
         let stamp = MirrorStamp {
             generation,
-            view: held.view,
-            cut_ms: held.cut_ms,
-            age_ms: age_ms.unwrap_or(by_clock_ms),
+            view: stored.view,
+            cut_ms: stored.cut_ms,
+            age_ms: age_ms.unwrap_or(wall_age_ms),
         };
-        let pinned = Pinned::of(node.engine.view()?);
-        let released = |id| ReleasedRead::of_mirror(id, read.keyspace, read.query, pinned, stamp);
+        let pinned = PinnedState::new(node.engine.view()?);
+        let released = |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp);
         match origin {
-            Origin::Driver(id) => desk.out.reads.push(released(id)),
+            Origin::Driver(id) => tracker.out.reads.push(released(id)),
             Origin::Core => {}
-            Origin::Peer(_, id) | Origin::Inner(id) => {
-                let shards = node.shards_of(read.keyspace);
-                let answer = released(id).serve(&*node.engine, shards);
-                desk.answer(origin, answer.map(Response::Read));
+            Origin::Peer(_, id) | Origin::Internal(id) => {
+                let shards = node.shard_count(read.keyspace);
+                let result = released(id).serve(&*node.engine, shards);
+                tracker.respond(origin, result.map(Response::Read));
             }
         }
         Ok(())
@@ -317,38 +322,43 @@ impl Mirrors {
     /// Returns the stamp of the generation that this node currently serves, or `None` if it does
     /// not mirror `keyspace`. A request that spans shards uses the stamp to read the same
     /// generation from all of them.
-    pub(super) fn shown(
+    pub(super) fn current_stamp(
         &self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
     ) -> Result<Option<MirrorStamp>, Error> {
-        if !node.mirrors(keyspace) {
+        if !node.has_mirror_of(keyspace) {
             return Ok(None);
         }
-        let shown = node.pointer_shown(keyspace)?;
-        let shown = shown.ok_or(Error::Stale {
+        let pointer = node.load_mirror_pointer(keyspace)?;
+        let pointer = pointer.ok_or(Error::Stale {
             behind_ms: None,
             node: None,
         })?;
-        let by_clock_ms = node.now.wall_ms.saturating_sub(shown.cut.time_ms);
+        let wall_age_ms = node.now.wall_ms.saturating_sub(pointer.cut.time_ms);
         Ok(Some(MirrorStamp {
-            generation: shown.generation,
-            view: shown.cut.view,
-            cut_ms: shown.cut.time_ms,
-            age_ms: self.age_ms(node, keyspace).unwrap_or(by_clock_ms),
+            generation: pointer.generation,
+            view: pointer.cut.view,
+            cut_ms: pointer.cut.time_ms,
+            age_ms: self.age_ms(node, keyspace).unwrap_or(wall_age_ms),
         }))
     }
 }
 
 /// Builds the `NotHomeZone` error, which names the keyspace's home zone and the address of a leader
 /// there.
-fn not_home(node: &Node, desk: &Desk, keyspace: KeyspaceId, shard: ShardId) -> Error {
+fn not_home_error(
+    node: &NodeContext,
+    tracker: &RequestTracker,
+    keyspace: KeyspaceId,
+    shard: ShardId,
+) -> Error {
     let catalog = &node.catalog;
     let policy = catalog.keyspaces.get(&keyspace).map(|found| &found.policy);
     let home = policy.and_then(|policy| policy.home).unwrap_or_default();
     let leader = node
-        .own_group(keyspace, shard)
-        .and_then(|group| desk.leader(node, group))
+        .serving_group(keyspace, shard)
+        .and_then(|group| tracker.presumed_leader(node, group))
         .and_then(|leader| catalog.nodes.get(&leader));
     Error::NotHomeZone {
         home: catalog.zones.get(&home).cloned().unwrap_or_default(),
@@ -356,19 +366,19 @@ fn not_home(node: &Node, desk: &Desk, keyspace: KeyspaceId, shard: ShardId) -> E
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Supports the injected bug `deposed_home_serves`. If it is enabled, returns the deposed
     /// predecessor of `keyspace` whose home was this zone.
-    fn unfenced(&self, keyspace: KeyspaceId) -> Option<KeyspaceId> {
-        let before = self.catalog.keyspaces.get(&keyspace)?.before?;
+    fn unfenced_predecessor(&self, keyspace: KeyspaceId) -> Option<KeyspaceId> {
+        let before = self.catalog.keyspaces.get(&keyspace)?.predecessor?;
         let old = self.catalog.keyspaces.get(&before)?;
         let was_home = old.is_deposed() && old.policy.home == Some(self.zone());
-        (self.config.planted.deposed_home_serves.is_on() && was_home).then_some(before)
+        (self.config.injected_bugs.deposed_home_serves.is_on() && was_home).then_some(before)
     }
 }
 
 /// Supports the injected bug `deposed_home_serves` by redirecting a read or write to `keyspace`.
-fn redirected(mut request: Request, keyspace: KeyspaceId) -> Request {
+fn redirect_to(mut request: Request, keyspace: KeyspaceId) -> Request {
     if let Request::Write(write) = &mut request {
         write.keyspace = keyspace;
     } else if let Request::Read(read) = &mut request {
@@ -379,11 +389,11 @@ fn redirected(mut request: Request, keyspace: KeyspaceId) -> Request {
 
 /// Returns whether `request` is a read at level `zones(n)`, which queries several zones regardless
 /// of which zone receives it.
-fn asks_zones(request: &Request) -> bool {
+fn is_multi_zone_read(request: &Request) -> bool {
     matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Zones { .. }))
 }
 
-const fn asks_mirror(level: ReadLevel) -> bool {
+const fn is_mirror_level(level: ReadLevel) -> bool {
     match level {
         ReadLevel::Eventual | ReadLevel::Bounded { .. } | ReadLevel::Mirror { .. } => true,
         ReadLevel::Linearizable
@@ -395,7 +405,7 @@ const fn asks_mirror(level: ReadLevel) -> bool {
 
 /// Checks the age of the current generation against the bound of a `bounded` read. The check fails
 /// if this node has not measured the age.
-fn fresh_enough(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
+fn check_staleness(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
     let ReadLevel::Bounded { max_age_ms } = level else {
         return Ok(());
     };

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use meridian_storage::{Read, View};
 
 use crate::api::mirror::MirrorStamp;
-use crate::api::output::{Pinned, ReleasedRead};
-use crate::api::request::{Answer, Query, Read as ReadRequest};
+use crate::api::output::{PinnedState, ReleasedRead};
+use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
 use crate::store::workspace::Workspace;
@@ -15,11 +15,11 @@ use crate::{mirror, reads};
 
 impl ReleasedRead {
     /// Creates a read of the mirror generation that `stamp` names.
-    pub(crate) fn of_mirror(
+    pub(crate) fn for_mirror(
         id: RequestId,
         keyspace: KeyspaceId,
         query: Query,
-        pinned: Pinned,
+        pinned: PinnedState,
         stamp: MirrorStamp,
     ) -> Self {
         Self {
@@ -28,8 +28,8 @@ impl ReleasedRead {
             query,
             pinned: Some(pinned),
             applied: 0,
-            ended_by_ms: None,
-            shown: None,
+            expired_by_ms: None,
+            metadata: None,
             mirror: Some(stamp),
             request: None,
         }
@@ -49,58 +49,64 @@ impl ReleasedRead {
 
     /// Executes the read against its pinned state if it has one, and otherwise against the current
     /// state of `engine`. `shards` is the keyspace's shard count.
-    pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<Answer, Error> {
+    pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
             return mirror::serve(&*pinned.view, self.keyspace, shards, &self.query, stamp);
         }
-        let answer = match &self.pinned {
-            Some(pinned) => pinned.read(|state| self.read(state, shards)),
-            None => self.read(engine, shards),
+        let result = match &self.pinned {
+            Some(pinned) => pinned.read(|state| self.run_query(state, shards)),
+            None => self.run_query(engine, shards),
         };
-        let answer = answer.map(|answer| answer.held_through(self.applied))?;
-        match (&self.shown, &self.pinned) {
-            (None, _) => Ok(answer),
-            (Some(shown), Some(pinned)) => shown.around(answer, &*pinned.view),
-            (Some(shown), None) => shown.around(answer, engine),
+        let result = result.map(|result| result.with_unchanged_through(self.applied))?;
+        match (&self.metadata, &self.pinned) {
+            (None, _) => Ok(result),
+            (Some(metadata), Some(pinned)) => metadata.annotate(result, &*pinned.view),
+            (Some(metadata), None) => metadata.annotate(result, engine),
         }
     }
 }
 
 impl ReleasedRead {
-    fn read(&self, state: &dyn Read, shards: u16) -> Result<Answer, Error> {
-        reads::serve_at(state, self.keyspace, shards, &self.query, self.ended_by_ms)
+    fn run_query(&self, state: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
+        reads::serve_at(
+            state,
+            self.keyspace,
+            shards,
+            &self.query,
+            self.expired_by_ms,
+        )
     }
 }
 
-impl Pinned {
+impl PinnedState {
     /// Wraps a storage view, with no overlay.
-    pub(crate) fn of(view: Box<dyn View>) -> Self {
+    pub(crate) fn new(view: Box<dyn View>) -> Self {
         Self {
             view: Arc::from(view),
-            over: Vec::new(),
+            overlay: Vec::new(),
         }
     }
 
     /// Returns whether any overlay records override those of the view.
-    pub(crate) fn is_overlaid(&self) -> bool {
-        !self.over.is_empty()
+    pub(crate) fn has_overlay(&self) -> bool {
+        !self.overlay.is_empty()
     }
 
     /// Calls `read_fn` with the pinned state, which is the view with the overlay records applied.
     pub(crate) fn read<T>(
         &self,
-        act: impl FnOnce(&dyn Read) -> Result<T, Error>,
+        read_fn: impl FnOnce(&dyn Read) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        if self.over.is_empty() {
-            return act(&*self.view);
+        if self.overlay.is_empty() {
+            return read_fn(&*self.view);
         }
         let mut state = Workspace::new(&*self.view, false);
-        for (key, record) in &self.over {
+        for (key, record) in &self.overlay {
             match record {
                 Some(record) => state.put(key.clone(), record.clone()),
                 None => state.delete(key.clone()),
             }
         }
-        act(&state)
+        read_fn(&state)
     }
 }

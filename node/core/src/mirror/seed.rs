@@ -17,191 +17,208 @@ use super::Mirrors;
 use super::reading::MirrorRead;
 use crate::api::message::{PeerMessage, Replication};
 use crate::catalog::mirrors::has_mirror;
-use crate::desk::Desk;
+use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::ids::{KeyspaceId, NodeId, ShardId, Side};
+use crate::ids::{KeyspaceId, NodeId, ReplicationSide, ShardId};
 use crate::limits::{
-    COMPARE_RANGE_KEYS, COMPARE_RANGES_MAX, COMPARE_STATES_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEWS_MAX,
+    ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX,
+    VIEW_IDLE_MS_MAX, VIEWS_MAX,
 };
-use crate::node::Node;
-use crate::replication::Arrived;
+use crate::node::NodeContext;
+use crate::replication::InboundMessage;
 use crate::shard::anti_entropy;
-use crate::store::keys::{HeldGeneration, Place};
+use crate::store::keys::{CompleteGeneration, ShardPrefix};
 use crate::time::Now;
 
 /// An anti-entropy session that fills a group from one mirror generation.
-pub(super) struct Seed {
-    place: Place,
+pub(super) struct SeedSession {
+    place: ShardPrefix,
     generation: u64,
     view: Box<dyn View>,
     received: VersionVector,
     /// The op id floor: the timestamp of the cut if the mirror is being promoted, and otherwise 0.
     /// Earlier operations are known only by the op ids that their versions carry.
-    floor_ms: u64,
+    op_id_floor_ms: u64,
     used_at: Now,
 }
 
 impl Mirrors {
     /// Handles an anti-entropy request that a group of the successor keyspace sent to this zone's
     /// mirror of its shard.
-    pub(crate) fn seed_asked(
+    pub(crate) fn handle_seed_request(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         shard: ShardId,
-        to: Side,
-        passed: bool,
-        arrived: Arrived,
+        to: ReplicationSide,
+        was_forwarded: bool,
+        request: InboundMessage,
     ) {
-        if let Some(next) = self.seeds_elsewhere(node, shard, to).filter(|_| !passed) {
+        if let Some(next) = self
+            .seed_forward_target(node, shard, to)
+            .filter(|_| !was_forwarded)
+        {
             let message = PeerMessage::Replication {
                 shard,
-                from: arrived.from,
+                from: request.from,
                 to,
-                reply_to: arrived.reply_to,
-                passed: true,
-                body: arrived.body,
+                reply_to: request.reply_to,
+                forwarded: true,
+                body: request.body,
             };
-            desk.out.messages.push((next, message));
+            tracker.out.messages.push((next, message));
             return;
         }
-        let Arrived {
+        let InboundMessage {
             from,
             reply_to,
             body,
-        } = arrived;
-        let answer = match body {
-            Replication::CompareOpen { session } => self.seed_open(node, session, shard, from, to),
-            Replication::CompareHashes { session, from } => {
+        } = request;
+        let response = match body {
+            Replication::AntiEntropyOpen { session } => {
+                self.open_seed_session(node, session, shard, from, to)
+            }
+            Replication::AntiEntropyHashes { session, from } => {
                 self.seed_hashes(node.now, session, from)
             }
-            Replication::CompareFetch { session, from, to } => {
+            Replication::AntiEntropyFetch { session, from, to } => {
                 self.seed_states(node.now, session, (from, to))
             }
             // A mirror has no table of op ids. It knows only the op ids that its versions carry.
-            Replication::CompareRecall { session, from, .. } => {
+            Replication::AntiEntropyFetchOpIds { session, from, .. } => {
                 let seed = self.seeds.get(&session);
-                Ok(seed.map_or(Replication::CompareLost { session }, |seed| {
-                    Replication::CompareRecalled {
-                        session,
-                        from,
-                        next: Bytes::new(),
-                        floor_ms: seed.floor_ms,
-                        operations: Vec::new(),
-                    }
-                }))
+                Ok(
+                    seed.map_or(Replication::AntiEntropyLost { session }, |seed| {
+                        Replication::AntiEntropyOpIds {
+                            session,
+                            from,
+                            next: Bytes::new(),
+                            floor_ms: seed.op_id_floor_ms,
+                            operations: Vec::new(),
+                        }
+                    }),
+                )
             }
             // A mirror ignores all other replication messages.
             Replication::Subscribe { .. }
             | Replication::Effects { .. }
-            | Replication::MustCompare
-            | Replication::CompareOpened { .. }
-            | Replication::CompareRanges { .. }
-            | Replication::CompareStates { .. }
-            | Replication::CompareRecalled { .. }
-            | Replication::CompareLost { .. } => return,
+            | Replication::NeedsAntiEntropy
+            | Replication::AntiEntropyOpened { .. }
+            | Replication::AntiEntropyRanges { .. }
+            | Replication::AntiEntropyStates { .. }
+            | Replication::AntiEntropyOpIds { .. }
+            | Replication::AntiEntropyLost { .. } => return,
         };
-        match answer {
+        match response {
             Ok(body) => {
                 let message = PeerMessage::Replication {
                     shard,
                     from: to,
                     to: from,
                     reply_to: node.config.node,
-                    passed: false,
+                    forwarded: false,
                     body,
                 };
-                desk.out.messages.push((reply_to, message));
+                tracker.out.messages.push((reply_to, message));
             }
-            Err(error) => desk.out.unreadable(&error),
+            Err(error) => tracker.out.report_read_error(&error),
         }
     }
 
-    fn seed_open(
+    fn open_seed_session(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         session: u64,
         shard: ShardId,
-        from: Side,
-        to: Side,
+        from: ReplicationSide,
+        to: ReplicationSide,
     ) -> Result<Replication, Error> {
-        let lost = Replication::CompareLost { session };
-        if !node.is_seed_of(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
+        let lost = Replication::AntiEntropyLost { session };
+        if !node.can_seed(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
             return Ok(lost);
         }
         if !self.seeds.contains_key(&session) {
-            let Some(seed) = self.seed(node, to.keyspace, shard)? else {
+            let Some(seed) = self.new_seed_session(node, to.keyspace, shard)? else {
                 return Ok(lost);
             };
             self.seeds.insert(session, seed);
         }
         let opened = self.seeds.get(&session).map(|seed| {
             let snapshot = seed.received.clone();
-            Replication::CompareOpened { session, snapshot }
+            Replication::AntiEntropyOpened { session, snapshot }
         });
         Ok(opened.unwrap_or(lost))
     }
 
     /// Returns the generation from which a successor must be filled, if this node has it.
-    fn held_seed(
+    fn seed_generation(
         &self,
-        node: &Node,
-        place: (KeyspaceId, ShardId),
-    ) -> Result<Option<&HeldGeneration>, Error> {
-        let keyspace = node.catalog.keyspaces.get(&place.0);
+        node: &NodeContext,
+        shard_key: (KeyspaceId, ShardId),
+    ) -> Result<Option<&CompleteGeneration>, Error> {
+        let keyspace = node.catalog.keyspaces.get(&shard_key.0);
         let generation = match keyspace.and_then(|found| found.promotion()) {
-            Some(promotion) => promotion.shown.as_ref().map(|shown| shown.generation),
-            None => node.pointer_shown(place.0)?.map(|shown| shown.generation),
+            Some(promotion) => promotion.point.as_ref().map(|current| current.generation),
+            None => node
+                .load_mirror_pointer(shard_key.0)?
+                .map(|current| current.generation),
         };
-        let part = self.parts.get(&place);
-        Ok(generation.and_then(|generation| part?.held(generation)))
+        let mirror_shard = self.shards.get(&shard_key);
+        Ok(generation.and_then(|generation| mirror_shard?.generation(generation)))
     }
 
     /// Returns the relocation target of the shard's mirror if this node does not have the required
     /// generation. The request is then forwarded to the target.
-    fn seeds_elsewhere(&self, node: &Node, shard: ShardId, to: Side) -> Option<NodeId> {
+    fn seed_forward_target(
+        &self,
+        node: &NodeContext,
+        shard: ShardId,
+        to: ReplicationSide,
+    ) -> Option<NodeId> {
         let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
-        let (_, next) = mirror.moving().find(|(moving, _)| *moving == shard)?;
-        let held = node.reported(self.held_seed(node, (to.keyspace, shard)))?;
-        (held.is_none() && next != node.config.node).then_some(next)
+        let (_, next) = mirror
+            .moving_shards()
+            .find(|(moving, _)| *moving == shard)?;
+        let stored = node.ok_or_report(self.seed_generation(node, (to.keyspace, shard)))?;
+        (stored.is_none() && next != node.config.node).then_some(next)
     }
 
-    fn seed(
+    fn new_seed_session(
         &self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         shard: ShardId,
-    ) -> Result<Option<Seed>, Error> {
-        let Some(held) = self.held_seed(node, (keyspace, shard))? else {
+    ) -> Result<Option<SeedSession>, Error> {
+        let Some(stored) = self.seed_generation(node, (keyspace, shard))? else {
             return Ok(None);
         };
         let keyspaces = &node.catalog.keyspaces;
         let promotion = keyspaces.get(&keyspace).and_then(|found| found.promotion());
-        Ok(Some(Seed {
-            floor_ms: promotion.map_or(0, |_| held.cut_ms),
-            place: Place { keyspace, shard },
-            generation: held.generation,
+        Ok(Some(SeedSession {
+            op_id_floor_ms: promotion.map_or(0, |_| stored.cut_ms),
+            place: ShardPrefix { keyspace, shard },
+            generation: stored.generation,
             view: node.engine.view()?,
-            received: held.received.clone(),
+            received: stored.received.clone(),
             used_at: node.now,
         }))
     }
 
     fn seed_hashes(&mut self, now: Now, session: u64, from: Bytes) -> Result<Replication, Error> {
         let Some(seed) = self.seeds.get_mut(&session) else {
-            return Ok(Replication::CompareLost { session });
+            return Ok(Replication::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let shown = MirrorRead::new(&*seed.view, seed.generation);
-        let ranges = anti_entropy::range_hashes_at(
-            &shown,
+        let state = MirrorRead::new(&*seed.view, seed.generation);
+        let ranges = anti_entropy::range_hashes_with_vector(
+            &state,
             seed.place,
             &seed.received,
             &from,
-            COMPARE_RANGES_MAX,
-            COMPARE_RANGE_KEYS,
+            ANTI_ENTROPY_RANGES_MAX,
+            ANTI_ENTROPY_RANGE_KEYS,
         )?;
-        Ok(Replication::CompareRanges {
+        Ok(Replication::AntiEntropyRanges {
             session,
             from,
             ranges,
@@ -215,13 +232,18 @@ impl Mirrors {
         (from, to): (Bytes, Bytes),
     ) -> Result<Replication, Error> {
         let Some(seed) = self.seeds.get_mut(&session) else {
-            return Ok(Replication::CompareLost { session });
+            return Ok(Replication::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let shown = MirrorRead::new(&*seed.view, seed.generation);
-        let (states, end) =
-            anti_entropy::states(&shown, seed.place, &from, &to, COMPARE_STATES_BYTES_MAX)?;
-        Ok(Replication::CompareStates {
+        let state = MirrorRead::new(&*seed.view, seed.generation);
+        let (states, end) = anti_entropy::read_states(
+            &state,
+            seed.place,
+            &from,
+            &to,
+            ANTI_ENTROPY_STATES_BYTES_MAX,
+        )?;
+        Ok(Replication::AntiEntropyStates {
             session,
             from,
             to: end,
@@ -230,16 +252,16 @@ impl Mirrors {
     }
 
     /// Ends idle sessions, because the storage view of each one keeps obsolete files on disk.
-    pub(super) fn tick_seeds(&mut self, now: Now) {
+    pub(super) fn expire_seed_sessions(&mut self, now: Now) {
         self.seeds
             .retain(|_, seed| now.mono_ns < seed.used_at.after_ms(VIEW_IDLE_MS_MAX));
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether `from` belongs to the successor of the keyspace of `to`, both are in this
     /// zone, and this core mirrors `shard`.
-    fn is_seed_of(&self, shard: ShardId, from: Side, to: Side) -> bool {
+    fn can_seed(&self, shard: ShardId, from: ReplicationSide, to: ReplicationSide) -> bool {
         let zone = self.zone();
         let old = self.catalog.keyspaces.get(&to.keyspace);
         let successor = old.and_then(|old| Some(old.alter.as_ref()?.successor));

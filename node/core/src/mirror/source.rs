@@ -11,103 +11,110 @@ use bytes::Bytes;
 use meridian_causal::Incarnation;
 use meridian_storage::Read;
 
-use super::known::{Differing, differing};
+use super::known::{DeltaPage, delta_page};
 use super::packing;
 use super::packing::Records;
-use crate::api::inner::{InnerResponse, MirrorFetch};
+use crate::api::inner::{InternalResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
 use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::mirror_progress::MirrorProgress;
 use crate::shard::{load_meta, versions};
-use crate::store::keys::{Place, VersionKey};
-use crate::transactions::views::HeldView;
+use crate::store::keys::{ShardPrefix, VersionKey};
+use crate::transactions::views::PinnedView;
 
 impl Core {
     /// Serves a mirror's request for a page of a cut.
     pub(crate) fn serve_mirror_fetch(
         &mut self,
         fetch: MirrorFetch,
-    ) -> Result<InnerResponse, Error> {
-        let group = self.node.own_group(fetch.keyspace, fetch.shard);
+    ) -> Result<InternalResponse, Error> {
+        let group = self.node.serving_group(fetch.keyspace, fetch.shard);
         let replica = group.and_then(|group| self.groups.get_mut(&group));
-        let part = replica.zip(self.views.held(fetch.view));
-        let (replica, held) = part.ok_or(Error::ViewLost)?;
+        let replica_and_view = replica.zip(self.views.pinned_mut(fetch.view));
+        let (replica, pinned_view) = replica_and_view.ok_or(Error::ViewLost)?;
         let proposer = &mut replica.group.proposer();
-        mirror_page(proposer, &mut replica.mirrored, &self.node, held, fetch)
+        build_mirror_page(
+            proposer,
+            &mut replica.mirror_progress,
+            &self.node,
+            pinned_view,
+            fetch,
+        )
     }
 }
 
 /// Builds the requested page from this core's pinned view of the shard. Returns `MirrorWait` while
 /// that view has unresolved prepared transactions.
-fn mirror_page(
+fn build_mirror_page(
     proposer: &mut Proposer<'_>,
     mirrored: &mut MirrorProgress,
-    node: &Node,
-    held: &mut HeldView,
+    node: &NodeContext,
+    pinned_view: &mut PinnedView,
     fetch: MirrorFetch,
-) -> Result<InnerResponse, Error> {
+) -> Result<InternalResponse, Error> {
     let MirrorFetch {
         keyspace,
         shard,
         zone,
         since,
         from,
-        known,
+        range_hashes: known,
         ..
     } = fetch;
     let source = proposer.shard().map(|shard| shard.meta().incarnation);
     let source = source.ok_or(Error::ViewLost)?;
-    let (index, pinned) = held
-        .of_cut(node.now, proposer.id())
+    let (index, pinned) = pinned_view
+        .state_for_cut(node.now, proposer.id())
         .ok_or(Error::ViewLost)?;
-    let is_known = |(of, base): &(Incarnation, u64)| *of == source && *base <= index;
-    let base = since.filter(|base| is_known(base) && !mirrored.has_passed(zone, base.0, base.1));
-    if let Some((of, base)) = base {
-        mirrored.record(zone, of, base);
+    let is_usable =
+        |(incarnation, base): &(Incarnation, u64)| *incarnation == source && *base <= index;
+    let base = since.filter(|base| is_usable(base) && !mirrored.is_past(zone, base.0, base.1));
+    if let Some((incarnation, base)) = base {
+        mirrored.record(zone, incarnation, base);
     }
     let Some(pinned) = pinned else {
-        return Ok(InnerResponse::MirrorWait);
+        return Ok(InternalResponse::MirrorWait);
     };
     let meta = pinned.read(|state| load_meta(state, proposer.id()))?;
     let received = meta.map(|meta| meta.received).unwrap_or_default();
-    proposer.offered(source, received.get(source));
-    let unchanged = base.is_some_and(|(_, base)| base == index) && !pinned.is_overlaid();
-    let place = Place { keyspace, shard };
-    let found = if unchanged {
-        Differing::default()
+    proposer.record_sent(source, received.get(source));
+    let unchanged = base.is_some_and(|(_, base)| base == index) && !pinned.has_overlay();
+    let place = ShardPrefix { keyspace, shard };
+    let delta = if unchanged {
+        DeltaPage::default()
     } else if base.is_none() && !known.is_empty() {
-        pinned.read(|state| differing(state, place, &from, &known))?
+        pinned.read(|state| delta_page(state, place, &from, &known))?
     } else {
         let since = base.map_or(0, |(_, base)| base);
-        let (records, next) = pinned.read(|state| changed(state, place, since, &from))?;
-        Differing {
+        let (records, next) = pinned.read(|state| changed_records(state, place, since, &from))?;
+        DeltaPage {
             records,
             next,
-            ..Differing::default()
+            ..DeltaPage::default()
         }
     };
-    Ok(InnerResponse::MirrorPage(Box::new(MirrorPage {
+    Ok(InternalResponse::MirrorPage(Box::new(MirrorPage {
         source,
         index,
         received,
         full: base.is_none(),
         from,
-        records: packing::pack(&found.records),
-        same: found.same,
-        next: found.next,
+        records: packing::encode_page(&delta.records),
+        unchanged: delta.equal_ranges,
+        next: delta.next,
     })))
 }
 
 /// Returns one page of the records that changed after the log index `since`, starting at the key
 /// `from`, and the key at which the next page starts.
-pub(super) fn changed(
+pub(super) fn changed_records(
     state: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     since: u64,
     from: &[u8],
 ) -> Result<(Records, Option<Bytes>), Error> {
@@ -131,7 +138,7 @@ pub(super) fn changed(
 
 /// Identifies the shard that a fetch addresses.
 impl MirrorFetch {
-    pub(crate) const fn place(&self) -> (KeyspaceId, ShardId) {
+    pub(crate) const fn keyspace_and_shard(&self) -> (KeyspaceId, ShardId) {
         (self.keyspace, self.shard)
     }
 }

@@ -10,28 +10,28 @@ use meridian_causal::{
 use meridian_storage::{Durability, Engine, MemoryEngine};
 use proptest::prelude::*;
 
-use super::part::{Arrived, Part};
+use super::part::{MirrorShard, ReceivedPage};
 use super::reading::MirrorRead;
-use super::source::changed;
-use super::zone::Zone;
+use super::source::changed_records;
+use super::zone::MirrorCoordinator;
 use super::*;
 use crate::api::mirror::Cut;
 use crate::api::mirror::MirrorPage;
-use crate::api::mirror::Order;
-use crate::api::mirror::PartReport;
+use crate::api::mirror::ReceiveOrder;
+use crate::api::mirror::ShardMirrorReport;
 use crate::config::BugSwitch;
 use crate::ids::NodeId;
 use crate::shard::versions;
-use crate::store::keys::{Place, VersionKey};
+use crate::store::keys::{ShardPrefix, VersionKey};
 use crate::store::record::Header;
 
-const PLACE: Place = Place {
+const PLACE: ShardPrefix = ShardPrefix {
     keyspace: KeyspaceId(1),
     shard: ShardId(0),
 };
 
 /// The live keys of a shard, each with the dot counter of its newest version.
-type Shown = BTreeMap<Vec<u8>, u64>;
+type VisibleKeys = BTreeMap<Vec<u8>, u64>;
 
 fn record(index: u64, live: bool) -> Bytes {
     let content = if live {
@@ -58,18 +58,18 @@ fn record(index: u64, live: bool) -> Bytes {
 
 /// A model of the shard in the home zone.
 #[derive(Default)]
-struct Home {
+struct HomeShard {
     records: BTreeMap<Vec<u8>, (u64, bool)>,
     index: u64,
 }
 
-impl Home {
+impl HomeShard {
     fn write(&mut self, key: &[u8], live: bool) {
         self.index += 1;
         self.records.insert(key.to_vec(), (self.index, live));
     }
 
-    fn shown(&self) -> Shown {
+    fn visible_keys(&self) -> VisibleKeys {
         let live = self.records.iter().filter(|(_, (_, live))| *live);
         live.map(|(key, (index, _))| (key.clone(), *index))
             .collect()
@@ -81,71 +81,71 @@ impl Home {
         for (key, (index, live)) in &self.records {
             work.put(VersionKey::encode(PLACE, key), record(*index, *live));
         }
-        let (records, next) = changed(&work, PLACE, since, from).unwrap();
+        let (records, next) = changed_records(&work, PLACE, since, from).unwrap();
         MirrorPage {
             received: VersionVector::new(),
             source: Incarnation::from_raw(9),
             index: self.index,
             full,
             from: from.clone(),
-            records: packing::pack(&records),
-            same: Vec::new(),
+            records: packing::encode_page(&records),
+            unchanged: Vec::new(),
             next,
         }
     }
 }
 
-fn order(generation: u64, view: u64) -> Order {
+fn order(generation: u64, view: u64) -> ReceiveOrder {
     let cut = Cut {
         view,
         time_ms: view,
         pins: vec![NodeId(1)],
     };
-    Order { generation, cut }
+    ReceiveOrder { generation, cut }
 }
 
 /// A mirror of one shard, on a store that can lose unsynced writes.
-struct Mirror {
+struct TestMirror {
     engine: MemoryEngine,
-    part: Part,
+    shard: MirrorShard,
 }
 
-impl Mirror {
+impl TestMirror {
     fn new() -> Self {
         Self {
             engine: MemoryEngine::new(),
-            part: Part::default(),
+            shard: MirrorShard::default(),
         }
     }
 
     /// Runs one turn. Returns `false` if there was nothing to write.
     fn turn(&mut self, page: Option<MirrorPage>) -> bool {
         let mut work = Workspace::new(&self.engine, false);
-        let page = page.map(|page| Arrived::open(page).unwrap());
-        let written = self.part.next_state(PLACE, page, &mut work).unwrap();
+        let page = page.map(|page| ReceivedPage::decode(page).unwrap());
+        let written = self.shard.write_turn(PLACE, page, &mut work).unwrap();
         let Some(state) = written else { return false };
-        let stored = crate::store::keys::MirrorPartKey::encode(PLACE);
+        let stored = crate::store::keys::MirrorShardKey::encode(PLACE);
         work.put(
             stored,
-            crate::store::keys::MirrorPartKey::encode_record(&state),
+            crate::store::keys::MirrorShardKey::encode_record(&state),
         );
         self.engine
             .write(&work.into_batch(), Durability::Synced)
             .unwrap();
-        self.part.become_state(state);
+        self.shard.set_state(state);
         true
     }
 
-    fn rest(&mut self) {
+    fn run_until_idle(&mut self) {
         while self.turn(None) {}
     }
 
     /// Receives the current state of `home` as the generation in `order`.
-    fn receive(&mut self, home: &Home, order: Order) {
-        let full = self.part.newest().is_none();
-        let since = self.part.newest().map_or(0, |held| held.index);
-        self.part.take_order(Some(order));
-        self.rest();
+    fn receive(&mut self, home: &HomeShard, order: ReceiveOrder) {
+        let full = self.shard.newest().is_none();
+        let since = self.shard.newest().map_or(0, |stored| stored.index);
+        self.shard.set_order(Some(order));
+        self.run_until_idle();
         let mut from = Bytes::new();
         loop {
             let page = home.page(since, full, &from);
@@ -158,25 +158,25 @@ impl Mirror {
         }
     }
 
-    fn point(&mut self, generation: u64) {
-        self.part.point(generation);
-        self.rest();
+    fn set_current(&mut self, generation: u64) {
+        self.shard.advance_current(generation);
+        self.run_until_idle();
     }
 
-    fn shown(&self, generation: u64) -> Shown {
-        let mut shown = Shown::new();
+    fn visible_keys(&self, generation: u64) -> VisibleKeys {
+        let mut visible = VisibleKeys::new();
         let read = MirrorRead::new(&self.engine, generation);
         versions::scan(&read, PLACE, (&[], None), &mut |stored, record| {
-            let (header, set) = VersionKey::decode_visited(stored, record)?;
+            let (header, set) = VersionKey::decode_borrowed(stored, record)?;
             if set.has_live() {
                 let key = VersionKey::user_key(stored)?;
-                shown.insert(key.to_vec(), header.index);
+                visible.insert(key.to_vec(), header.index);
                 assert_eq!(versions::load(&read, PLACE, key)?, set);
             }
             Ok(std::ops::ControlFlow::Continue(()))
         })
         .unwrap();
-        shown
+        visible
     }
 
     fn stored_versions(&self) -> usize {
@@ -192,132 +192,136 @@ impl Mirror {
 }
 
 #[test]
-fn a_generation_that_is_being_received_changes_nothing_of_those_before_it() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
+fn receiving_a_generation_does_not_change_earlier_ones() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     home.write(b"a", true);
     home.write(b"b", true);
     mirror.receive(&home, order(1, 10));
-    let first = home.shown();
+    let first = home.visible_keys();
     home.write(b"a", true);
     home.write(b"b", false);
     home.write(b"c", true);
     mirror.receive(&home, order(2, 20));
-    assert_eq!(mirror.shown(1), first);
-    assert_eq!(mirror.shown(2), home.shown());
+    assert_eq!(mirror.visible_keys(1), first);
+    assert_eq!(mirror.visible_keys(2), home.visible_keys());
 }
 
 #[test]
-fn a_key_that_changed_often_is_shipped_once_and_one_that_did_not_is_not() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
+fn changed_key_is_sent_once_and_unchanged_key_is_not_sent() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     home.write(b"quiet", true);
     mirror.receive(&home, order(1, 10));
     for _ in 0..5 {
         home.write(b"busy", true);
     }
     mirror.receive(&home, order(2, 20));
-    assert_eq!(mirror.part.newest().unwrap().keys, 1);
+    assert_eq!(mirror.shard.newest().unwrap().keys, 1);
 }
 
 #[test]
-fn what_came_of_a_cut_that_was_given_up_is_taken_back() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
+fn pages_of_an_abandoned_cut_are_rolled_back() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     home.write(b"a", true);
     mirror.receive(&home, order(1, 10));
-    let first = home.shown();
+    let first = home.visible_keys();
     home.write(b"a", true);
     let mut half = home.page(1, false, &Bytes::new());
     half.next = Some(Bytes::from_static(b"b"));
-    mirror.part.take_order(Some(order(2, 20)));
+    mirror.shard.set_order(Some(order(2, 20)));
     assert!(mirror.turn(Some(half)));
-    assert_ne!(mirror.shown(2), first, "half of a generation stands there");
-    mirror.part.take_order(Some(order(3, 30)));
-    mirror.rest();
-    assert_eq!(mirror.shown(3), first);
+    assert_ne!(
+        mirror.visible_keys(2),
+        first,
+        "half of a generation stands there"
+    );
+    mirror.shard.set_order(Some(order(3, 30)));
+    mirror.run_until_idle();
+    assert_eq!(mirror.visible_keys(3), first);
     home.write(b"c", true);
     mirror.receive(&home, order(3, 30));
-    assert_eq!(mirror.shown(3), home.shown());
+    assert_eq!(mirror.visible_keys(3), home.visible_keys());
 }
 
 #[test]
-fn a_full_page_over_an_older_generation_removes_what_it_does_not_hold() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
+fn full_page_removes_older_keys_that_it_does_not_contain() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     home.write(b"a", true);
     home.write(b"b", true);
     mirror.receive(&home, order(1, 10));
-    let first = home.shown();
-    let mut other = Home::default();
+    let first = home.visible_keys();
+    let mut other = HomeShard::default();
     other.write(b"b", true);
-    mirror.part.take_order(Some(order(2, 20)));
+    mirror.shard.set_order(Some(order(2, 20)));
     assert!(mirror.turn(Some(other.page(0, true, &Bytes::new()))));
-    assert_eq!(mirror.shown(2), other.shown());
-    assert_eq!(mirror.shown(1), first);
+    assert_eq!(mirror.visible_keys(2), other.visible_keys());
+    assert_eq!(mirror.visible_keys(1), first);
 }
 
 #[test]
-fn the_generation_shown_and_the_one_before_it_stay_and_older_versions_go() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
-    let mut shown = vec![Shown::new()];
+fn gc_keeps_only_the_current_and_previous_generations() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
+    let mut visible = vec![VisibleKeys::new()];
     for generation in 1..=6 {
         home.write(b"a", true);
         home.write(b"gone", generation != 3);
         mirror.receive(&home, order(generation, generation * 10));
-        mirror.point(generation);
-        shown.push(home.shown());
-        assert_eq!(mirror.shown(generation), home.shown());
+        mirror.set_current(generation);
+        visible.push(home.visible_keys());
+        assert_eq!(mirror.visible_keys(generation), home.visible_keys());
         let before = usize::try_from(generation).unwrap() - 1;
-        assert_eq!(mirror.shown(generation - 1), shown[before]);
+        assert_eq!(mirror.visible_keys(generation - 1), visible[before]);
     }
-    assert!(mirror.part.held(4).is_none());
-    assert!(mirror.part.held(5).is_some());
+    assert!(mirror.shard.generation(4).is_none());
+    assert!(mirror.shard.generation(5).is_some());
     assert_eq!(mirror.stored_versions(), 4);
 }
 
 #[test]
-fn a_page_that_does_not_begin_where_the_last_one_ended_is_left_out() {
-    let (mut home, mut mirror) = (Home::default(), Mirror::new());
+fn page_that_does_not_continue_the_previous_one_is_ignored() {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     home.write(b"a", true);
-    mirror.part.take_order(Some(order(1, 10)));
+    mirror.shard.set_order(Some(order(1, 10)));
     let page = home.page(0, true, &Bytes::from_static(b"a"));
     assert!(!mirror.turn(Some(page)));
-    assert!(mirror.part.newest().is_none());
+    assert!(mirror.shard.newest().is_none());
 }
 
 proptest! {
     #[test]
-    fn every_generation_shows_the_state_at_its_cut(
+    fn every_generation_equals_the_state_at_its_cut(
         rounds in prop::collection::vec(prop::collection::vec((0..6_u8, any::<bool>()), 0..8), 1..8),
     ) {
-        let (mut home, mut mirror) = (Home::default(), Mirror::new());
-        let mut before = Shown::new();
+        let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
+        let mut before = VisibleKeys::new();
         for (generation, writes) in (1..).zip(rounds) {
             for (key, live) in writes {
                 home.write(&[key, 0], live);
             }
             mirror.receive(&home, order(generation, generation));
             if generation > 1 {
-                prop_assert_eq!(&mirror.shown(generation - 1), &before);
+                prop_assert_eq!(&mirror.visible_keys(generation - 1), &before);
             }
-            prop_assert_eq!(mirror.shown(generation), home.shown());
-            mirror.point(generation);
-            prop_assert_eq!(mirror.shown(generation), home.shown());
-            before = home.shown();
+            prop_assert_eq!(mirror.visible_keys(generation), home.visible_keys());
+            mirror.set_current(generation);
+            prop_assert_eq!(mirror.visible_keys(generation), home.visible_keys());
+            before = home.visible_keys();
         }
     }
 }
 
-fn durable(generation: u64, view: u64) -> PartReport {
-    PartReport {
-        have: (generation, view),
-        ..PartReport::default()
+fn durable_report(generation: u64, view: u64) -> ShardMirrorReport {
+    ShardMirrorReport {
+        durable: (generation, view),
+        ..ShardMirrorReport::default()
     }
 }
 
-fn ordered(parts: [PartReport; 2]) -> Zone {
-    let mut zone = Zone::default();
-    for (shard, part) in (0..).map(ShardId).zip(parts) {
-        zone.hear(shard, part);
+fn coordinator_with_order(reports: [ShardMirrorReport; 2]) -> MirrorCoordinator {
+    let mut coordinator = MirrorCoordinator::default();
+    for (shard, report) in (0..).map(ShardId).zip(reports) {
+        coordinator.record_report(shard, report);
     }
-    zone.consider(
+    coordinator.consider_cut(
         Cut {
             view: 7,
             time_ms: 7,
@@ -326,29 +330,36 @@ fn ordered(parts: [PartReport; 2]) -> Zone {
         0,
         2,
     );
-    zone
+    coordinator
 }
 
 #[test]
-fn a_pointer_flips_when_the_last_shard_is_durable_and_not_before() {
-    let mut zone = ordered([durable(0, 0), durable(0, 0)]);
-    assert!(zone.complete(2, BugSwitch::OFF).is_none());
-    zone.hear(ShardId(0), durable(1, 7));
-    assert!(zone.complete(2, BugSwitch::OFF).is_none());
-    assert!(zone.complete(2, BugSwitch::ON).is_some(), "the planted bug");
-    zone.hear(ShardId(1), durable(1, 6));
-    assert!(zone.complete(2, BugSwitch::OFF).is_none(), "of another cut");
-    zone.hear(ShardId(1), durable(1, 7));
+fn pointer_advances_only_when_every_shard_is_durable() {
+    let mut coordinator = coordinator_with_order([durable_report(0, 0), durable_report(0, 0)]);
+    assert!(coordinator.next_pointer(2, BugSwitch::OFF).is_none());
+    coordinator.record_report(ShardId(0), durable_report(1, 7));
+    assert!(coordinator.next_pointer(2, BugSwitch::OFF).is_none());
+    assert!(
+        coordinator.next_pointer(2, BugSwitch::ON).is_some(),
+        "the planted bug"
+    );
+    coordinator.record_report(ShardId(1), durable_report(1, 6));
+    assert!(
+        coordinator.next_pointer(2, BugSwitch::OFF).is_none(),
+        "of another cut"
+    );
+    coordinator.record_report(ShardId(1), durable_report(1, 7));
     assert_eq!(
-        zone.complete(2, BugSwitch::OFF)
-            .map(|shown| shown.generation),
+        coordinator
+            .next_pointer(2, BugSwitch::OFF)
+            .map(|visible| visible.generation),
         Some(1)
     );
 }
 
 #[test]
-fn an_order_under_a_number_that_another_cut_has_is_given_up() {
-    let held = |view| crate::store::keys::HeldGeneration {
+fn order_is_abandoned_if_another_cut_has_its_generation_number() {
+    let stored = |view| crate::store::keys::CompleteGeneration {
         received: VersionVector::new(),
         generation: 3,
         view,
@@ -358,36 +369,45 @@ fn an_order_under_a_number_that_another_cut_has_is_given_up() {
         bytes: 0,
         keys: 0,
     };
-    let lost = |view, ordered: Order| {
-        let mut part = Part::default();
-        part.become_state(crate::store::keys::MirrorPart {
-            have: vec![held(view)],
-            ..crate::store::keys::MirrorPart::default()
+    let lost = |view, ordered: ReceiveOrder| {
+        let mut shard = MirrorShard::default();
+        shard.set_state(crate::store::keys::MirrorShardRecord {
+            complete: vec![stored(view)],
+            ..crate::store::keys::MirrorShardRecord::default()
         });
-        part.take_order(Some(ordered));
-        part.report().lost
+        shard.set_order(Some(ordered));
+        shard.report().lost
     };
     assert!(!lost(7, order(3, 7)), "it is this cut");
     assert!(lost(8, order(3, 7)), "another cut came to have it");
 }
 
 #[test]
-fn a_cut_that_parts_have_keeps_its_number_and_another_gets_one_that_none_has_used() {
-    let number = |parts| ordered(parts).ordered_number();
-    assert_eq!(number([durable(4, 7), durable(3, 5)]), Some(4));
-    assert_eq!(number([durable(4, 6), durable(3, 5)]), Some(5));
-    assert_eq!(number([durable(3, 7), durable(4, 6)]), Some(5));
+fn partly_received_cut_keeps_its_number_and_new_cut_gets_an_unused_one() {
+    let number = |reports| coordinator_with_order(reports).ordered_generation();
+    assert_eq!(
+        number([durable_report(4, 7), durable_report(3, 5)]),
+        Some(4)
+    );
+    assert_eq!(
+        number([durable_report(4, 6), durable_report(3, 5)]),
+        Some(5)
+    );
+    assert_eq!(
+        number([durable_report(3, 7), durable_report(4, 6)]),
+        Some(5)
+    );
 }
 
 #[test]
-fn no_cut_is_taken_before_all_parts_are_heard_of() {
-    let mut zone = Zone::default();
-    zone.hear(ShardId(0), durable(0, 0));
+fn no_cut_is_accepted_until_every_shard_has_reported() {
+    let mut coordinator = MirrorCoordinator::default();
+    coordinator.record_report(ShardId(0), durable_report(0, 0));
     let cut = Cut {
         view: 7,
         time_ms: 7,
         pins: vec![NodeId(1); 2],
     };
-    zone.consider(cut, 0, 2);
-    assert_eq!(zone.ordered_number(), None);
+    coordinator.consider_cut(cut, 0, 2);
+    assert_eq!(coordinator.ordered_generation(), None);
 }

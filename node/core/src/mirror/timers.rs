@@ -1,7 +1,7 @@
 //! The periodic work for mirrors: taking cuts in the home zone, and fetching them in the mirror
 //! zones.
 
-use super::Due;
+use super::DueReport;
 use crate::catalog::Keyspace;
 use crate::catalog::mirrors::mirror_zones;
 use crate::consensus::Group;
@@ -14,17 +14,19 @@ impl Core {
         if self.node.catalog.revision == 0 {
             return;
         }
-        self.mirrors.load(&self.node, &mut self.desk);
-        self.dropped.extend(self.mirrors.drop_gone(&self.node));
-        self.dropped.extend(self.mirrors.drop_left(&self.node));
+        self.mirrors.load(&self.node, &mut self.tracker);
+        self.ranges_to_delete
+            .extend(self.mirrors.drop_obsolete(&self.node));
+        self.ranges_to_delete
+            .extend(self.mirrors.drop_moved_shards(&self.node));
         self.tick_cuts();
-        for told in self.mirrors.tick_stops(&self.node) {
-            self.tell_of_mirror(told);
+        for due_report in self.mirrors.tick_freezes(&self.node) {
+            self.send_mirror_report(due_report);
         }
-        self.tick_zones();
-        let pages = self.mirrors.tick_parts(&self.node, &self.groups);
-        self.ask_all(pages);
-        self.mirrors.tick_seeds(self.node.now);
+        self.tick_mirror_coordinators();
+        let pages = self.mirrors.tick_shards(&self.node, &self.groups);
+        self.send_all_internal(pages);
+        self.mirrors.expire_seed_sessions(self.node.now);
     }
 
     /// Takes cuts of the keyspaces whose first shard this core leads, and abandons the cuts of all
@@ -39,42 +41,45 @@ impl Core {
             // point in time.
             let found = self.node.catalog.keyspaces.get(&keyspace);
             let is_open = found.is_some_and(Keyspace::is_open);
-            let group = self.node.own_group(keyspace, ShardId(0));
+            let group = self.node.serving_group(keyspace, ShardId(0));
             let group = group.and_then(|group| self.groups.group(group));
-            let questions = if is_open && group.is_some_and(Group::is_current) {
-                self.mirrors.tend_cuts(&self.node, keyspace)
+            let calls = if is_open && group.is_some_and(Group::has_applied_in_term) {
+                self.mirrors.maintain_cuts(&self.node, keyspace)
             } else {
                 self.mirrors
-                    .abandon_cuts(&self.node, &mut self.desk, keyspace)
+                    .abandon_cuts(&self.node, &mut self.tracker, keyspace)
             };
-            self.ask_all(questions);
+            self.send_all_internal(calls);
         }
     }
 
     /// Polls for new cuts or pointers for each keyspace that this zone mirrors. The coordinator
     /// also drives the transfer of the shards and any relocation.
-    fn tick_zones(&mut self) {
+    fn tick_mirror_coordinators(&mut self) {
         let zone = self.node.zone();
-        let own = self.members.replica(&self.node);
-        let came_later = own.is_some_and(|own| own.generation() > 0);
+        let replica = self.members.replica_id(&self.node);
+        let joined_late = replica.is_some_and(|replica| replica.generation() > 0);
         let mut keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
         keyspaces.retain(|keyspace| mirror_zones(&self.node.catalog, *keyspace).contains(&zone));
         for keyspace in keyspaces {
-            let ahead = self.mirrors.ask_ahead(&self.node, keyspace, came_later);
-            self.ask_all(Vec::from_iter(ahead));
-            if self.node.holds_pointer(keyspace) {
-                let parts = self.mirrors.ask_parts(&self.node, keyspace);
-                self.ask_all(parts);
-                let (next, told) = self.mirrors.tend_move(&self.node, keyspace);
-                self.ask_all(next);
-                self.tell_of_mirror(told);
+            let upstream_call = self
+                .mirrors
+                .poll_upstream(&self.node, keyspace, joined_late);
+            self.send_all_internal(Vec::from_iter(upstream_call));
+            if self.node.is_mirror_coordinator(keyspace) {
+                let shard_calls = self.mirrors.poll_shards(&self.node, keyspace);
+                self.send_all_internal(shard_calls);
+                let (target_calls, due_report) =
+                    self.mirrors.drive_relocation(&self.node, keyspace);
+                self.send_all_internal(target_calls);
+                self.send_mirror_report(due_report);
             }
         }
     }
 
-    fn tell_of_mirror(&mut self, told: Due) {
-        if let Some(((group, report), attempt)) = told {
-            self.tell_alter(group, report, attempt);
+    fn send_mirror_report(&mut self, due_report: DueReport) {
+        if let Some(((group, report), attempt)) = due_report {
+            self.send_alter_report(group, report, attempt);
         }
     }
 }

@@ -16,76 +16,78 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::Mirrors;
-use super::moving::Moving;
-use super::stop::is_stopped;
-use crate::api::inner::{InnerRequest, InnerResponse};
-use crate::api::mirror::{Cut, MirrorPointer, Order, PartReport, ZoneReport};
+use super::moving::Relocation;
+use super::stop::is_frozen;
+use crate::api::inner::{InternalRequest, InternalResponse};
+use crate::api::mirror::{Cut, MirrorPointer, ReceiveOrder, ShardMirrorReport, ZoneReport};
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::mirror_node;
 use crate::config::BugSwitch;
-use crate::desk::pending::{MirrorAsk, Own};
-use crate::desk::{Desk, Question, To};
+use crate::desk::pending::{InternalWait, MirrorCall};
+use crate::desk::{CallTarget, InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::limits::{MIRROR_ASK_MS_MAX, MIRROR_ASK_MS_MIN};
-use crate::node::Node;
+use crate::limits::{MIRROR_POLL_MS_MAX, MIRROR_POLL_MS_MIN};
+use crate::node::NodeContext;
 use crate::store::keys::MirrorPointerKey;
 use crate::store::workspace::Workspace;
 use crate::time::MS;
 
 /// Timeout for the internal calls that this module makes, in milliseconds.
-const ANSWER_MS_MAX: u64 = 1_000;
+const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 
 /// How often the shards are polled while they have nothing to receive, in milliseconds.
-const PARTS_IDLE_MS: u64 = 1_000;
+const IDLE_POLL_INTERVAL_MS: u64 = 1_000;
 
 /// A core's state for one keyspace that this zone mirrors. On the coordinator, it tracks the active
 /// order and the progress of each shard. Elsewhere, it only follows the coordinator's pointer.
 #[derive(Default)]
-pub(super) struct Zone {
+pub(super) struct MirrorCoordinator {
     pub(super) pointer: Option<MirrorPointer>,
     /// A cut's timestamp and its freshness: a time on the local monotonic clock such that the cut
     /// contains every write that was acknowledged before it.
-    fresh: Option<(u64, u64)>,
-    pub(super) to_write: Option<MirrorPointer>,
-    pub(super) writing: Option<MirrorPointer>,
-    pub(super) order: Option<Order>,
+    freshness: Option<(u64, u64)>,
+    pub(super) queued_pointer: Option<MirrorPointer>,
+    pub(super) writing_pointer: Option<MirrorPointer>,
+    pub(super) order: Option<ReceiveOrder>,
     /// The freshness time of the cut in the active order (see `freshness`).
     order_fresh_ns: u64,
     /// Whether the active order's generation number is certain not to name a different cut on any
     /// node, including unresponsive nodes.
     order_is_unique: bool,
-    pub(super) parts: BTreeMap<ShardId, PartReport>,
+    pub(super) reports: BTreeMap<ShardId, ShardMirrorReport>,
     /// The shards whose nodes did not respond to the last request.
-    silent: BTreeSet<ShardId>,
-    parts_asked: BTreeSet<ShardId>,
-    parts_due_ns: u64,
-    asked: bool,
-    due_ns: u64,
-    lost: Option<u64>,
+    unresponsive: BTreeSet<ShardId>,
+    shards_in_flight: BTreeSet<ShardId>,
+    shard_poll_due_ns: u64,
+    poll_in_flight: bool,
+    poll_due_ns: u64,
+    lost_view: Option<u64>,
     /// The wall-clock time of the home zone's last response, or 0 if there has been none since
     /// startup.
-    pub(super) heard_ms: u64,
+    pub(super) home_contact_ms: u64,
     /// The number of keys that had arrived for an incomplete cut when the mirror was frozen.
-    pub(super) lacking_keys: u64,
+    pub(super) abandoned_keys: u64,
     /// The progress of the nodes to which this mirror is moving.
-    pub(super) moving: Moving,
+    pub(super) relocation: Relocation,
     /// Whether this node has lost a disk or joined the cluster later. If so, the zone may have
     /// served cuts that this node does not know about.
-    pub(super) came_later: bool,
+    pub(super) joined_late: bool,
 }
 
-impl Zone {
+impl MirrorCoordinator {
     fn report(&self) -> ZoneReport {
         let pointer = self.pointer.as_ref();
         let order = self.order.as_ref();
-        let received = |part: &PartReport| match order {
-            Some(order) if part.receiving == Some((order.generation, order.cut.view)) => {
-                part.received.0
+        let received = |report: &ShardMirrorReport| match order {
+            Some(order) if report.receiving == Some((order.generation, order.cut.view)) => {
+                report.received.0
             }
-            Some(order) if part.have == (order.generation, order.cut.view) => part.received.0,
+            Some(order) if report.durable == (order.generation, order.cut.view) => {
+                report.received.0
+            }
             Some(_) | None => 0,
         };
         ZoneReport {
@@ -94,34 +96,34 @@ impl Zone {
             bytes: pointer.map_or(0, |pointer| pointer.bytes),
             keys: pointer.map_or(0, |pointer| pointer.keys),
             receiving: order.map(|order| order.cut.view),
-            received_bytes: self.parts.values().map(received).sum(),
-            lost: self.lost,
+            received_bytes: self.reports.values().map(received).sum(),
+            lost: self.lost_view,
         }
     }
 
     /// Returns whether an unresponsive node is being bypassed because its shard is moving to
     /// another node. When the bypassed node returns, it may have cuts that no other node knows
     /// about.
-    fn does_without(&self) -> bool {
-        let mut silent = self.silent.iter();
-        silent.any(|shard| self.moving.part(*shard).is_some())
+    fn is_bypassing_node(&self) -> bool {
+        let mut unresponsive = self.unresponsive.iter();
+        unresponsive.any(|shard| self.relocation.shard_report(*shard).is_some())
     }
 
     /// Returns whether generation numbers that this node does not know about may be in use.
-    fn is_unsure(&self) -> bool {
-        self.does_without() || (self.came_later && self.pointer.is_none())
+    fn has_unknown_numbers(&self) -> bool {
+        self.is_bypassing_node() || (self.joined_late && self.pointer.is_none())
     }
 
     /// Drops the active order if a bypassed node may have a different cut under the same generation
     /// number. The cut is then ordered again under a new number.
-    pub(super) fn renumber(&mut self) {
-        let shown = self.shown().0;
-        let unsure = self.is_unsure() && !self.order_is_unique;
+    pub(super) fn drop_ambiguous_order(&mut self) {
+        let current = self.current().0;
+        let ambiguous = self.has_unknown_numbers() && !self.order_is_unique;
         let order = self
             .order
-            .take_if(|order| unsure && order.generation != shown);
+            .take_if(|order| ambiguous && order.generation != current);
         if order.is_some() {
-            self.hurry();
+            self.poll_now();
         }
     }
 
@@ -130,133 +132,137 @@ impl Zone {
     /// A cut that some shards already have keeps its number. Otherwise the cut gets a number that
     /// no shard has used, normally the next one. If the numbers on some node are unknown, the cut's
     /// timestamp is used, because no other cut has it.
-    fn number(&self, cut: &Cut) -> u64 {
-        let shown = self
+    fn choose_generation(&self, cut: &Cut) -> u64 {
+        let current = self
             .pointer
             .as_ref()
             .map_or(0, |pointer| pointer.generation);
-        let most = self.parts.values().map(PartReport::greatest).max();
-        let most = most.unwrap_or(0).max(self.moving.greatest());
-        let begun = self.parts.values().find_map(|part| {
-            let both = [Some(part.have), part.receiving];
+        let highest = self
+            .reports
+            .values()
+            .map(ShardMirrorReport::max_generation)
+            .max();
+        let highest = highest.unwrap_or(0).max(self.relocation.max_generation());
+        let started = self.reports.values().find_map(|report| {
+            let both = [Some(report.durable), report.receiving];
             let mut both = both.into_iter().flatten();
             both.find(|(_, view)| *view == cut.view)
         });
-        let next = most.max(shown) + 1;
-        let unsure = self.is_unsure();
-        match begun {
+        let next = highest.max(current) + 1;
+        let ambiguous = self.has_unknown_numbers();
+        match started {
             Some((generation, _))
-                if generation == most
-                    && generation > shown
-                    && (!unsure || generation == cut.time_ms) =>
+                if generation == highest
+                    && generation > current
+                    && (!ambiguous || generation == cut.time_ms) =>
             {
                 generation
             }
-            Some(_) | None if unsure => next.max(cut.time_ms),
+            Some(_) | None if ambiguous => next.max(cut.time_ms),
             Some(_) | None => next,
         }
     }
 
     /// Returns the last report for `shard`. If its node is unresponsive, the report of its
     /// relocation target is preferred.
-    fn part(&self, shard: ShardId) -> Option<&PartReport> {
-        let next = self.moving.part(shard);
-        let next = next.filter(|_| self.silent.contains(&shard));
-        next.or_else(|| self.parts.get(&shard))
+    fn shard_report(&self, shard: ShardId) -> Option<&ShardMirrorReport> {
+        let next = self.relocation.shard_report(shard);
+        let next = next.filter(|_| self.unresponsive.contains(&shard));
+        next.or_else(|| self.reports.get(&shard))
     }
 
     /// Returns the current generation and its view id, or zeros if there is none.
-    pub(super) fn shown(&self) -> (u64, u64) {
+    pub(super) fn current(&self) -> (u64, u64) {
         let pointer = self.pointer.as_ref();
         pointer.map_or((0, 0), |pointer| (pointer.generation, pointer.cut.view))
     }
 
     /// Returns whether a pointer write is queued or in progress.
     pub(super) const fn is_writing(&self) -> bool {
-        self.to_write.is_some() || self.writing.is_some()
+        self.queued_pointer.is_some() || self.writing_pointer.is_some()
     }
 
     /// Makes the next polls of the home zone and of the shards due immediately.
-    pub(super) const fn hurry(&mut self) {
-        self.due_ns = 0;
-        self.parts_due_ns = 0;
+    pub(super) const fn poll_now(&mut self) {
+        self.poll_due_ns = 0;
+        self.shard_poll_due_ns = 0;
     }
 
     /// Clears the state that only a coordinator maintains, because another node is the coordinator.
-    fn follow(&mut self) {
-        self.parts.clear();
-        self.silent.clear();
-        self.parts_asked.clear();
+    fn become_follower(&mut self) {
+        self.reports.clear();
+        self.unresponsive.clear();
+        self.shards_in_flight.clear();
         self.order = None;
-        self.moving = Moving::default();
+        self.relocation = Relocation::default();
     }
 
     /// Records a shard's progress report.
-    pub(super) fn hear(&mut self, shard: ShardId, report: PartReport) {
-        self.parts.insert(shard, report);
+    pub(super) fn record_report(&mut self, shard: ShardId, report: ShardMirrorReport) {
+        self.reports.insert(shard, report);
     }
 
     /// Returns the number of the generation that is being received.
     #[cfg(test)]
-    pub(super) fn ordered_number(&self) -> Option<u64> {
+    pub(super) fn ordered_generation(&self) -> Option<u64> {
         self.order.as_ref().map(|order| order.generation)
     }
 
     /// Makes an offered cut the active order. The offer is ignored until every shard has reported,
     /// while another cut is in progress, or if the cut is unusable or not newer than the current
     /// one.
-    pub(super) fn consider(&mut self, cut: Cut, fresh_ns: u64, shards: u16) {
-        let shown_ms = self
+    pub(super) fn consider_cut(&mut self, cut: Cut, fresh_ns: u64, shards: u16) {
+        let current_ms = self
             .pointer
             .as_ref()
             .map_or(0, |pointer| pointer.cut.time_ms);
-        let known = (0..shards).all(|shard| self.part(ShardId(shard)).is_some());
-        let fit = cut.pins.len() == usize::from(shards) && self.lost != Some(cut.view);
+        let all_reported = (0..shards).all(|shard| self.shard_report(ShardId(shard)).is_some());
+        let usable = cut.pins.len() == usize::from(shards) && self.lost_view != Some(cut.view);
         let busy = self.order.is_some() || self.is_writing();
-        if busy || !known || !fit || cut.time_ms <= shown_ms {
+        if busy || !all_reported || !usable || cut.time_ms <= current_ms {
             return;
         }
         self.order_fresh_ns = fresh_ns;
-        self.order_is_unique = self.is_unsure();
-        self.parts_due_ns = 0;
-        self.order = Some(Order {
-            generation: self.number(&cut),
+        self.order_is_unique = self.has_unknown_numbers();
+        self.shard_poll_due_ns = 0;
+        self.order = Some(ReceiveOrder {
+            generation: self.choose_generation(&cut),
             cut,
         });
     }
 
     /// Returns the next pointer once the ordered generation is durable on every shard. `swap_early`
     /// is an injected bug that ignores the last shard.
-    pub(super) fn complete(&self, shards: u16, early: BugSwitch) -> Option<MirrorPointer> {
-        let shown = self.shown().0;
+    pub(super) fn next_pointer(&self, shards: u16, swap_early: BugSwitch) -> Option<MirrorPointer> {
+        let current = self.current().0;
         let order = self.order.as_ref();
-        let order = order.filter(|order| order.generation != shown)?;
-        if self.is_unsure() && !self.order_is_unique {
+        let order = order.filter(|order| order.generation != current)?;
+        if self.has_unknown_numbers() && !self.order_is_unique {
             return None;
         }
-        let wanted = (order.generation, order.cut.view);
-        let shards = if early.is_on() {
+        let expected = (order.generation, order.cut.view);
+        let shards = if swap_early.is_on() {
             shards.saturating_sub(1)
         } else {
             shards
         };
         let durable = |shard: u16| {
-            let part = self.part(ShardId(shard));
-            part.is_some_and(|part| part.have == wanted)
+            let report = self.shard_report(ShardId(shard));
+            report.is_some_and(|report| report.durable == expected)
         };
-        let whole = (0..shards).all(durable);
-        whole.then(|| MirrorPointer {
+        let is_complete = (0..shards).all(durable);
+        is_complete.then(|| MirrorPointer {
             generation: order.generation,
             cut: order.cut.clone(),
-            bytes: self.parts.values().map(|part| part.received.0).sum(),
-            keys: self.parts.values().map(|part| part.received.1).sum(),
+            bytes: self.reports.values().map(|report| report.received.0).sum(),
+            keys: self.reports.values().map(|report| report.received.1).sum(),
         })
     }
 }
 
 impl Mirrors {
-    pub(super) fn load_pointers(&mut self, node: &Node) -> Result<(), Error> {
-        let (from, to) = MirrorPointerKey::everywhere();
+    pub(super) fn load_pointers(&mut self, node: &NodeContext) -> Result<(), Error> {
+        let (from, to) = MirrorPointerKey::all();
         let mut found = Vec::new();
         node.engine.scan(&from, &to, &mut |stored, record| {
             found.push((stored.to_vec(), Bytes::copy_from_slice(record)));
@@ -264,11 +270,11 @@ impl Mirrors {
         })?;
         for (stored, record) in found {
             let pointer = MirrorPointerKey::decode_record(&stored, &record)?;
-            let zone = Zone {
+            let zone = MirrorCoordinator {
                 pointer: Some(pointer),
-                ..Zone::default()
+                ..MirrorCoordinator::default()
             };
-            self.zones
+            self.coordinators
                 .insert(MirrorPointerKey::keyspace(&stored)?, zone);
         }
         Ok(())
@@ -276,250 +282,264 @@ impl Mirrors {
 
     /// Returns the next poll for a mirrored keyspace, if one is due. The coordinator polls the home
     /// zone for a cut, and other nodes poll the coordinator for the pointer.
-    pub(super) fn ask_ahead(
+    pub(super) fn poll_upstream(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
-        came_later: bool,
-    ) -> Option<Question> {
-        let zone = self.zones.entry(keyspace).or_default();
-        zone.came_later = came_later;
-        let to = if node.holds_pointer(keyspace) {
-            if is_stopped(&node.catalog, keyspace, node.zone()) {
+        joined_late: bool,
+    ) -> Option<InternalCall> {
+        let zone = self.coordinators.entry(keyspace).or_default();
+        zone.joined_late = joined_late;
+        let to = if node.is_mirror_coordinator(keyspace) {
+            if is_frozen(&node.catalog, keyspace, node.zone()) {
                 return None;
             }
-            node.own_group(keyspace, ShardId(0)).map(To::Leader)
+            node.serving_group(keyspace, ShardId(0))
+                .map(CallTarget::Leader)
         } else {
-            zone.follow();
-            let holder = mirror_node(&node.catalog, (keyspace, ShardId(0)), node.zone());
-            Some(To::Node(holder?))
+            zone.become_follower();
+            let coordinator = mirror_node(&node.catalog, (keyspace, ShardId(0)), node.zone());
+            Some(CallTarget::Node(coordinator?))
         };
-        if zone.asked || node.now.mono_ns < zone.due_ns {
+        if zone.poll_in_flight || node.now.mono_ns < zone.poll_due_ns {
             return None;
         }
-        zone.asked = true;
-        let every_ms = ask_every_ms(node.mirror_interval(keyspace));
-        zone.due_ns = node.now.after_ms(every_ms);
+        zone.poll_in_flight = true;
+        let interval_ms = poll_interval_ms(node.mirror_interval(keyspace));
+        zone.poll_due_ns = node.now.after_ms(interval_ms);
         let sent_ns = node.now.mono_ns;
-        let (request, ask) = if node.holds_pointer(keyspace) {
-            let request = InnerRequest::MirrorCut {
+        let (request, call) = if node.is_mirror_coordinator(keyspace) {
+            let request = InternalRequest::MirrorCut {
                 keyspace,
                 zone: node.zone(),
                 report: zone.report(),
             };
-            (request, MirrorAsk::Cut { sent_ns })
+            (request, MirrorCall::Cut { sent_ns })
         } else {
-            let request = InnerRequest::MirrorPointer { keyspace };
-            (request, MirrorAsk::Pointer { sent_ns })
+            let request = InternalRequest::MirrorPointer { keyspace };
+            (request, MirrorCall::Pointer { sent_ns })
         };
-        let own = (
-            Own::Mirror { keyspace, ask },
-            node.now.after_ms(ANSWER_MS_MAX),
+        let wait = (
+            InternalWait::Mirror { keyspace, call },
+            node.now.after_ms(RESPONSE_TIMEOUT_MS),
         );
-        Some(Question::new(to?, request, own))
+        Some(InternalCall::new(to?, request, wait))
     }
 
     /// Handles the home zone's response to a poll, which may offer a new cut.
-    pub(super) fn cut_offered(
+    pub(super) fn on_cut_offer(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         sent_ns: u64,
         result: Result<Response, Error>,
     ) {
         let now = node.now;
-        let shards = node.shards_of(keyspace);
-        let takes = node.holds_pointer(keyspace)
-            && !is_stopped(&node.catalog, keyspace, node.zone())
+        let shards = node.shard_count(keyspace);
+        let accepts_cuts = node.is_mirror_coordinator(keyspace)
+            && !is_frozen(&node.catalog, keyspace, node.zone())
             && !node.is_mirror_sealed(keyspace);
-        let Some(zone) = self.zones.get_mut(&keyspace) else {
+        let Some(zone) = self.coordinators.get_mut(&keyspace) else {
             return;
         };
-        zone.asked = false;
-        let Ok(Response::Inner(inner)) = result else {
-            zone.due_ns = zone.due_ns.max(now.after_ms(MIRROR_ASK_MS_MIN));
+        zone.poll_in_flight = false;
+        let Ok(Response::Internal(inner)) = result else {
+            zone.poll_due_ns = zone.poll_due_ns.max(now.after_ms(MIRROR_POLL_MS_MIN));
             return;
         };
-        zone.heard_ms = now.wall_ms;
-        if !takes {
+        zone.home_contact_ms = now.wall_ms;
+        if !accepts_cuts {
             return;
         }
-        if let InnerResponse::MirrorCut {
+        if let InternalResponse::MirrorCut {
             offer: Some((cut, age_ms)),
         } = *inner
         {
-            zone.consider(cut, sent_ns.saturating_sub(age_ms * MS), shards);
+            zone.consider_cut(cut, sent_ns.saturating_sub(age_ms * MS), shards);
         }
     }
 
     /// On the coordinator, returns the calls that send the active order to the node of each shard
     /// and poll its progress.
-    pub(super) fn ask_parts(&mut self, node: &Node, keyspace: KeyspaceId) -> Vec<Question> {
+    pub(super) fn poll_shards(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> Vec<InternalCall> {
         let now = node.now;
-        let shards = node.shards_of(keyspace);
-        let Some(zone) = self.zones.get_mut(&keyspace) else {
+        let shards = node.shard_count(keyspace);
+        let Some(zone) = self.coordinators.get_mut(&keyspace) else {
             return Vec::new();
         };
-        let known = zone.parts.len() == usize::from(shards);
-        if now.mono_ns < zone.parts_due_ns && known && zone.order.is_none() {
+        let all_reported = zone.reports.len() == usize::from(shards);
+        if now.mono_ns < zone.shard_poll_due_ns && all_reported && zone.order.is_none() {
             return Vec::new();
         }
-        zone.parts_due_ns = now.after_ms(PARTS_IDLE_MS);
-        let (order, pointed) = (&zone.order, zone.shown().0);
+        zone.shard_poll_due_ns = now.after_ms(IDLE_POLL_INTERVAL_MS);
+        let (order, pointed) = (&zone.order, zone.current().0);
         let all = (0..shards).map(ShardId);
         let idle = all
             .clone()
-            .filter(|shard| !zone.parts_asked.contains(shard));
-        let questions = idle.filter_map(|shard| {
-            let request = InnerRequest::MirrorReceive {
+            .filter(|shard| !zone.shards_in_flight.contains(shard));
+        let calls = idle.filter_map(|shard| {
+            let request = InternalRequest::MirrorReceive {
                 keyspace,
                 shard,
                 order: order.clone(),
-                pointed,
+                served_generation: pointed,
             };
-            let ask = MirrorAsk::Part { shard };
-            let own = (Own::Mirror { keyspace, ask }, now.after_ms(ANSWER_MS_MAX));
+            let call = MirrorCall::ShardProgress { shard };
+            let wait = (
+                InternalWait::Mirror { keyspace, call },
+                now.after_ms(RESPONSE_TIMEOUT_MS),
+            );
             let to = mirror_node(&node.catalog, (keyspace, shard), node.zone())?;
-            Some(Question::new(To::Node(to), request, own))
+            Some(InternalCall::new(CallTarget::Node(to), request, wait))
         });
-        let questions = questions.collect();
-        zone.parts_asked = all.collect();
-        questions
+        let calls = calls.collect();
+        zone.shards_in_flight = all.collect();
+        calls
     }
 
     /// Handles a shard's progress report, and queues the pointer write once the generation is
     /// complete.
-    pub(super) fn part_reported(
+    pub(super) fn on_shard_report(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         shard: ShardId,
         result: Result<Response, Error>,
     ) {
-        let shards = node.shards_of(keyspace);
-        let early = node.config.planted.mirror_swap_early;
-        let stopped = is_stopped(&node.catalog, keyspace, node.zone());
-        let Some(zone) = self.zones.get_mut(&keyspace) else {
+        let shards = node.shard_count(keyspace);
+        let swap_early = node.config.injected_bugs.mirror_swap_early;
+        let frozen = is_frozen(&node.catalog, keyspace, node.zone());
+        let Some(zone) = self.coordinators.get_mut(&keyspace) else {
             return;
         };
-        zone.parts_asked.remove(&shard);
-        let Ok(Response::Inner(inner)) = result else {
-            zone.silent.insert(shard);
+        zone.shards_in_flight.remove(&shard);
+        let Ok(Response::Internal(inner)) = result else {
+            zone.unresponsive.insert(shard);
             return;
         };
-        zone.silent.remove(&shard);
-        let InnerResponse::MirrorPart(report) = *inner else {
+        zone.unresponsive.remove(&shard);
+        let InternalResponse::MirrorProgress(report) = *inner else {
             return;
         };
         let lost = report.lost;
-        zone.hear(shard, report);
+        zone.record_report(shard, report);
         if lost && let Some(order) = zone.order.take() {
-            zone.lost = Some(order.cut.view);
-            zone.due_ns = node.now.mono_ns;
+            zone.lost_view = Some(order.cut.view);
+            zone.poll_due_ns = node.now.mono_ns;
             return;
         }
-        if !zone.is_writing() && !stopped {
-            zone.to_write = zone.complete(shards, early);
+        if !zone.is_writing() && !frozen {
+            zone.queued_pointer = zone.next_pointer(shards, swap_early);
         }
     }
 
     /// Builds the response to a pointer poll from another core of the zone. It contains the pointer
     /// and its age only if this core is the coordinator.
-    pub(crate) fn pointed(&self, node: &Node, keyspace: KeyspaceId) -> InnerResponse {
-        let zone = self.zones.get(&keyspace);
-        let zone = zone.filter(|_| node.holds_pointer(keyspace));
+    pub(crate) fn pointer_response(
+        &self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> InternalResponse {
+        let zone = self.coordinators.get(&keyspace);
+        let zone = zone.filter(|_| node.is_mirror_coordinator(keyspace));
         let pointer = zone.and_then(|zone| zone.pointer.clone());
-        InnerResponse::MirrorPointed(pointer.map(|pointer| (pointer, self.age_ms(node, keyspace))))
+        InternalResponse::MirrorPointer(
+            pointer.map(|pointer| (pointer, self.age_ms(node, keyspace))),
+        )
     }
 
     /// Handles the coordinator's response to a pointer poll, and queues a write of the local copy
     /// if the pointer changed.
-    pub(super) fn pointer_told(
+    pub(super) fn on_pointer_response(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         keyspace: KeyspaceId,
         sent_ns: u64,
         result: Result<Response, Error>,
     ) {
-        let writes = node.is_own_shard(ShardId(0));
-        let holds = node.holds_pointer(keyspace);
-        let Some(zone) = self.zones.get_mut(&keyspace) else {
+        let stores_pointer = node.is_own_shard(ShardId(0));
+        let is_coordinator = node.is_mirror_coordinator(keyspace);
+        let Some(zone) = self.coordinators.get_mut(&keyspace) else {
             return;
         };
-        zone.asked = false;
-        let Ok(Response::Inner(inner)) = result else {
+        zone.poll_in_flight = false;
+        let Ok(Response::Internal(inner)) = result else {
             return;
         };
-        if holds {
+        if is_coordinator {
             // The poll was sent before this node became the coordinator.
             return;
         }
-        let InnerResponse::MirrorPointed(Some((pointer, age_ms))) = *inner else {
+        let InternalResponse::MirrorPointer(Some((pointer, age_ms))) = *inner else {
             return;
         };
         if let Some(age_ms) = age_ms {
             let fresh_ns = sent_ns.saturating_sub(age_ms * MS);
-            zone.fresh = Some((pointer.cut.time_ms, fresh_ns));
+            zone.freshness = Some((pointer.cut.time_ms, fresh_ns));
         }
-        if writes && zone.pointer.as_ref() != Some(&pointer) {
-            zone.to_write = Some(pointer);
+        if stores_pointer && zone.pointer.as_ref() != Some(&pointer) {
+            zone.queued_pointer = Some(pointer);
         }
     }
 
     /// Returns an upper bound on the age of the current cut, or `None` if this core has not
     /// measured it (protocol rule 29).
-    pub(super) fn age_ms(&self, node: &Node, keyspace: KeyspaceId) -> Option<u64> {
-        let zone = self.zones.get(&keyspace)?;
-        let (cut_ms, fresh_ns) = zone.fresh?;
-        let shown = node.reported(node.pointer_shown(keyspace))??;
+    pub(super) fn age_ms(&self, node: &NodeContext, keyspace: KeyspaceId) -> Option<u64> {
+        let zone = self.coordinators.get(&keyspace)?;
+        let (cut_ms, fresh_ns) = zone.freshness?;
+        let current = node.ok_or_report(node.load_mirror_pointer(keyspace))??;
         let age_ns = node.now.mono_ns.saturating_sub(fresh_ns);
-        (shown.cut.time_ms == cut_ms).then(|| age_ns.div_ceil(MS))
+        (current.cut.time_ms == cut_ms).then(|| age_ns.div_ceil(MS))
     }
 
     /// Adds the queued pointer writes to this turn's batch. Returns `true` if there were any,
     /// because a pointer must be durable before it is used.
-    pub(super) fn collect_pointers(&mut self, work: &mut Workspace<'_>) -> bool {
+    pub(super) fn write_pointers(&mut self, work: &mut Workspace<'_>) -> bool {
         let mut any = false;
-        for (keyspace, zone) in &mut self.zones {
-            if let Some(pointer) = zone.to_write.take() {
+        for (keyspace, zone) in &mut self.coordinators {
+            if let Some(pointer) = zone.queued_pointer.take() {
                 work.put(
                     MirrorPointerKey::encode(*keyspace),
                     MirrorPointerKey::encode_record(&pointer),
                 );
-                zone.writing = Some(pointer);
+                zone.writing_pointer = Some(pointer);
                 any = true;
             }
         }
         any
     }
 
-    pub(super) fn settle_pointers(&mut self, node: &Node, desk: &mut Desk) {
-        let mut flipped = false;
-        for zone in self.zones.values_mut() {
-            let Some(pointer) = zone.writing.take() else {
+    pub(super) fn on_pointers_written(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+        let mut advanced = false;
+        for zone in self.coordinators.values_mut() {
+            let Some(pointer) = zone.writing_pointer.take() else {
                 continue;
             };
             let order = zone.order.as_ref();
             if order.is_some_and(|order| order.generation == pointer.generation) {
-                zone.fresh = Some((pointer.cut.time_ms, zone.order_fresh_ns));
+                zone.freshness = Some((pointer.cut.time_ms, zone.order_fresh_ns));
             }
             zone.pointer = Some(pointer);
             zone.finish_order();
-            flipped = true;
+            advanced = true;
         }
-        if flipped {
-            desk.stage(node, TransactionId(0), Stage::MirrorFlipped);
+        if advanced {
+            tracker.observe_txn_stage(node, TransactionId(0), Stage::MirrorFlipped);
         }
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Returns whether this core is the coordinator of this zone's mirror of `keyspace`, and
     /// therefore owns the pointer.
-    pub(super) fn holds_pointer(&self, keyspace: KeyspaceId) -> bool {
+    pub(super) fn is_mirror_coordinator(&self, keyspace: KeyspaceId) -> bool {
         let first = ShardId(0);
-        let holder = mirror_node(&self.catalog, (keyspace, first), self.zone());
-        self.is_own_shard(first) && holder == Some(self.config.node)
+        let coordinator = mirror_node(&self.catalog, (keyspace, first), self.zone());
+        self.is_own_shard(first) && coordinator == Some(self.config.node)
     }
 
     pub(super) fn mirror_interval(&self, keyspace: KeyspaceId) -> u64 {
@@ -529,7 +549,7 @@ impl Node {
 
     /// Loads this node's copy of the pointer. It is read from the store because all cores of a node
     /// share it.
-    pub(super) fn pointer_shown(
+    pub(super) fn load_mirror_pointer(
         &self,
         keyspace: KeyspaceId,
     ) -> Result<Option<MirrorPointer>, Error> {
@@ -542,6 +562,6 @@ impl Node {
 }
 
 /// Returns how often a mirror zone polls: four times per cut interval, within fixed limits.
-fn ask_every_ms(interval_ms: u64) -> u64 {
-    (interval_ms / 4).clamp(MIRROR_ASK_MS_MIN, MIRROR_ASK_MS_MAX)
+fn poll_interval_ms(interval_ms: u64) -> u64 {
+    (interval_ms / 4).clamp(MIRROR_POLL_MS_MIN, MIRROR_POLL_MS_MAX)
 }

@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Content, Dot, Hlc, Part, TransactionTag, key_of};
+use meridian_causal::{Content, Dot, Hlc, Subkey, TransactionTag, parent_key};
 
-use crate::catalog::conflicts::Conflicts;
+use crate::catalog::conflicts::ConflictPolicy;
 use crate::error::Error;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 
 /// One change to one key, as delivered to a watcher.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,50 +46,51 @@ impl Change {
 ///
 /// If the assembled maps exceed `bytes_max`, the result is truncated, and the second value is the
 /// last change number that it covers.
-pub(super) fn of_keys(
+pub(super) fn to_key_changes(
     changes: Vec<Change>,
-    whole: Whole<'_>,
-    shows: Conflicts,
+    reader: LogicalKeyReader<'_>,
+    policy: ConflictPolicy,
     bytes_max: usize,
 ) -> Result<(Vec<Change>, Option<u64>), Error> {
-    let last_of = |change: &Change| (change.key.slice_ref(key_of(&change.key)), change.number);
-    let last: BTreeMap<Bytes, u64> = changes.iter().map(last_of).collect();
-    let (mut told, mut map_bytes) = (Vec::with_capacity(changes.len()), 0);
+    let key_and_number =
+        |change: &Change| (change.key.slice_ref(parent_key(&change.key)), change.number);
+    let last: BTreeMap<Bytes, u64> = changes.iter().map(key_and_number).collect();
+    let (mut events, mut map_bytes) = (Vec::with_capacity(changes.len()), 0);
     for change in changes {
-        let is_of_part = Part::named(&change.key).is_some();
-        let is_last = last.get(key_of(&change.key)) == Some(&change.number);
-        if !is_of_part && (change.content.is_live() || !is_last) {
-            told.push(change);
+        let is_subkey = Subkey::parse(&change.key).is_some();
+        let is_last = last.get(parent_key(&change.key)) == Some(&change.number);
+        if !is_subkey && (change.content.is_live() || !is_last) {
+            events.push(change);
         } else if is_last && map_bytes > bytes_max {
-            return Ok((told, Some(change.number.saturating_sub(1))));
-        } else if is_last && let Some(change) = as_it_stands(change, whole, shows)? {
+            return Ok((events, Some(change.number.saturating_sub(1))));
+        } else if is_last && let Some(change) = with_current_state(change, reader, policy)? {
             map_bytes += change.content.map().map_or(0, |_| change.size_bytes());
-            told.push(change);
+            events.push(change);
         }
     }
-    Ok((told, None))
+    Ok((events, None))
 }
 
 /// Rewrites a delete or a subkey change to reflect the key's current state.
 ///
 /// Map fields that a delete had not seen still exist, so the event then contains the map. Returns
 /// `None` if a plain value is visible in place of the map, because that value has its own event.
-fn as_it_stands(
+fn with_current_state(
     change: Change,
-    whole: Whole<'_>,
-    shows: Conflicts,
+    reader: LogicalKeyReader<'_>,
+    policy: ConflictPolicy,
 ) -> Result<Option<Change>, Error> {
-    let key = change.key.slice_ref(key_of(&change.key));
-    let set = whole.load(&key)?;
-    let shown = shows.read(&set);
-    let map = shown
+    let key = change.key.slice_ref(parent_key(&change.key));
+    let set = reader.load(&key)?;
+    let visible = policy.read(&set);
+    let map = visible
         .siblings()
         .iter()
-        .find(|one| one.content.map().is_some());
+        .find(|sibling| sibling.content.map().is_some());
     let (content, expires_at_ms) = match map {
         Some(map) => (map.content.clone(), map.expires_at_ms),
         None if key == change.key => return Ok(Some(change)),
-        None if shown.has_live() => return Ok(None),
+        None if visible.has_live() => return Ok(None),
         None => (Content::Tombstone, None),
     };
     let expired = change.expired && map.is_none();

@@ -14,22 +14,28 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, OpId, Sibling, SiblingSet, VersionVector, content_digest};
 use meridian_storage::Read;
 
-use crate::api::backup::{Changed, ChangedKey, ChangedPage, LogPlace, Want};
-use crate::api::request::Answer;
-use crate::catalog::level::Level;
+use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition};
+use crate::api::request::ReadResult;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{CHANGED_PAGE_BYTES, CHANGED_PAGE_VISITS};
+use crate::limits::{BACKUP_PAGE_BYTES, BACKUP_PAGE_VISITS};
 use crate::shard::leases;
-use crate::shard::whole::{Whole, map_bytes};
-use crate::store::keys::{GoneKey, Place, ShardMetaKey, VersionKey};
+use crate::shard::whole::{LogicalKeyReader, map_bytes};
+use crate::store::keys::{DeletionLogKey, ShardMetaKey, ShardPrefix, VersionKey};
 use crate::store::meta::ShardMeta;
 
 /// Returns one page of the data that a backup requested: changed entries, removed keys or a digest.
-pub(super) fn page(read: &dyn Read, place: Place, asked: &Changed) -> Result<Answer, Error> {
-    let meta = ShardMetaKey::newest(read, place)?.ok_or(Error::ViewLost)?;
-    let since = asked.since.filter(|since| can_tell(&meta, *since));
-    let mut page = ChangedPage {
-        place: LogPlace {
+pub(super) fn read_page(
+    read: &dyn Read,
+    place: ShardPrefix,
+    request: &BackupQuery,
+) -> Result<ReadResult, Error> {
+    let meta = ShardMetaKey::load_latest(read, place)?.ok_or(Error::ViewLost)?;
+    let since = request
+        .since
+        .filter(|since| can_compute_delta(&meta, *since));
+    let mut page = BackupPage {
+        position: LogPosition {
             log: meta.incarnation,
             index: meta.applied,
         },
@@ -39,42 +45,49 @@ pub(super) fn page(read: &dyn Read, place: Place, asked: &Changed) -> Result<Ans
         next: None,
     };
     let since = since.map_or(0, |since| since.index);
-    match asked.want {
-        Want::Nothing => {}
-        Want::Gone if page.full => {}
-        Want::Gone => gone(read, place, since, &asked.from, &mut page)?,
-        Want::Entries => entries(read, place, since, &asked.from, &mut page)?,
-        Want::Digest => digest(read, place, &asked.from, &mut page)?,
+    match request.selection {
+        BackupSelection::KeepAlive => {}
+        BackupSelection::RemovedKeys if page.full => {}
+        BackupSelection::RemovedKeys => {
+            add_removed_keys(read, place, since, &request.from, &mut page)?
+        }
+        BackupSelection::Entries => add_entries(read, place, since, &request.from, &mut page)?,
+        BackupSelection::Digest => add_digest(read, place, &request.from, &mut page)?,
     }
-    Ok(Answer::Changed(Box::new(page)))
+    Ok(ReadResult::BackupDelta(Box::new(page)))
 }
 
 /// Returns whether the shard can determine all of its changes after the log position `since`.
-fn can_tell(meta: &ShardMeta, since: LogPlace) -> bool {
+fn can_compute_delta(meta: &ShardMeta, since: LogPosition) -> bool {
     let same = since.log == meta.incarnation && since.index <= meta.applied;
-    same && meta.level >= Level::BACKUPS && since.index >= meta.gone.floor
+    same && meta.feature_level >= FeatureLevel::BACKUPS && since.index >= meta.deletion_log.floor
 }
 
-fn entries(
+fn add_entries(
     read: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     since: u64,
     from: &[u8],
-    page: &mut ChangedPage,
+    page: &mut BackupPage,
 ) -> Result<(), Error> {
-    let leased = leases::all_attached(read, place)?;
+    let leased = leases::all_attached_keys(read, place)?;
     let mut bytes = 0;
-    walk(read, place, from, page, &mut |page, stored, record| {
+    visit_records(read, place, from, page, &mut |page, stored, record| {
         if since > 0 && VersionKey::header(stored, record)?.index <= since {
             return Ok(ControlFlow::Continue(()));
         }
-        let lasting = lasting(Whole::logged(read, place), stored, record, &leased)?;
+        let entry = without_leased(
+            LogicalKeyReader::as_logged(read, place),
+            stored,
+            record,
+            &leased,
+        )?;
         // A full backup omits keys that have no live version.
-        if since > 0 || lasting.leased > 0 || lasting.set.has_live() {
-            bytes += record.len() + map_bytes(&lasting.set);
-            page.keys.push(lasting);
+        if since > 0 || entry.leased > 0 || entry.set.has_live() {
+            bytes += record.len() + map_bytes(&entry.set);
+            page.keys.push(entry);
         }
-        Ok(if bytes >= CHANGED_PAGE_BYTES {
+        Ok(if bytes >= BACKUP_PAGE_BYTES {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -82,105 +95,117 @@ fn entries(
     })
 }
 
-fn digest(read: &dyn Read, place: Place, from: &[u8], page: &mut ChangedPage) -> Result<(), Error> {
-    let leased = leases::all_attached(read, place)?;
-    walk(read, place, from, page, &mut |page, stored, record| {
-        let lasting = lasting(Whole::logged(read, place), stored, record, &leased)?;
-        if lasting.set.has_live() {
+fn add_digest(
+    read: &dyn Read,
+    place: ShardPrefix,
+    from: &[u8],
+    page: &mut BackupPage,
+) -> Result<(), Error> {
+    let leased = leases::all_attached_keys(read, place)?;
+    visit_records(read, place, from, page, &mut |page, stored, record| {
+        let entry = without_leased(
+            LogicalKeyReader::as_logged(read, place),
+            stored,
+            record,
+            &leased,
+        )?;
+        if entry.set.has_live() {
             let (sum, keys) = page.digest;
-            page.digest = (sum.wrapping_add(digest_of(&lasting)), keys + 1);
+            page.digest = (sum.wrapping_add(key_digest(&entry)), keys + 1);
         }
         Ok(ControlFlow::Continue(()))
     })
 }
 
-fn digest_of(lasting: &ChangedKey) -> u128 {
-    let versions = lasting.set.versions();
-    let shown = versions.iter().map(|version| {
+fn key_digest(entry: &ChangedKey) -> u128 {
+    let versions = entry.set.versions();
+    let visible = versions.iter().map(|version| {
         let value = version.value();
         let expires_at_ms = version.expires_at_ms().filter(|_| version.is_live());
         (value, expires_at_ms.unwrap_or(0))
     });
-    let shown: Vec<(Option<Bytes>, u64)> = shown.collect();
-    let shown = shown.iter().map(|(value, ends)| (value.as_deref(), *ends));
-    content_digest(&lasting.key, shown.collect())
+    let visible: Vec<(Option<Bytes>, u64)> = visible.collect();
+    let visible = visible
+        .iter()
+        .map(|(value, expiry_ms)| (value.as_deref(), *expiry_ms));
+    content_digest(&entry.key, visible.collect())
 }
 
-type Visit<'v> = dyn FnMut(&mut ChangedPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
+type Visit<'v> = dyn FnMut(&mut BackupPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
 
 /// Visits records until the page is full or the visit limit is reached, and sets `page.next` to the
 /// key at which to continue.
-fn walk(
+fn visit_records(
     read: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     from: &[u8],
-    page: &mut ChangedPage,
+    page: &mut BackupPage,
     visit: &mut Visit<'_>,
 ) -> Result<(), Error> {
     let (mut visits, mut is_full) = (0, false);
-    Whole::logged(read, place).scan((from, None), &mut |stored, record| {
-        if is_full || visits >= CHANGED_PAGE_VISITS {
+    LogicalKeyReader::as_logged(read, place).scan((from, None), &mut |stored, record| {
+        if is_full || visits >= BACKUP_PAGE_VISITS {
             page.next = Some(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
             return Ok(ControlFlow::Break(()));
         }
-        let parts = VersionKey::parts(stored, record)?.map_or(0, |parts| parts.records);
-        visits += 1 + usize::try_from(parts).unwrap_or(CHANGED_PAGE_VISITS);
+        let parts = VersionKey::subkey_summary(stored, record)?.map_or(0, |parts| parts.records);
+        visits += 1 + usize::try_from(parts).unwrap_or(BACKUP_PAGE_VISITS);
         is_full = visit(page, stored, record)?.is_break();
         Ok(ControlFlow::Continue(()))
     })
 }
 
 /// Returns a record's key and siblings, without the live siblings that are attached to a lease.
-fn lasting(
-    whole: Whole<'_>,
+fn without_leased(
+    reader: LogicalKeyReader<'_>,
     stored: &[u8],
     record: &[u8],
     leased: &BTreeMap<Bytes, Vec<OpId>>,
 ) -> Result<ChangedKey, Error> {
-    let set = whole.visited(stored, record)?;
+    let set = reader.load_scanned(stored, record)?;
     let key = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
     let Some(ops) = leased.get(&key) else {
         let leased = 0;
         return Ok(ChangedKey { key, set, leased });
     };
-    let vanishes = |sibling: &&Sibling| {
-        let of_lease = sibling.op_id.is_some_and(|op_id| ops.contains(&op_id));
-        sibling.is_live() && of_lease
+    let is_leased = |sibling: &&Sibling| {
+        let has_lease_op = sibling.op_id.is_some_and(|op_id| ops.contains(&op_id));
+        sibling.is_live() && has_lease_op
     };
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
-    let mut rest = SiblingSet::new();
-    for sibling in set.siblings().iter().filter(|sibling| !vanishes(sibling)) {
-        rest.apply(sibling.clone(), &replaced, &received);
+    let mut kept = SiblingSet::new();
+    for sibling in set.siblings().iter().filter(|sibling| !is_leased(sibling)) {
+        kept.apply(sibling.clone(), &replaced, &received);
     }
-    let gone = set.siblings().len() - rest.siblings().len();
+    let omitted = set.siblings().len() - kept.siblings().len();
     Ok(ChangedKey {
         key,
-        set: rest,
-        leased: u32::try_from(gone).unwrap_or(u32::MAX),
+        set: kept,
+        leased: u32::try_from(omitted).unwrap_or(u32::MAX),
     })
 }
 
 /// Adds the keys that were removed after the log index `since` to the page, in order of removal.
-fn gone(
+fn add_removed_keys(
     read: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     since: u64,
     from: &[u8],
-    page: &mut ChangedPage,
+    page: &mut BackupPage,
 ) -> Result<(), Error> {
     let (first, end) = if from.is_empty() {
-        GoneKey::after(place, since)
+        DeletionLogKey::range_after(place, since)
     } else {
-        GoneKey::from(place, from)
+        DeletionLogKey::range_from(place, from)
     };
     let mut outcome = Ok(());
     read.scan(&first, &end, &mut |stored, _| {
-        if page.keys.len() >= CHANGED_PAGE_VISITS {
-            outcome = GoneKey::place_in_order(stored)
+        if page.keys.len() >= BACKUP_PAGE_VISITS {
+            outcome = DeletionLogKey::cursor(stored)
                 .map(|next| page.next = Some(Bytes::copy_from_slice(next)));
             return ControlFlow::Break(());
         }
-        match GoneKey::user_key(stored) {
+        match DeletionLogKey::user_key(stored) {
             Ok(key) => {
                 page.keys.push(ChangedKey {
                     key: Bytes::copy_from_slice(key),

@@ -16,20 +16,20 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Content, Incarnation, Part, Sameness, key_of};
+use meridian_causal::{Content, Incarnation, SiblingDedup, Subkey, parent_key};
 use meridian_storage::Read;
 
 pub use super::change::Change;
-use super::change::of_keys;
+use super::change::to_key_changes;
 use crate::api::script_keys::is_script_key;
-pub use crate::api::touched::Position;
-use crate::catalog::conflicts::Conflicts;
+pub use crate::api::touched::ChangePosition;
+use crate::catalog::conflicts::ConflictPolicy;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 use crate::shard::{load_meta, outbox, versions};
-use crate::store::keys::{ChangeKey, OutboxKey, Place, ShardMetaKey, corrupt};
+use crate::store::keys::{ChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
 use crate::store::meta::ShardMeta;
 
 /// The keys that a watcher subscribes to.
@@ -52,21 +52,21 @@ pub struct PageLimits {
 
 /// The result of reading a replica's changes after a position.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Changes {
+pub enum WatchResult {
     /// The next page of changes.
     Page {
         /// The changes to selected keys, in order.
         changes: Vec<Change>,
         /// The position from which to read the next page.
-        through: Position,
+        through: ChangePosition,
         /// Whether more changes follow `through`.
         more: bool,
     },
     /// Some changes after the requested position are no longer retained. Contains the oldest
     /// position from which a watcher can continue.
-    Compacted(Position),
+    Compacted(ChangePosition),
     /// This node has no complete replica of the group.
-    Absent,
+    NoReplica,
 }
 
 impl Selection {
@@ -85,8 +85,8 @@ fn low_bits(incarnation: Incarnation) -> u32 {
 }
 
 /// Loads the shard metadata of `group`, or returns `None` if this node has no complete replica.
-fn whole(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
-    if !GroupLog::is_stored_whole(group, read)? {
+fn load_complete_meta(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
+    if !GroupLog::is_stored_complete(group, read)? {
         return Ok(None);
     }
     load_meta(read, group)
@@ -94,13 +94,13 @@ fn whole(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
 
 /// Returns the position after the last applied change, or `None` if this node has no complete
 /// replica.
-pub fn present(read: &dyn Read, group: GroupId) -> Result<Option<Position>, Error> {
-    let meta = whole(read, group)?;
-    Ok(meta.as_ref().map(position_of))
+pub fn current_position(read: &dyn Read, group: GroupId) -> Result<Option<ChangePosition>, Error> {
+    let meta = load_complete_meta(read, group)?;
+    Ok(meta.as_ref().map(head_position))
 }
 
-pub(super) fn position_of(meta: &ShardMeta) -> Position {
-    Position {
+pub(super) fn head_position(meta: &ShardMeta) -> ChangePosition {
+    ChangePosition {
         incarnation: low_bits(meta.incarnation),
         change: meta.changes,
     }
@@ -110,33 +110,33 @@ pub(super) fn position_of(meta: &ShardMeta) -> Position {
 ///
 /// `read` must be an immutable snapshot (a view). A replica that has not yet reached `after`
 /// returns an empty page.
-pub fn page(
+pub fn read_page(
     read: &dyn Read,
     group: GroupId,
-    after: Position,
+    after: ChangePosition,
     selection: &Selection,
     limits: PageLimits,
-) -> Result<Changes, Error> {
-    let Some(meta) = whole(read, group)? else {
-        return Ok(Changes::Absent);
+) -> Result<WatchResult, Error> {
+    let Some(meta) = load_complete_meta(read, group)? else {
+        return Ok(WatchResult::NoReplica);
     };
-    let at = |change| Position {
+    let at = |change| ChangePosition {
         incarnation: low_bits(meta.incarnation),
         change,
     };
     if after.incarnation != at(0).incarnation || after.change < meta.changes_floor {
-        return Ok(Changes::Compacted(at(meta.changes_floor)));
+        return Ok(WatchResult::Compacted(at(meta.changes_floor)));
     }
     if after.change >= meta.changes {
-        return Ok(Changes::Page {
+        return Ok(WatchResult::Page {
             changes: Vec::new(),
             through: after,
             more: false,
         });
     }
-    let window = Window {
+    let window = ChangeWindow {
         place: group.into(),
-        shows: meta.shows,
+        policy: meta.conflict_policy,
         selection,
         limits,
         after: after.change,
@@ -146,7 +146,7 @@ pub fn page(
         found: BTreeMap::new(),
     };
     let (changes, through) = window.fill(read, &meta, group)?;
-    Ok(Changes::Page {
+    Ok(WatchResult::Page {
         changes,
         through: at(through),
         more: through < meta.changes,
@@ -154,9 +154,9 @@ pub fn page(
 }
 
 /// Collects the changes in a range of change numbers for one page.
-struct Window<'q> {
-    place: Place,
-    shows: Conflicts,
+struct ChangeWindow<'q> {
+    place: ShardPrefix,
+    policy: ConflictPolicy,
     selection: &'q Selection,
     limits: PageLimits,
     /// The exclusive start of the range.
@@ -168,7 +168,7 @@ struct Window<'q> {
     found: BTreeMap<u64, Option<Change>>,
 }
 
-impl Window<'_> {
+impl ChangeWindow<'_> {
     fn fill(
         mut self,
         read: &dyn Read,
@@ -178,27 +178,27 @@ impl Window<'_> {
         for (incarnation, received) in meta.received.iter() {
             let kept = (meta.outbox_floor.get(incarnation), received);
             let after = self.after;
-            let seen = outbox::last_where(read, self.place, incarnation, kept, |frame| {
+            let seen = outbox::find_last_matching(read, self.place, incarnation, kept, |frame| {
                 frame.change <= after
             })?;
             if seen < received {
-                self.take_effects(read, incarnation, seen.saturating_add(1))?;
+                self.add_effects(read, incarnation, seen.saturating_add(1))?;
             }
         }
-        self.take_endings(read)?;
-        let (whole, shows, bytes) = (
-            Whole::logged(read, self.place),
-            self.shows,
+        self.add_expirations(read)?;
+        let (reader, policy, bytes) = (
+            LogicalKeyReader::as_logged(read, self.place),
+            self.policy,
             self.limits.bytes,
         );
         let (changes, through) = self.finish(group)?;
-        let (changes, cut) = of_keys(changes, whole, shows, bytes)?;
-        Ok((changes, cut.unwrap_or(through)))
+        let (changes, truncated_at) = to_key_changes(changes, reader, policy, bytes)?;
+        Ok((changes, truncated_at.unwrap_or(through)))
     }
 
     /// Adds an incarnation's effects, starting at counter `first`. If they exceed the page's byte
     /// limit, the window shrinks to end before the first omitted effect.
-    fn take_effects(
+    fn add_effects(
         &mut self,
         read: &dyn Read,
         incarnation: Incarnation,
@@ -207,12 +207,12 @@ impl Window<'_> {
         let (from, to) = OutboxKey::range(self.place, incarnation, first, u64::MAX);
         let mut bytes = 0;
         self.scan(read, (&from, &to), &mut |window, stored, record| {
-            let frame = OutboxKey::open_record(stored, record)?;
-            if window.is_past(frame.change, &mut bytes, record.len()) {
+            let frame = OutboxKey::parse_record(stored, record)?;
+            if window.is_beyond_window(frame.change, &mut bytes, record.len()) {
                 return Ok(ControlFlow::Break(()));
             }
-            let effect = frame.read(stored)?;
-            let watched = window.selection.covers(key_of(&effect.key));
+            let effect = frame.decode_effect(stored)?;
+            let watched = window.selection.covers(parent_key(&effect.key));
             let dot = OutboxKey::dot(stored)?;
             let change = watched.then(|| Change {
                 number: frame.change,
@@ -225,7 +225,7 @@ impl Window<'_> {
                 expired: false,
             });
             let change = match change {
-                Some(change) => window.shown(read, change)?,
+                Some(change) => window.visible_change(read, change)?,
                 None => None,
             };
             window.found.insert(frame.change, change);
@@ -238,18 +238,20 @@ impl Window<'_> {
     /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
     /// change only removed a sibling, the winning version is sent again, for watchers that received
     /// the loser first.
-    fn shown(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
-        let is_change = change.content != Content::Nothing;
-        if !self.shows.shows_newest() || Part::named(&change.key).is_some() {
-            return Ok(Some(change).filter(|_| is_change));
+    fn visible_change(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
+        let has_content = change.content != Content::Nothing;
+        if !self.policy.is_lww() || Subkey::parse(&change.key).is_some() {
+            return Ok(Some(change).filter(|_| has_content));
         }
         let set = versions::load(read, self.place, &change.key)?;
-        if is_change {
-            let has_lost = set.lost_or_over(Sameness::Value).contains(&change.dot);
-            return Ok(Some(change).filter(|_| !has_lost));
+        if has_content {
+            let is_loser = set
+                .all_lww_losers(SiblingDedup::Value)
+                .contains(&change.dot);
+            return Ok(Some(change).filter(|_| !is_loser));
         }
-        let shown = set.newest(Sameness::Value);
-        let versions = shown.versions_by(Sameness::Value);
+        let winner = set.lww_view(SiblingDedup::Value);
+        let versions = winner.versions_by(SiblingDedup::Value);
         let version = versions.iter().find(|version| version.is_live());
         let newest = version.and_then(|version| Some((version.value()?, version.newest()?)));
         Ok(newest.map(|(value, newest)| Change {
@@ -263,28 +265,28 @@ impl Window<'_> {
     }
 
     /// Adds the expirations that lie within the window.
-    fn take_endings(&mut self, read: &dyn Read) -> Result<(), Error> {
+    fn add_expirations(&mut self, read: &dyn Read) -> Result<(), Error> {
         let (from, to) = ChangeKey::range(self.place, self.after.saturating_add(1), u64::MAX);
         let mut bytes = 0;
         self.scan(read, (&from, &to), &mut |window, stored, record| {
             let number = ChangeKey::number(stored)?;
-            if window.is_past(number, &mut bytes, record.len()) {
+            if window.is_beyond_window(number, &mut bytes, record.len()) {
                 return Ok(ControlFlow::Break(()));
             }
-            let (header, ended) = ChangeKey::decode_record(stored, record)?;
-            let watched = window.selection.covers(key_of(&ended.key));
+            let (header, expiry) = ChangeKey::decode_record(stored, record)?;
+            let watched = window.selection.covers(parent_key(&expiry.key));
             let change = watched.then(|| Change {
                 number,
-                key: ended.key,
+                key: expiry.key,
                 content: Content::Tombstone,
-                dot: ended.dot,
+                dot: expiry.dot,
                 written_at: header.hlc,
                 expires_at_ms: None,
                 transaction: None,
                 expired: true,
             });
             let change = match change {
-                Some(change) => window.shown(read, change)?,
+                Some(change) => window.visible_change(read, change)?,
                 None => None,
             };
             window.found.insert(number, change);
@@ -294,7 +296,7 @@ impl Window<'_> {
 
     /// Returns whether a change lies beyond the window. If its record exceeds the byte limit, the
     /// window first shrinks to end before it.
-    fn is_past(&mut self, change: u64, bytes: &mut usize, record_bytes: usize) -> bool {
+    fn is_beyond_window(&mut self, change: u64, bytes: &mut usize, record_bytes: usize) -> bool {
         let first = *bytes == 0;
         *bytes = bytes.saturating_add(record_bytes);
         if !first && *bytes > self.limits.bytes {
@@ -310,7 +312,7 @@ impl Window<'_> {
         let expected = self.after.saturating_add(1)..=self.through;
         if !self.found.keys().copied().eq(expected) {
             let found: Vec<_> = self.found.keys().take(8).collect();
-            return Err(corrupt(
+            return Err(corruption_error(
                 &ShardMetaKey::encode(group),
                 format!(
                     "the change log is incomplete between changes {} and {}; the first changes found are {found:?}",

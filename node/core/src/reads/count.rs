@@ -9,98 +9,104 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::key_of;
+use meridian_causal::parent_key;
 use meridian_storage::Read;
 
-use crate::api::count::{Count, Counted};
-use crate::catalog::conflicts::Conflicts;
+use crate::api::count::{CountKind, KeyCount};
+use crate::catalog::conflicts::ConflictPolicy;
 use crate::error::Error;
-use crate::limits::COUNT_ENTRIES_MAX;
-use crate::shard::whole::Whole;
-use crate::store::keys::{ConflictKey, ExpiryKey, Place, ShardMetaKey};
+use crate::limits::KEY_COUNT_ENTRIES_MAX;
+use crate::shard::whole::LogicalKeyReader;
+use crate::store::keys::{ConflictKey, ExpiryKey, ShardMetaKey, ShardPrefix};
 
-pub(super) fn of(
+pub(super) fn count_shard(
     read: &dyn Read,
-    place: Place,
-    counted: &Counted,
-    ended_by_ms: Option<u64>,
-) -> Result<Count, Error> {
-    match counted {
-        Counted::Keys(shows) => keys(read, place, *shows, ended_by_ms),
-        Counted::Ends { from } => ends(read, place, from, ended_by_ms),
+    place: ShardPrefix,
+    kind: &CountKind,
+    expired_by_ms: Option<u64>,
+) -> Result<KeyCount, Error> {
+    match kind {
+        CountKind::Keys(policy) => count_keys(read, place, *policy, expired_by_ms),
+        CountKind::Expiries { from } => count_expiries(read, place, from, expired_by_ms),
     }
 }
 
-fn keys(
+fn count_keys(
     read: &dyn Read,
-    place: Place,
-    shows: Conflicts,
-    ended_by_ms: Option<u64>,
-) -> Result<Count, Error> {
-    let Some(doubtful) = doubtful(read, place, shows, ended_by_ms)? else {
-        return Ok(Count::Doubtful);
+    place: ShardPrefix,
+    policy: ConflictPolicy,
+    expired_by_ms: Option<u64>,
+) -> Result<KeyCount, Error> {
+    let Some(candidates) = possibly_hidden_keys(read, place, policy, expired_by_ms)? else {
+        return Ok(KeyCount::NeedsScan);
     };
-    let mut keys = ShardMetaKey::newest(read, place)?.map_or(0, |meta| meta.keys);
-    for key in doubtful {
-        let counts = Whole::logged(read, place).load(&key)?.has_live();
-        let in_time = Whole {
+    let mut keys = ShardMetaKey::load_latest(read, place)?.map_or(0, |meta| meta.keys);
+    for key in candidates {
+        let is_counted = LogicalKeyReader::as_logged(read, place)
+            .load(&key)?
+            .has_live();
+        let unexpired = LogicalKeyReader {
             read,
-            place,
-            ended_by_ms,
+            prefix: place,
+            expire_at_ms: expired_by_ms,
         }
         .load(&key)?;
-        let is_hidden = counts && !shows.read(&in_time).has_live();
+        let is_hidden = is_counted && !policy.read(&unexpired).has_live();
         keys = keys.saturating_sub(is_hidden.into());
     }
-    Ok(Count::All(keys))
+    Ok(KeyCount::Complete(keys))
 }
 
 /// Returns the keys that the shard counts as live but that reads may hide, or `None` if there are
 /// too many to check.
-fn doubtful(
+fn possibly_hidden_keys(
     read: &dyn Read,
-    place: Place,
-    shows: Conflicts,
-    ended_by_ms: Option<u64>,
+    place: ShardPrefix,
+    policy: ConflictPolicy,
+    expired_by_ms: Option<u64>,
 ) -> Result<Option<BTreeSet<Vec<u8>>>, Error> {
     let (mut due, mut conflicts) = (Vec::new(), Vec::new());
-    if let Some(now_ms) = ended_by_ms {
-        due = entries(read, ExpiryKey::due(place, now_ms))?;
+    if let Some(now_ms) = expired_by_ms {
+        due = scan_index(read, ExpiryKey::due_range(place, now_ms))?;
     }
-    if shows.shows_newest() {
-        conflicts = entries(read, ConflictKey::range(place, &[], None))?;
+    if policy.is_lww() {
+        conflicts = scan_index(read, ConflictKey::range(place, &[], None))?;
     }
-    if due.len() + conflicts.len() > COUNT_ENTRIES_MAX {
+    if due.len() + conflicts.len() > KEY_COUNT_ENTRIES_MAX {
         return Ok(None);
     }
     let due = due
         .iter()
-        .map(|stored| Ok(key_of(ExpiryKey::parts(stored)?.1)));
+        .map(|stored| Ok(parent_key(ExpiryKey::decode(stored)?.1)));
     let keys = due.chain(conflicts.iter().map(|stored| ConflictKey::user_key(stored)));
     keys.map(|key| Ok(Some(key?.to_vec()))).collect()
 }
 
-fn ends(
+fn count_expiries(
     read: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     from: &[u8],
-    ended_by_ms: Option<u64>,
-) -> Result<Count, Error> {
-    let (_, first) = ExpiryKey::due(place, ended_by_ms.unwrap_or(0));
-    let (_, end) = ExpiryKey::due(place, u64::MAX);
-    let mut found = entries(read, (first.max(from.to_vec()), end))?;
-    let next = found.split_off(found.len().min(COUNT_ENTRIES_MAX)).pop();
+    expired_by_ms: Option<u64>,
+) -> Result<KeyCount, Error> {
+    let (_, first) = ExpiryKey::due_range(place, expired_by_ms.unwrap_or(0));
+    let (_, end) = ExpiryKey::due_range(place, u64::MAX);
+    let mut found = scan_index(read, (first.max(from.to_vec()), end))?;
+    let next = found
+        .split_off(found.len().min(KEY_COUNT_ENTRIES_MAX))
+        .pop();
     let count = u64::try_from(found.len()).unwrap_or(u64::MAX);
-    Ok(next.map_or(Count::All(count), |next| Count::Page(count, next)))
+    Ok(next.map_or(KeyCount::Complete(count), |next| {
+        KeyCount::Page(count, next)
+    }))
 }
 
 /// Returns the first storage keys of a range, up to `COUNT_ENTRIES_MAX + 1` so that the caller can
 /// detect that more exist.
-fn entries(read: &dyn Read, (from, to): (Vec<u8>, Vec<u8>)) -> Result<Vec<Bytes>, Error> {
+fn scan_index(read: &dyn Read, (from, to): (Vec<u8>, Vec<u8>)) -> Result<Vec<Bytes>, Error> {
     let mut found = Vec::new();
     read.scan(&from, &to, &mut |stored, _| {
         found.push(Bytes::copy_from_slice(stored));
-        if found.len() > COUNT_ENTRIES_MAX {
+        if found.len() > KEY_COUNT_ENTRIES_MAX {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

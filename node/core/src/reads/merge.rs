@@ -19,20 +19,20 @@ pub fn merge_pages(
     pages: Vec<ShardPage>,
     limit: usize,
 ) -> (Vec<(Bytes, SiblingSet)>, Option<Bytes>) {
-    let open_ends = pages
+    let unfinished_ends = pages
         .iter()
         .filter(|(_, more)| *more)
         .filter_map(|(keys, _)| keys.last());
-    let horizon = open_ends.map(|(key, _)| key.clone()).min();
+    let horizon = unfinished_ends.map(|(key, _)| key.clone()).min();
     let mut keys: Vec<_> = pages.into_iter().flat_map(|(keys, _)| keys).collect();
     keys.sort_by(|(a, _), (b, _)| a.cmp(b));
     // The same directory can appear in the pages of several shards.
     keys.dedup_by(|(a, _), (b, _)| a == b);
     let known =
         keys.partition_point(|(key, _)| horizon.as_ref().is_none_or(|horizon| key <= horizon));
-    let shown = known.min(limit.max(1));
-    let more = horizon.is_some() || keys.len() > shown;
-    keys.truncate(shown);
+    let page_len = known.min(limit.max(1));
+    let more = horizon.is_some() || keys.len() > page_len;
+    keys.truncate(page_len);
     let next = keys
         .last()
         .filter(|_| more)
@@ -64,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_beyond_the_end_of_an_unfinished_page_wait() {
+    fn keys_beyond_an_unfinished_page_are_deferred() {
         let (keys, next) = merged(vec![page(&["a", "c"], true), page(&["b", "d"], false)], 10);
         assert_eq!(keys, ["a", "b", "c"]);
         assert_eq!(next.as_deref(), Some("c\0"));
     }
 
     #[test]
-    fn finished_pages_within_the_limit_leave_nothing_to_go_on_from() {
+    fn finished_pages_within_the_limit_have_no_next_key() {
         let (keys, next) = merged(
             vec![page(&["b"], false), page(&["a"], false), page(&[], false)],
             2,
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_cuts_and_says_where_to_go_on() {
+    fn limit_truncates_the_page_and_sets_the_next_key() {
         let (keys, next) = merged(vec![page(&["a", "c"], false), page(&["b"], false)], 2);
         assert_eq!(
             (keys, next.as_deref()),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_page_that_claims_more_does_not_stop_the_others() {
+    fn empty_page_that_reports_more_does_not_block_other_shards() {
         let (keys, next) = merged(vec![page(&[], true), page(&["b"], false)], 5);
         assert_eq!((keys, next), (vec!["b".to_owned()], None));
     }
@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn following_pages_shows_every_key_once_and_in_order(
+        fn paging_returns_every_key_once_and_in_order(
             keys in prop::collection::btree_set(any::<u16>(), 0..60),
             shards in 1..5_usize, size in 1..6_usize, limit in 1..9_usize,
         ) {

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
 
-use crate::api::request::Answer;
+use crate::api::request::ReadResult;
 use crate::error::Error;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 
 /// Maximum length of a value that is returned unchanged. Any number fits within it, and a summary
 /// is always longer.
@@ -22,13 +22,13 @@ pub fn omitted_length(value: &[u8]) -> Option<usize> {
     length.parse().ok()
 }
 
-pub(super) fn read(whole: Whole<'_>, key: &[u8]) -> Result<Answer, Error> {
-    let (stamp, mut set) = whole.examine_without_values(key)?;
+pub(super) fn read(reader: LogicalKeyReader<'_>, key: &[u8]) -> Result<ReadResult, Error> {
+    let (stamp, mut set) = reader.load_stamped_without_values(key)?;
     summarize(&mut set);
-    Ok(Answer::Examined {
+    Ok(ReadResult::StampedKey {
         set,
         stamp,
-        held_through: 0,
+        unchanged_through: 0,
     })
 }
 

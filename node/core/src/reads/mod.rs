@@ -19,20 +19,20 @@ mod scan;
 mod touched;
 
 pub use merge::merge_pages;
-pub use scan::folder_of;
+pub use scan::dir_of;
 
 use std::ops::ControlFlow;
 
-use meridian_causal::Part;
+use meridian_causal::Subkey;
 use meridian_storage::Read;
 
-use crate::api::request::{Answer, Query, ShardDigest};
+use crate::api::request::{Query, ReadResult, ShardDigest};
 use crate::catalog::shard_of;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 use crate::shard::{conditions, leases, range, returned, versions};
-use crate::store::keys::{Parts, Place, VersionKey};
+use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
 /// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
 /// expiry is logged.
@@ -41,7 +41,7 @@ pub fn serve(
     keyspace: KeyspaceId,
     shards: u16,
     query: &Query,
-) -> Result<Answer, Error> {
+) -> Result<ReadResult, Error> {
     serve_at(read, keyspace, shards, query, None)
 }
 
@@ -52,16 +52,16 @@ pub(crate) fn serve_at(
     keyspace: KeyspaceId,
     shards: u16,
     query: &Query,
-    ended_by_ms: Option<u64>,
-) -> Result<Answer, Error> {
-    let place = |shard: ShardId| Place { keyspace, shard };
-    let whole = |shard: ShardId| Whole {
+    expired_by_ms: Option<u64>,
+) -> Result<ReadResult, Error> {
+    let place = |shard: ShardId| ShardPrefix { keyspace, shard };
+    let reader = |shard: ShardId| LogicalKeyReader {
         read,
-        place: place(shard),
-        ended_by_ms,
+        prefix: place(shard),
+        expire_at_ms: expired_by_ms,
     };
     match query {
-        Query::Get { key } => whole(shard_of(key, shards)).load(key).map(Answer::Key),
+        Query::Get { key } => reader(shard_of(key, shards)).load(key).map(ReadResult::Key),
         Query::Scan {
             shard,
             from,
@@ -77,51 +77,51 @@ pub(crate) fn serve_at(
                 filter: *filter,
                 keys_only: *keys_only,
             };
-            scan.page(whole(*shard))
+            scan.read_page(reader(*shard))
         }
-        Query::Digest { shard } => digest(read, place(*shard)).map(Answer::Digest),
-        Query::Examine { key } => {
-            let (stamp, set) = whole(shard_of(key, shards)).examine(key)?;
-            Ok(Answer::Examined {
+        Query::Digest { shard } => shard_digest(read, place(*shard)).map(ReadResult::Digest),
+        Query::StampedGet { key } => {
+            let (stamp, set) = reader(shard_of(key, shards)).load_stamped(key)?;
+            Ok(ReadResult::StampedKey {
                 set,
                 stamp,
-                held_through: 0,
+                unchanged_through: 0,
             })
         }
-        Query::Metadata { key } => metadata::read(whole(shard_of(key, shards)), key),
+        Query::Metadata { key } => metadata::read(reader(shard_of(key, shards)), key),
         Query::Range {
             shard,
             from,
             to,
             limit,
-        } => range::read(read, place(*shard), (from, to.as_deref()), *limit),
+        } => range::read_page(read, place(*shard), (from, to.as_deref()), *limit),
         Query::Validate { shard, compare } => {
-            conditions::all_hold(read, place(*shard), compare).map(Answer::Holds)
+            conditions::all_hold(read, place(*shard), compare).map(ReadResult::Validated)
         }
         Query::Leases { shard, names } => names
             .iter()
             .map(|name| leases::load(read, place(*shard), name))
             .collect::<Result<_, _>>()
-            .map(Answer::Leases),
-        Query::Returned { shard, from } => returned::page(read, place(*shard), from),
-        Query::Count { shard, of } => {
-            count::of(read, place(*shard), of, ended_by_ms).map(Answer::Count)
+            .map(ReadResult::Leases),
+        Query::RecoveredWrites { shard, from } => returned::read_page(read, place(*shard), from),
+        Query::Count { shard, kind } => {
+            count::count_shard(read, place(*shard), kind, expired_by_ms).map(ReadResult::Count)
         }
-        Query::Changed(asked) => changed::page(read, place(asked.shard), asked),
-        Query::Touched(asked) => {
-            touched::since(read, place(asked.shard), asked).map(Answer::Touched)
+        Query::BackupDelta(request) => changed::read_page(read, place(request.shard), request),
+        Query::Invalidation(request) => {
+            touched::changed_keys(read, place(request.shard), request).map(ReadResult::Invalidation)
         }
     }
 }
 
-fn digest(read: &dyn Read, place: Place) -> Result<ShardDigest, Error> {
+fn shard_digest(read: &dyn Read, place: ShardPrefix) -> Result<ShardDigest, Error> {
     let mut total = ShardDigest::default();
     versions::scan(read, place, (&[], None), &mut |stored, record| {
-        let (_, set) = VersionKey::decode_visited(stored, record)?;
+        let (_, set) = VersionKey::decode_borrowed(stored, record)?;
         let name = VersionKey::user_key(stored)?;
         let (is_key, is_map) = (
-            Part::named(name).is_none(),
-            Parts::show(VersionKey::parts(stored, record)?),
+            Subkey::parse(name).is_none(),
+            SubkeySummary::has_visible_fields(VersionKey::subkey_summary(stored, record)?),
         );
         total = total.add(ShardDigest {
             sum: set.digest(name).map_or(0, u128::from_be_bytes),

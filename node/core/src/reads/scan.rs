@@ -6,17 +6,17 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
 use meridian_storage::prefix_end;
 
-use crate::api::request::{Answer, Filter};
+use crate::api::request::{Filter, ReadResult};
 use crate::api::script_keys;
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
-use crate::shard::whole::{Whole, map_bytes};
+use crate::shard::whole::{LogicalKeyReader, map_bytes};
 use crate::store::keys::{ConflictKey, VersionKey, successor};
 
 /// Returns the directory that contains `key`, relative to a parent directory of `within` bytes.
 /// That is the key up to and including its next `/` or `:`, or `None` if it has no further
 /// separator.
-pub fn folder_of(key: &[u8], within: usize) -> Option<&[u8]> {
+pub fn dir_of(key: &[u8], within: usize) -> Option<&[u8]> {
     let mut rest = key.get(within..)?.iter();
     let separator = rest.position(|byte| matches!(byte, b'/' | b':'))?;
     key.get(..=within + separator)
@@ -42,7 +42,7 @@ struct Page {
 impl Page {
     /// Adds a key to the page. If the page is full, records that more keys exist and returns
     /// `Break`.
-    fn take(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
+    fn add_key(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
         self.bytes += key.len()
             + set
                 .siblings()
@@ -57,8 +57,8 @@ impl Page {
         ControlFlow::Continue(())
     }
 
-    fn answer(self) -> Answer {
-        Answer::Page {
+    fn into_result(self) -> ReadResult {
+        ReadResult::Page {
             keys: self.keys,
             more: self.more,
         }
@@ -66,11 +66,11 @@ impl Page {
 }
 
 impl Scan<'_> {
-    pub(super) fn page(&self, whole: Whole<'_>) -> Result<Answer, Error> {
+    pub(super) fn read_page(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         match self.filter {
-            Filter::Live => self.live(whole),
-            Filter::Conflicts => self.conflicts(whole),
-            Filter::Folders { within } => self.folders(whole, within),
+            Filter::Live => self.scan_live(reader),
+            Filter::Conflicts => self.scan_conflicts(reader),
+            Filter::Directories { prefix_len: within } => self.scan_dirs(reader, within),
         }
     }
 
@@ -80,11 +80,11 @@ impl Scan<'_> {
         self.limit.clamp(1, SCAN_KEYS_MAX)
     }
 
-    fn hides(&self, key: &[u8]) -> bool {
+    fn is_hidden(&self, key: &[u8]) -> bool {
         script_keys::is_hidden(key, self.from, self.to)
     }
 
-    fn shown(&self, set: SiblingSet) -> SiblingSet {
+    fn project(&self, set: SiblingSet) -> SiblingSet {
         if self.keys_only {
             without_values(&set)
         } else {
@@ -92,75 +92,87 @@ impl Scan<'_> {
         }
     }
 
-    fn live(&self, whole: Whole<'_>) -> Result<Answer, Error> {
+    fn scan_live(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         let mut page = Page::default();
-        whole.scan((self.from, self.to), &mut |stored, record| {
-            let set = whole.visited(stored, record)?;
-            if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
+        reader.scan((self.from, self.to), &mut |stored, record| {
+            let set = reader.load_scanned(stored, record)?;
+            if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
                 return Ok(ControlFlow::Continue(()));
             }
             // A map's subkeys are read even in a keys-only scan, so they count toward the byte
             // limit.
             page.bytes += if self.keys_only { map_bytes(&set) } else { 0 };
-            Ok(page.take(VersionKey::user_key(stored)?, self.shown(set), self.limit()))
+            Ok(page.add_key(
+                VersionKey::user_key(stored)?,
+                self.project(set),
+                self.limit(),
+            ))
         })?;
-        Ok(page.answer())
+        Ok(page.into_result())
     }
 
     /// Lists keys and directories. Each directory costs one seek, regardless of its size. A page
     /// that starts inside a directory continues after it.
-    fn folders(&self, whole: Whole<'_>, within: usize) -> Result<Answer, Error> {
+    fn scan_dirs(&self, reader: LogicalKeyReader<'_>, within: usize) -> Result<ReadResult, Error> {
         let mut page = Page::default();
-        let inside = folder_of(self.from, within).filter(|folder| *folder != self.from);
+        let inside = dir_of(self.from, within).filter(|dir| *dir != self.from);
         let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
         while let Some(from) = next.take() {
-            whole.scan((&from, self.to), &mut |stored, record| {
-                let set = whole.visited(stored, record)?;
-                if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
+            reader.scan((&from, self.to), &mut |stored, record| {
+                let set = reader.load_scanned(stored, record)?;
+                if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
                     return Ok(ControlFlow::Continue(()));
                 }
                 // All data that is read counts toward the byte limit, even if it is not returned.
                 page.bytes += record.len() + map_bytes(&set);
                 let key = VersionKey::user_key(stored)?;
-                let Some(folder) = folder_of(key, within) else {
-                    return Ok(page.take(key, self.shown(set), self.limit()));
+                let Some(dir) = dir_of(key, within) else {
+                    return Ok(page.add_key(key, self.project(set), self.limit()));
                 };
-                let taken = page.take(folder, SiblingSet::new(), self.limit());
-                next = taken.is_continue().then(|| prefix_end(folder));
+                let flow = page.add_key(dir, SiblingSet::new(), self.limit());
+                next = flow.is_continue().then(|| prefix_end(dir));
                 Ok(ControlFlow::Break(()))
             })?;
         }
-        Ok(page.answer())
+        Ok(page.into_result())
     }
 
     /// Lists the keys in conflict by reading the conflict index one page at a time. A key whose
     /// conflict was resolved between the index read and the record read is skipped, and the scan
     /// continues.
-    fn conflicts(&self, whole: Whole<'_>) -> Result<Answer, Error> {
+    fn scan_conflicts(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         let mut page = Page::default();
         let mut from = self.from.to_vec();
         loop {
-            let keys = self.conflicting(whole, &from)?;
+            let keys = self.next_conflict_keys(reader, &from)?;
             let Some(last) = keys.last() else {
-                return Ok(page.answer());
+                return Ok(page.into_result());
             };
             from = successor(last);
             for key in &keys {
-                let set = Whole::logged(whole.read, whole.place).load(key)?;
-                let is_listed = set.is_conflict() && !self.hides(key);
-                if is_listed && page.take(key, self.shown(set), self.limit()).is_break() {
-                    return Ok(page.answer());
+                let set = LogicalKeyReader::as_logged(reader.read, reader.prefix).load(key)?;
+                let is_listed = set.is_conflict() && !self.is_hidden(key);
+                if is_listed
+                    && page
+                        .add_key(key, self.project(set), self.limit())
+                        .is_break()
+                {
+                    return Ok(page.into_result());
                 }
             }
         }
     }
 
     /// Returns the next keys of the conflict index, up to one more than the page limit.
-    fn conflicting(&self, whole: Whole<'_>, from: &[u8]) -> Result<Vec<Bytes>, Error> {
-        let (first, end) = ConflictKey::range(whole.place, from, self.to);
+    fn next_conflict_keys(
+        &self,
+        reader: LogicalKeyReader<'_>,
+        from: &[u8],
+    ) -> Result<Vec<Bytes>, Error> {
+        let (first, end) = ConflictKey::range(reader.prefix, from, self.to);
         let mut keys = Vec::new();
         let mut outcome = Ok(());
-        whole.read.scan(&first, &end, &mut |stored, _| {
+        reader.read.scan(&first, &end, &mut |stored, _| {
             outcome =
                 ConflictKey::user_key(stored).map(|key| keys.push(Bytes::copy_from_slice(key)));
             if outcome.is_err() || keys.len() > self.limit() {
@@ -177,14 +189,14 @@ impl Scan<'_> {
 /// because their values can no longer show that they are equal.
 fn without_values(set: &SiblingSet) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
-    let mut bare = SiblingSet::new();
+    let mut stripped = SiblingSet::new();
     for version in set.versions() {
         let op_id = version.newest().and_then(|newest| newest.op_id);
         for sibling in version.siblings() {
             // All siblings of a counter form one version, whatever their content.
             let content = if let Some(map) = sibling.content.map() {
-                Content::Map(map.bare().into())
-            } else if sibling.is_live() || (version.is_count() && version.is_live()) {
+                Content::Map(map.without_fields().into())
+            } else if sibling.is_live() || (version.is_counter() && version.is_live()) {
                 Content::Value(Bytes::new())
             } else {
                 Content::Tombstone
@@ -194,8 +206,8 @@ fn without_values(set: &SiblingSet) -> SiblingSet {
                 op_id: op_id.or(sibling.op_id),
                 ..(*sibling).clone()
             };
-            bare.apply(sibling, &replaced, &received);
+            stripped.apply(sibling, &replaced, &received);
         }
     }
-    bare.covering_map()
+    stripped.with_map_context()
 }

@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Hlc, Incarnation, OpId, Sameness, SiblingSet, ZoneId,
+    CausalContext, Content, Hlc, Incarnation, OpId, SiblingDedup, SiblingSet, ZoneId,
 };
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
 use super::*;
-use crate::api::count::{Count, Counted};
+use crate::api::count::{CountKind, KeyCount};
 use crate::api::request::Filter;
 use crate::api::write::{Waiter, WriteIntent};
-use crate::catalog::conflicts::Conflicts;
-use crate::config::PlantedBugs;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::config::InjectedBugs;
 use crate::ids::GroupId;
-use crate::limits::{COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::limits::{KEY_COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::Shard;
 use crate::store::workspace::Workspace;
@@ -24,11 +24,14 @@ const SHARD: ShardId = ShardId(0);
 /// Creates a shard with `writes` applied. Each write has a key, a value (`None` for a delete), and
 /// whether it replaces the existing version.
 fn engine(writes: &[(String, Option<Bytes>, bool)]) -> MemoryEngine {
-    ending(writes, None)
+    engine_with_expiry(writes, None)
 }
 
 /// Like `engine`, but every value expires at `expiry_ms`.
-fn ending(writes: &[(String, Option<Bytes>, bool)], end_ms: Option<u64>) -> MemoryEngine {
+fn engine_with_expiry(
+    writes: &[(String, Option<Bytes>, bool)],
+    expiry_ms: Option<u64>,
+) -> MemoryEngine {
     let group = GroupId {
         keyspace: KEYSPACE,
         shard: SHARD,
@@ -39,7 +42,7 @@ fn ending(writes: &[(String, Option<Bytes>, bool)], end_ms: Option<u64>) -> Memo
     let mut shard = Shard::create(
         group,
         Incarnation::new(ZoneId(1), 1),
-        PlantedBugs::default(),
+        InjectedBugs::default(),
     );
     let ops = writes
         .iter()
@@ -54,7 +57,7 @@ fn ending(writes: &[(String, Option<Bytes>, bool)], end_ms: Option<u64>) -> Memo
                     WriteIntent::Context(CausalContext::new())
                 },
                 op_id: OpId { stamp_ms: 1, id },
-                expires_at_ms: end_ms.filter(|_| content.is_some()),
+                expires_at_ms: expiry_ms.filter(|_| content.is_some()),
                 waiter: Waiter::default(),
             })
         });
@@ -98,7 +101,7 @@ fn scan(
         filter,
         keys_only: false,
     };
-    let Answer::Page { keys, more } = serve(engine, KEYSPACE, 1, &query).unwrap() else {
+    let ReadResult::Page { keys, more } = serve(engine, KEYSPACE, 1, &query).unwrap() else {
         panic!("not a page")
     };
     (
@@ -110,8 +113,8 @@ fn scan(
 }
 
 #[test]
-fn an_absent_key_is_an_empty_set() {
-    let answer = serve(
+fn get_of_an_absent_key_returns_an_empty_set() {
+    let result = serve(
         &engine(&[]),
         KEYSPACE,
         1,
@@ -119,13 +122,13 @@ fn an_absent_key_is_an_empty_set() {
             key: Bytes::from_static(b"k"),
         },
     );
-    assert_eq!(answer, Ok(Answer::Key(SiblingSet::new())));
+    assert_eq!(result, Ok(ReadResult::Key(SiblingSet::new())));
 }
 
 #[test]
-fn a_get_shows_every_sibling() {
+fn get_returns_every_sibling() {
     let engine = engine(&[put("k"), sibling("k")]);
-    let Ok(Answer::Key(set)) = serve(
+    let Ok(ReadResult::Key(set)) = serve(
         &engine,
         KEYSPACE,
         1,
@@ -139,7 +142,7 @@ fn a_get_shows_every_sibling() {
 }
 
 #[test]
-fn a_scan_shows_live_keys_of_its_range_and_says_whether_there_are_more() {
+fn scan_returns_live_keys_in_range_and_reports_whether_more_exist() {
     let engine = engine(&[
         put("a"),
         put("b"),
@@ -176,7 +179,7 @@ fn a_scan_shows_live_keys_of_its_range_and_says_whether_there_are_more() {
 }
 
 #[test]
-fn a_scan_for_conflicts_shows_those_and_no_others() {
+fn conflict_scan_returns_only_keys_in_conflict() {
     let engine = engine(&[
         put("a"),
         sibling("a"),
@@ -202,7 +205,7 @@ fn a_scan_for_conflicts_shows_those_and_no_others() {
 }
 
 #[test]
-fn keys_only_leaves_values_out_and_dots_in() {
+fn keys_only_scan_omits_values_and_keeps_dots() {
     let engine = engine(&[put("a"), sibling("a")]);
     let page = |keys_only| {
         let from = Bytes::new();
@@ -214,14 +217,15 @@ fn keys_only_leaves_values_out_and_dots_in() {
             filter: Filter::Live,
             keys_only,
         };
-        let Ok(Answer::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
+        let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
             panic!("not a page")
         };
         keys.into_iter().next().unwrap().1
     };
-    let (full, bare) = (page(false), page(true));
+    let (full, stripped) = (page(false), page(true));
     assert!(
-        bare.siblings()
+        stripped
+            .siblings()
             .iter()
             .all(|sibling| sibling.content == Content::Value(Bytes::new()))
     );
@@ -231,11 +235,11 @@ fn keys_only_leaves_values_out_and_dots_in() {
             .map(|sibling| sibling.dot)
             .collect::<Vec<_>>()
     };
-    assert_eq!(dots(&bare), dots(&full));
+    assert_eq!(dots(&stripped), dots(&full));
 }
 
 #[test]
-fn a_page_is_bounded_in_keys_and_in_bytes_but_holds_at_least_one() {
+fn page_respects_key_and_byte_limits_but_has_at_least_one_key() {
     let many: Vec<_> = (0..SCAN_KEYS_MAX + 5)
         .map(|n| put(&format!("{n:06}")))
         .collect();
@@ -260,7 +264,7 @@ fn a_page_is_bounded_in_keys_and_in_bytes_but_holds_at_least_one() {
 }
 
 #[test]
-fn without_values_siblings_are_as_many_versions_as_with_them() {
+fn keys_only_scan_preserves_the_number_of_versions() {
     let same = |key: &str| (key.to_owned(), Some(Bytes::from_static(b"value")), false);
     let engine = engine(&[put("k"), same("k"), sibling("k")]);
     let versions = |keys_only, sameness| {
@@ -272,7 +276,7 @@ fn without_values_siblings_are_as_many_versions_as_with_them() {
             filter: Filter::Conflicts,
             keys_only,
         };
-        let Ok(Answer::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
+        let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
             panic!("not a page")
         };
         let [(_, set)] = keys.as_slice() else {
@@ -280,17 +284,18 @@ fn without_values_siblings_are_as_many_versions_as_with_them() {
         };
         (set.siblings().len(), set.versions_by(sameness).len())
     };
-    assert_eq!(versions(false, Sameness::Content), (3, 2));
-    assert_eq!(versions(true, Sameness::Operation), (3, 2));
+    assert_eq!(versions(false, SiblingDedup::Content), (3, 2));
+    assert_eq!(versions(true, SiblingDedup::Operation), (3, 2));
 }
 
 #[test]
-fn what_says_the_same_is_in_no_list_of_conflicts() {
+fn siblings_with_equal_values_are_not_listed_as_conflicts() {
     let same = ("k".to_owned(), Some(Bytes::from_static(b"value")), false);
     let engine = engine(&[put("k"), same]);
     let listed = scan(&engine, "", None, 5, Filter::Conflicts);
     assert_eq!(listed, (Vec::new(), false));
-    let Ok(Answer::Digest(digest)) = serve(&engine, KEYSPACE, 1, &Query::Digest { shard: SHARD })
+    let Ok(ReadResult::Digest(digest)) =
+        serve(&engine, KEYSPACE, 1, &Query::Digest { shard: SHARD })
     else {
         panic!("not a digest")
     };
@@ -298,10 +303,10 @@ fn what_says_the_same_is_in_no_list_of_conflicts() {
 }
 
 #[test]
-fn a_digest_counts_live_content_and_does_not_see_tombstones() {
+fn digest_covers_live_content_and_ignores_tombstones() {
     let digest =
         |engine: &MemoryEngine| match serve(engine, KEYSPACE, 1, &Query::Digest { shard: SHARD }) {
-            Ok(Answer::Digest(digest)) => digest,
+            Ok(ReadResult::Digest(digest)) => digest,
             other => panic!("not a digest: {other:?}"),
         };
     let plain = digest(&engine(&[put("a"), put("b"), sibling("b")]));
@@ -315,9 +320,9 @@ fn a_digest_counts_live_content_and_does_not_see_tombstones() {
 }
 
 #[test]
-fn a_damaged_record_is_an_error_of_the_read() {
+fn read_of_a_corrupt_record_fails() {
     let engine = engine(&[put("a")]);
-    let place = Place {
+    let place = ShardPrefix {
         keyspace: KEYSPACE,
         shard: SHARD,
     };
@@ -343,53 +348,65 @@ fn a_damaged_record_is_an_error_of_the_read() {
     }
 }
 
-fn count(engine: &MemoryEngine, of: Counted, now_ms: u64) -> Count {
-    let place = Place {
+fn count(engine: &MemoryEngine, kind: CountKind, now_ms: u64) -> KeyCount {
+    let place = ShardPrefix {
         keyspace: KEYSPACE,
         shard: SHARD,
     };
-    count::of(engine, place, &of, Some(now_ms)).unwrap()
+    count::count_shard(engine, place, &kind, Some(now_ms)).unwrap()
 }
 
 #[test]
-fn keys_are_counted_as_a_reader_finds_them() {
-    let beside = ("c".to_owned(), None, false);
-    let engine = ending(
-        &[put("a"), put("b"), delete("b"), put("c"), beside],
+fn key_count_matches_the_keys_visible_to_reads() {
+    let concurrent_delete = ("c".to_owned(), None, false);
+    let engine = engine_with_expiry(
+        &[put("a"), put("b"), delete("b"), put("c"), concurrent_delete],
         Some(50),
     );
-    let keys = |shows, now_ms| count(&engine, Counted::Keys(shows), now_ms);
-    assert_eq!(keys(Conflicts::Siblings, 49), Count::All(2));
-    assert_eq!(keys(Conflicts::Newest { keep_ms: 9 }, 49), Count::All(1));
-    assert_eq!(keys(Conflicts::Siblings, 50), Count::All(0));
-    assert_eq!(keys(Conflicts::Newest { keep_ms: 9 }, 50), Count::All(0));
-}
-
-#[test]
-fn a_count_goes_through_a_bounded_part_of_an_index() {
-    let many: Vec<_> = (0..COUNT_ENTRIES_MAX + 3)
-        .map(|key| put(&key.to_string()))
-        .collect();
-    let engine = ending(&many, Some(50));
-    let ends = |from, now_ms| count(&engine, Counted::Ends { from }, now_ms);
-    let Count::Page(first, next) = ends(Bytes::new(), 49) else {
-        panic!("one page")
-    };
-    assert_eq!(usize::try_from(first), Ok(COUNT_ENTRIES_MAX));
-    assert_eq!(ends(next, 49), Count::All(3));
-    assert_eq!(ends(Bytes::new(), 50), Count::All(0));
+    let keys = |policy, now_ms| count(&engine, CountKind::Keys(policy), now_ms);
+    assert_eq!(keys(ConflictPolicy::Siblings, 49), KeyCount::Complete(2));
     assert_eq!(
-        count(&engine, Counted::Keys(Conflicts::Siblings), 50),
-        Count::Doubtful
+        keys(ConflictPolicy::Newest { keep_ms: 9 }, 49),
+        KeyCount::Complete(1)
+    );
+    assert_eq!(keys(ConflictPolicy::Siblings, 50), KeyCount::Complete(0));
+    assert_eq!(
+        keys(ConflictPolicy::Newest { keep_ms: 9 }, 50),
+        KeyCount::Complete(0)
     );
 }
 
 #[test]
-fn each_folder_that_holds_something_is_shown_once_among_the_keys() {
+fn key_count_scans_a_bounded_part_of_an_index() {
+    let many: Vec<_> = (0..KEY_COUNT_ENTRIES_MAX + 3)
+        .map(|key| put(&key.to_string()))
+        .collect();
+    let engine = engine_with_expiry(&many, Some(50));
+    let expiries = |from, now_ms| count(&engine, CountKind::Expiries { from }, now_ms);
+    let KeyCount::Page(first, next) = expiries(Bytes::new(), 49) else {
+        panic!("one page")
+    };
+    assert_eq!(usize::try_from(first), Ok(KEY_COUNT_ENTRIES_MAX));
+    assert_eq!(expiries(next, 49), KeyCount::Complete(3));
+    assert_eq!(expiries(Bytes::new(), 50), KeyCount::Complete(0));
+    assert_eq!(
+        count(&engine, CountKind::Keys(ConflictPolicy::Siblings), 50),
+        KeyCount::NeedsScan
+    );
+}
+
+#[test]
+fn each_nonempty_directory_is_listed_once_among_the_keys() {
     let keys = ["a", "a/", "a/1", "a/b/1", "a/b/2", "a0", "b:1", "c/1", "d"];
     let engine = engine(&[&keys.map(put)[..], &[delete("c/1")]].concat());
     let page = |from, to, limit, within| {
-        let (names, more) = scan(&engine, from, to, limit, Filter::Folders { within });
+        let (names, more) = scan(
+            &engine,
+            from,
+            to,
+            limit,
+            Filter::Directories { prefix_len: within },
+        );
         (names.join(" "), more)
     };
     assert_eq!(page("", None, 9, 0), ("a a/ a0 b: d".to_owned(), false));

@@ -5,23 +5,23 @@
 
 use meridian_causal::{VersionVector, ZoneId};
 
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{Alter, AlterReport, Keyspace};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::lead::handover::{HandoverPolls, is_handover_complete};
 use crate::log::command::Op;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
-use crate::time::reading::NEAR_MS;
+use crate::time::reading::CLOCK_TOLERANCE_MS;
 
 /// A successor group counts as filled if it trails the old groups by at most this time. Once writes
 /// stop, it then receives the rest within the same time.
 ///
 /// The bound is a time instead of a number of effects, because even a few effects can take seconds
 /// when merges are throttled in favor of client writes.
-const KEEPS_UP_MS: u64 = 500;
+const CATCH_UP_MS_MAX: u64 = 500;
 
 /// Drives one group through an alter, and tracks whether a successor group keeps up with the old
 /// groups.
@@ -35,116 +35,141 @@ pub(crate) struct AlterProgress {
 impl AlterProgress {
     /// Proposes the next step of the alter, if any, and returns the report for the control group.
     /// `is_shown_in` returns whether a mirror zone serves a snapshot of a keyspace.
-    pub(crate) fn alter_report(
+    pub(crate) fn advance_alter(
         &mut self,
         proposer: &mut Proposer<'_>,
         replication: &Replicator,
         polls: &HandoverPolls,
-        node: &Node,
-        is_shown_in: impl Fn(KeyspaceId, ZoneId) -> bool,
+        node: &NodeContext,
+        is_mirrored_in: impl Fn(KeyspaceId, ZoneId) -> bool,
     ) -> Option<AlterReport> {
-        if !proposer.is_current() {
+        if !proposer.has_applied_in_term() {
             return None;
         }
         let keyspace = node.catalog.keyspaces.get(&proposer.id().keyspace)?;
-        let before = keyspace
-            .before
+        let predecessor = keyspace
+            .predecessor
             .and_then(|id| node.catalog.keyspaces.get(&id));
         let sealing = keyspace.alter.as_ref().filter(|alter| alter.sealing > 0);
         let Some(alter) = sealing else {
             if keyspace.is_open() {
-                serve_on(proposer, node);
+                unseal_if_abandoned(proposer, node);
             }
-            return self.taken_over(proposer, replication, polls, node, before?, is_shown_in);
+            return self.advance_successor(
+                proposer,
+                replication,
+                polls,
+                node,
+                predecessor?,
+                is_mirrored_in,
+            );
         };
-        let last = if alter.finals.contains_key(&proposer.id()) {
-            if node.config.planted.unseal_in_round.is_on() {
+        let final_report = if alter.final_vectors.contains_key(&proposer.id()) {
+            if node.config.injected_bugs.unseal_in_round.is_on() {
                 let revision = alter.sealing.saturating_add(1);
                 proposer.enqueue(Op::Unseal { revision });
             }
             None
         } else {
-            last_write(proposer, node, keyspace, alter.sealing)
+            advance_seal(proposer, node, keyspace, alter.sealing)
         };
         // A keyspace that is itself a successor must finish that alter first, because its final
         // vector has to cover the writes that a deposed home zone has yet to hand over.
-        match keyspace.before {
-            Some(_) => self.taken_over(proposer, replication, polls, node, before?, is_shown_in),
-            None => last,
+        match keyspace.predecessor {
+            Some(_) => self.advance_successor(
+                proposer,
+                replication,
+                polls,
+                node,
+                predecessor?,
+                is_mirrored_in,
+            ),
+            None => final_report,
         }
     }
 
     /// Advances a successor group, and returns the report of the stage that it has reached, if one
     /// is due.
-    fn taken_over(
+    fn advance_successor(
         &mut self,
         proposer: &mut Proposer<'_>,
         replication: &Replicator,
         polls: &HandoverPolls,
-        node: &Node,
-        before: &Keyspace,
-        is_shown_in: impl Fn(KeyspaceId, ZoneId) -> bool,
+        node: &NodeContext,
+        predecessor: &Keyspace,
+        is_mirrored_in: impl Fn(KeyspaceId, ZoneId) -> bool,
     ) -> Option<AlterReport> {
-        let alter = before.alter.as_ref()?;
+        let alter = predecessor.alter.as_ref()?;
         let meta = proposer.shard()?.meta();
-        if meta.compare.is_some() {
+        if meta.anti_entropy.is_some() {
             return None;
         }
         if alter.ready.contains(&proposer.id()) {
             // Report once the former home zone serves a mirror of the successor.
-            let back = |home| is_shown_in(proposer.id().keyspace, home);
-            let is_back = proposer.id().shard == ShardId(0) && before.policy.home.is_some_and(back);
-            return is_back.then_some(AlterReport::Mirrored);
+            let is_mirroring = |home| is_mirrored_in(proposer.id().keyspace, home);
+            let is_old_home_mirroring = proposer.id().shard == ShardId(0)
+                && predecessor.policy.home.is_some_and(is_mirroring);
+            return is_old_home_mirroring.then_some(AlterReport::Mirrored);
         }
         if alter.sealing > 0 {
             let round = alter.sealing;
-            let has_adopted = node.reported(is_handover_complete(proposer.group(), node, round))?;
-            let done = has_adopted && has_all(proposer.group(), node, before, alter)?;
+            let has_adopted =
+                node.ok_or_report(is_handover_complete(proposer.group(), node, round))?;
+            let done = has_adopted && has_final_writes(proposer.group(), node, predecessor, alter)?;
             return done.then_some(AlterReport::Ready { round });
         }
-        let is_new = !alter.filled.contains(&proposer.id());
+        let is_unreported = !alter.filled.contains(&proposer.id());
         let is_filled = if let Some(promotion) = &alter.promotion {
-            let base = replication.seeded()?.clone();
-            let is_founded = meta.base.is_some();
+            let base = replication.seed_vector()?.clone();
+            let has_base = meta.promotion_base.is_some();
             // Raise the feature level first, because it determines which operations the group
             // rejects afterwards.
-            let is_risen = meta.level >= node.catalog.level;
-            if !is_founded && is_risen && proposer.queued() == 0 && promotion.shown.is_some() {
-                found_promoted(proposer, node, base);
+            let is_at_cluster_level = meta.feature_level >= node.catalog.level;
+            if !has_base
+                && is_at_cluster_level
+                && proposer.queued_ops() == 0
+                && promotion.point.is_some()
+            {
+                enqueue_promotion_base(proposer, node, base);
             }
-            is_founded
+            has_base
         } else {
-            is_new
-                && self.keeps_up(proposer.group(), replication, node, before.id)?
+            is_unreported
+                && self.is_keeping_up(proposer.group(), replication, node, predecessor.id)?
                 && polls.is_handover_caught_up(proposer.group(), node)
         };
-        (is_new && is_filled).then_some(AlterReport::Filled)
+        (is_unreported && is_filled).then_some(AlterReport::Filled)
     }
 
     /// Whether a successor group has nearly all writes of the old groups, and receives their new
     /// writes promptly.
-    fn keeps_up(
+    fn is_keeping_up(
         &mut self,
         group: &Group,
         replication: &Replicator,
-        node: &Node,
-        before: KeyspaceId,
+        node: &NodeContext,
+        predecessor: KeyspaceId,
     ) -> Option<bool> {
-        let told = replication.told_before(group, &node.catalog, before)?;
+        let reported = replication.old_groups_vector(group, &node.catalog, predecessor)?;
         let received = group.shard()?.meta().received.clone();
-        let hears = replication.has_recalled(group, &node.catalog)
-            && replication.hears_all(group, &node.catalog, before, node.now);
-        Some(self.advance_goal(&received, told, node.now) && hears)
+        let is_connected = replication.has_old_op_ids(group, &node.catalog)
+            && replication.can_reach_old_groups(group, &node.catalog, predecessor, node.now);
+        Some(self.advance_goal(&received, reported, node.now) && is_connected)
     }
 
     /// Returns whether `received` has reached the current goal within [`CATCH_UP_MS_MAX`]. Once the
     /// goal is reached, `reported`, the latest vector of the old groups, becomes the next goal.
-    fn advance_goal(&mut self, received: &VersionVector, told: VersionVector, now: Now) -> bool {
-        let goal = self.goal.get_or_insert_with(|| (told.clone(), now));
+    fn advance_goal(
+        &mut self,
+        received: &VersionVector,
+        reported: VersionVector,
+        now: Now,
+    ) -> bool {
+        let goal = self.goal.get_or_insert_with(|| (reported.clone(), now));
         let reached = received.includes(&goal.0) && now.mono_ns > goal.1.mono_ns;
-        let in_time = now.mono_ns <= goal.1.after_ms(KEEPS_UP_MS);
+        let in_time = now.mono_ns <= goal.1.after_ms(CATCH_UP_MS_MAX);
         if reached {
-            *goal = (told, now);
+            *goal = (reported, now);
         }
         reached && in_time
     }
@@ -152,9 +177,11 @@ impl AlterProgress {
 
 /// Unseals a group that was sealed in an abandoned round. Called while its keyspace is not being
 /// sealed.
-fn serve_on(proposer: &mut Proposer<'_>, node: &Node) {
+fn unseal_if_abandoned(proposer: &mut Proposer<'_>, node: &NodeContext) {
     let revision = node.catalog.revision;
-    let sealed = proposer.shard().map_or(0, |shard| shard.meta().sealed);
+    let sealed = proposer
+        .shard()
+        .map_or(0, |shard| shard.meta().sealed_round);
     if (1..revision).contains(&sealed) {
         proposer.enqueue(Op::Unseal { revision });
     }
@@ -162,9 +189,9 @@ fn serve_on(proposer: &mut Proposer<'_>, node: &Node) {
 
 /// Advances the sealing of an old group. Returns its final version vector once it is sealed in
 /// `round`, and queues the seal otherwise.
-fn last_write(
+fn advance_seal(
     proposer: &mut Proposer<'_>,
-    node: &Node,
+    node: &NodeContext,
     keyspace: &Keyspace,
     round: u64,
 ) -> Option<AlterReport> {
@@ -173,26 +200,26 @@ fn last_write(
         // The group's writes are about to get the dots of a new incarnation.
         return None;
     }
-    if node.config.planted.deposed_home_serves.is_on() && keyspace.is_deposed() {
+    if node.config.injected_bugs.deposed_home_serves.is_on() && keyspace.is_deposed() {
         let received = shard.meta().received.clone();
         return Some(AlterReport::Final { round, received });
     }
     let keeps_leases = node.catalog.keeps_leases(keyspace, proposer.id().zone);
-    if keeps_leases && shard.meta().level < Level::HANDOVER {
+    if keeps_leases && shard.meta().feature_level < FeatureLevel::HANDOVER {
         return None;
     }
     // After a failed read the group is not reported as sealed, and the next tick reads again.
-    let last = shard.last_vector(&*node.engine, keeps_leases);
-    let last = node.reported(last).flatten();
-    let last = last.filter(|_| shard.meta().sealed == round);
-    if last.is_none() && proposer.queued() == 0 {
+    let final_vector = shard.final_vector(&*node.engine, keeps_leases);
+    let final_vector = node.ok_or_report(final_vector).flatten();
+    let final_vector = final_vector.filter(|_| shard.meta().sealed_round == round);
+    if final_vector.is_none() && proposer.queued_ops() == 0 {
         proposer.enqueue(if keeps_leases {
             Op::SealKeepingLeases { round }
         } else {
             Op::Seal { round }
         });
     }
-    last.map(|received| AlterReport::Final { round, received })
+    final_vector.map(|received| AlterReport::Final { round, received })
 }
 
 /// Proposes the base vector of a group that was filled from a promoted mirror.
@@ -201,26 +228,31 @@ fn last_write(
 /// the time of this entry. After a period of wrong clocks, op id timestamps are ahead of the wall
 /// clock and would pass both floors. In that case an additional floor is taken from the op id
 /// clock.
-fn found_promoted(proposer: &mut Proposer<'_>, node: &Node, base: VersionVector) {
-    let stamped = node.stamped();
-    let is_ahead = stamped.stamp_ms > node.now.wall_ms.saturating_add(NEAR_MS);
-    let needs_floor = is_ahead && node.catalog.level >= Level::AGREED_TIME;
-    if !needs_floor || proposer.forget_before(stamped) {
-        proposer.enqueue(Op::Found { base });
+fn enqueue_promotion_base(proposer: &mut Proposer<'_>, node: &NodeContext, base: VersionVector) {
+    let op_id_time = node.op_id_time();
+    let is_ahead = op_id_time.stamp_ms > node.now.wall_ms.saturating_add(CLOCK_TOLERANCE_MS);
+    let needs_floor = is_ahead && node.catalog.level >= FeatureLevel::AGREED_TIME;
+    if !needs_floor || proposer.mark_op_ids_lost(op_id_time) {
+        proposer.enqueue(Op::SetPromotionBase { base });
     }
 }
 
 /// Whether `group` has the final writes of all old groups of its shard.
-fn has_all(group: &Group, node: &Node, before: &Keyspace, alter: &Alter) -> Option<bool> {
-    if node.config.planted.move_before_final.is_on() {
+fn has_final_writes(
+    group: &Group,
+    node: &NodeContext,
+    predecessor: &Keyspace,
+    alter: &Alter,
+) -> Option<bool> {
+    if node.config.injected_bugs.move_before_final.is_on() {
         return Some(true);
     }
     let received = &group.shard()?.meta().received;
-    let mut old = before.groups.iter();
+    let mut old = predecessor.groups.iter();
     Some(old.all(|record| {
-        let last = alter.finals.get(&record.id);
-        let has = |last| received.includes(last);
-        record.id.shard != group.id.shard || last.is_some_and(has)
+        let final_vector = alter.final_vectors.get(&record.id);
+        let is_received = |final_vector| received.includes(final_vector);
+        record.id.shard != group.id.shard || final_vector.is_some_and(is_received)
     }))
 }
 
@@ -234,7 +266,7 @@ mod tests {
 
     /// Simulates `ticks` ticks of a successor that trails continuously written old groups by
     /// `lag_ticks`. Returns the ticks at which it counts as keeping up.
-    fn keeps_up(ticks: u64, behind: u64) -> Vec<u64> {
+    fn ticks_keeping_up(ticks: u64, lag_ticks: u64) -> Vec<u64> {
         let vector = |counter| {
             let mut vector = VersionVector::new();
             vector.advance(Incarnation::new(ZoneId(1), 1), counter);
@@ -246,15 +278,15 @@ mod tests {
                 mono_ns: tick * TICK_MS * crate::time::MS,
                 wall_ms: 0,
             };
-            progress.advance_goal(&vector(tick - behind), vector(*tick), now)
+            progress.advance_goal(&vector(tick - lag_ticks), vector(*tick), now)
         };
         (100..100 + ticks).filter(|tick| at(tick)).collect()
     }
 
     #[test]
-    fn a_group_counts_as_filled_when_it_soon_has_what_the_old_ones_had() {
-        assert_eq!(keeps_up(4, 0), [101, 102, 103]);
-        assert_eq!(keeps_up(7, 2), [102, 104, 106]);
-        assert_eq!(keeps_up(100, KEEPS_UP_MS / TICK_MS + 1), [0; 0]);
+    fn successor_keeps_up_only_if_it_reaches_each_goal_in_time() {
+        assert_eq!(ticks_keeping_up(4, 0), [101, 102, 103]);
+        assert_eq!(ticks_keeping_up(7, 2), [102, 104, 106]);
+        assert_eq!(ticks_keeping_up(100, CATCH_UP_MS_MAX / TICK_MS + 1), [0; 0]);
     }
 }

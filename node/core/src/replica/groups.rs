@@ -19,16 +19,20 @@ pub(crate) struct Groups {
 impl Groups {
     /// Runs `action` on the replica of group `id`, and schedules the group for the next turn if the
     /// action queued anything. Returns the default value if the replica is not on this core.
-    pub(crate) fn at<T: Default>(&mut self, id: GroupId, act: impl FnOnce(&mut Replica) -> T) -> T {
+    pub(crate) fn with_replica<T: Default>(
+        &mut self,
+        id: GroupId,
+        action: impl FnOnce(&mut Replica) -> T,
+    ) -> T {
         let Some(replica) = self.all.get_mut(&id) else {
             return T::default();
         };
-        let before = replica.group.awaits_turn();
-        let done = act(replica);
-        if replica.group.awaits_turn() != before {
+        let before = replica.group.pending_work();
+        let result = action(replica);
+        if replica.group.pending_work() != before {
             self.active.insert(id);
         }
-        done
+        result
     }
 
     /// Returns the Raft group of a replica on this core.
@@ -52,8 +56,8 @@ impl Groups {
     }
 
     /// Whether this core has the leader of group `id`.
-    pub(crate) fn leads(&self, id: GroupId) -> bool {
-        self.group(id).is_some_and(Group::leads)
+    pub(crate) fn is_leader(&self, id: GroupId) -> bool {
+        self.group(id).is_some_and(Group::is_leader)
     }
 
     /// Takes the groups for this turn from the active set, and returns them with whether the turn
@@ -62,30 +66,32 @@ impl Groups {
     /// If some groups have committed operations that clients are waiting for, only those groups
     /// run, and they propose nothing. A response therefore never waits for the fsync of later
     /// requests.
-    pub(crate) fn taking_part(&mut self) -> (BTreeSet<GroupId>, bool) {
+    pub(crate) fn groups_for_turn(&mut self) -> (BTreeSet<GroupId>, bool) {
         let groups = &self.all;
-        let answers = |id: &GroupId| {
+        let can_respond = |id: &GroupId| {
             groups
                 .get(id)
-                .is_some_and(|replica| replica.group.may_answer())
+                .is_some_and(|replica| replica.group.can_respond_without_sync())
         };
-        let answering: BTreeSet<GroupId> = self.active.extract_if(.., answers).collect();
-        if answering.is_empty() {
+        let responding: BTreeSet<GroupId> = self.active.extract_if(.., can_respond).collect();
+        if responding.is_empty() {
             (std::mem::take(&mut self.active), false)
         } else {
-            (answering, true)
+            (responding, true)
         }
     }
 
     /// Returns the bytes of merges that each group may propose in this turn. The groups with queued
     /// merges share the core's budget.
-    pub(crate) fn merge_bytes(&self) -> usize {
-        let merging = self.busy().filter(|group| !group.merges.is_empty());
+    pub(crate) fn merge_budget(&self) -> usize {
+        let merging = self
+            .active_groups()
+            .filter(|group| !group.merges.is_empty());
         MERGE_TURN_BYTES / merging.count().max(1)
     }
 
     /// Returns the groups that may have work for the next turn.
-    pub(crate) fn busy(&self) -> impl Iterator<Item = &Group> {
+    pub(crate) fn active_groups(&self) -> impl Iterator<Item = &Group> {
         self.active.iter().filter_map(|id| self.group(*id))
     }
 }

@@ -26,20 +26,20 @@ impl MirrorProgress {
     ///
     /// The tombstones since `base` may have been dropped by now, so a delta from `base` would not
     /// be sufficient.
-    pub(crate) fn has_passed(&self, zone: ZoneId, of: Incarnation, base: u64) -> bool {
+    pub(crate) fn is_past(&self, zone: ZoneId, incarnation: Incarnation, base: u64) -> bool {
         let known = self.zones.get(&zone);
-        known.is_some_and(|(source, index)| *source == of && *index > base)
+        known.is_some_and(|(source, index)| *source == incarnation && *index > base)
     }
 
     /// Returns the log index that every mirror of the shard has reached. The tombstones of later
     /// entries must be kept (rule 24).
-    pub(crate) fn mirrors_passed(&self, group: &Group, catalog: &Catalog) -> u64 {
+    pub(crate) fn min_mirrored_index(&self, group: &Group, catalog: &Catalog) -> u64 {
         let own = group.shard().map(|shard| shard.meta().incarnation);
-        let passed = |zone| match self.zones.get(&zone) {
+        let mirrored_index = |zone| match self.zones.get(&zone) {
             Some((source, index)) if Some(*source) == own => *index,
             Some(_) | None => 0,
         };
         let zones = mirror_zones(catalog, group.id.keyspace).into_iter();
-        zones.map(passed).min().unwrap_or(u64::MAX)
+        zones.map(mirrored_index).min().unwrap_or(u64::MAX)
     }
 }

@@ -11,22 +11,22 @@ pub(crate) mod mirror_progress;
 pub(crate) mod told;
 mod waiting_reads;
 
-use ages::Ages;
+use ages::StalenessTracker;
 use alter_progress::AlterProgress;
 use mirror_progress::MirrorProgress;
-use told::Told;
+use told::LastAlterReport;
 use waiting_reads::WaitingReads;
 
 use crate::api::origin::Origin;
-use crate::api::request::{GroupStatus, Refused};
+use crate::api::request::{GroupStatus, RejectReasons};
 use crate::consensus::events::GroupEvent;
-use crate::consensus::gate::Asked;
-use crate::consensus::{Collected, Group, TurnContext};
-use crate::desk::Desk;
+use crate::consensus::gate::AccessKind;
+use crate::consensus::{Group, PendingTurn, TurnContext};
+use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::lead::Lead;
+use crate::lead::LeaderState;
 use crate::lead::zone_progress::ZoneProgress;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
 
@@ -38,17 +38,17 @@ pub(crate) struct Replica {
     pub(crate) replication: Replicator,
     /// Leader-only state: leases, view barriers, transaction decisions, backpressure and waits for
     /// other zones.
-    pub(crate) lead: Lead,
+    pub(crate) leader_state: LeaderState,
     /// Measures how stale the local data may be.
-    pub(crate) ages: Ages,
+    pub(crate) staleness: StalenessTracker,
     /// Reads that wait for the local data to catch up.
-    pub(crate) readers: WaitingReads,
+    pub(crate) waiting_reads: WaitingReads,
     /// The log positions that the mirror zones have reached.
-    pub(crate) mirrored: MirrorProgress,
+    pub(crate) mirror_progress: MirrorProgress,
     /// The group's progress in an alter of its keyspace.
     pub(crate) alter: AlterProgress,
     /// The last alter report that was sent to the control group.
-    pub(crate) told: Told,
+    pub(crate) last_alter_report: LastAlterReport,
 }
 
 impl Replica {
@@ -58,38 +58,40 @@ impl Replica {
         Self {
             group,
             replication: Replicator::default(),
-            lead: Lead::default(),
-            ages: Ages::default(),
-            readers: WaitingReads::default(),
-            mirrored: MirrorProgress::default(),
+            leader_state: LeaderState::default(),
+            staleness: StalenessTracker::default(),
+            waiting_reads: WaitingReads::default(),
+            mirror_progress: MirrorProgress::default(),
             alter: AlterProgress::default(),
-            told: Told::default(),
+            last_alter_report: LastAlterReport::default(),
         }
     }
 
     /// Starts the group's part of a turn ([`Group::begin_turn`]), and passes its events to the
     /// components.
-    pub(crate) fn collect(
+    pub(crate) fn begin_turn(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-    ) -> Result<Collected, Error> {
-        let mut collected = self.group.collect(context)?;
-        for event in collected.events.drain(..) {
+    ) -> Result<PendingTurn, Error> {
+        let mut turn = self.group.begin_turn(context)?;
+        for event in turn.events.drain(..) {
             self.handle_event(event, context.now);
         }
-        Ok(collected)
+        Ok(turn)
     }
 
     fn handle_event(&mut self, event: GroupEvent, now: Now) {
         match event {
-            GroupEvent::ProposalsLost => self.replication.proposals_lost(),
+            GroupEvent::ProposalsLost => self.replication.handle_lost_proposals(),
             GroupEvent::Applied(mut applied) => {
                 if applied.is_leader {
                     for change in applied.lease_changes.drain(..) {
-                        self.lead.leases.changed(change, applied.is_own_term, now);
+                        self.leader_state
+                            .leases
+                            .record_change(change, applied.is_own_term, now);
                     }
                 }
-                self.replication.applied(applied);
+                self.replication.record_applied(applied);
             }
             GroupEvent::Stalled => self.replication = Replicator::default(),
         }
@@ -98,59 +100,69 @@ impl Replica {
     /// Resets the leader's state after this replica gained or lost the leadership. Returns the
     /// requests that waited for a lease.
     pub(crate) fn reset_leader_state(&mut self) -> Vec<Origin> {
-        self.replication.begin_anew();
-        self.lead.end()
+        self.replication.reset();
+        self.leader_state.reset()
     }
 
     /// Lets ticks skip the replica for a while, if no component has anything to do.
-    pub(crate) fn rest(&mut self, now: Now) {
-        if self.lead.is_idle() && self.replication.is_at_rest() {
-            self.group.rest(now);
+    pub(crate) fn quiesce_if_idle(&mut self, now: Now) {
+        if self.leader_state.is_idle() && self.replication.is_quiescent() {
+            self.group.quiesce_if_idle(now);
         }
     }
 
     /// Responds to the pending writes that enough zones have stored.
-    pub(crate) fn say_held(&mut self, node: &Node, desk: &mut Desk) {
+    pub(crate) fn respond_to_zone_waiters(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+    ) {
         let progress = ZoneProgress::new(node, &self.group, &self.replication);
-        self.lead.zone_acks.say_held(&progress, desk);
+        self.leader_state
+            .zone_acks
+            .respond_to_zone_waiters(&progress, tracker);
     }
 
     /// Returns the progress of the other zones in receiving this group's writes.
-    pub(crate) const fn zone_progress<'a>(&'a self, node: &'a Node) -> ZoneProgress<'a> {
+    pub(crate) const fn zone_progress<'a>(&'a self, node: &'a NodeContext) -> ZoneProgress<'a> {
         ZoneProgress::new(node, &self.group, &self.replication)
     }
 
     /// Returns the staleness of the local data in milliseconds, if it is known.
-    pub(crate) fn age_ms(&self, node: &Node) -> Option<u64> {
-        self.ages.age_ms(&self.group, node)
+    pub(crate) fn age_ms(&self, node: &NodeContext) -> Option<u64> {
+        self.staleness.age_ms(&self.group, node)
     }
 
     /// Returns the status of the group and its components.
-    pub(crate) fn status(&self, node: &Node) -> GroupStatus {
+    pub(crate) fn status(&self, node: &NodeContext) -> GroupStatus {
         GroupStatus {
-            breach_ms: self.lead.backpressure.breach_ms,
-            refused: self.refused(node),
-            leases_from_ms: self.lead.leases.forgotten.leases_from_ms(&self.group, node),
+            breach_ms: self.leader_state.backpressure.breach_ms,
+            rejections: self.current_rejections(node),
+            lease_grace_until_ms: self
+                .leader_state
+                .leases
+                .grace_period
+                .ends_at_ms(&self.group, node),
             ..self.group.status()
         }
     }
 
     /// Returns the reasons for which this group would currently reject reads and writes from this
     /// node's clients, as far as the node knows.
-    fn refused(&self, node: &Node) -> Refused {
-        if self.group.leader().is_none() || self.ages.leader_is_silent(&self.group) {
-            return Refused::both(&Error::NoQuorum);
+    fn current_rejections(&self, node: &NodeContext) -> RejectReasons {
+        if self.group.leader().is_none() || self.staleness.is_leader_unresponsive(&self.group) {
+            return RejectReasons::both(&Error::NoQuorum);
         }
-        let held_back = self.lead.backpressure.lets_nothing_through(node.now);
-        let reason = |asked| {
+        let throttled = self.leader_state.backpressure.is_blocking_writes(node.now);
+        let reason = |access| {
             self.group
-                .gate(node, asked)
+                .check_preconditions(node, access)
                 .err()
                 .map(|error| error.reason())
         };
-        Refused {
-            writes: reason(Asked::Foretold { held_back }),
-            reads: reason(Asked::Newest),
+        RejectReasons {
+            writes: reason(AccessKind::StatusProbe { throttled }),
+            reads: reason(AccessKind::LinearizableRead),
         }
     }
 }

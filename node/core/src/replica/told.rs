@@ -7,25 +7,25 @@ use crate::time::Now;
 
 /// Minimum time between two reports of the same kind, so that a control group without a leader is
 /// not flooded.
-pub(crate) const REPORT_MS: u64 = 300;
+pub(crate) const REPORT_INTERVAL_MS: u64 = 300;
 
 /// The kind of alter report that a group sent last, and the time at which it may be repeated.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct LastAlterReport {
     due_ns: u64,
     pub(crate) attempts: usize,
     /// The kind of the last report. A report of another kind is sent immediately.
-    last: Option<Discriminant<AlterReport>>,
+    kind: Option<Discriminant<AlterReport>>,
 }
 
-impl Told {
+impl LastAlterReport {
     /// Returns whether `report` is due, and if so records it as sent.
-    pub(crate) fn is_due(&mut self, report: &AlterReport, now: Now) -> bool {
+    pub(crate) fn try_record(&mut self, report: &AlterReport, now: Now) -> bool {
         let kind = std::mem::discriminant(report);
-        let due = self.last != Some(kind) || now.mono_ns >= self.due_ns;
+        let due = self.kind != Some(kind) || now.mono_ns >= self.due_ns;
         if due {
-            self.last = Some(kind);
-            self.due_ns = now.after_ms(REPORT_MS);
+            self.kind = Some(kind);
+            self.due_ns = now.after_ms(REPORT_INTERVAL_MS);
             self.attempts = self.attempts.wrapping_add(1);
         }
         due

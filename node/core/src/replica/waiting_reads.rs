@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use crate::api::request::Read;
-use crate::desk::pending::{LevelWait, What};
-use crate::desk::{Desk, Routed};
+use crate::desk::pending::{LevelWait, WaitReason};
+use crate::desk::{RequestTracker, Routed};
 use crate::ids::RequestId;
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// The reads that wait for one replica.
 #[derive(Default)]
@@ -30,20 +30,20 @@ impl WaitingReads {
     /// Registers a read that waits for the replica to catch up.
     pub(crate) fn wait_for_replica(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         read: Read,
     ) {
         let wait = LevelWait::Read(routed.group, Box::new(read));
-        let deadline_ns = Node::answer_by(node.now, routed.deadline_ns);
-        self.wait_at_level(desk, routed, deadline_ns, wait);
+        let deadline_ns = NodeContext::respond_by_ns(node.now, routed.deadline_ns);
+        self.wait_at_level(tracker, routed, deadline_ns, wait);
     }
 
     /// Registers a request that waits for the replica until `deadline_ns`.
     pub(crate) fn wait_at_level(
         &mut self,
-        desk: &mut Desk,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         deadline_ns: u64,
         wait: LevelWait,
@@ -52,7 +52,7 @@ impl WaitingReads {
             deadline_ns,
             ..*routed
         };
-        let ticket = desk.ticket(&routed, What::Level(Box::new(wait)));
+        let ticket = tracker.register_request(&routed, WaitReason::Level(Box::new(wait)));
         self.tickets.extend(ticket);
     }
 
@@ -63,8 +63,8 @@ impl WaitingReads {
 
     /// Removes the reads that have already received a response, for example because their deadline
     /// passed.
-    pub(crate) fn remove_answered(&mut self, desk: &Desk) {
+    pub(crate) fn remove_finished(&mut self, tracker: &RequestTracker) {
         self.tickets
-            .retain(|ticket| desk.waiting.get(*ticket).is_some());
+            .retain(|ticket| tracker.waiters.get(*ticket).is_some());
     }
 }

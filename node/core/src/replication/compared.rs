@@ -4,29 +4,29 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
-use crate::ids::Side;
+use crate::ids::ReplicationSide;
 
 /// For each peer, the catalog revision at which the last completed round with it started.
 #[derive(Default)]
-pub(super) struct Compared {
-    done: BTreeMap<Side, u64>,
+pub(super) struct CompletedRounds {
+    by_peer: BTreeMap<ReplicationSide, u64>,
     /// The catalog revision at which the current round started.
-    began_at: u64,
+    start_revision: u64,
 }
 
-impl Compared {
-    pub(super) const fn begins(&mut self, catalog: &Catalog) {
-        self.began_at = catalog.revision;
+impl CompletedRounds {
+    pub(super) const fn record_start(&mut self, catalog: &Catalog) {
+        self.start_revision = catalog.revision;
     }
 
-    pub(super) fn ends(&mut self, side: Side) {
-        self.done.insert(side, self.began_at);
+    pub(super) fn record_completion(&mut self, side: ReplicationSide) {
+        self.by_peer.insert(side, self.start_revision);
     }
 
     /// Returns whether a round with `side` has completed that started at catalog revision `since`
     /// or later.
-    pub(super) fn has_compared(&self, side: Side, since: u64) -> bool {
-        let began = self.done.get(&side);
-        began.is_some_and(|began| *began >= since)
+    pub(super) fn has_completed_since(&self, side: ReplicationSide, since: u64) -> bool {
+        let revision = self.by_peer.get(&side);
+        revision.is_some_and(|revision| *revision >= since)
     }
 }

@@ -8,16 +8,16 @@ use crate::api::message::{PeerMessage, Replication};
 use crate::api::output::Outputs;
 use crate::catalog::Catalog;
 use crate::config::CoreConfig;
-use crate::ids::{GroupId, NodeId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::time::Now;
-use crate::time::stamps::Stamped;
+use crate::time::stamps::StampTime;
 
 /// The parts of the core that replication uses during one call.
 pub(crate) struct ReplicationContext<'a> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time in `now`.
-    pub(crate) is_certain: bool,
-    pub(crate) stamped: Stamped,
+    pub(crate) is_clock_certain: bool,
+    pub(crate) stamped: StampTime,
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) engine: &'a dyn Engine,
@@ -28,27 +28,33 @@ pub(crate) struct ReplicationContext<'a> {
     /// The number of views that the core may still open, if a message requests one.
     pub(crate) views_left: usize,
     /// The number of tombstones that may still be examined in this tick.
-    pub(crate) clears_left: usize,
+    pub(crate) cleanup_budget: usize,
     /// The core's outputs, to which messages are added.
     pub(crate) out: &'a mut Outputs,
 }
 
 /// A received replication message, with its source and the node to reply to.
-pub(crate) struct Arrived {
-    pub(crate) from: Side,
+pub(crate) struct InboundMessage {
+    pub(crate) from: ReplicationSide,
     pub(crate) reply_to: NodeId,
     pub(crate) body: Replication,
 }
 
 impl ReplicationContext<'_> {
     /// Sends `body` from the group `from` to `node`, a node of the peer `to`.
-    pub(super) fn send(&mut self, from: GroupId, to: Side, node: NodeId, body: Replication) {
+    pub(super) fn send(
+        &mut self,
+        from: GroupId,
+        to: ReplicationSide,
+        node: NodeId,
+        body: Replication,
+    ) {
         let message = PeerMessage::Replication {
             shard: from.shard,
             from: from.into(),
             to,
             reply_to: self.config.node,
-            passed: false,
+            forwarded: false,
             body,
         };
         self.out.messages.push((node, message));

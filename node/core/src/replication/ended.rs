@@ -12,58 +12,59 @@
 
 use super::ReplicationContext;
 use super::receiver::Receiver;
-use crate::catalog::ends::ends;
-use crate::catalog::level::Level;
+use crate::catalog::ends::peer_groups;
+use crate::catalog::level::FeatureLevel;
 use crate::consensus::Group;
-use crate::ids::Side;
+use crate::ids::ReplicationSide;
 use crate::time::MS;
-use crate::time::clocks::APART_MS;
+use crate::time::clocks::CLOCK_SKEW_MS_MAX;
 
 /// Selects the peers to run anti-entropy with in order to recover versions that expired too early.
 #[derive(Default)]
-pub(super) struct Ended {
+pub(super) struct EarlyExpiryRepair {
     /// The agreed clock at the last check, as an offset from the monotonic clock.
-    clock_ms: Option<u64>,
-    unasked: Vec<Side>,
+    clock_offset_ms: Option<u64>,
+    pending_peers: Vec<ReplicationSide>,
 }
 
-impl Ended {
+impl EarlyExpiryRepair {
     /// Records that an anti-entropy round with `side` has completed.
-    pub(super) fn asked(&mut self, side: Side) {
-        self.unasked.retain(|other| *other != side);
+    pub(super) fn mark_repaired(&mut self, side: ReplicationSide) {
+        self.pending_peers.retain(|other| *other != side);
     }
 
     /// Returns a zone for an anti-entropy round that may still store versions which expired here
     /// too early.
-    pub(super) fn seek_ended(
+    pub(super) fn next_peer(
         &mut self,
         group: &Group,
         receiver: &Receiver,
         context: &ReplicationContext<'_>,
-    ) -> Option<Side> {
-        if !context.is_certain || !revives(group) {
+    ) -> Option<ReplicationSide> {
+        if !context.is_clock_certain || !can_revive_versions(group) {
             return None;
         }
         let now = context.now;
         let log_ms = group.shard().map_or(0, |shard| shard.meta().hlc.wall_ms());
-        let is_ahead = log_ms > now.wall_ms.saturating_add(APART_MS);
-        let clock_ms = now.wall_ms.saturating_sub(now.mono_ns / MS);
-        let before = self.clock_ms.replace(clock_ms);
-        let went_back = before.is_none_or(|before| before > clock_ms.saturating_add(APART_MS));
+        let is_ahead = log_ms > now.wall_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+        let offset_ms = now.wall_ms.saturating_sub(now.mono_ns / MS);
+        let previous = self.clock_offset_ms.replace(offset_ms);
+        let went_back =
+            previous.is_none_or(|previous| previous > offset_ms.saturating_add(CLOCK_SKEW_MS_MAX));
         if is_ahead && went_back {
-            let others = ends(context.catalog, group.id);
-            self.unasked = others.map(|other| other.id.into()).collect();
+            let peers = peer_groups(context.catalog, group.id);
+            self.pending_peers = peers.map(|other| other.id.into()).collect();
         }
-        let mut unasked = self.unasked.iter();
-        let there = unasked.find(|side| receiver.is_reachable(**side, now));
-        there.copied()
+        let mut pending = self.pending_peers.iter();
+        let reachable = pending.find(|side| receiver.is_reachable(**side, now));
+        reachable.copied()
     }
 }
 
 /// Returns whether this group's feature level lets an anti-entropy join revive an expired version
 /// that is still live by the agreed clock.
-pub(super) fn revives(group: &Group) -> bool {
+pub(super) fn can_revive_versions(group: &Group) -> bool {
     group
         .shard()
-        .is_some_and(|shard| shard.meta().level >= Level::EARLY_ENDS)
+        .is_some_and(|shard| shard.meta().feature_level >= FeatureLevel::EARLY_EXPIRY_REPAIR)
 }

@@ -12,17 +12,17 @@ use meridian_causal::{Incarnation, VersionVector};
 use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
 use super::sender::Sender;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::ends::{before, ends, groups_of, takers};
-use crate::catalog::level::Level;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::ends::{peer_groups, same_shard_groups, source_keyspace, target_groups};
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{Catalog, Keyspace};
 use crate::consensus::{Group, Proposer};
 use crate::ids::GroupId;
 use crate::limits::TOMBSTONES_DROPPED_MAX;
 use crate::log::command::Op;
-use crate::shard::garbage::{Droppable, Said, Settled, Stability};
-use crate::shard::lost::Asked;
-use crate::shard::op_ids::Forgettable;
+use crate::shard::garbage::{DroppableKeys, GcHorizon, GcReport, StabilityTracker};
+use crate::shard::lost::LoserScan;
+use crate::shard::op_ids::EvictionLimits;
 use crate::shard::{Shard, lost, op_ids, outbox};
 
 /// The interval between two rounds of garbage collection.
@@ -30,7 +30,7 @@ const ROUND_MS: u64 = 1_000;
 
 /// The shorter interval while more tombstones are waiting than one entry can drop, for example
 /// after a day's sessions have all expired.
-const MORE_MS: u64 = 100;
+const BACKLOG_ROUND_MS: u64 = 100;
 
 /// When the outbox exceeds its bound, it is truncated to the newer half of each incarnation's
 /// effects.
@@ -38,24 +38,24 @@ const OVERFLOW_DIVISOR: u64 = 2;
 
 /// Returns whether the predecessor of the group's keyspace has a predecessor of its own that is
 /// still in the catalog.
-fn hears_of_older(catalog: &Catalog, id: GroupId) -> bool {
-    let before = |keyspace: &Keyspace| catalog.keyspaces.get(&keyspace.before?);
+fn has_two_predecessors(catalog: &Catalog, id: GroupId) -> bool {
+    let predecessor = |keyspace: &Keyspace| catalog.keyspaces.get(&keyspace.predecessor?);
     let own = catalog.keyspaces.get(&id.keyspace);
-    own.and_then(before).and_then(before).is_some()
+    own.and_then(predecessor).and_then(predecessor).is_some()
 }
 
 /// Finds the records that a shard no longer needs, and proposes their removal.
 #[derive(Default)]
 pub(super) struct GarbageCollector {
-    stability: Stability,
+    stability: StabilityTracker,
     /// The expiry report of each other zone's group. `expiry_stability` derives from these reports
     /// the bound that holds in all zones.
-    endings: BTreeMap<Incarnation, Said>,
-    endings_stable: Stability,
+    expiry_reports: BTreeMap<Incarnation, GcReport>,
+    expiry_stability: StabilityTracker,
     /// The time at which the next round is due.
     due_ns: u64,
     /// The key at which the next scan for LWW losers continues.
-    lost_from: Bytes,
+    loser_scan_from: Bytes,
 }
 
 impl GarbageCollector {
@@ -67,11 +67,11 @@ impl GarbageCollector {
         received: &VersionVector,
         nothing_ends_by_ms: u64,
     ) {
-        let said = Said {
+        let report = GcReport {
             received: received.clone(),
-            nothing_ends_by_ms,
+            no_expiry_until_ms: nothing_ends_by_ms,
         };
-        self.endings.insert(incarnation, said);
+        self.expiry_reports.insert(incarnation, report);
     }
 
     pub(super) fn collect_garbage(
@@ -81,12 +81,12 @@ impl GarbageCollector {
         sender: &Sender,
         context: &mut ReplicationContext<'_>,
     ) {
-        if context.now.mono_ns < self.due_ns || proposer.group().log().installing() {
+        if context.now.mono_ns < self.due_ns || proposer.group().log().is_installing() {
             return;
         }
         self.due_ns = context.now.after_ms(ROUND_MS);
         let own = context.catalog.keyspaces.get(&proposer.id().keyspace);
-        if own.is_none_or(|keyspace| keyspace.before.is_some() && !keyspace.is_open()) {
+        if own.is_none_or(|keyspace| keyspace.predecessor.is_some() && !keyspace.is_open()) {
             // The predecessor keyspace may still hold writes that are concurrent with any tombstone
             // here. (An unreachable deposed home zone is not known to have seen any tombstone, so
             // tombstones are kept in that case too. The outbox need not be kept, because no effects
@@ -94,55 +94,65 @@ impl GarbageCollector {
             return;
         }
         let everywhere = known_everywhere(proposer.group(), known, context);
-        if let Some(through) = trim_to(proposer.group(), sender, &everywhere, context) {
-            proposer.enqueue(Op::Trim { through });
+        if let Some(through) = outbox_trim_point(proposer.group(), sender, &everywhere, context) {
+            proposer.enqueue(Op::TrimOutbox { through });
         }
         let keyspace = context.catalog.keyspaces.get(&proposer.id().keyspace);
-        if keyspace.is_some_and(|keyspace| keyspace.restores().is_some()) {
+        if keyspace.is_some_and(|keyspace| keyspace.restore_target().is_some()) {
             // During a restore, a tombstone may arrive before an older version that was its
             // sibling.
             return;
         }
-        if hears_of_older(context.catalog, proposer.id()) {
-            self.forget_what_was_said(proposer.group(), known, context);
+        if has_two_predecessors(context.catalog, proposer.id()) {
+            self.forget_old_vectors(proposer.group(), known, context);
         }
         let stable = self.observe_stability(proposer.group(), known, context);
         let Some(shard) = proposer.shard() else {
             return;
         };
         let meta = shard.meta();
-        let eviction = op_ids::eviction(
+        let eviction = op_ids::plan_eviction(
             context.engine,
             meta,
             proposer.id(),
-            Forgettable {
-                beyond: context.config.bounds.op_ids_max,
-                settled_through: proposer.group().settled.through(context.now),
-                aged_through: proposer.group().aged.through(context.now),
+            EvictionLimits {
+                max_retained: context.config.bounds.op_ids_max,
+                settled_through: proposer
+                    .group()
+                    .min_retention
+                    .index_before_window(context.now),
+                aged_through: proposer
+                    .group()
+                    .max_retention
+                    .index_before_window(context.now),
             },
         );
-        let ended = self.observe_endings(proposer.group(), context);
+        let expired = self.observe_expiries(proposer.group(), context);
         let Some(shard) = proposer.shard_mut() else {
             return;
         };
-        let settled = Settled {
+        let settled = GcHorizon {
             stable: &stable,
-            ended: &ended,
-            through: context.tombstones_through,
+            peer_report: &expired,
+            mirrored_index: context.tombstones_through,
         };
-        let limit = TOMBSTONES_DROPPED_MAX.min(context.clears_left);
-        let dead = shard.droppable(context.engine, settled, limit);
-        let looked_at = dead.as_ref().map_or(0, |dead| dead.looked_at);
-        context.clears_left = context.clears_left.saturating_sub(looked_at);
-        self.tend_lost(proposer, &stable, context);
-        if let Some(Some(op)) = context.out.reported(eviction) {
+        let limit = TOMBSTONES_DROPPED_MAX.min(context.cleanup_budget);
+        let droppable = shard.find_droppable_keys(context.engine, settled, limit);
+        let scanned = droppable.as_ref().map_or(0, |droppable| droppable.examined);
+        context.cleanup_budget = context.cleanup_budget.saturating_sub(scanned);
+        self.collect_lww_losers(proposer, &stable, context);
+        if let Some(Some(op)) = context.out.ok_or_report(eviction) {
             proposer.enqueue(op);
         }
-        if let Some(Droppable { keys, more, .. }) = context.out.reported(dead)
+        if let Some(DroppableKeys {
+            keys,
+            has_more: more,
+            ..
+        }) = context.out.ok_or_report(droppable)
             && !keys.is_empty()
         {
             if more {
-                self.due_ns = context.now.after_ms(MORE_MS);
+                self.due_ns = context.now.after_ms(BACKLOG_ROUND_MS);
             }
             proposer.enqueue(Op::DropTombstones { keys });
         }
@@ -150,7 +160,7 @@ impl GarbageCollector {
 
     /// Scans the next keys in conflict for LWW losers. Proposes to start the retention time of new
     /// losers, and to drop those whose retention time has passed.
-    fn tend_lost(
+    fn collect_lww_losers(
         &mut self,
         proposer: &mut Proposer<'_>,
         stable: &VersionVector,
@@ -159,28 +169,33 @@ impl GarbageCollector {
         let Some(meta) = proposer.shard().map(Shard::meta) else {
             return;
         };
-        let Conflicts::Newest { keep_ms } = meta.shows else {
+        let ConflictPolicy::Newest { keep_ms } = meta.conflict_policy else {
             return;
         };
-        if meta.conflicts == 0 || !context.is_certain || meta.level < Level::AGREED_TIME {
+        if meta.conflicts == 0
+            || !context.is_clock_certain
+            || meta.feature_level < FeatureLevel::AGREED_TIME
+        {
             return;
         }
-        let asked = Asked {
-            from: &self.lost_from,
+        let scan = LoserScan {
+            from: &self.loser_scan_from,
             now_ms: context.now.wall_ms,
-            keep_ms,
+            retention_ms: keep_ms,
             stable,
-            by_age: context.config.planted.losers_by_age,
+            retain_by_write_time: context.config.injected_bugs.retain_losers_by_write_time,
         };
-        let found = lost::look(context.engine, proposer.id().into(), meta, asked);
-        let found = context.out.reported(found).unwrap_or_default();
-        self.lost_from = found.next;
-        if !found.lost.is_empty() {
-            proposer.enqueue(Op::Lost { keys: found.lost });
+        let found = lost::scan_losers(context.engine, proposer.id().into(), meta, scan);
+        let found = context.out.ok_or_report(found).unwrap_or_default();
+        self.loser_scan_from = found.next;
+        if !found.new_losers.is_empty() {
+            proposer.enqueue(Op::MarkLwwLosers {
+                keys: found.new_losers,
+            });
         }
         if !found.overdue.is_empty() {
             let keys = found.overdue;
-            proposer.enqueue(Op::DropLost { keys });
+            proposer.enqueue(Op::DropLwwLosers { keys });
         }
     }
 
@@ -190,17 +205,17 @@ impl GarbageCollector {
     /// This is needed while two home zones have been deposed in succession and the second is still
     /// receiving the writes of the first. Those writes may be concurrent with any tombstone here,
     /// regardless of the vectors that the second zone has reported so far.
-    fn forget_what_was_said(
+    fn forget_old_vectors(
         &mut self,
         group: &Group,
         known: &mut PeerVectors,
         context: &ReplicationContext<'_>,
     ) {
-        let before = before(context.catalog, group.id.keyspace);
-        for old in groups_of(context.catalog, before, group.id) {
+        let predecessor = source_keyspace(context.catalog, group.id.keyspace);
+        for old in same_shard_groups(context.catalog, predecessor, group.id) {
             known.remove(old.incarnation);
         }
-        self.stability = Stability::default();
+        self.stability = StabilityTracker::default();
     }
 
     /// Updates and returns the stable vector. It covers the writes that every zone has, and with
@@ -214,12 +229,12 @@ impl GarbageCollector {
         let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
             return VersionVector::default();
         };
-        let peers = ends(context.catalog, group.id).map(|end| end.incarnation);
+        let peers = peer_groups(context.catalog, group.id).map(|record| record.incarnation);
 
         self.stability
-            .observe(&received, peers, |peer| Said {
+            .observe(&received, peers, |peer| GcReport {
                 received: known.get(peer).cloned().unwrap_or_default(),
-                nothing_ends_by_ms: 0,
+                no_expiry_until_ms: 0,
             })
             .received
             .clone()
@@ -230,27 +245,27 @@ impl GarbageCollector {
     ///
     /// The time is capped at the agreed clock. A version with a later expiry time has expired too
     /// early here, and may still be revived.
-    fn observe_endings(&mut self, group: &Group, context: &ReplicationContext<'_>) -> Said {
+    fn observe_expiries(&mut self, group: &Group, context: &ReplicationContext<'_>) -> GcReport {
         let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
-            return Said::default();
+            return GcReport::default();
         };
-        let peers = ends(context.catalog, group.id).map(|end| end.incarnation);
+        let peers = peer_groups(context.catalog, group.id).map(|record| record.incarnation);
 
-        let said = |peer| self.endings.get(&peer).cloned().unwrap_or_default();
-        let stable = self.endings_stable.observe(&received, peers, said);
-        if context.config.planted.forget_expired_early.is_on() {
-            return Said {
-                nothing_ends_by_ms: u64::MAX,
+        let report = |peer| self.expiry_reports.get(&peer).cloned().unwrap_or_default();
+        let stable = self.expiry_stability.observe(&received, peers, report);
+        if context.config.injected_bugs.forget_expired_early.is_on() {
+            return GcReport {
+                no_expiry_until_ms: u64::MAX,
                 received,
             };
         }
-        let past_ms = if context.is_certain {
+        let agreed_ms = if context.is_clock_certain {
             context.now.wall_ms
         } else {
             0
         };
-        Said {
-            nothing_ends_by_ms: stable.nothing_ends_by_ms.min(past_ms),
+        GcReport {
+            no_expiry_until_ms: stable.no_expiry_until_ms.min(agreed_ms),
             ..stable.clone()
         }
     }
@@ -267,8 +282,8 @@ fn known_everywhere(
         return VersionVector::default();
     };
     let mut everywhere = shard.meta().received.clone();
-    for taker in takers(context.catalog, group.id) {
-        match known.get(taker.incarnation) {
+    for recipient in target_groups(context.catalog, group.id) {
+        match known.get(recipient.incarnation) {
             Some(vector) => everywhere.meet(vector),
             None => return VersionVector::default(),
         }
@@ -282,7 +297,7 @@ fn known_everywhere(
 /// outbox exceeds its bound, the vector also covers the older half of the retained effects. Effects
 /// that are missing from a view that another zone uses for anti-entropy are kept regardless of the
 /// bound (rule 11).
-fn trim_to(
+fn outbox_trim_point(
     group: &Group,
     sender: &Sender,
     everywhere: &VersionVector,
@@ -290,14 +305,14 @@ fn trim_to(
 ) -> Option<VersionVector> {
     let meta = group.shard()?.meta();
     let bounds = &context.config.bounds;
-    let over = meta.outbox_bytes > bounds.outbox_bytes_max;
-    let unwatched = outbox::beyond_watchers(context.engine, meta, group.id, bounds.watch_bytes);
-    let unwatched = context.out.reported(unwatched)?;
+    let is_over_bound = meta.outbox_bytes > bounds.outbox_bytes_max;
+    let unwatched = outbox::watch_trim_limit(context.engine, meta, group.id, bounds.watch_bytes);
+    let unwatched = context.out.ok_or_report(unwatched)?;
     let mut through = VersionVector::default();
     for (incarnation, received) in meta.received.iter() {
         let floor = meta.outbox_floor.get(incarnation);
         let mut target = everywhere.get(incarnation).min(unwatched.get(incarnation));
-        if over {
+        if is_over_bound {
             let half = received.saturating_sub(floor) / OVERFLOW_DIVISOR;
             target = target.max(
                 floor

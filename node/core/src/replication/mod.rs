@@ -47,34 +47,39 @@ use anti_entropy::AntiEntropy;
 use garbage::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector};
 use peer_vectors::PeerVectors;
-use quarantine::{may_receive, may_send};
+use quarantine::{can_receive, can_send};
 use receiver::Receiver;
-use refill::Refill;
-use seeding::seed_of;
+use refill::RebuildProgress;
+use seeding::seed_mirror;
 use sender::Sender;
 
 use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::ends::{groups_of, peer};
+use crate::catalog::ends::{find_peer, same_shard_groups};
 use crate::consensus::events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
-use crate::ids::{GroupId, KeyspaceId, NodeId, Side};
-use crate::limits::REPLICATION_CHUNKS_READ;
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationSide};
+use crate::limits::BACKLOG_CHUNKS_PER_ACK;
 use crate::time::Now;
 
-pub(crate) use context::{Arrived, ReplicationContext};
+pub(crate) use context::{InboundMessage, ReplicationContext};
 
 /// Returns whether group `id` accepts messages from `from`, which must be a current peer or the
 /// mirror that seeds the group.
 ///
 /// This excludes another keyspace that is not, or is no longer, the group's successor or
 /// predecessor. Messages from a zone that is being retired are ignored as well.
-fn has_to_do(context: &ReplicationContext<'_>, id: GroupId, from: Side) -> bool {
+fn is_accepted_source(
+    context: &ReplicationContext<'_>,
+    id: GroupId,
+    from: ReplicationSide,
+) -> bool {
     let catalog = context.catalog;
-    let is_mirror = seed_of(catalog, id).is_some_and(|(side, _)| side == from);
-    let is_lost = catalog.is_retiring(from.zone) && !context.config.planted.heed_retired.is_on();
-    (is_mirror || peer(catalog, id, from).is_some()) && !is_lost
+    let is_mirror = seed_mirror(catalog, id).is_some_and(|(side, _)| side == from);
+    let is_retiring =
+        catalog.is_retiring(from.zone) && !context.config.injected_bugs.accept_retired_zone.is_on();
+    (is_mirror || find_peer(catalog, id, from).is_some()) && !is_retiring
 }
 
 /// A leader's volatile replication state for one shard. It dispatches messages, ticks and applied
@@ -84,32 +89,32 @@ pub(crate) struct Replicator {
     sender: Sender,
     receiver: Receiver,
     anti_entropy: AntiEntropy,
-    garbage: GarbageCollector,
-    refill: Refill,
+    gc: GarbageCollector,
+    rebuild: RebuildProgress,
     known: PeerVectors,
 }
 
 impl Replicator {
     /// Updates the replication state for a command that was applied in the current turn.
-    pub(crate) fn applied(&mut self, applied: AppliedCommand) {
-        if let Some(left) = applied.left {
+    pub(crate) fn record_applied(&mut self, applied: AppliedCommand) {
+        if let Some(previous) = applied.previous_incarnation {
             // The group has changed its incarnation, so the subscribers, the effect cache and the
             // open views refer to writes by outdated dots.
-            self.begin_anew();
-            self.known.remove(left);
+            self.reset();
+            self.known.remove(previous);
         }
-        self.sender.fresh |= !applied.effects.is_empty();
-        self.receiver.refused(&applied.rewind);
+        self.sender.has_new_effects |= !applied.effects.is_empty();
+        self.receiver.record_rejected_merges(&applied.rewind);
         if applied.is_leader {
-            let of_own = |(dot, _): &(Dot, Effect)| dot.incarnation == applied.own;
+            let is_own = |(dot, _): &(Dot, Effect)| dot.incarnation == applied.incarnation;
             self.sender
-                .ring
-                .extend(applied.effects.into_iter().filter(of_own));
+                .cache
+                .extend(applied.effects.into_iter().filter(is_own));
         }
     }
 
     /// Discards all state except the version vectors that other groups have reported.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn reset(&mut self) {
         let known = std::mem::take(&mut self.known);
         *self = Self {
             known,
@@ -119,30 +124,30 @@ impl Replicator {
 
     /// Handles proposals that Raft rejected: their effects must be requested again. They may have
     /// included joins of anti-entropy, so a running round restarts.
-    pub(crate) fn proposals_lost(&mut self) {
+    pub(crate) fn handle_lost_proposals(&mut self) {
         self.anti_entropy.cancel_round();
         self.receiver.forget_proposed();
     }
 
     /// Handles one replication message. Must be called only on a leader whose state is current.
-    pub(crate) fn replication_receive(
+    pub(crate) fn receive(
         &mut self,
         proposer: &mut Proposer<'_>,
-        arrived: Arrived,
+        message: InboundMessage,
         context: &mut ReplicationContext<'_>,
     ) {
-        if !may_receive(proposer, &arrived, context) {
+        if !can_receive(proposer, &message, context) {
             return;
         }
-        let Arrived {
+        let InboundMessage {
             from,
             reply_to,
             body,
-        } = arrived;
-        if !has_to_do(context, proposer.id(), from) {
+        } = message;
+        if !is_accepted_source(context, proposer.id(), from) {
             return;
         }
-        self.note_arrival(proposer, from, &body, context.now);
+        self.record_arrival(proposer, from, &body, context.now);
         match body {
             Replication::Subscribe {
                 received,
@@ -150,13 +155,13 @@ impl Replicator {
                 relay,
                 rewind,
                 incarnation,
-                nothing_ends_by_ms,
+                no_expiry_by_ms: nothing_ends_by_ms,
             } => {
                 for (group, vector) in &known {
-                    self.known.learn(*group, vector);
+                    self.known.record(*group, vector);
                 }
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
-                    self.garbage
+                    self.gc
                         .record_expiries(incarnation, &received, nothing_ends_by_ms);
                 }
                 let subscription = sender::Subscription {
@@ -165,7 +170,7 @@ impl Replicator {
                     rewind,
                     incarnation,
                 };
-                self.subscribed(proposer, from, reply_to, subscription, context);
+                self.handle_subscribe(proposer, from, reply_to, subscription, context);
             }
             Replication::Effects {
                 incarnation,
@@ -178,38 +183,38 @@ impl Replicator {
                     first,
                     effects,
                 };
-                self.effects_arrived(proposer, from, reply_to, delivery, &received, context);
+                self.handle_effects(proposer, from, reply_to, delivery, &received, context);
             }
-            Replication::MustCompare
-            | Replication::CompareOpened { .. }
-            | Replication::CompareRanges { .. }
-            | Replication::CompareStates { .. }
-            | Replication::CompareRecalled { .. }
-            | Replication::CompareLost { .. } => {
-                self.receiver.heard(from, reply_to, context.now);
+            Replication::NeedsAntiEntropy
+            | Replication::AntiEntropyOpened { .. }
+            | Replication::AntiEntropyRanges { .. }
+            | Replication::AntiEntropyStates { .. }
+            | Replication::AntiEntropyOpIds { .. }
+            | Replication::AntiEntropyLost { .. } => {
+                self.receiver.record_responder(from, reply_to, context.now);
                 let (anti_entropy, receiver) = (&mut self.anti_entropy, &mut self.receiver);
-                anti_entropy.compare_answered(proposer, receiver, from, body, context);
+                anti_entropy.handle_response(proposer, receiver, from, body, context);
             }
-            Replication::CompareOpen { .. }
-            | Replication::CompareHashes { .. }
-            | Replication::CompareFetch { .. }
-            | Replication::CompareRecall { .. } => {
+            Replication::AntiEntropyOpen { .. }
+            | Replication::AntiEntropyHashes { .. }
+            | Replication::AntiEntropyFetch { .. }
+            | Replication::AntiEntropyFetchOpIds { .. } => {
                 self.sender
-                    .compare_asked(proposer, from, reply_to, body, context);
+                    .serve_anti_entropy(proposer, from, reply_to, body, context);
             }
         }
     }
 
     /// Records that a message arrived from a peer, and wakes the group. A periodic subscription
     /// that reports the same vector as this group's does not wake it.
-    fn note_arrival(
+    fn record_arrival(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: Side,
+        from: ReplicationSide,
         body: &Replication,
         now: Now,
     ) {
-        self.receiver.arrived(from, now);
+        self.receiver.record_arrival(from, now);
         if let Replication::Subscribe {
             incarnation,
             received,
@@ -217,7 +222,7 @@ impl Replicator {
         } = body
             && proposer.group().disk_lost
         {
-            self.refill.hear(*incarnation, received);
+            self.rebuild.record_target(*incarnation, received);
         }
         let own = proposer.shard().map(|shard| &shard.meta().received);
         if !matches!(body, Replication::Subscribe { received, .. } if Some(received) == own) {
@@ -226,109 +231,111 @@ impl Replicator {
     }
 
     /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
-    fn subscribed(
+    fn handle_subscribe(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: Side,
+        from: ReplicationSide,
         reply_to: NodeId,
         subscription: sender::Subscription,
         context: &mut ReplicationContext<'_>,
     ) {
-        let group = peer(context.catalog, proposer.id(), from);
+        let group = find_peer(context.catalog, proposer.id(), from);
         if group.is_none_or(|group| group.incarnation != subscription.incarnation) {
             // The catalog does not have this incarnation yet, or no longer has it, so its vector
             // must be ignored.
             return;
         }
         self.known
-            .learn(subscription.incarnation, &subscription.received);
+            .record(subscription.incarnation, &subscription.received);
         self.sender
-            .subscribed(from, reply_to, subscription, context.now);
-        self.sender.pump(
+            .handle_subscription(from, reply_to, subscription, context.now);
+        self.sender.send_to(
             proposer,
             &mut self.receiver,
             from,
-            REPLICATION_CHUNKS_READ,
+            BACKLOG_CHUNKS_PER_ACK,
             context,
         );
     }
 
     /// Handles a batch of effects, and the sending group's version vector that accompanies it.
-    fn effects_arrived(
+    fn handle_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: Side,
+        from: ReplicationSide,
         reply_to: NodeId,
         delivery: receiver::Delivery,
         received: &VersionVector,
         context: &mut ReplicationContext<'_>,
     ) {
-        self.receiver.heard(from, reply_to, context.now);
-        let group = peer(context.catalog, proposer.id(), from);
+        self.receiver.record_responder(from, reply_to, context.now);
+        let group = find_peer(context.catalog, proposer.id(), from);
         // A vector that has none of the peer's own writes may predate the peer's current
         // incarnation.
         let group = group.filter(|group| received.get(group.incarnation) > 0);
         if let Some(incarnation) = group.map(|group| group.incarnation) {
-            self.known.learn(incarnation, received);
+            self.known.record(incarnation, received);
             let sender = &mut self.sender;
-            if sender.acknowledged_beside(from, reply_to, incarnation, received, context.now) {
-                sender.pump(
+            if sender.handle_piggybacked_ack(from, reply_to, incarnation, received, context.now) {
+                sender.send_to(
                     proposer,
                     &mut self.receiver,
                     from,
-                    REPLICATION_CHUNKS_READ,
+                    BACKLOG_CHUNKS_PER_ACK,
                     context,
                 );
             }
         }
         self.receiver
-            .take_effects(proposer, from, delivery, context.now);
+            .receive_effects(proposer, from, delivery, context.now);
     }
 
     /// Sends newly applied effects and due acknowledgements after a turn, and advances
     /// anti-entropy.
-    pub(crate) fn replication_flush(
+    pub(crate) fn flush(
         &mut self,
         proposer: &mut Proposer<'_>,
         context: &mut ReplicationContext<'_>,
     ) {
-        if !proposer.group().established()
+        if !proposer.group().has_committed_in_term()
             || proposer.shard().is_none()
-            || proposer.group().quarantined()
+            || proposer.group().is_quarantined()
         {
             return;
         }
-        if std::mem::take(&mut self.sender.fresh) {
-            self.sender.pump_all(proposer, &mut self.receiver, context);
+        if std::mem::take(&mut self.sender.has_new_effects) {
+            self.sender
+                .send_to_all(proposer, &mut self.receiver, context);
         }
         self.receiver
             .acknowledge(proposer, &mut self.known, context);
         self.anti_entropy
-            .compare_proceed(proposer.group(), &mut self.receiver, context);
+            .advance_after_turn(proposer.group(), &mut self.receiver, context);
     }
 
     /// Runs the periodic work: subscriptions, retries and garbage collection.
-    pub(crate) fn replication_tick(
+    pub(crate) fn tick(
         &mut self,
         proposer: &mut Proposer<'_>,
         context: &mut ReplicationContext<'_>,
     ) {
-        if !proposer.group().established()
+        if !proposer.group().has_committed_in_term()
             || proposer.shard().is_none()
-            || !may_send(proposer, context)
+            || !can_send(proposer, context)
         {
             return;
         }
         self.anti_entropy
             .start_seeding(proposer.group(), &mut self.receiver, context);
-        if std::mem::take(&mut self.sender.fresh) {
+        if std::mem::take(&mut self.sender.has_new_effects) {
             // Send new effects now at the latest, even if they missed the core's batched send.
-            self.sender.pump_all(proposer, &mut self.receiver, context);
+            self.sender
+                .send_to_all(proposer, &mut self.receiver, context);
         }
         if !self
             .anti_entropy
             .seeding
-            .awaits_states(proposer.group(), context)
+            .is_awaiting_states(proposer.group(), context)
         {
             self.receiver
                 .subscribe_due(proposer, &mut self.known, context);
@@ -336,53 +343,53 @@ impl Replicator {
         self.sender
             .resend_due(proposer, &mut self.receiver, context);
         self.anti_entropy
-            .compare_retry(proposer, &mut self.receiver, context);
+            .retry_or_resume(proposer, &mut self.receiver, context);
         self.anti_entropy
             .start_expiry_repair(proposer.group(), &mut self.receiver, context);
         self.sender.close_idle_views(context.now);
-        self.garbage
+        self.gc
             .collect_garbage(proposer, &mut self.known, &self.sender, context);
     }
 
     /// Starts an anti-entropy round with `side`, unless a round is in progress.
-    pub(crate) fn compare_start(
+    pub(crate) fn start_anti_entropy(
         &mut self,
         group: &Group,
-        side: Side,
+        side: ReplicationSide,
         context: &mut ReplicationContext<'_>,
     ) {
         self.anti_entropy
-            .compare_start(group, &mut self.receiver, side, context);
+            .start_round(group, &mut self.receiver, side, context);
     }
 }
 
 // Read-only accessors for the other components.
 impl Replicator {
     /// Returns the number of views that are open for other zones' anti-entropy rounds.
-    pub(crate) fn views(&self) -> usize {
+    pub(crate) fn open_view_count(&self) -> usize {
         self.sender.views.len()
     }
 
     /// Returns the version vector that the group with this incarnation is known to hold.
-    pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&VersionVector> {
+    pub(crate) fn known_vector(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.known.get(incarnation)
     }
 
     /// Returns whether the other zones have all of this group's writes, and this group needs
     /// nothing from them.
-    pub(crate) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         let receiver = &self.receiver;
-        receiver.is_quiet
-            && !receiver.is_to_acknowledge()
-            && !self.sender.fresh
-            && self.views() == 0
+        receiver.is_idle
+            && !receiver.has_pending_ack()
+            && !self.sender.has_new_effects
+            && self.open_view_count() == 0
     }
 
     /// Returns whether there are applied effects to send to other zones, or received effects to
     /// acknowledge.
-    pub(crate) fn has_news(&self, group: &Group) -> bool {
-        let has_news = self.sender.fresh || self.receiver.is_to_acknowledge();
-        has_news && group.established()
+    pub(crate) fn has_pending_sends(&self, group: &Group) -> bool {
+        let has_pending = self.sender.has_new_effects || self.receiver.has_pending_ack();
+        has_pending && group.has_committed_in_term()
     }
 
     /// Returns whether this group is running an anti-entropy round.
@@ -392,59 +399,59 @@ impl Replicator {
 
     /// Returns whether an anti-entropy round with `side` has completed that started at catalog
     /// revision `since` or later.
-    pub(crate) fn has_compared(&self, side: Side, since: u64) -> bool {
-        self.anti_entropy.compared.has_compared(side, since)
+    pub(crate) fn has_completed_round(&self, side: ReplicationSide, since: u64) -> bool {
+        self.anti_entropy.completed.has_completed_since(side, since)
     }
 
     /// Returns the version vector of the mirror generation from which this group was seeded, if
     /// any.
-    pub(crate) const fn seeded(&self) -> Option<&VersionVector> {
-        self.anti_entropy.seeding.seeded()
+    pub(crate) const fn seed_vector(&self) -> Option<&VersionVector> {
+        self.anti_entropy.seeding.seed_vector()
     }
 
     /// Returns whether a successor group has the old groups' op ids, or will receive them without a
     /// further anti-entropy round.
-    pub(crate) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
-        self.anti_entropy.seeding.has_recalled(group, catalog)
+    pub(crate) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
+        self.anti_entropy.seeding.has_old_op_ids(group, catalog)
     }
 
     /// Returns whether a group that lost its disks has received all the writes that each other zone
     /// had. `rebuild` defines the condition.
-    pub(crate) fn has_all_of_others(
+    pub(crate) fn is_rebuilt(
         &self,
         group: &Group,
         received: &VersionVector,
         catalog: &Catalog,
     ) -> bool {
-        self.refill.has_all_of_others(group, received, catalog)
+        self.rebuild.is_complete(group, received, catalog)
     }
 
     /// Returns whether every group of this shard in the keyspace `predecessor` has sent a message
     /// recently.
-    pub(crate) fn hears_all(
+    pub(crate) fn can_reach_old_groups(
         &self,
         group: &Group,
         catalog: &Catalog,
-        before: KeyspaceId,
+        predecessor: KeyspaceId,
         now: Now,
     ) -> bool {
         let receiver = &self.receiver;
-        groups_of(catalog, Some(before), group.id)
+        same_shard_groups(catalog, Some(predecessor), group.id)
             .all(|old| receiver.is_reachable(old.id.into(), now))
     }
 
     /// Returns the join of the vectors that this shard's groups in the keyspace `predecessor` have
     /// reported, or `None` if any of them has not reported yet.
-    pub(crate) fn told_before(
+    pub(crate) fn old_groups_vector(
         &self,
         group: &Group,
         catalog: &Catalog,
-        before: KeyspaceId,
+        predecessor: KeyspaceId,
     ) -> Option<VersionVector> {
-        let mut told = VersionVector::new();
-        for old in groups_of(catalog, Some(before), group.id) {
-            told.join(self.known(old.incarnation)?);
+        let mut joined = VersionVector::new();
+        for old in same_shard_groups(catalog, Some(predecessor), group.id) {
+            joined.join(self.known_vector(old.incarnation)?);
         }
-        Some(told)
+        Some(joined)
     }
 }

@@ -23,7 +23,7 @@ impl PeerVectors {
     }
 
     /// Records that the group with this incarnation holds at least `vector`.
-    pub(super) fn learn(&mut self, incarnation: Incarnation, vector: &VersionVector) {
+    pub(super) fn record(&mut self, incarnation: Incarnation, vector: &VersionVector) {
         self.vectors.entry(incarnation).or_default().join(vector);
     }
 

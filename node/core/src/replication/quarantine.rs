@@ -17,11 +17,11 @@
 
 use meridian_causal::{CausalContext, Incarnation, VersionVector};
 
-use super::{Arrived, ReplicationContext};
+use super::{InboundMessage, ReplicationContext};
 use crate::api::message::Replication;
 use crate::api::output::Notice;
-use crate::catalog::ends::others;
-use crate::catalog::level::Level;
+use crate::catalog::ends::other_zone_groups;
+use crate::catalog::level::FeatureLevel;
 use crate::consensus::{Group, Proposer};
 use crate::log::command::Op;
 use crate::shard::Shard;
@@ -32,28 +32,30 @@ use crate::store::meta::ShardMeta;
 ///
 /// That message and all later ones must be dropped, because other zones' effects may have replaced
 /// writes that have the same dots as this group's new writes.
-pub(super) fn may_receive(
+pub(super) fn can_receive(
     proposer: &mut Proposer<'_>,
-    arrived: &Arrived,
+    message: &InboundMessage,
     context: &mut ReplicationContext<'_>,
 ) -> bool {
-    if !proposer.group().alone() {
+    if !proposer.group().is_only_voter() {
         return true;
     }
     let Some((given, meta)) = proposer
         .group()
-        .history
-        .given()
+        .rollback_detector
+        .max_sent_counter()
         .zip(proposer.shard().map(Shard::meta))
     else {
         return false;
     };
-    if proposer.group().quarantined() {
+    if proposer.group().is_quarantined() {
         return false;
     }
-    if !contradicts(&arrived.body, meta, given) {
-        if let Replication::Subscribe { .. } | Replication::Effects { .. } = &arrived.body {
-            proposer.history_mut().hear(arrived.from.zone);
+    if !proves_rollback(&message.body, meta, given) {
+        if let Replication::Subscribe { .. } | Replication::Effects { .. } = &message.body {
+            proposer
+                .rollback_detector_mut()
+                .record_zone_report(message.from.zone);
         }
         return true;
     }
@@ -61,81 +63,85 @@ pub(super) fn may_receive(
         "group {} was started from an outdated copy of its store: the copy shows writes sent up to sequence number {given}, but \
              zone {} has already received later writes from the group",
         proposer.id(),
-        arrived.from.zone
+        message.from.zone
     );
     context.out.notices.push(Notice::Damaged { detail });
-    proposer.history_mut().contradicted = true;
-    leave_incarnation(proposer, context);
+    proposer.rollback_detector_mut().is_rolled_back = true;
+    advance_quarantine(proposer, context);
     false
 }
 
 /// Returns whether this leader may send replication messages. In quarantine, takes the next step
 /// towards a new incarnation and returns false.
-pub(super) fn may_send(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) -> bool {
-    if !proposer.group().alone() {
+pub(super) fn can_send(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) -> bool {
+    if !proposer.group().is_only_voter() {
         return true;
     }
-    if proposer.group().history.base().is_none() {
+    if proposer.group().rollback_detector.start_counter().is_none() {
         return false;
     }
-    proposer.history_mut().tick(context.now);
-    let named = named_incarnation(proposer.group(), context);
+    proposer.rollback_detector_mut().tick(context.now);
+    let in_catalog = catalog_incarnation(proposer.group(), context);
     let Some(meta) = proposer.shard().map(Shard::meta) else {
         return false;
     };
     // This node's catalog may predate the last change of incarnation, so ignore former
     // incarnations.
-    let displaced =
-        named.is_some_and(|named| named != meta.incarnation && !meta.former.contains(&named));
-    if proposer.group().quarantined() || displaced {
-        leave_incarnation(proposer, context);
+    let is_replaced = in_catalog.is_some_and(|in_catalog| {
+        in_catalog != meta.incarnation && !meta.former_incarnations.contains(&in_catalog)
+    });
+    if proposer.group().is_quarantined() || is_replaced {
+        advance_quarantine(proposer, context);
         return false;
     }
     true
 }
 
 /// Returns whether the group may send its own writes to other zones.
-pub(super) fn may_offer(group: &Group, context: &ReplicationContext<'_>) -> bool {
-    let zones = others(context.catalog, group.id).map(|other| other.id.zone);
-    !group.alone() || group.history.may_offer(zones, context.now)
+pub(super) fn can_send_own_writes(group: &Group, context: &ReplicationContext<'_>) -> bool {
+    let zones = other_zone_groups(context.catalog, group.id).map(|other| other.id.zone);
+    !group.is_only_voter() || group.rollback_detector.can_send(zones, context.now)
 }
 
 /// Takes the next step out of quarantine. The steps are to log the quarantine, to request a new
 /// incarnation from the control group, and to adopt that incarnation.
-fn leave_incarnation(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) {
-    let named = named_incarnation(proposer.group(), context);
+fn advance_quarantine(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) {
+    let in_catalog = catalog_incarnation(proposer.group(), context);
     let Some((resume, meta)) = proposer
         .group()
-        .history
-        .base()
+        .rollback_detector
+        .start_counter()
         .zip(proposer.shard().map(Shard::meta))
     else {
         return;
     };
-    let (own, logged) = (meta.incarnation, meta.quarantined.is_some());
-    let is_old = meta.level < Level::AGREED_TIME;
-    let takes = named.filter(|named| meta.may_become(*named));
-    let stale = named.is_none_or(|named| meta.former.contains(&named));
-    if !logged {
+    let (own, is_logged) = (meta.incarnation, meta.quarantined.is_some());
+    let is_old_level = meta.feature_level < FeatureLevel::AGREED_TIME;
+    let adoptable = in_catalog.filter(|in_catalog| meta.can_become(*in_catalog));
+    let is_stale =
+        in_catalog.is_none_or(|in_catalog| meta.former_incarnations.contains(&in_catalog));
+    if !is_logged {
         proposer.enqueue(Op::Quarantine {
             incarnation: own,
             resume,
         });
     }
-    if let Some(new) = takes {
+    if let Some(new) = adoptable {
         // Clients may retry operations that took effect after the copy was made, so raise the op id
         // floor first.
-        if proposer.forget_before(context.stamped) || is_old {
+        if proposer.mark_op_ids_lost(context.stamped) || is_old_level {
             proposer.enqueue(Op::TakeIncarnation { old: own, new });
         }
     } else {
-        let replace = named.filter(|_| !stale).unwrap_or(own);
-        proposer.history_mut().wish(replace, context.now);
+        let replace = in_catalog.filter(|_| !is_stale).unwrap_or(own);
+        proposer
+            .rollback_detector_mut()
+            .request_new_incarnation(replace, context.now);
     }
 }
 
 /// Returns the incarnation that the catalog has on record for this group.
-fn named_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<Incarnation> {
+fn catalog_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<Incarnation> {
     let id = group.id;
     let record = context.catalog.group_of(id.keyspace, id.shard, id.zone)?;
     (record.id == id).then_some(record.incarnation)
@@ -143,43 +149,46 @@ fn named_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<
 
 /// Returns whether a message proves that the store was rolled back: it refers to more of this
 /// group's writes than `sent_max`, the most that any other zone can have received from this store.
-fn contradicts(body: &Replication, meta: &ShardMeta, given: u64) -> bool {
+fn proves_rollback(body: &Replication, meta: &ShardMeta, sent_max: u64) -> bool {
     let own = meta.incarnation;
     let made = meta.received.get(own);
-    let exceeds = |vector: &VersionVector| vector.get(own) > given;
+    let exceeds = |vector: &VersionVector| vector.get(own) > sent_max;
     match body {
         Replication::Subscribe {
             received, known, ..
         } => {
             // The peer's vector for this group may be an echo of this group's own report, which
             // includes all writes that were made, not only those that were sent.
-            let told = known.iter().any(|(group, vector)| {
-                let most = if *group == own { made } else { given };
-                vector.get(own) > most
+            let known_exceeds = known.iter().any(|(group, vector)| {
+                let limit = if *group == own { made } else { sent_max };
+                vector.get(own) > limit
             });
-            exceeds(received) || told
+            exceeds(received) || known_exceeds
         }
         Replication::Effects {
             effects, received, ..
         } => {
             // A client may take a causal context from this zone to another before the write itself
             // is replicated there, so compare contexts with the writes that were made.
-            let replaced = |context: &CausalContext| {
+            let context_exceeds = |context: &CausalContext| {
                 let mut dots = context.dots().iter();
                 context.vector().get(own) > made
                     || dots.any(|dot| dot.incarnation == own && dot.counter > made)
             };
-            exceeds(received) || effects.iter().any(|effect| replaced(&effect.replaced))
+            exceeds(received)
+                || effects
+                    .iter()
+                    .any(|effect| context_exceeds(&effect.replaced))
         }
-        Replication::CompareOpened { snapshot, .. } => exceeds(snapshot),
-        Replication::MustCompare
-        | Replication::CompareOpen { .. }
-        | Replication::CompareHashes { .. }
-        | Replication::CompareRanges { .. }
-        | Replication::CompareFetch { .. }
-        | Replication::CompareStates { .. }
-        | Replication::CompareRecall { .. }
-        | Replication::CompareRecalled { .. }
-        | Replication::CompareLost { .. } => false,
+        Replication::AntiEntropyOpened { snapshot, .. } => exceeds(snapshot),
+        Replication::NeedsAntiEntropy
+        | Replication::AntiEntropyOpen { .. }
+        | Replication::AntiEntropyHashes { .. }
+        | Replication::AntiEntropyRanges { .. }
+        | Replication::AntiEntropyFetch { .. }
+        | Replication::AntiEntropyStates { .. }
+        | Replication::AntiEntropyFetchOpIds { .. }
+        | Replication::AntiEntropyOpIds { .. }
+        | Replication::AntiEntropyLost { .. } => false,
     }
 }

@@ -9,10 +9,10 @@ use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
-use crate::catalog::ends::{givers, peer};
+use crate::catalog::ends::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};
-use crate::ids::{GroupId, NodeId, Side};
-use crate::limits::REPLICATION_EVERY_MS;
+use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::limits::REPLICATION_INTERVAL_MS;
 use crate::time::Now;
 
 /// If an incarnation makes no progress for this long although another zone holds more of its
@@ -20,11 +20,11 @@ use crate::time::Now;
 const RELAY_AFTER_MS: u64 = 700;
 
 /// If a node of another zone does not respond for this long, the next replica is tried.
-const NODE_SILENT_MS: u64 = 1_000;
+const NODE_TIMEOUT_MS: u64 = 1_000;
 
 /// The interval between identical subscriptions while neither group has effects for the other.
 /// Senders drop a subscriber after 3 s without a subscription, and one subscription may be lost.
-const QUIET_MS: u64 = 800;
+const IDLE_INTERVAL_MS: u64 = 800;
 
 /// A peer that has sent nothing for this long counts as unreachable. While an old group is
 /// unreachable, its successors do not count as filled.
@@ -32,14 +32,14 @@ const REACHABLE_MS: u64 = 2_000;
 
 /// The minimum interval between acknowledgements to one zone, unless `ACKNOWLEDGE_EFFECTS` effects
 /// have arrived.
-const ACKNOWLEDGE_MS: u64 = REPLICATION_EVERY_MS;
+const ACKNOWLEDGE_MS: u64 = REPLICATION_INTERVAL_MS;
 
 /// The number of newly received effects that triggers an immediate acknowledgement.
 const ACKNOWLEDGE_EFFECTS: u64 = 256;
 
 /// The interval between reports to a zone of the time up to which no live version expires here.
 /// Each report needs a disk lookup.
-const ENDINGS_MS: u64 = 1_000;
+const EXPIRY_REPORT_MS: u64 = 1_000;
 
 /// The minimum interval between two rewind requests to one zone, so that the effects sent after the
 /// first request have time to arrive.
@@ -48,15 +48,15 @@ const REWIND_MS: u64 = 300;
 /// The receiving state of one shard's leader.
 #[derive(Default)]
 pub(super) struct Receiver {
-    sources: BTreeMap<Side, Source>,
+    sources: BTreeMap<ReplicationSide, Source>,
     /// For each incarnation, the last sequence number that was proposed in this term.
     proposed: BTreeMap<Incarnation, u64>,
     /// For each incarnation of which another zone holds more, the sequence number that has been
     /// received here, and the time since which it has not advanced.
     stalled: BTreeMap<Incarnation, (u64, Now)>,
-    rewind_wanted: bool,
+    needs_rewind: bool,
     /// Whether every peer has the same vector as this group, and has been notified of that.
-    pub(super) is_quiet: bool,
+    pub(super) is_idle: bool,
 }
 
 /// The receiver's state for one peer that sends effects.
@@ -66,28 +66,28 @@ struct Source {
     node: Option<NodeId>,
     /// A round-robin counter that selects the replica to try when no node responds.
     attempt: usize,
-    heard_at: Now,
+    responded_at: Now,
     /// The time at which the last message of any kind arrived from the peer, including requests.
     arrived_at: Option<Now>,
     sent_at: Option<Now>,
     unacknowledged: usize,
     /// The number of other groups' effects that this group had received when it last sent its
     /// vector to the peer.
-    told: u64,
+    reported_count: u64,
     /// The fingerprint of the vectors in the last subscription, and the number of consecutive
     /// subscriptions with that fingerprint.
-    said: (u64, u32),
+    last_report: (u64, u32),
     rewound_at: Option<Now>,
     rewind: bool,
     /// The time at which the next expiry report to the peer is due.
-    endings_due_ns: u64,
+    expiry_report_due_ns: u64,
 }
 
 /// The result of processing a batch of received effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum DeliveryOutcome {
     /// Every effect of the batch has been applied already, or is queued for the log.
-    All,
+    Accepted,
     /// Effects that precede the batch are missing.
     Gap,
 }
@@ -100,71 +100,75 @@ pub(super) struct Delivery {
 }
 
 impl Source {
-    fn says_again(&mut self, says: u64) {
-        let repeats = if self.said.0 == says { self.said.1 } else { 0 };
-        self.said = (says, repeats.saturating_add(1));
+    fn record_report(&mut self, fingerprint: u64) {
+        let repeats = if self.last_report.0 == fingerprint {
+            self.last_report.1
+        } else {
+            0
+        };
+        self.last_report = (fingerprint, repeats.saturating_add(1));
     }
 
     /// Returns whether vectors with this fingerprint were sent at least twice. A single message may
     /// have been lost.
-    const fn has_heard(&self, says: u64) -> bool {
-        self.said.0 == says && self.said.1 > 1
+    const fn has_repeated_report(&self, fingerprint: u64) -> bool {
+        self.last_report.0 == fingerprint && self.last_report.1 > 1
     }
 }
 
 impl Receiver {
-    pub(super) fn heard(&mut self, side: Side, node: NodeId, now: Now) {
+    pub(super) fn record_responder(&mut self, side: ReplicationSide, node: NodeId, now: Now) {
         let source = self.sources.entry(side).or_default();
         source.node = Some(node);
-        source.heard_at = now;
+        source.responded_at = now;
     }
 
     /// Records that a message arrived from a peer.
-    pub(super) fn arrived(&mut self, side: Side, now: Now) {
+    pub(super) fn record_arrival(&mut self, side: ReplicationSide, now: Now) {
         self.sources.entry(side).or_default().arrived_at = Some(now);
     }
 
     /// Returns whether a message has arrived from a peer recently.
-    pub(super) fn is_reachable(&self, side: Side, now: Now) -> bool {
+    pub(super) fn is_reachable(&self, side: ReplicationSide, now: Now) -> bool {
         let arrived_at = self.sources.get(&side).and_then(|source| source.arrived_at);
         arrived_at.is_some_and(|at| now.mono_ns < at.after_ms(REACHABLE_MS))
     }
 
-    pub(super) fn is_to_acknowledge(&self) -> bool {
+    pub(super) fn has_pending_ack(&self) -> bool {
         let mut sources = self.sources.values();
-        self.rewind_wanted || sources.any(|source| source.unacknowledged > 0 || source.rewind)
+        self.needs_rewind || sources.any(|source| source.unacknowledged > 0 || source.rewind)
     }
 
     /// Records that apply rejected merges of these incarnations because of a gap, and schedules a
     /// rewind.
-    pub(super) fn refused(&mut self, incarnations: &[Incarnation]) {
+    pub(super) fn record_rejected_merges(&mut self, incarnations: &[Incarnation]) {
         for incarnation in incarnations {
             self.proposed.remove(incarnation);
-            self.rewind_wanted = true;
+            self.needs_rewind = true;
         }
     }
 
     pub(super) fn forget_proposed(&mut self) {
         self.proposed.clear();
-        self.rewind_wanted = true;
+        self.needs_rewind = true;
     }
 
     /// Proposes the effects that continue this group's vector, or schedules a rewind if there is a
     /// gap (protocol rule 8).
-    pub(super) fn take_effects(
+    pub(super) fn receive_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: Side,
+        side: ReplicationSide,
         delivery: Delivery,
         now: Now,
     ) {
         let count = delivery.effects.len();
-        let Some(taken) = self.merge_new(proposer, delivery) else {
+        let Some(outcome) = self.merge_new_effects(proposer, delivery) else {
             return;
         };
         let source = self.sources.entry(side).or_default();
         source.unacknowledged = source.unacknowledged.saturating_add(count);
-        if taken == Taken::Gap {
+        if outcome == DeliveryOutcome::Gap {
             let waited = source
                 .rewound_at
                 .is_none_or(|at| now.mono_ns >= at.after_ms(REWIND_MS));
@@ -174,44 +178,44 @@ impl Receiver {
 
     /// Queues the effects of `delivery` that are new to this group for merging. Returns `None` if
     /// the group accepts none of the batch at present, whether or not there is a gap.
-    pub(super) fn merge_new(
+    pub(super) fn merge_new_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
         delivery: Delivery,
-    ) -> Option<Taken> {
+    ) -> Option<DeliveryOutcome> {
         let meta = proposer.shard()?.meta();
         let Delivery {
             incarnation,
             first,
             effects,
         } = delivery;
-        let blocked = meta.compare.as_ref().is_some_and(|compare| {
+        let is_blocked = meta.anti_entropy.as_ref().is_some_and(|compare| {
             compare.snapshot.get(incarnation) > meta.received.get(incarnation)
         });
-        if incarnation == meta.incarnation || blocked || first == 0 {
+        if incarnation == meta.incarnation || is_blocked || first == 0 {
             return None;
         }
         let received = meta.received.get(incarnation);
-        let have = self
+        let accepted = self
             .proposed
             .get(&incarnation)
             .copied()
             .unwrap_or(0)
             .max(received);
-        if first > have.saturating_add(1) {
-            return Some(Taken::Gap);
+        if first > accepted.saturating_add(1) {
+            return Some(DeliveryOutcome::Gap);
         }
         let skip =
-            usize::try_from(have.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
-        let rest: Vec<Effect> = effects.into_iter().skip(skip).collect();
-        if rest.is_empty() {
-            return Some(Taken::All);
+            usize::try_from(accepted.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
+        let new_effects: Vec<Effect> = effects.into_iter().skip(skip).collect();
+        if new_effects.is_empty() {
+            return Some(DeliveryOutcome::Accepted);
         }
-        let last = have.saturating_add(u64::try_from(rest.len()).unwrap_or(u64::MAX));
+        let last = accepted.saturating_add(u64::try_from(new_effects.len()).unwrap_or(u64::MAX));
         self.proposed.insert(incarnation, last);
-        let first = have.saturating_add(1);
-        proposer.enqueue_merge(incarnation, first, rest);
-        Some(Taken::All)
+        let first = accepted.saturating_add(1);
+        proposer.enqueue_merge(incarnation, first, new_effects);
+        Some(DeliveryOutcome::Accepted)
     }
 
     /// Sends an acknowledgement to each zone from which enough effects have arrived, or whose last
@@ -226,20 +230,20 @@ impl Receiver {
         context: &mut ReplicationContext<'_>,
     ) {
         let now = context.now;
-        let merging = !proposer.group().merges.is_empty();
-        let received = received_of_others(proposer.group());
-        let all = std::mem::take(&mut self.rewind_wanted);
+        let is_merging = !proposer.group().merges.is_empty();
+        let received = remote_effect_count(proposer.group());
+        let rewind_all = std::mem::take(&mut self.needs_rewind);
         let mut due = Vec::new();
         for (side, source) in &mut self.sources {
-            source.rewind |= all;
+            source.rewind |= rewind_all;
             let waited = source
                 .sent_at
                 .is_none_or(|at| now.mono_ns >= at.after_ms(ACKNOWLEDGE_MS));
-            let news = received.saturating_sub(source.told);
-            let ripe = source.unacknowledged > 0
-                && (waited || news >= ACKNOWLEDGE_EFFECTS)
-                && (news > 0 || !merging);
-            if source.rewind || ripe {
+            let new_count = received.saturating_sub(source.reported_count);
+            let is_due = source.unacknowledged > 0
+                && (waited || new_count >= ACKNOWLEDGE_EFFECTS)
+                && (new_count > 0 || !is_merging);
+            if source.rewind || is_due {
                 due.push(*side);
             }
         }
@@ -248,13 +252,13 @@ impl Receiver {
 
     /// Records that this group's vector was sent to `side` together with effects, so the effects
     /// that it covers need no separate acknowledgement.
-    pub(super) fn told(&mut self, group: &Group, side: Side) {
-        let (told, merging) = (received_of_others(group), !group.merges.is_empty());
+    pub(super) fn record_piggybacked_ack(&mut self, group: &Group, side: ReplicationSide) {
+        let (count, is_merging) = (remote_effect_count(group), !group.merges.is_empty());
         let Some(source) = self.sources.get_mut(&side) else {
             return;
         };
-        source.told = told;
-        if !merging {
+        source.reported_count = count;
+        if !is_merging {
             source.unacknowledged = 0;
         }
     }
@@ -268,27 +272,27 @@ impl Receiver {
     ) {
         let now = context.now;
         let interval = context.config.timing.exchange_interval_ms;
-        let says = says(proposer.group(), known);
-        let sides: Vec<(Side, bool)> = givers(context.catalog, proposer.id())
+        let fingerprint = vectors_fingerprint(proposer.group(), known);
+        let sides: Vec<(ReplicationSide, bool)> = source_groups(context.catalog, proposer.id())
             .map(|group| {
                 (
                     group.id.into(),
-                    is_level_with(proposer.group(), known, group.incarnation),
+                    is_in_sync_with(proposer.group(), known, group.incarnation),
                 )
             })
             .collect();
-        let (mut due, mut all_quiet) = (Vec::new(), true);
-        for (side, is_level) in sides {
+        let (mut due, mut all_idle) = (Vec::new(), true);
+        for (side, is_in_sync) in sides {
             let source = self.sources.entry(side).or_default();
             let waited = |ms| {
                 source
                     .sent_at
                     .is_none_or(|at| now.mono_ns >= at.after_ms(ms))
             };
-            let is_quiet = is_level && source.has_heard(says);
-            all_quiet &= is_quiet;
-            let interval = if is_quiet {
-                interval.max(QUIET_MS)
+            let is_idle = is_in_sync && source.has_repeated_report(fingerprint);
+            all_idle &= is_idle;
+            let interval = if is_idle {
+                interval.max(IDLE_INTERVAL_MS)
             } else {
                 interval
             };
@@ -296,7 +300,7 @@ impl Receiver {
                 due.push(side);
             }
         }
-        self.is_quiet = all_quiet;
+        self.is_idle = all_idle;
         self.subscribe_to(proposer, known, &due, context);
     }
 
@@ -304,7 +308,7 @@ impl Receiver {
         &mut self,
         proposer: &mut Proposer<'_>,
         known: &mut PeerVectors,
-        sides: &[Side],
+        sides: &[ReplicationSide],
         context: &mut ReplicationContext<'_>,
     ) {
         if sides.is_empty() {
@@ -315,18 +319,18 @@ impl Receiver {
         };
         let (incarnation, received) = (shard.meta().incarnation, shard.meta().received.clone());
         let fenced: Vec<ZoneId> = shard.meta().fenced_zones().collect();
-        known.learn(incarnation, &received);
-        self.note_stalls(known, &received, &fenced, context.now);
-        let (told, merging) = (
-            received_of_others(proposer.group()),
+        known.record(incarnation, &received);
+        self.track_stalls(known, &received, &fenced, context.now);
+        let (count, is_merging) = (
+            remote_effect_count(proposer.group()),
             !proposer.group().merges.is_empty(),
         );
-        let says = says(proposer.group(), known);
+        let fingerprint = vectors_fingerprint(proposer.group(), known);
         for side in sides {
-            let Some(node) = self.node_of(proposer.id(), *side, context) else {
+            let Some(node) = self.target_node(proposer.id(), *side, context) else {
                 continue;
             };
-            let relay = self.relay_from(proposer.group(), known, *side, context);
+            let relay = self.incarnations_to_relay(proposer.group(), known, *side, context);
             let source = self.sources.entry(*side).or_default();
             // The first subscription always rewinds, because a store that has just been opened may
             // be an older copy.
@@ -337,22 +341,22 @@ impl Receiver {
                 source.rewound_at
             };
             source.sent_at = Some(context.now);
-            source.told = told;
-            source.says_again(says);
-            let tells_endings = context.now.mono_ns >= source.endings_due_ns;
-            if tells_endings {
-                source.endings_due_ns = context.now.after_ms(ENDINGS_MS);
+            source.reported_count = count;
+            source.record_report(fingerprint);
+            let reports_expiry = context.now.mono_ns >= source.expiry_report_due_ns;
+            if reports_expiry {
+                source.expiry_report_due_ns = context.now.after_ms(EXPIRY_REPORT_MS);
             }
-            if !merging {
+            if !is_merging {
                 source.unacknowledged = 0;
             }
             let (received, known) = (received.clone(), known.all().clone());
-            let nothing_ends_by_ms = if tells_endings {
+            let nothing_ends_by_ms = if reports_expiry {
                 let shard = proposer.shard_mut();
                 shard.and_then(|shard| {
                     context
                         .out
-                        .reported(shard.nothing_ends_by_ms(context.engine))
+                        .ok_or_report(shard.no_expiry_until_ms(context.engine))
                 })
             } else {
                 None
@@ -363,7 +367,7 @@ impl Receiver {
                 relay,
                 rewind,
                 incarnation,
-                nothing_ends_by_ms,
+                no_expiry_by_ms: nothing_ends_by_ms,
             };
             context.send(proposer.id(), *side, node, body);
         }
@@ -371,15 +375,15 @@ impl Receiver {
 
     /// Returns the node of a peer group to send to: the node that responded last if it did so
     /// recently, and otherwise each replica in round-robin order.
-    pub(super) fn node_of(
+    pub(super) fn target_node(
         &mut self,
         id: GroupId,
-        side: Side,
+        side: ReplicationSide,
         context: &ReplicationContext<'_>,
     ) -> Option<NodeId> {
-        let group = peer(context.catalog, id, side)?;
+        let group = find_peer(context.catalog, id, side)?;
         let source = self.sources.entry(side).or_default();
-        if context.now.mono_ns < source.heard_at.after_ms(NODE_SILENT_MS)
+        if context.now.mono_ns < source.responded_at.after_ms(NODE_TIMEOUT_MS)
             && let Some(node) = source.node
         {
             return Some(node);
@@ -393,7 +397,7 @@ impl Receiver {
 
     /// Records since when each incarnation has made no progress although another zone holds more of
     /// its effects.
-    fn note_stalls(
+    fn track_stalls(
         &mut self,
         known: &PeerVectors,
         received: &VersionVector,
@@ -414,23 +418,23 @@ impl Receiver {
         let stalled = &mut self.stalled;
         stalled.retain(|incarnation, _| ahead.contains(incarnation));
         for incarnation in ahead {
-            let stands = received.get(incarnation);
-            let entry = stalled.entry(incarnation).or_insert((stands, now));
-            if entry.0 != stands {
-                *entry = (stands, now);
+            let position = received.get(incarnation);
+            let entry = stalled.entry(incarnation).or_insert((position, now));
+            if entry.0 != position {
+                *entry = (position, now);
             }
         }
     }
 
     /// Returns the stalled incarnations that `side` should relay in addition to its own effects.
-    fn relay_from(
+    fn incarnations_to_relay(
         &self,
         group: &Group,
         known: &PeerVectors,
-        side: Side,
+        side: ReplicationSide,
         context: &ReplicationContext<'_>,
     ) -> Vec<Incarnation> {
-        let Some(other) = peer(context.catalog, group.id, side) else {
+        let Some(other) = find_peer(context.catalog, group.id, side) else {
             return Vec::new();
         };
         let Some(theirs) = known.get(other.incarnation) else {
@@ -438,18 +442,19 @@ impl Receiver {
         };
         let own = group.shard().map(|shard| shard.meta().incarnation);
         let stalled = self.stalled.iter();
-        let long =
+        let overdue =
             stalled.filter(|(_, (_, since))| context.now.mono_ns >= since.after_ms(RELAY_AFTER_MS));
-        long.filter(|(incarnation, (stands, _))| {
-            theirs.get(**incarnation) > *stands && Some(**incarnation) != own
-        })
-        .map(|(incarnation, _)| *incarnation)
-        .collect()
+        overdue
+            .filter(|(incarnation, (position, _))| {
+                theirs.get(**incarnation) > *position && Some(**incarnation) != own
+            })
+            .map(|(incarnation, _)| *incarnation)
+            .collect()
     }
 }
 
 /// Returns the total number of effects that this group has received from other groups.
-fn received_of_others(group: &Group) -> u64 {
+fn remote_effect_count(group: &Group) -> u64 {
     group.shard().map_or(0, |shard| {
         let meta = shard.meta();
         let others = meta.received.iter();
@@ -460,7 +465,7 @@ fn received_of_others(group: &Group) -> u64 {
 
 /// Returns whether the group with this incarnation is known to have exactly the same vector as this
 /// group.
-fn is_level_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
+fn is_in_sync_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
     let theirs = known.get(incarnation);
     let own = group.shard().map(|shard| &shard.meta().received);
     theirs.is_some() && theirs == own
@@ -468,7 +473,7 @@ fn is_level_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -
 
 /// Returns a fingerprint of all vectors that a subscription reports. Their sum is sufficient,
 /// because vectors only grow.
-fn says(group: &Group, known: &PeerVectors) -> u64 {
+fn vectors_fingerprint(group: &Group, known: &PeerVectors) -> u64 {
     let own = group.shard().map(|shard| &shard.meta().received);
     let all = known.all().values().chain(own);
     let counters = all.flat_map(|vector| vector.iter().map(|(_, counter)| counter));

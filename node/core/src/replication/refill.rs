@@ -20,37 +20,37 @@ use crate::consensus::Group;
 /// The vectors that the other zones' groups first reported to this leader, which a rebuild must
 /// reach.
 #[derive(Debug, Default)]
-pub(super) struct Refill {
-    wanted: BTreeMap<Incarnation, VersionVector>,
+pub(super) struct RebuildProgress {
+    targets: BTreeMap<Incarnation, VersionVector>,
 }
 
-impl Refill {
-    pub(super) fn hear(&mut self, from: Incarnation, received: &VersionVector) {
-        self.wanted.entry(from).or_insert_with(|| received.clone());
+impl RebuildProgress {
+    pub(super) fn record_target(&mut self, from: Incarnation, received: &VersionVector) {
+        self.targets.entry(from).or_insert_with(|| received.clone());
     }
 
-    fn has_all_of(&self, other: &GroupRecord, received: &VersionVector) -> bool {
-        let wanted = self.wanted.get(&other.incarnation);
-        wanted.is_some_and(|wanted| received.includes(wanted))
+    fn has_caught_up_with(&self, other: &GroupRecord, received: &VersionVector) -> bool {
+        let target = self.targets.get(&other.incarnation);
+        target.is_some_and(|target| received.includes(target))
     }
 
     /// Returns whether `received` covers the first reported vector of every other zone that counts.
     ///
     /// Never true for a home zone. Only a mirror can have the writes that a home zone acknowledged,
     /// and a mirror is promoted instead.
-    pub(super) fn has_all_of_others(
+    pub(super) fn is_complete(
         &self,
         group: &Group,
         received: &VersionVector,
         catalog: &Catalog,
     ) -> bool {
-        let others = || ends::others(catalog, group.id);
-        let whole = || others().filter(|other| !other.disk_lost);
-        if whole().next().is_none() {
+        let others = || ends::other_zone_groups(catalog, group.id);
+        let intact = || others().filter(|other| !other.disk_lost);
+        if intact().next().is_none() {
             return others().next().is_some();
         }
-        let staying = || whole().filter(|other| !catalog.is_retiring(other.id.zone));
-        let has_all = |other| self.has_all_of(other, received);
-        staying().next().is_some() && staying().all(has_all)
+        let required = || intact().filter(|other| !catalog.is_retiring(other.id.zone));
+        let is_covered = |other| self.has_caught_up_with(other, received);
+        required().next().is_some() && required().all(is_covered)
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Replicator;
 use super::receiver::Delivery;
-use crate::api::backup::{Received, Restored};
-use crate::catalog::conflicts::Conflicts;
+use crate::api::backup::{RestoreBatch, RestoreProgress};
+use crate::catalog::conflicts::ConflictPolicy;
 use crate::consensus::Proposer;
 use crate::log::command::Op;
 
@@ -16,14 +16,14 @@ impl Replicator {
     pub(crate) fn restore(
         &mut self,
         proposer: &mut Proposer<'_>,
-        restored: Restored,
-        shows: Conflicts,
-    ) -> Received {
+        restored: RestoreBatch,
+        policy: ConflictPolicy,
+    ) -> RestoreProgress {
         let Some(meta) = proposer.shard().map(crate::shard::Shard::meta) else {
-            return Received::default();
+            return RestoreProgress::default();
         };
-        let (floor_ms, is_ready) = (meta.op_floor_ms, meta.shows == shows);
-        let received = Received {
+        let (floor_ms, is_ready) = (meta.op_floor_ms, meta.conflict_policy == policy);
+        let received = RestoreProgress {
             through: meta.received.get(restored.incarnation),
             op_floor_ms: if is_ready { floor_ms } else { 0 },
         };
@@ -33,7 +33,7 @@ impl Replicator {
                 floor_ms: restored.op_floor_ms,
             });
         }
-        self.receiver.merge_new(
+        self.receiver.merge_new_effects(
             proposer,
             Delivery {
                 incarnation: restored.incarnation,

@@ -12,17 +12,17 @@
 use std::collections::BTreeSet;
 
 use crate::ids::GroupId;
-use crate::limits::REPLICATION_EVERY_MS;
+use crate::limits::REPLICATION_INTERVAL_MS;
 use crate::time::Now;
 
 /// The groups that have replication messages to send, and the earliest time of the next send.
 #[derive(Debug, Default)]
-pub(crate) struct Rhythm {
+pub(crate) struct SendBatcher {
     unsent: BTreeSet<GroupId>,
     due_ns: u64,
 }
 
-impl Rhythm {
+impl SendBatcher {
     /// Returns the time of the next send in monotonic nanoseconds, or `None` if no group has
     /// anything to send.
     pub(crate) fn due_ns(&self) -> Option<u64> {
@@ -44,7 +44,7 @@ impl Rhythm {
         if self.unsent.is_empty() || now.mono_ns < self.due_ns {
             return BTreeSet::new();
         }
-        self.due_ns = now.after_ms(REPLICATION_EVERY_MS);
+        self.due_ns = now.after_ms(REPLICATION_INTERVAL_MS);
         std::mem::take(&mut self.unsent)
     }
 }

@@ -13,33 +13,33 @@ use crate::api::write::Effect;
 
 /// The maximum size of the cached effects per shard, in bytes. Older effects are read from the
 /// outbox.
-const RING_BYTES_MAX: usize = 2 << 20;
+const CACHE_BYTES_MAX: usize = 2 << 20;
 
 /// A size-bounded cache of recently applied effects, by incarnation and sequence number.
 #[derive(Default)]
-pub(super) struct Ring {
+pub(super) struct EffectCache {
     effects: BTreeMap<Incarnation, VecDeque<(u64, Effect)>>,
     bytes: usize,
 }
 
-impl Ring {
+impl EffectCache {
     pub(super) fn extend(&mut self, effects: impl Iterator<Item = (Dot, Effect)>) {
         for (dot, effect) in effects {
-            let of = self.effects.entry(dot.incarnation).or_default();
-            if of
+            let queue = self.effects.entry(dot.incarnation).or_default();
+            if queue
                 .back()
                 .is_some_and(|(last, _)| last.saturating_add(1) != dot.counter)
             {
                 self.bytes = self
                     .bytes
-                    .saturating_sub(of.iter().map(|(_, effect)| effect.encoded_bytes()).sum());
-                of.clear();
+                    .saturating_sub(queue.iter().map(|(_, effect)| effect.encoded_bytes()).sum());
+                queue.clear();
             }
             self.bytes = self.bytes.saturating_add(effect.encoded_bytes());
-            of.push_back((dot.counter, effect));
+            queue.push_back((dot.counter, effect));
         }
-        while self.bytes > RING_BYTES_MAX {
-            let Some(longest) = self.effects.values_mut().max_by_key(|of| of.len()) else {
+        while self.bytes > CACHE_BYTES_MAX {
+            let Some(longest) = self.effects.values_mut().max_by_key(|queue| queue.len()) else {
                 break;
             };
             let Some((_, dropped)) = longest.pop_front() else {
@@ -50,11 +50,11 @@ impl Ring {
     }
 
     /// Returns the effect that follows sequence number `after`, if it is cached.
-    pub(super) fn next(&self, incarnation: Incarnation, after: u64) -> Option<&Effect> {
-        let of = self.effects.get(&incarnation)?;
-        let first = of.front().map(|(counter, _)| *counter)?;
+    pub(super) fn effect_after(&self, incarnation: Incarnation, after: u64) -> Option<&Effect> {
+        let queue = self.effects.get(&incarnation)?;
+        let first = queue.front().map(|(counter, _)| *counter)?;
         let skip = after.saturating_add(1).checked_sub(first)?;
-        let (_, effect) = of.get(usize::try_from(skip).ok()?)?;
+        let (_, effect) = queue.get(usize::try_from(skip).ok()?)?;
         Some(effect)
     }
 
@@ -67,15 +67,19 @@ impl Ring {
         after: u64,
         max_bytes: usize,
     ) -> Option<Vec<Effect>> {
-        let of = self.effects.get(&incarnation)?;
-        let first = of.front().map(|(counter, _)| *counter)?;
+        let queue = self.effects.get(&incarnation)?;
+        let first = queue.front().map(|(counter, _)| *counter)?;
         let skip = after.saturating_add(1).checked_sub(first)?;
         let mut bytes = 0_usize;
         let mut found = Vec::new();
-        for (_, effect) in of.iter().skip(usize::try_from(skip).ok()?) {
+        for (_, effect) in queue.iter().skip(usize::try_from(skip).ok()?) {
             bytes = bytes.saturating_add(effect.encoded_bytes());
-            let full = bytes > max_bytes && !found.is_empty();
-            if full && !found.last().is_some_and(|last| effect.continues(last)) {
+            let is_full = bytes > max_bytes && !found.is_empty();
+            if is_full
+                && !found
+                    .last()
+                    .is_some_and(|last| effect.is_same_transaction(last))
+            {
                 break;
             }
             found.push(effect.clone());

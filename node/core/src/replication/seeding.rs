@@ -21,62 +21,66 @@
 use meridian_causal::VersionVector;
 
 use super::ReplicationContext;
-use crate::catalog::ends::{before, groups_of, peer};
+use crate::catalog::ends::{find_peer, same_shard_groups, source_keyspace};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
-use crate::ids::{GroupId, NodeId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::time::Now;
 
 /// If the mirror has not opened a generation after this long, the group skips it, unless the mirror
 /// is being promoted.
-const SEED_MS_MAX: u64 = 3_000;
+const MIRROR_TIMEOUT_MS: u64 = 3_000;
 
 /// The progress of filling a successor group from its zone's mirror or from an old group.
 #[derive(Default)]
 pub(super) struct Seeding {
     /// The vector of the mirror's generation, once this group holds all of that generation.
-    done: Option<VersionVector>,
-    since: Option<Now>,
+    seed_vector: Option<VersionVector>,
+    waiting_since: Option<Now>,
     /// Whether the mirror was skipped because it has no generation to offer.
-    skipped: bool,
+    is_mirror_skipped: bool,
     /// Whether the op ids that an old group stores have been received.
-    recalled: bool,
+    has_op_ids: bool,
 }
 
 impl Seeding {
     /// Returns whether anti-entropy must fetch all op ids, rather than only those of missing
     /// effects.
-    pub(super) const fn recalls_all(&self) -> bool {
-        self.done.is_some() && !self.recalled
+    pub(super) const fn needs_all_op_ids(&self) -> bool {
+        self.seed_vector.is_some() && !self.has_op_ids
     }
 
     /// Returns the vector of the mirror generation that this group holds completely, if the group
     /// was seeded from a mirror.
-    pub(super) const fn seeded(&self) -> Option<&VersionVector> {
-        self.done.as_ref()
+    pub(super) const fn seed_vector(&self) -> Option<&VersionVector> {
+        self.seed_vector.as_ref()
     }
 
     /// Returns whether the group must receive key states before it subscribes to effects.
-    pub(super) fn awaits_states(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
-        self.awaits_seed(group, context) || self.lacks_all(group, context.catalog)
+    pub(super) fn is_awaiting_states(
+        &self,
+        group: &Group,
+        context: &ReplicationContext<'_>,
+    ) -> bool {
+        self.is_awaiting_mirror(group, context) || self.is_empty_successor(group, context.catalog)
     }
 
     /// Returns whether the group takes over from old groups and has received nothing from them yet.
-    fn lacks_all(&self, group: &Group, catalog: &Catalog) -> bool {
+    fn is_empty_successor(&self, group: &Group, catalog: &Catalog) -> bool {
         let meta = group.shard().map(crate::shard::Shard::meta);
 
         let has_nothing = meta.is_some_and(|meta| meta.received.is_empty());
         has_nothing
-            && self.done.is_none()
-            && !self.recalled
+            && self.seed_vector.is_none()
+            && !self.has_op_ids
             && old_groups(catalog, group.id).next().is_some()
     }
 
     /// Returns whether the group must be seeded from a mirror before it contacts the old groups.
-    fn awaits_seed(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
-        let settled = self.done.is_some() || self.skipped;
-        !settled && seed_of(context.catalog, group.id).is_some()
+    fn is_awaiting_mirror(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
+        let is_done = self.seed_vector.is_some() || self.is_mirror_skipped;
+        !is_done && seed_mirror(context.catalog, group.id).is_some()
     }
 
     /// Returns the mirror or old group to run anti-entropy with next, if any. Skips a mirror that
@@ -84,20 +88,21 @@ impl Seeding {
     ///
     /// `try_cancel` cancels the round with that mirror, and returns false if the round has already
     /// begun.
-    pub(super) fn seed_tick(
+    pub(super) fn next_source(
         &mut self,
         group: &Group,
         context: &ReplicationContext<'_>,
-        gives_up_opening: impl FnOnce(Side) -> bool,
-    ) -> Option<Side> {
-        let seed = seed_of(context.catalog, group.id).filter(|_| self.awaits_seed(group, context));
+        try_cancel: impl FnOnce(ReplicationSide) -> bool,
+    ) -> Option<ReplicationSide> {
+        let seed = seed_mirror(context.catalog, group.id)
+            .filter(|_| self.is_awaiting_mirror(group, context));
         let Some((side, _)) = seed else {
-            return self.recall(group, context);
+            return self.old_group_source(group, context);
         };
-        let since = *self.since.get_or_insert(context.now);
-        let long = context.now.mono_ns >= since.after_ms(SEED_MS_MAX);
-        if long && !is_promoted(context.catalog, group.id) && gives_up_opening(side) {
-            self.skipped = true;
+        let since = *self.waiting_since.get_or_insert(context.now);
+        let timed_out = context.now.mono_ns >= since.after_ms(MIRROR_TIMEOUT_MS);
+        if timed_out && !is_promoted(context.catalog, group.id) && try_cancel(side) {
+            self.is_mirror_skipped = true;
             return None;
         }
         Some(side)
@@ -105,59 +110,71 @@ impl Seeding {
 
     /// Returns an old group to run anti-entropy with, if this group is missing all key states or
     /// the stored op ids. Prefers the old group in this node's zone.
-    fn recall(&self, group: &Group, context: &ReplicationContext<'_>) -> Option<Side> {
-        if !self.recalls_all() && !self.lacks_all(group, context.catalog) {
+    fn old_group_source(
+        &self,
+        group: &Group,
+        context: &ReplicationContext<'_>,
+    ) -> Option<ReplicationSide> {
+        if !self.needs_all_op_ids() && !self.is_empty_successor(group, context.catalog) {
             return None;
         }
         let zone = context.catalog.nodes.get(&context.config.node);
         let zone = zone.map(|node| node.zone);
         let old = old_groups(context.catalog, group.id);
         let nearest = old.min_by_key(|old| Some(old.id.zone) != zone);
-        nearest.map(|old| Side::from(old.id))
+        nearest.map(|old| ReplicationSide::from(old.id))
     }
 
     /// Returns whether the old groups' op ids have arrived, or will arrive without an additional
     /// round because the group is not seeded from a mirror.
-    pub(super) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
-        seed_of(catalog, group.id).is_none() || self.skipped || self.recalled
+    pub(super) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
+        seed_mirror(catalog, group.id).is_none() || self.is_mirror_skipped || self.has_op_ids
     }
 
     /// Records that an anti-entropy round with `side` has completed.
-    pub(super) fn compared_with(&mut self, group: &Group, side: Side, catalog: &Catalog) {
-        let is_old = peer(catalog, group.id, side).is_some() && side.keyspace != group.id.keyspace;
-        self.recalled |= is_old;
+    pub(super) fn record_completed_round(
+        &mut self,
+        group: &Group,
+        side: ReplicationSide,
+        catalog: &Catalog,
+    ) {
+        let is_old =
+            find_peer(catalog, group.id, side).is_some() && side.keyspace != group.id.keyspace;
+        self.has_op_ids |= is_old;
     }
 
     /// Handles the vector `snapshot` of a view that `side` has opened. If `side` is the seeding
     /// mirror and this group already holds everything in the vector, completes the seeding and
     /// returns true.
-    pub(super) fn has_seed(
+    pub(super) fn try_complete_seed(
         &mut self,
         group: &Group,
-        side: Side,
+        side: ReplicationSide,
         snapshot: &VersionVector,
         catalog: &Catalog,
     ) -> bool {
-        let is_seed = seed_of(catalog, group.id).is_some_and(|(seed, _)| seed == side);
+        let is_seed = seed_mirror(catalog, group.id).is_some_and(|(seed, _)| seed == side);
         let meta = group.shard().map(crate::shard::Shard::meta);
-        let has = is_seed
-            && meta.is_some_and(|meta| meta.compare.is_none() && meta.received.includes(snapshot));
-        if has {
-            self.done = Some(snapshot.clone());
+        let is_complete = is_seed
+            && meta.is_some_and(|meta| {
+                meta.anti_entropy.is_none() && meta.received.includes(snapshot)
+            });
+        if is_complete {
+            self.seed_vector = Some(snapshot.clone());
         }
-        has
+        is_complete
     }
 }
 
 /// Returns the mirror from which a successor group is seeded, as its replication endpoint and its
 /// node.
-pub(super) fn seed_of(catalog: &Catalog, id: GroupId) -> Option<(Side, NodeId)> {
+pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(ReplicationSide, NodeId)> {
     let own = catalog.keyspaces.get(&id.keyspace)?;
-    let before = own.before.filter(|_| !own.is_open())?;
-    let mirrored = mirror_zones(catalog, before).contains(&id.zone);
-    let node = mirror_node(catalog, (before, id.shard), id.zone).filter(|_| mirrored)?;
-    let side = Side {
-        keyspace: before,
+    let predecessor = own.predecessor.filter(|_| !own.is_open())?;
+    let is_mirrored = mirror_zones(catalog, predecessor).contains(&id.zone);
+    let node = mirror_node(catalog, (predecessor, id.shard), id.zone).filter(|_| is_mirrored)?;
+    let side = ReplicationSide {
+        keyspace: predecessor,
         zone: id.zone,
     };
     Some((side, node))
@@ -167,14 +184,14 @@ pub(super) fn seed_of(catalog: &Catalog, id: GroupId) -> Option<(Side, NodeId)> 
 fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
     let is_filling = own.is_some_and(|own| !own.is_open() && !own.moved);
-    let before = before(catalog, id.keyspace).filter(|_| is_filling);
-    groups_of(catalog, before, id)
+    let predecessor = source_keyspace(catalog, id.keyspace).filter(|_| is_filling);
+    same_shard_groups(catalog, predecessor, id)
 }
 
 /// Returns whether the group's keyspace is being created from a promoted mirror, which is its only
 /// source for now.
 fn is_promoted(catalog: &Catalog, id: GroupId) -> bool {
     let own = catalog.keyspaces.get(&id.keyspace);
-    let before = own.and_then(|own| catalog.keyspaces.get(&own.before?));
-    before.is_some_and(|before| before.promotion().is_some())
+    let predecessor = own.and_then(|own| catalog.keyspaces.get(&own.predecessor?));
+    predecessor.is_some_and(|predecessor| predecessor.promotion().is_some())
 }

@@ -11,17 +11,17 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
 use super::ReplicationContext;
-use super::quarantine::may_offer;
+use super::quarantine::can_send_own_writes;
 use super::receiver::Receiver;
-use super::ring::Ring;
+use super::ring::EffectCache;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::limits::{
-    BACKLOG_AGE_MS, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES, REPLICATION_CHUNKS_READ,
+    BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES,
     REPLICATION_WINDOW_BYTES,
 };
 use crate::shard::{Shard, outbox};
@@ -44,39 +44,39 @@ fn is_backlog(effect: &Effect, now: Now) -> bool {
 /// The sending state of one shard's leader.
 #[derive(Default)]
 pub(super) struct Sender {
-    links: BTreeMap<Side, Link>,
+    subscribers: BTreeMap<ReplicationSide, Subscriber>,
     /// The views that are open for other zones' anti-entropy rounds, by session id.
-    pub(super) views: BTreeMap<u64, CompareView>,
-    pub(super) ring: Ring,
+    pub(super) views: BTreeMap<u64, AntiEntropyView>,
+    pub(super) cache: EffectCache,
     /// Whether effects have been applied since the last `Replicator::flush`.
-    pub(super) fresh: bool,
+    pub(super) has_new_effects: bool,
 }
 
 /// A view that is kept open for another zone's anti-entropy round.
-pub(super) struct CompareView {
+pub(super) struct AntiEntropyView {
     pub(super) view: Box<dyn View>,
     pub(super) snapshot: VersionVector,
     pub(super) used_at: Now,
     /// Whether the last response of the round has been sent.
-    pub(super) told: bool,
+    pub(super) is_finished: bool,
 }
 
 /// The sender's state for one subscribed peer.
-struct Link {
+struct Subscriber {
     node: NodeId,
     incarnation: Incarnation,
     acked: VersionVector,
     cursors: BTreeMap<Incarnation, u64>,
-    flight: VecDeque<Flight>,
-    flight_bytes: usize,
+    in_flight: VecDeque<InFlightBatch>,
+    in_flight_bytes: usize,
     relay: Vec<Incarnation>,
-    heard_at: Now,
+    subscribed_at: Now,
     progress_at: Now,
-    compare_sent_at: Option<Now>,
+    must_compare_sent_at: Option<Now>,
 }
 
 /// A batch of effects that has been sent and is not yet acknowledged.
-struct Flight {
+struct InFlightBatch {
     incarnation: Incarnation,
     last: u64,
     bytes: usize,
@@ -90,43 +90,43 @@ pub(super) struct Subscription {
     pub(super) incarnation: Incarnation,
 }
 
-impl Link {
+impl Subscriber {
     fn new(node: NodeId, incarnation: Incarnation, now: Now) -> Self {
         Self {
             node,
             incarnation,
             acked: VersionVector::default(),
             cursors: BTreeMap::new(),
-            flight: VecDeque::new(),
-            flight_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
             relay: Vec::new(),
-            heard_at: now,
+            subscribed_at: now,
             progress_at: now,
-            compare_sent_at: None,
+            must_compare_sent_at: None,
         }
     }
 
     fn rewind(&mut self) {
         self.cursors.clear();
-        self.flight.clear();
-        self.flight_bytes = 0;
+        self.in_flight.clear();
+        self.in_flight_bytes = 0;
     }
 
     /// Removes the batches that `received` acknowledges from the window.
     fn acknowledge(&mut self, received: &VersionVector, now: Now) {
         self.acked.join(received);
-        let before = self.flight.len();
+        let before = self.in_flight.len();
         let acked = &self.acked;
-        let mut bytes = self.flight_bytes;
-        self.flight.retain(|flight| {
-            let done = flight.last <= acked.get(flight.incarnation);
-            if done {
-                bytes = bytes.saturating_sub(flight.bytes);
+        let mut bytes = self.in_flight_bytes;
+        self.in_flight.retain(|batch| {
+            let is_acked = batch.last <= acked.get(batch.incarnation);
+            if is_acked {
+                bytes = bytes.saturating_sub(batch.bytes);
             }
-            !done
+            !is_acked
         });
-        self.flight_bytes = bytes;
-        if self.flight.len() != before || self.flight.is_empty() {
+        self.in_flight_bytes = bytes;
+        if self.in_flight.len() != before || self.in_flight.is_empty() {
             self.progress_at = now;
         }
     }
@@ -139,9 +139,9 @@ impl Link {
             .max(self.acked.get(incarnation))
     }
 
-    fn live(&self, now: Now) -> bool {
+    fn is_live(&self, now: Now) -> bool {
         now < Now {
-            mono_ns: self.heard_at.after_ms(SUBSCRIBER_IDLE_MS),
+            mono_ns: self.subscribed_at.after_ms(SUBSCRIBER_IDLE_MS),
             ..now
         }
     }
@@ -149,104 +149,113 @@ impl Link {
 
 impl Sender {
     /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
-    pub(super) fn subscribed(
+    pub(super) fn handle_subscription(
         &mut self,
-        side: Side,
+        side: ReplicationSide,
         node: NodeId,
         subscription: Subscription,
         now: Now,
     ) {
-        let link = self
-            .links
+        let subscriber = self
+            .subscribers
             .entry(side)
-            .or_insert_with(|| Link::new(node, subscription.incarnation, now));
-        if link.incarnation != subscription.incarnation {
-            *link = Link::new(node, subscription.incarnation, now);
+            .or_insert_with(|| Subscriber::new(node, subscription.incarnation, now));
+        if subscriber.incarnation != subscription.incarnation {
+            *subscriber = Subscriber::new(node, subscription.incarnation, now);
         }
-        if link.node != node || subscription.rewind {
+        if subscriber.node != node || subscription.rewind {
             // Either the peer has a new leader, and the effects sent to the previous one may never
             // have been proposed, or the peer has lost acknowledged effects with its disk.
-            link.rewind();
-            link.acked.clone_from(&subscription.received);
-            link.node = node;
+            subscriber.rewind();
+            subscriber.acked.clone_from(&subscription.received);
+            subscriber.node = node;
         }
-        link.heard_at = now;
-        link.relay = subscription.relay;
-        link.acknowledge(&subscription.received, now);
+        subscriber.subscribed_at = now;
+        subscriber.relay = subscription.relay;
+        subscriber.acknowledge(&subscription.received, now);
     }
 
     /// Handles the vector that accompanies effects from a subscriber, which is an acknowledgement
     /// just like a subscription. Returns whether it freed capacity in the window.
-    pub(super) fn acknowledged_beside(
+    pub(super) fn handle_piggybacked_ack(
         &mut self,
-        side: Side,
+        side: ReplicationSide,
         node: NodeId,
         incarnation: Incarnation,
         received: &VersionVector,
         now: Now,
     ) -> bool {
-        let link = self.links.get_mut(&side);
-        let link = link.filter(|link| link.node == node && link.incarnation == incarnation);
-        let Some(link) = link else {
+        let subscriber = self.subscribers.get_mut(&side);
+        let subscriber = subscriber
+            .filter(|subscriber| subscriber.node == node && subscriber.incarnation == incarnation);
+        let Some(subscriber) = subscriber else {
             return false;
         };
-        let before = link.flight.len();
-        link.acknowledge(received, now);
-        link.flight.len() < before
+        let before = subscriber.in_flight.len();
+        subscriber.acknowledge(received, now);
+        subscriber.in_flight.len() < before
     }
 
     /// Sends newly applied effects to every subscriber.
-    pub(super) fn pump_all(
+    pub(super) fn send_to_all(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        let sides: Vec<Side> = self.links.keys().copied().collect();
+        let sides: Vec<ReplicationSide> = self.subscribers.keys().copied().collect();
         for side in sides {
-            self.pump(proposer, receiver, side, 0, context);
+            self.send_to(proposer, receiver, side, 0, context);
         }
     }
 
     /// Sends a subscriber the effects that it is missing, including at most `backlog_chunks` chunks
     /// of older effects per incarnation.
-    pub(super) fn pump(
+    pub(super) fn send_to(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
-        side: Side,
-        chunks_read: usize,
+        side: ReplicationSide,
+        backlog_chunks: usize,
         context: &mut ReplicationContext<'_>,
     ) {
-        let Some(link) = self.links.get(&side) else {
+        let Some(subscriber) = self.subscribers.get(&side) else {
             return;
         };
-        if !link.live(context.now) {
-            self.links.remove(&side);
+        if !subscriber.is_live(context.now) {
+            self.subscribers.remove(&side);
             return;
         }
-        for incarnation in offers(proposer.group(), link, context) {
-            self.pump_incarnation(proposer, receiver, side, incarnation, chunks_read, context);
+        for incarnation in incarnations_to_send(proposer.group(), subscriber, context) {
+            self.send_incarnation(
+                proposer,
+                receiver,
+                side,
+                incarnation,
+                backlog_chunks,
+                context,
+            );
         }
     }
 
     /// Sends the effects of one incarnation as far as the window allows.
-    fn pump_incarnation(
+    fn send_incarnation(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
-        side: Side,
+        side: ReplicationSide,
         incarnation: Incarnation,
-        mut chunks_read: usize,
+        mut backlog_chunks: usize,
         context: &mut ReplicationContext<'_>,
     ) {
         loop {
-            let (Some(shard), Some(link)) = (proposer.shard(), self.links.get(&side)) else {
+            let (Some(shard), Some(subscriber)) = (proposer.shard(), self.subscribers.get(&side))
+            else {
                 return;
             };
-            let (meta, after) = (shard.meta(), link.cursor(incarnation));
+            let (meta, after) = (shard.meta(), subscriber.cursor(incarnation));
             if after >= meta.received.get(incarnation)
-                || link.flight_bytes >= REPLICATION_WINDOW_BYTES
+                || subscriber.in_flight_bytes >= REPLICATION_WINDOW_BYTES
             {
                 return;
             }
@@ -254,31 +263,40 @@ impl Sender {
                 self.send_must_compare(proposer.id(), side, context);
                 return;
             }
-            let room = REPLICATION_WINDOW_BYTES
-                .saturating_sub(link.flight_bytes)
+            let max_bytes = REPLICATION_WINDOW_BYTES
+                .saturating_sub(subscriber.in_flight_bytes)
                 .min(REPLICATION_CHUNK_BYTES);
-            let ring = &self.ring;
-            let next = ring.next(incarnation, after);
+            let cache = &self.cache;
+            let next = cache.effect_after(incarnation, after);
             if next.is_none_or(|effect| is_backlog(effect, context.now)) {
-                if chunks_read == 0 || link.flight_bytes >= REPLICATION_BACKLOG_BYTES {
+                if backlog_chunks == 0 || subscriber.in_flight_bytes >= REPLICATION_BACKLOG_BYTES {
                     return;
                 }
-                chunks_read -= 1;
-            } else if self.fresh {
+                backlog_chunks -= 1;
+            } else if self.has_new_effects {
                 // New effects wait for the core's next batch, together with any that are applied
                 // until then.
                 return;
             }
-            let effects = ring.read(incarnation, after, room).unwrap_or_else(|| {
-                self.read_back(proposer.group(), side, incarnation, after, room, context)
-            });
+            let effects = cache
+                .read(incarnation, after, max_bytes)
+                .unwrap_or_else(|| {
+                    self.read_from_outbox(
+                        proposer.group(),
+                        side,
+                        incarnation,
+                        after,
+                        max_bytes,
+                        context,
+                    )
+                });
             if effects.is_empty() {
                 return;
             }
             let is_own = incarnation == meta.incarnation;
             self.send_effects(proposer, side, incarnation, after, effects, context);
             if is_own {
-                receiver.told(proposer.group(), side);
+                receiver.record_piggybacked_ack(proposer.group(), side);
             }
         }
     }
@@ -288,19 +306,19 @@ impl Sender {
     /// If an effect is damaged on this node, another replica can send it once that replica is the
     /// leader. If there is no such replica, the subscriber catches up by anti-entropy, which
     /// succeeds as soon as the key is overwritten or deleted.
-    fn read_back(
+    fn read_from_outbox(
         &mut self,
         group: &Group,
-        side: Side,
+        side: ReplicationSide,
         incarnation: Incarnation,
         after: u64,
-        room: usize,
+        max_bytes: usize,
         context: &mut ReplicationContext<'_>,
     ) -> Vec<Effect> {
-        let read = outbox::read(context.engine, group.id, incarnation, after, room);
+        let read = outbox::read_effects(context.engine, group.id, incarnation, after, max_bytes);
         read.unwrap_or_else(|error| {
-            context.out.unreadable(&error);
-            if matches!(error, Error::Corruption { .. }) && !has_fit_peer(group, context) {
+            context.out.report_read_error(&error);
+            if matches!(error, Error::Corruption { .. }) && !has_transfer_target(group, context) {
                 self.send_must_compare(group.id, side, context);
             }
             Vec::new()
@@ -310,7 +328,7 @@ impl Sender {
     fn send_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: Side,
+        side: ReplicationSide,
         incarnation: Incarnation,
         after: u64,
         effects: Vec<Effect>,
@@ -320,38 +338,43 @@ impl Sender {
             return;
         };
         let received = meta.received.clone();
-        let Some(link) = self.links.get_mut(&side) else {
+        let Some(subscriber) = self.subscribers.get_mut(&side) else {
             return;
         };
         let last = after.saturating_add(u64::try_from(effects.len()).unwrap_or(u64::MAX));
         let bytes = effects.iter().map(Effect::encoded_bytes).sum();
-        link.cursors.insert(incarnation, last);
-        link.flight.push_back(Flight {
+        subscriber.cursors.insert(incarnation, last);
+        subscriber.in_flight.push_back(InFlightBatch {
             incarnation,
             last,
             bytes,
         });
-        link.flight_bytes = link.flight_bytes.saturating_add(bytes);
-        proposer.offered(incarnation, last);
+        subscriber.in_flight_bytes = subscriber.in_flight_bytes.saturating_add(bytes);
+        proposer.record_sent(incarnation, last);
         let body = Replication::Effects {
             incarnation,
             first: after.saturating_add(1),
             effects,
             received,
         };
-        context.send(proposer.id(), side, link.node, body);
+        context.send(proposer.id(), side, subscriber.node, body);
     }
 
-    fn send_must_compare(&mut self, id: GroupId, side: Side, context: &mut ReplicationContext<'_>) {
-        let Some(link) = self.links.get_mut(&side) else {
+    fn send_must_compare(
+        &mut self,
+        id: GroupId,
+        side: ReplicationSide,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let Some(subscriber) = self.subscribers.get_mut(&side) else {
             return;
         };
-        let said = link.compare_sent_at;
-        if said.is_some_and(|said| context.now.mono_ns < said.after_ms(MUST_COMPARE_MS)) {
+        let sent_at = subscriber.must_compare_sent_at;
+        if sent_at.is_some_and(|sent_at| context.now.mono_ns < sent_at.after_ms(MUST_COMPARE_MS)) {
             return;
         }
-        link.compare_sent_at = Some(context.now);
-        context.send(id, side, link.node, Replication::MustCompare);
+        subscriber.must_compare_sent_at = Some(context.now);
+        context.send(id, side, subscriber.node, Replication::NeedsAntiEntropy);
     }
 
     /// Treats effects that have been in flight for too long as lost, and sends again from the last
@@ -364,15 +387,17 @@ impl Sender {
     ) {
         let now = context.now;
         let mut due = Vec::new();
-        for (side, link) in &mut self.links {
-            if !link.flight.is_empty() && now.mono_ns >= link.progress_at.after_ms(RESEND_MS) {
-                link.rewind();
-                link.progress_at = now;
+        for (side, subscriber) in &mut self.subscribers {
+            if !subscriber.in_flight.is_empty()
+                && now.mono_ns >= subscriber.progress_at.after_ms(RESEND_MS)
+            {
+                subscriber.rewind();
+                subscriber.progress_at = now;
                 due.push(*side);
             }
         }
         for side in due {
-            self.pump(proposer, receiver, side, REPLICATION_CHUNKS_READ, context);
+            self.send_to(proposer, receiver, side, BACKLOG_CHUNKS_PER_ACK, context);
         }
     }
 }
@@ -382,30 +407,34 @@ impl Sender {
 ///
 /// A deposed home zone sends every incarnation that it holds. It does not subscribe to other
 /// groups, so they never learn from it which incarnations to request.
-fn offers(group: &Group, link: &Link, context: &ReplicationContext<'_>) -> Vec<Incarnation> {
+fn incarnations_to_send(
+    group: &Group,
+    subscriber: &Subscriber,
+    context: &ReplicationContext<'_>,
+) -> Vec<Incarnation> {
     let Some(meta) = group.shard().map(Shard::meta) else {
         return Vec::new();
     };
     let keyspace = context.catalog.keyspaces.get(&group.id.keyspace);
-    let mut offers: Vec<Incarnation> = if keyspace.is_some_and(Keyspace::is_deposed) {
-        meta.received.iter().map(|(of, _)| of).collect()
+    let mut incarnations: Vec<Incarnation> = if keyspace.is_some_and(Keyspace::is_deposed) {
+        meta.received.iter().map(|(id, _)| id).collect()
     } else {
-        link.relay.clone()
+        subscriber.relay.clone()
     };
-    offers.retain(|incarnation| *incarnation != meta.incarnation);
-    if may_offer(group, context) {
-        offers.insert(0, meta.incarnation);
+    incarnations.retain(|incarnation| *incarnation != meta.incarnation);
+    if can_send_own_writes(group, context) {
+        incarnations.insert(0, meta.incarnation);
     }
-    offers
+    incarnations
 }
 
 /// Returns whether the group has another eligible voter to which a damaged node can transfer the
 /// leadership.
-fn has_fit_peer(group: &Group, context: &ReplicationContext<'_>) -> bool {
+fn has_transfer_target(group: &Group, context: &ReplicationContext<'_>) -> bool {
     let record = context
         .catalog
         .group_of(group.id.keyspace, group.id.shard, group.id.zone);
     let voters = record.iter().flat_map(|record| &record.voters);
     let mut nodes = voters.map(|voter| voter.node());
-    nodes.any(|node| node != context.config.node && !group.unfit.contains_key(&node))
+    nodes.any(|node| node != context.config.node && !group.ineligible_nodes.contains_key(&node))
 }

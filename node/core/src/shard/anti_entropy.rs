@@ -24,8 +24,10 @@ use meridian_storage::Read;
 use super::{load_meta, versions};
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::limits::COMPARE_STATES_BYTES_MAX;
-use crate::store::keys::{OpIdRecord, OpOrderKey, Place, VersionKey, corrupt, successor};
+use crate::limits::ANTI_ENTROPY_STATES_BYTES_MAX;
+use crate::store::keys::{
+    OpIdRecord, OpOrderKey, ShardPrefix, VersionKey, corruption_error, successor,
+};
 
 /// Returns the hashes of up to `max_ranges` consecutive ranges of `keys_per_range` keys each,
 /// starting at `from`.
@@ -38,8 +40,8 @@ pub fn range_hashes(
     max_ranges: usize,
     keys_per_range: usize,
 ) -> Result<Vec<(Bytes, u128)>, Error> {
-    let received = received(read, group)?;
-    range_hashes_at(
+    let received = load_received(read, group)?;
+    range_hashes_with_vector(
         read,
         group.into(),
         &received,
@@ -51,9 +53,9 @@ pub fn range_hashes(
 
 /// Like `range_hashes`, for a shard whose received vector is supplied by the caller because it is
 /// not stored in `read`.
-pub fn range_hashes_at(
+pub fn range_hashes_with_vector(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     received: &VersionVector,
     from: &[u8],
     max_ranges: usize,
@@ -62,22 +64,22 @@ pub fn range_hashes_at(
     let mut ranges = Vec::new();
     let mut keys = 0;
     let mut sum = 0_u128;
-    let mut done = true;
-    versions::scan(read, place, (from, None), &mut |stored, record| {
+    let mut reached_end = true;
+    versions::scan(read, prefix, (from, None), &mut |store_key, record| {
         if keys == keys_per_range.max(1) {
-            let end = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
+            let end = Bytes::copy_from_slice(VersionKey::user_key(store_key)?);
             ranges.push((end, std::mem::take(&mut sum)));
             keys = 0;
             if ranges.len() >= max_ranges {
-                done = false;
+                reached_end = false;
                 return Ok(ControlFlow::Break(()));
             }
         }
         keys += 1;
-        sum = sum.wrapping_add(key_hash(stored, record, received)?);
+        sum = sum.wrapping_add(key_hash(store_key, record, received)?);
         Ok(ControlFlow::Continue(()))
     })?;
-    if done {
+    if reached_end {
         ranges.push((Bytes::new(), sum));
     }
     Ok(ranges)
@@ -85,14 +87,14 @@ pub fn range_hashes_at(
 
 /// Returns the hash of the range `[from, to)`. An empty `to` means the end of the shard.
 pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Result<u128, Error> {
-    let received = received(read, group)?;
+    let received = load_received(read, group)?;
     let mut sum = 0_u128;
     versions::scan(
         read,
         group.into(),
-        (from, open_end(to)),
-        &mut |stored, record| {
-            sum = sum.wrapping_add(key_hash(stored, record, &received)?);
+        (from, upper_bound(to)),
+        &mut |store_key, record| {
+            sum = sum.wrapping_add(key_hash(store_key, record, &received)?);
             Ok(ControlFlow::Continue(()))
         },
     )?;
@@ -103,9 +105,9 @@ pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Re
 /// range that the result covers completely.
 ///
 /// The result is limited to `max_bytes`, but the first key is always included.
-pub fn states(
+pub fn read_states(
     read: &dyn Read,
-    place: impl Into<Place>,
+    prefix: impl Into<ShardPrefix>,
     from: &[u8],
     to: &[u8],
     max_bytes: usize,
@@ -115,10 +117,10 @@ pub fn states(
     let mut end = Bytes::copy_from_slice(to);
     versions::scan(
         read,
-        place.into(),
-        (from, open_end(to)),
-        &mut |stored, record| {
-            let key = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
+        prefix.into(),
+        (from, upper_bound(to)),
+        &mut |store_key, record| {
+            let key = Bytes::copy_from_slice(VersionKey::user_key(store_key)?);
             bytes += key.len() + record.len();
             if bytes > max_bytes
                 && let Some((last, _)) = states.last()
@@ -126,7 +128,7 @@ pub fn states(
                 end = Bytes::from(successor(last));
                 return Ok(ControlFlow::Break(()));
             }
-            states.push((key, versions::set_bytes(stored, record)?));
+            states.push((key, versions::set_bytes(store_key, record)?));
             Ok(ControlFlow::Continue(()))
         },
     )?;
@@ -135,7 +137,7 @@ pub fn states(
 
 /// Returns whether all key states received from another zone decode as sibling sets. Call this
 /// before proposing them.
-pub fn states_are_valid(states: &[(Bytes, Bytes)]) -> bool {
+pub fn are_states_valid(states: &[(Bytes, Bytes)]) -> bool {
     states
         .iter()
         .all(|(_, set)| SiblingSet::decode(set).is_ok())
@@ -143,7 +145,7 @@ pub fn states_are_valid(states: &[(Bytes, Bytes)]) -> bool {
 
 /// A page of the op id records in a view of a shard.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Recalled {
+pub struct OpIdPage {
     /// Pairs of a 16-byte op id and its encoded `OpIdRecord`.
     pub operations: Vec<(Bytes, Bytes)>,
     /// The position at which the next page starts. Empty on the last page.
@@ -156,79 +158,80 @@ pub struct Recalled {
 /// `max_scanned` records are examined.
 ///
 /// `from` is empty for the first page, and otherwise the [`OpIdPage::next`] of the previous page.
-pub fn recall(
+pub fn read_op_ids(
     read: &dyn Read,
     group: GroupId,
     (from, received): (&[u8], &VersionVector),
-    max_seen: usize,
-) -> Result<Recalled, Error> {
+    max_scanned: usize,
+) -> Result<OpIdPage, Error> {
     let is_missing =
         |record: &OpIdRecord| record.dot.counter > received.get(record.dot.incarnation);
-    recall_matching(read, group, from, &is_missing, max_seen)
+    read_op_ids_matching(read, group, from, &is_missing, max_scanned)
 }
 
 /// Like [`read_op_ids`], but returns the records that `is_wanted` selects.
-pub(super) fn recall_matching(
+pub(super) fn read_op_ids_matching(
     read: &dyn Read,
     group: GroupId,
     from: &[u8],
     is_wanted: &dyn Fn(&OpIdRecord) -> bool,
-    max_seen: usize,
-) -> Result<Recalled, Error> {
-    let (first, mut skip) = read_place(from).unwrap_or_default();
+    max_scanned: usize,
+) -> Result<OpIdPage, Error> {
+    let (first, mut skip) = decode_position(from).unwrap_or_default();
     let (start, end) = OpOrderKey::range(group.into(), first, u64::MAX);
-    let mut recalling = Recalling {
+    let mut builder = OpIdPageBuilder {
         is_wanted,
-        left: max_seen.max(1),
+        remaining: max_scanned.max(1),
         bytes: 0,
-        recalled: Recalled {
+        page: OpIdPage {
             floor_ms: load_meta(read, group)?.map_or(0, |meta| meta.op_floor_ms),
-            ..Recalled::default()
+            ..OpIdPage::default()
         },
     };
     let mut outcome = Ok(());
-    read.scan(&start, &end, &mut |stored, record| {
+    read.scan(&start, &end, &mut |store_key, record| {
         let skipped = std::mem::take(&mut skip);
-        recalling
-            .take(stored, record, skipped)
+        builder
+            .add_entry(store_key, record, skipped)
             .unwrap_or_else(|error| {
                 outcome = Err(error);
                 ControlFlow::Break(())
             })
     })?;
-    outcome.map(|()| recalling.recalled)
+    outcome.map(|()| builder.page)
 }
 
-struct Recalling<'a> {
+struct OpIdPageBuilder<'a> {
     is_wanted: &'a dyn Fn(&OpIdRecord) -> bool,
     /// The number of records that may still be examined.
-    left: usize,
+    remaining: usize,
     bytes: usize,
-    recalled: Recalled,
+    page: OpIdPage,
 }
 
-impl Recalling<'_> {
+impl OpIdPageBuilder<'_> {
     /// Scans the op ids that one log entry recorded, except for the first `skip`, and adds the
     /// selected ones to the page. Breaks when the page is full.
-    fn take(
+    fn add_entry(
         &mut self,
-        stored: &[u8],
+        store_key: &[u8],
         record: &[u8],
         skip: usize,
     ) -> Result<ControlFlow<()>, Error> {
-        let (header, order) = OpOrderKey::open_record(stored, record)?;
+        let (header, order) = OpOrderKey::parse_record(store_key, record)?;
         for (n, (id, operation)) in order.operations.into_iter().enumerate().skip(skip) {
-            if self.left == 0 || self.bytes >= COMPARE_STATES_BYTES_MAX {
-                self.recalled.next = place(header.index, n);
+            if self.remaining == 0 || self.bytes >= ANTI_ENTROPY_STATES_BYTES_MAX {
+                self.page.next = encode_position(header.index, n);
                 return Ok(ControlFlow::Break(()));
             }
-            self.left = self.left.saturating_sub(1);
-            let read = OpIdRecord::decode(operation).map_err(|error| corrupt(stored, error))?;
-            if (self.is_wanted)(&read) {
+            self.remaining = self.remaining.saturating_sub(1);
+            let decoded = OpIdRecord::decode(operation)
+                .map_err(|error| corruption_error(store_key, error))?;
+            if (self.is_wanted)(&decoded) {
                 let id = Bytes::copy_from_slice(&id.to_be_bytes());
                 self.bytes = self.bytes.saturating_add(id.len() + operation.len());
                 let operation = Bytes::copy_from_slice(operation);
-                self.recalled.operations.push((id, operation));
+                self.page.operations.push((id, operation));
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -237,18 +240,18 @@ impl Recalling<'_> {
 
 /// Returns the position of the first op id that a log entry after `index` records.
 pub(super) fn position_after(index: u64) -> Bytes {
-    place(index.saturating_add(1), 0)
+    encode_position(index.saturating_add(1), 0)
 }
 
 /// Encodes a page position as `[u64 BE][u32 BE]`: a log index, and the number of that entry's op
 /// ids to skip.
-fn place(index: u64, operations: usize) -> Bytes {
+fn encode_position(index: u64, operations: usize) -> Bytes {
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     Bytes::from([&index.to_be_bytes()[..], &operations.to_be_bytes()].concat())
 }
 
-fn read_place(place: &[u8]) -> Option<(u64, usize)> {
-    let (index, rest) = place.split_first_chunk()?;
+fn decode_position(position: &[u8]) -> Option<(u64, usize)> {
+    let (index, rest) = position.split_first_chunk()?;
     let operations = u32::from_be_bytes(rest.try_into().ok()?);
     Some((
         u64::from_be_bytes(*index),
@@ -258,30 +261,30 @@ fn read_place(place: &[u8]) -> Option<(u64, usize)> {
 
 /// Decodes an op id and its record as received from another zone. Returns `None` if either is
 /// malformed.
-pub fn recalled(id: &[u8], operation: &[u8]) -> Option<(OpId, OpIdRecord)> {
+pub fn decode_op_id(id: &[u8], operation: &[u8]) -> Option<(OpId, OpIdRecord)> {
     let id = u128::from_be_bytes(<[u8; 16]>::try_from(id).ok()?);
     let operation = OpIdRecord::decode(operation).ok()?;
     let stamp_ms = operation.stamp_ms;
     Some((OpId { stamp_ms, id }, operation))
 }
 
-fn open_end(to: &[u8]) -> Option<&[u8]> {
+fn upper_bound(to: &[u8]) -> Option<&[u8]> {
     (!to.is_empty()).then_some(to)
 }
 
-fn received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error> {
+fn load_received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error> {
     Ok(load_meta(read, group)?
         .map(|meta| meta.received)
         .unwrap_or_default())
 }
 
 /// Returns the contribution of one version record to the hash of its range.
-fn key_hash(stored: &[u8], record: &[u8], received: &VersionVector) -> Result<u128, Error> {
-    let (_, set) = VersionKey::decode_visited(stored, record)?;
-    let key = VersionKey::user_key(stored)?;
-    if !set.context().within(received) {
-        let set = VersionKey::set_bytes(stored, record)?;
-        return Ok(keyed_hash(AHEAD_KEY, key, |hasher| {
+fn key_hash(store_key: &[u8], record: &[u8], received: &VersionVector) -> Result<u128, Error> {
+    let (_, set) = VersionKey::decode_borrowed(store_key, record)?;
+    let key = VersionKey::user_key(store_key)?;
+    if !set.context().is_within(received) {
+        let set = VersionKey::set_bytes(store_key, record)?;
+        return Ok(keyed_hash(AHEAD_HASH_KEY, key, |hasher| {
             hasher.update(set);
         }));
     }
@@ -291,7 +294,7 @@ fn key_hash(stored: &[u8], record: &[u8], received: &VersionVector) -> Result<u1
 }
 
 fn tombstones_hash(key: &[u8], set: &SiblingSet) -> u128 {
-    keyed_hash(TOMBSTONES_KEY, key, |hasher| {
+    keyed_hash(TOMBSTONES_HASH_KEY, key, |hasher| {
         for dot in versions::dots(set) {
             hasher
                 .update(&dot.incarnation.raw().to_be_bytes())
@@ -302,8 +305,8 @@ fn tombstones_hash(key: &[u8], set: &SiblingSet) -> u128 {
 
 /// The blake3 keys that separate these two kinds of hash from each other and from all other uses of
 /// blake3.
-const AHEAD_KEY: &[u8; 32] = b"meridian hash of sets in advance";
-const TOMBSTONES_KEY: &[u8; 32] = b"meridian hash of tombstones only";
+const AHEAD_HASH_KEY: &[u8; 32] = b"meridian hash of sets in advance";
+const TOMBSTONES_HASH_KEY: &[u8; 32] = b"meridian hash of tombstones only";
 
 fn keyed_hash(hash_key: &[u8; 32], key: &[u8], content: impl FnOnce(&mut blake3::Hasher)) -> u128 {
     let mut hasher = blake3::Hasher::new_keyed(hash_key);

@@ -14,13 +14,13 @@ use std::ops::ControlFlow;
 
 use meridian_storage::Read;
 
-use super::step::Step;
+use super::step::Applier;
 use crate::error::Error;
 use crate::store::keys::{ChangeKey, LocalChange};
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Allocates the number of the change that is being applied.
-    pub(super) fn next_change(&mut self) -> u64 {
+    pub(super) fn next_change_number(&mut self) -> u64 {
         let next = self.meta.changes.checked_add(1);
         #[expect(
             clippy::expect_used,
@@ -32,38 +32,38 @@ impl Step<'_, '_, '_> {
     }
 
     /// Numbers and stores a change that has no outbox record, such as an expiry.
-    pub(super) fn note_change(&mut self, change: &LocalChange) {
-        let number = self.next_change();
+    pub(super) fn record_local_change(&mut self, change: &LocalChange) {
+        let number = self.next_change_number();
         self.work.put(
-            ChangeKey::encode(self.place, number),
+            ChangeKey::encode(self.prefix, number),
             ChangeKey::encode_record(self.header, change),
         );
     }
 
     /// Invalidates all watch positions, after keys have changed in a way that cannot be reported as
     /// individual changes. Watchers must read the keys again.
-    pub(super) fn lose_changes(&mut self) -> Result<(), Error> {
-        if self.planted.compare_in_silence.is_on() {
+    pub(super) fn invalidate_watches(&mut self) -> Result<(), Error> {
+        if self.injected_bugs.anti_entropy_skips_invalidation.is_on() {
             return Ok(());
         }
-        let lost = self.next_change();
-        self.forget_changes(lost)
+        let floor = self.next_change_number();
+        self.compact_changes(floor)
     }
 
     /// Raises the change floor to `through`, because that change is no longer stored, and deletes
     /// the local change records up to it.
-    pub(super) fn forget_changes(&mut self, through: u64) -> Result<(), Error> {
+    pub(super) fn compact_changes(&mut self, through: u64) -> Result<(), Error> {
         if through <= self.meta.changes_floor {
             return Ok(());
         }
         self.meta.changes_floor = through;
-        let (from, to) = ChangeKey::range(self.place, 0, through);
-        let mut any = false;
+        let (from, to) = ChangeKey::range(self.prefix, 0, through);
+        let mut has_records = false;
         self.work.scan(&from, &to, &mut |_, _| {
-            any = true;
+            has_records = true;
             ControlFlow::Break(())
         })?;
-        if any {
+        if has_records {
             self.work.delete_range(from, to);
         }
         Ok(())

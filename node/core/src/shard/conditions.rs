@@ -1,39 +1,46 @@
 //! Evaluates a transaction's comparisons against one state of a shard.
 
-use meridian_causal::Sameness;
+use meridian_causal::SiblingDedup;
 use meridian_storage::{Read, TolerantRead};
 
 use super::range;
-use super::whole::Whole;
+use super::whole::LogicalKeyReader;
 use crate::api::transaction::Compare;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::versions;
-use crate::store::keys::{Place, ShardMetaKey};
+use crate::store::keys::{ShardMetaKey, ShardPrefix};
 
 /// The settings that determine which versions of a key a comparison sees.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reader {
+pub(crate) struct CompareRules {
     /// The keyspace's conflict policy.
-    pub conflicts: Conflicts,
+    pub conflict_policy: ConflictPolicy,
     /// The shard's feature level.
-    pub level: Level,
+    pub feature_level: FeatureLevel,
     /// The rule for which siblings count as one version.
-    pub sameness: Sameness,
+    pub dedup: SiblingDedup,
 }
 
 /// Returns whether all comparisons hold, under the rules for a read and the shard's stored
 /// settings.
-pub(crate) fn all_hold(read: &dyn Read, place: Place, compare: &[Compare]) -> Result<bool, Error> {
-    let meta = ShardMetaKey::newest(read, place)?;
-    let reader = Reader {
-        conflicts: meta.as_ref().map(|meta| meta.shows).unwrap_or_default(),
-        level: meta.map(|meta| meta.level).unwrap_or_default(),
-        sameness: Sameness::Content,
+pub(crate) fn all_hold(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    comparisons: &[Compare],
+) -> Result<bool, Error> {
+    let meta = ShardMetaKey::load_latest(read, prefix)?;
+    let rules = CompareRules {
+        conflict_policy: meta
+            .as_ref()
+            .map(|meta| meta.conflict_policy)
+            .unwrap_or_default(),
+        feature_level: meta.map(|meta| meta.feature_level).unwrap_or_default(),
+        dedup: SiblingDedup::Content,
     };
-    for one in compare {
-        if !holds(read, place, one, reader)? {
+    for comparison in comparisons {
+        if !holds(read, prefix, comparison, rules)? {
             return Ok(false);
         }
     }
@@ -43,27 +50,32 @@ pub(crate) fn all_hold(read: &dyn Read, place: Place, compare: &[Compare]) -> Re
 /// Returns whether one comparison holds.
 pub(crate) fn holds(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     compare: &Compare,
-    reader: Reader,
+    rules: CompareRules,
 ) -> Result<bool, Error> {
     let set = |key: &[u8]| {
-        let whole = Whole::logged(read, place);
+        let key_reader = LogicalKeyReader::as_logged(read, prefix);
         let set = if matches!(compare, Compare::Value { .. }) {
-            whole.load(key)
+            key_reader.load(key)
         } else {
-            whole.load_tolerant(key)
+            key_reader.load_tolerant(key)
         };
-        set.map(|set| reader.conflicts.compared(&set, reader.level).into_owned())
+        set.map(|set| {
+            rules
+                .conflict_policy
+                .for_condition(&set, rules.feature_level)
+                .into_owned()
+        })
     };
     Ok(match compare {
-        Compare::Unchanged { key, stamp } => versions::stamp(read, place, key)? == *stamp,
+        Compare::Unchanged { key, stamp } => versions::stamp(read, prefix, key)? == *stamp,
         Compare::RangeUnchanged {
             from, to, stamp, ..
-        } => range::stamp(&TolerantRead(read), place, from, to)? == Some(*stamp),
+        } => range::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
         Compare::Absent { key } => !set(key)?.has_live(),
         Compare::Exists { key } => set(key)?.has_live(),
-        Compare::Value { key, value } => versions::holds_value(&set(key)?, value, reader.sameness),
+        Compare::Value { key, value } => versions::has_single_value(&set(key)?, value, rules.dedup),
         Compare::Context { key, context } => set(key)?.is_covered_by(context),
     })
 }

@@ -5,58 +5,59 @@
 
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet};
 
-use super::step::Step;
-use crate::api::write::Crowding;
-use crate::catalog::level::Level;
+use super::step::Applier;
+use crate::api::write::SiblingOverflow;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
 
-impl From<Crowding> for Error {
-    fn from(crowding: Crowding) -> Self {
-        match crowding {
-            Crowding::Number(siblings) => Self::TooManySiblings {
+impl From<SiblingOverflow> for Error {
+    fn from(overflow: SiblingOverflow) -> Self {
+        match overflow {
+            SiblingOverflow::Number(siblings) => Self::TooManySiblings {
                 siblings,
                 limit: SIBLINGS_MAX,
             },
-            Crowding::Bytes(bytes) => Self::SiblingsTooLarge {
+            SiblingOverflow::Bytes(bytes) => Self::SiblingsTooLarge {
                 bytes,
                 limit: SIBLINGS_BYTES_MAX,
             },
-            Crowding::Fields(fields) => {
+            SiblingOverflow::Fields(fields) => {
                 Self::too_large("the number of fields in the map", fields, MAP_FIELDS_MAX)
             }
-            Crowding::FieldBytes(bytes) => {
+            SiblingOverflow::FieldBytes(bytes) => {
                 Self::too_large("the size of the map in bytes", bytes, MAP_BYTES_MAX)
             }
         }
     }
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Returns the limit that a write of `content` would exceed, if any, when it replaces the
     /// siblings of `set` that `replaced` covers.
-    pub(super) fn crowding(
+    pub(super) fn sibling_overflow(
         &self,
         set: &SiblingSet,
         replaced: &CausalContext,
         content: &Content,
-    ) -> Option<Crowding> {
-        let (gone, left): (Vec<&Sibling>, Vec<&Sibling>) = set
+    ) -> Option<SiblingOverflow> {
+        let (removed, remaining): (Vec<&Sibling>, Vec<&Sibling>) = set
             .siblings()
             .iter()
             .partition(|sibling| replaced.covers(sibling.dot));
-        if gone.is_empty() && left.len() >= SIBLINGS_MAX {
-            return Some(Crowding::Number(left.len()));
+        if removed.is_empty() && remaining.len() >= SIBLINGS_MAX {
+            return Some(SiblingOverflow::Number(remaining.len()));
         }
         let added = content.size_bytes();
-        let bytes = bytes_of(&left).saturating_add(added);
-        let grows = !left.is_empty() && added > bytes_of(&gone);
-        let bounded = self.meta.level >= Level::SIBLING_BYTES;
-        (bounded && grows && bytes > SIBLINGS_BYTES_MAX).then_some(Crowding::Bytes(bytes))
+        let bytes = total_bytes(&remaining).saturating_add(added);
+        let grows = !remaining.is_empty() && added > total_bytes(&removed);
+        let has_size_limit = self.meta.feature_level >= FeatureLevel::SIBLING_BYTES;
+        (has_size_limit && grows && bytes > SIBLINGS_BYTES_MAX)
+            .then_some(SiblingOverflow::Bytes(bytes))
     }
 }
 
-fn bytes_of(siblings: &[&Sibling]) -> usize {
+fn total_bytes(siblings: &[&Sibling]) -> usize {
     let contents = siblings.iter().map(|sibling| &sibling.content);
     contents.map(Content::size_bytes).sum()
 }

@@ -18,13 +18,13 @@ use meridian_storage::{DamagedValue, PartialRecord};
 
 use crate::api::write::WriteIntent;
 use crate::error::Error;
-use crate::log::values::place_in;
+use crate::log::values::subslice_range;
 use crate::store::keys::{self, VersionKey};
 
 /// Returns whether a write needs the content of the existing value, because it compares or copies
 /// that value.
 pub(crate) fn needs_value(intent: &WriteIntent, content: &Content) -> bool {
-    matches!(intent, WriteIntent::IfValue(_)) || *content == Content::Same
+    matches!(intent, WriteIntent::IfValue(_)) || *content == Content::SetExpiry
 }
 
 /// The siblings of one set that hold a stand-in instead of their value.
@@ -34,18 +34,19 @@ pub(super) struct DamagedValues(Vec<(Dot, DamagedValue)>);
 impl DamagedValues {
     /// Decodes a version record into its set and the damaged values of that set.
     pub(super) fn decode(
-        stored: &[u8],
+        store_key: &[u8],
         record: &PartialRecord,
     ) -> Result<(SiblingSet, Self), Error> {
-        let (_, mut set) = VersionKey::decode_record(stored, &record.bytes)?;
+        let (_, mut set) = VersionKey::decode_record(store_key, &record.bytes)?;
         let mut damaged = Self::default();
         for value in &record.damaged {
-            let is_there = |held: &Bytes| place_in(&record.bytes, held) == Some(value.range());
+            let is_at_range =
+                |candidate: &Bytes| subslice_range(&record.bytes, candidate) == Some(value.range());
             let (dot, _) = values(&set)
-                .find(|(_, held)| is_there(held))
+                .find(|(_, candidate)| is_at_range(candidate))
                 .ok_or_else(|| {
-                    keys::corrupt(
-                        stored,
+                    keys::corruption_error(
+                        store_key,
                         "the byte range that is marked as damaged does not match any value in the record",
                     )
                 })?;
@@ -59,7 +60,7 @@ impl DamagedValues {
         self.0.is_empty()
     }
 
-    fn of(&self, dot: Dot) -> Option<&DamagedValue> {
+    fn find_by_dot(&self, dot: Dot) -> Option<&DamagedValue> {
         let found = self.0.iter().find(|(damaged, _)| *damaged == dot);
         found.map(|(_, value)| value)
     }
@@ -68,8 +69,8 @@ impl DamagedValues {
     /// Call this after a sibling is added.
     pub(super) fn equalize(&self, set: &mut SiblingSet) {
         for (dot, damaged) in &self.0 {
-            let equal =
-                values(set).find(|(dot, value)| self.of(*dot).is_none() && damaged.matches(value));
+            let equal = values(set)
+                .find(|(dot, value)| self.find_by_dot(*dot).is_none() && damaged.matches(value));
             if let Some(equal) = equal.map(|(_, value)| value.clone()) {
                 set.replace_value(*dot, equal);
             }
@@ -88,17 +89,20 @@ impl DamagedValues {
     }
 
     /// Marks the values in a newly encoded version record that are still damaged.
-    pub(super) fn mark(&self, stored: &[u8], bytes: Bytes) -> Result<PartialRecord, Error> {
+    pub(super) fn mark(&self, store_key: &[u8], bytes: Bytes) -> Result<PartialRecord, Error> {
         if self.is_empty() {
             return Ok(PartialRecord::intact(bytes));
         }
-        let (_, set) = VersionKey::decode_record(stored, &bytes)?;
+        let (_, set) = VersionKey::decode_record(store_key, &bytes)?;
         let mut damaged = Vec::new();
-        for (old, value) in values(&set).filter_map(|(dot, value)| Some((self.of(dot)?, value))) {
-            let range = place_in(&bytes, value).filter(|range| range.len() == old.range().len());
+        for (old, value) in
+            values(&set).filter_map(|(dot, value)| Some((self.find_by_dot(dot)?, value)))
+        {
+            let range =
+                subslice_range(&bytes, value).filter(|range| range.len() == old.range().len());
             let range = range.ok_or_else(|| {
-                keys::corrupt(
-                    stored,
+                keys::corruption_error(
+                    store_key,
                     "cannot update a record that has a damaged value: the update must keep that value, but removes it or changes its \
                      size",
                 )

@@ -14,60 +14,60 @@ use meridian_causal::{Dot, Incarnation};
 
 /// The low watermark of one index, or of one section of an index.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Front {
+pub(super) struct LowWatermark {
     /// The index has no entry below this store key.
     first: Vec<u8>,
     /// The store key at which the next scan resumes, if the previous scan stopped at its limit.
-    goes_on: Option<Vec<u8>>,
+    resume_at: Option<Vec<u8>>,
 }
 
-impl Front {
+impl LowWatermark {
     /// Returns the store key at which to start scanning a range that begins at `from`.
-    pub(super) fn begin(&self, from: Vec<u8>) -> Vec<u8> {
-        let known = self.goes_on.as_ref().unwrap_or(&self.first);
-        from.max(known.clone())
+    pub(super) fn scan_start(&self, from: Vec<u8>) -> Vec<u8> {
+        let start = self.resume_at.as_ref().unwrap_or(&self.first);
+        from.max(start.clone())
     }
 
     /// Records that an entry was inserted, and lowers the watermark if the entry is below it.
-    pub(super) fn entered(&mut self, stored: &[u8]) {
-        if stored < self.first.as_slice() {
-            self.first = stored.to_vec();
+    pub(super) fn record_insert(&mut self, store_key: &[u8]) {
+        if store_key < self.first.as_slice() {
+            self.first = store_key.to_vec();
         }
     }
 
     /// Sets the watermark after a scan that started at it. `first` is the first entry found, or the
     /// end of the scanned range if there was none.
-    pub(super) fn found(&mut self, first: &[u8]) {
+    pub(super) fn advance_to(&mut self, first: &[u8]) {
         self.first = first.to_vec();
     }
 
     /// Records a scan whose entries may remain in the index. The next scan resumes at `next`, or
     /// restarts at the watermark if `next` is `None` because this scan reached the end.
-    pub(super) fn searched(&mut self, first: &[u8], next: Option<Vec<u8>>) {
-        if self.goes_on.is_none() {
-            self.found(first);
+    pub(super) fn record_scan(&mut self, first: &[u8], next: Option<Vec<u8>>) {
+        if self.resume_at.is_none() {
+            self.advance_to(first);
         }
-        self.goes_on = next;
+        self.resume_at = next;
     }
 }
 
 /// The low watermarks of a shard's expiry index and tombstone index.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fronts {
-    pub(super) ends: Front,
-    tombstones: BTreeMap<Incarnation, Front>,
+pub(super) struct LowWatermarks {
+    pub(super) expiries: LowWatermark,
+    tombstones: BTreeMap<Incarnation, LowWatermark>,
 }
 
-impl Fronts {
+impl LowWatermarks {
     /// Returns the watermark for the tombstones of one incarnation.
-    pub(super) fn tombstones(&mut self, of: Incarnation) -> &mut Front {
-        self.tombstones.entry(of).or_default()
+    pub(super) fn tombstones(&mut self, incarnation: Incarnation) -> &mut LowWatermark {
+        self.tombstones.entry(incarnation).or_default()
     }
 
     /// Records that an entry for `dot` was inserted into the tombstone index.
-    pub(super) fn buried(&mut self, dot: Dot, stored: &[u8]) {
-        if let Some(front) = self.tombstones.get_mut(&dot.incarnation) {
-            front.entered(stored);
+    pub(super) fn record_tombstone(&mut self, dot: Dot, store_key: &[u8]) {
+        if let Some(watermark) = self.tombstones.get_mut(&dot.incarnation) {
+            watermark.record_insert(store_key);
         }
     }
 }
@@ -77,25 +77,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_begins_at_the_first_that_stands_and_finds_what_comes_before_it() {
-        let mut front = Front::default();
-        assert_eq!(front.begin(b"a".to_vec()), b"a");
-        front.found(b"m");
-        assert_eq!(front.begin(b"a".to_vec()), b"m");
-        assert_eq!(front.begin(b"x".to_vec()), b"x");
-        front.entered(b"p");
-        assert_eq!(front.begin(b"a".to_vec()), b"m");
-        front.entered(b"c");
-        assert_eq!(front.begin(b"a".to_vec()), b"c");
+    fn scan_starts_at_the_watermark_and_earlier_insert_lowers_it() {
+        let mut watermark = LowWatermark::default();
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"a");
+        watermark.advance_to(b"m");
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"m");
+        assert_eq!(watermark.scan_start(b"x".to_vec()), b"x");
+        watermark.record_insert(b"p");
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"m");
+        watermark.record_insert(b"c");
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"c");
     }
 
     #[test]
-    fn a_search_that_leaves_things_standing_goes_on_behind_them_and_then_begins_again() {
-        let mut front = Front::default();
-        front.searched(b"c", Some(b"f".to_vec()));
-        assert_eq!(front.begin(b"a".to_vec()), b"f");
-        front.entered(b"b");
-        front.searched(b"g", None);
-        assert_eq!(front.begin(b"a".to_vec()), b"b");
+    fn scan_resumes_after_retained_entries_and_then_restarts_at_the_watermark() {
+        let mut watermark = LowWatermark::default();
+        watermark.record_scan(b"c", Some(b"f".to_vec()));
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"f");
+        watermark.record_insert(b"b");
+        watermark.record_scan(b"g", None);
+        assert_eq!(watermark.scan_start(b"a".to_vec()), b"b");
     }
 }

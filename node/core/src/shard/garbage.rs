@@ -22,44 +22,45 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, Incarnation, Label, Part, Sibling, SiblingSet, VersionVector};
+use meridian_causal::{Dot, Incarnation, Sibling, SiblingSet, Subkey, SubkeyKind, VersionVector};
 use meridian_storage::Read;
 
 use super::Shard;
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
 use crate::error::Error;
-use crate::limits::PARTS_SWEPT_MAX;
-use crate::store::keys::{Place, TombstoneKey, successor};
+use crate::limits::SUBKEYS_SWEPT_MAX;
+use crate::store::keys::{ShardPrefix, TombstoneKey, successor};
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Drops each key whose siblings are exactly the listed tombstones, provided that this shard
     /// has received every write in the key's context.
     pub(super) fn drop_tombstones(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
-        let mut swept = 0;
+        let mut deleted = 0;
         for (key, dots) in keys {
-            let held = self.hold(key)?;
-            let only_these =
-                held.set.all_tombstones() && versions::dots(&held.set).eq(dots.iter().copied());
-            if !only_these || !held.set.context().within(&self.meta.received) {
+            let state = self.load_key(key)?;
+            let is_unchanged = state.set.has_only_tombstones()
+                && versions::dots(&state.set).eq(dots.iter().copied());
+            if !is_unchanged || !state.set.context().is_within(&self.meta.received) {
                 continue;
             }
-            let is_over =
-                |part: &Part<'_>| part.label == Label::End && held.set.over_before_ms() > 0;
-            match Part::named(key).filter(is_over) {
+            let is_expired_map = |subkey: &Subkey<'_>| {
+                subkey.kind == SubkeyKind::Expiry && state.set.expiry_cutoff_ms() > 0
+            };
+            match Subkey::parse(key).filter(is_expired_map) {
                 // The map has expired, and no zone has extended its TTL or can still do so. Its
                 // fields can be deleted.
-                Some(end) if swept < PARTS_SWEPT_MAX && self.may_write(end.key) => {
-                    swept += self.sweep(end.key)?;
+                Some(expiry) if deleted < SUBKEYS_SWEPT_MAX && self.can_write_key(expiry.key) => {
+                    deleted += self.delete_expired_fields(expiry.key)?;
                 }
                 Some(_) => {}
-                None => self.drop_set(key, held)?,
+                None => self.drop_set(key, state)?,
             }
         }
         Ok(())
     }
 
-    fn may_write(&self, key: &[u8]) -> bool {
+    fn can_write_key(&self, key: &[u8]) -> bool {
         !self.meta.is_sealed() && self.meta.quarantined.is_none() && !self.is_locked(key)
     }
 }
@@ -67,26 +68,26 @@ impl Step<'_, '_, '_> {
 /// The leader's knowledge of other zones and mirrors, which limits the tombstones that may be
 /// dropped.
 #[derive(Clone, Copy, Debug)]
-pub struct Settled<'a> {
+pub struct GcHorizon<'a> {
     /// The stable vector computed by a [`StabilityTracker`].
     pub stable: &'a VersionVector,
     /// The combined report of all other zones. An expired version is live in no zone if this report
     /// covers its key's context and its expiry time.
-    pub ended: &'a Said,
+    pub peer_report: &'a GcReport,
     /// The log index that every mirror of the shard has passed. Keys deleted after it keep their
     /// tombstones (protocol rule 24).
-    pub through: u64,
+    pub mirrored_index: u64,
 }
 
 /// The result of a scan for keys whose tombstones can be dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Droppable {
+pub struct DroppableKeys {
     /// The keys that can be dropped, each with the dots of all its tombstones.
     pub keys: Vec<(Bytes, Vec<Dot>)>,
     /// Whether the scan stopped at its limit, so that more tombstones may remain to be examined.
-    pub more: bool,
+    pub has_more: bool,
     /// The number of tombstones examined.
-    pub looked_at: usize,
+    pub examined: usize,
 }
 
 impl Shard {
@@ -95,32 +96,32 @@ impl Shard {
     /// Each scan resumes where the previous one stopped. Tombstones that must be kept therefore do
     /// not block the others, and the cost of a scan does not depend on the total number of
     /// tombstones.
-    pub(crate) fn droppable(
+    pub(crate) fn find_droppable_keys(
         &mut self,
         read: &dyn Read,
-        settled: Settled<'_>,
+        horizon: GcHorizon<'_>,
         limit: usize,
-    ) -> Result<Droppable, Error> {
+    ) -> Result<DroppableKeys, Error> {
         let mut found = BTreeMap::new();
-        let mut left = if self.meta.tombstones == 0 { 0 } else { limit };
-        let mut looked_at_in_all = 0_usize;
-        for (incarnation, through) in settled.stable.iter() {
-            if left == 0 {
+        let mut remaining = if self.meta.tombstones == 0 { 0 } else { limit };
+        let mut examined = 0_usize;
+        for (incarnation, through) in horizon.stable.iter() {
+            if remaining == 0 {
                 break;
             }
-            let looked_at = self.next_tombstones(read, incarnation, through, left)?;
-            left = left.saturating_sub(looked_at.len());
-            looked_at_in_all = looked_at_in_all.saturating_add(looked_at.len());
-            for key in looked_at {
-                if let Some(dots) = droppable(read, self.group.into(), settled, &key)? {
+            let candidates = self.next_tombstones(read, incarnation, through, remaining)?;
+            remaining = remaining.saturating_sub(candidates.len());
+            examined = examined.saturating_add(candidates.len());
+            for key in candidates {
+                if let Some(dots) = droppable_dots(read, self.group.into(), horizon, &key)? {
                     found.insert(key, dots);
                 }
             }
         }
-        Ok(Droppable {
+        Ok(DroppableKeys {
             keys: found.into_iter().collect(),
-            more: left == 0 && self.meta.tombstones > 0,
-            looked_at: looked_at_in_all,
+            has_more: remaining == 0 && self.meta.tombstones > 0,
+            examined,
         })
     }
 
@@ -133,11 +134,11 @@ impl Shard {
         through: u64,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
-        let (from, to) = TombstoneKey::through(self.group.into(), incarnation, through);
-        let front = self.fronts.tombstones(incarnation);
-        let from = front.begin(from);
+        let (from, to) = TombstoneKey::range_through(self.group.into(), incarnation, through);
+        let watermark = self.watermarks.tombstones(incarnation);
+        let from = watermark.scan_start(from);
         let entries = if from < to {
-            indexed(read, (&from, &to), limit)?
+            scan_tombstone_index(read, (&from, &to), limit)?
         } else {
             Vec::new()
         };
@@ -145,23 +146,23 @@ impl Shard {
             .first()
             .map_or(from.max(to), |(first, _)| first.clone());
         let last = entries.last().filter(|_| entries.len() >= limit);
-        front.searched(&first, last.map(|(last, _)| successor(last)));
+        watermark.record_scan(&first, last.map(|(last, _)| successor(last)));
         Ok(entries.into_iter().map(|(_, key)| key).collect())
     }
 }
 
 /// Returns the first `limit` entries of the tombstone index in `[from, to)`, as pairs of store key
 /// and user key.
-fn indexed(
+fn scan_tombstone_index(
     read: &dyn Read,
     (from, to): (&[u8], &[u8]),
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
     let mut entries = Vec::new();
     let mut outcome = Ok(());
-    read.scan(from, to, &mut |stored, record| {
-        outcome = TombstoneKey::decode_record(stored, record)
-            .map(|key| entries.push((stored.to_vec(), Bytes::copy_from_slice(key))));
+    read.scan(from, to, &mut |store_key, record| {
+        outcome = TombstoneKey::decode_record(store_key, record)
+            .map(|key| entries.push((store_key.to_vec(), Bytes::copy_from_slice(key))));
         if outcome.is_err() || entries.len() >= limit {
             ControlFlow::Break(())
         } else {
@@ -172,37 +173,41 @@ fn indexed(
 }
 
 /// Returns the dots of a key's tombstones if the key can be dropped.
-fn droppable(
+fn droppable_dots(
     read: &dyn Read,
-    place: Place,
-    settled: Settled<'_>,
+    prefix: ShardPrefix,
+    horizon: GcHorizon<'_>,
     key: &[u8],
 ) -> Result<Option<Vec<Dot>>, Error> {
-    let set = versions::load_tolerant(read, place, key)?;
-    let kept = set.siblings().iter().any(Sibling::is_expired) && !settled.ended.covers(&set);
-    let passed = settled.through == u64::MAX
-        || versions::stamp(read, place, key)?.is_some_and(|index| index <= settled.through);
-    let droppable = passed && set.all_tombstones() && set.context().within(settled.stable) && !kept;
+    let set = versions::load_tolerant(read, prefix, key)?;
+    let may_be_live =
+        set.siblings().iter().any(Sibling::is_expired) && !horizon.peer_report.covers(&set);
+    let is_mirrored = horizon.mirrored_index == u64::MAX
+        || versions::stamp(read, prefix, key)?.is_some_and(|index| index <= horizon.mirrored_index);
+    let droppable = is_mirrored
+        && set.has_only_tombstones()
+        && set.context().is_within(horizon.stable)
+        && !may_be_live;
     Ok(droppable.then(|| versions::dots(&set).collect()))
 }
 
 /// A group's report of its shard's state at one log index, which other zones use for garbage
 /// collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Said {
+pub struct GcReport {
     /// The writes that the group had received.
     pub received: VersionVector,
     /// The time up to which no live version of the group was due to expire, in Unix milliseconds.
-    pub nothing_ends_by_ms: u64,
+    pub no_expiry_until_ms: u64,
 }
 
-impl Said {
+impl GcReport {
     /// Returns whether the report proves that none of the expired versions in `set` is live in the
     /// reporting group.
     fn covers(&self, set: &SiblingSet) -> bool {
         let expired = set.siblings().iter().filter(|sibling| sibling.is_expired());
         let mut times = expired.filter_map(|sibling| sibling.expires_at_ms);
-        set.context().within(&self.received) && times.all(|at| at <= self.nothing_ends_by_ms)
+        set.context().is_within(&self.received) && times.all(|at| at <= self.no_expiry_until_ms)
     }
 }
 
@@ -213,12 +218,12 @@ impl Said {
 /// those reports, which include every write that the zones made before reporting. Only then does it
 /// treat the writes common to all reports as stable.
 #[derive(Clone, Debug, Default)]
-pub struct Stability {
-    asked: BTreeMap<Incarnation, Said>,
-    stable: Said,
+pub struct StabilityTracker {
+    pending_reports: BTreeMap<Incarnation, GcReport>,
+    stable: GcReport,
 }
 
-impl Stability {
+impl StabilityTracker {
     /// Updates and returns the stable state.
     ///
     /// `received` is this group's vector, `peers` are the groups of this shard in all other zones,
@@ -229,39 +234,47 @@ impl Stability {
         &mut self,
         received: &VersionVector,
         peers: impl IntoIterator<Item = Incarnation>,
-        said: impl Fn(Incarnation) -> Said,
-    ) -> &Said {
-        let now: BTreeMap<_, _> = peers.into_iter().map(|peer| (peer, said(peer))).collect();
-        let includes = |(now, then): (&Said, &Said)| now.received.includes(&then.received);
-        let goes_on =
-            self.asked.keys().eq(now.keys()) && now.values().zip(self.asked.values()).all(includes);
-        if !goes_on {
-            self.stable = Said::default();
+        report_of: impl Fn(Incarnation) -> GcReport,
+    ) -> &GcReport {
+        let reports: BTreeMap<_, _> = peers
+            .into_iter()
+            .map(|peer| (peer, report_of(peer)))
+            .collect();
+        let includes = |(reports, pending): (&GcReport, &GcReport)| {
+            reports.received.includes(&pending.received)
+        };
+        let is_consistent = self.pending_reports.keys().eq(reports.keys())
+            && reports
+                .values()
+                .zip(self.pending_reports.values())
+                .all(includes);
+        if !is_consistent {
+            self.stable = GcReport::default();
         } else if self
-            .asked
+            .pending_reports
             .values()
-            .all(|theirs| received.includes(&theirs.received))
+            .all(|report| received.includes(&report.received))
         {
-            self.stable = meet(received, &self.asked);
+            self.stable = meet(received, &self.pending_reports);
         } else {
             return &self.stable;
         }
-        self.asked = now;
+        self.pending_reports = reports;
         &self.stable
     }
 }
 
 /// Returns the greatest lower bound of `received` and all peers' reports. This zone's expiry times
 /// are not included, because they are known locally.
-fn meet(received: &VersionVector, peers: &BTreeMap<Incarnation, Said>) -> Said {
-    let mut everywhere = Said {
+fn meet(received: &VersionVector, peers: &BTreeMap<Incarnation, GcReport>) -> GcReport {
+    let mut common = GcReport {
         received: received.clone(),
-        nothing_ends_by_ms: u64::MAX,
+        no_expiry_until_ms: u64::MAX,
     };
-    for theirs in peers.values() {
-        everywhere.received.meet(&theirs.received);
-        let ends = &mut everywhere.nothing_ends_by_ms;
-        *ends = theirs.nothing_ends_by_ms.min(*ends);
+    for report in peers.values() {
+        common.received.meet(&report.received);
+        let until_ms = &mut common.no_expiry_until_ms;
+        *until_ms = report.no_expiry_until_ms.min(*until_ms);
     }
-    everywhere
+    common
 }

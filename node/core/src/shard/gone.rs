@@ -15,99 +15,103 @@ use std::ops::ControlFlow;
 
 use meridian_storage::Read as _;
 
-use meridian_causal::Part;
+use meridian_causal::Subkey;
 
-use super::step::Step;
-use crate::catalog::level::Level;
+use super::step::Applier;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::GONE_KEYS_BYTES_MAX;
-use crate::log::command::BackupNote;
-use crate::store::keys::GoneKey;
+use crate::limits::DELETION_LOG_BYTES_MAX;
+use crate::log::command::BackupEvent;
+use crate::store::keys::DeletionLogKey;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Adds a key whose record is being removed to the deletion log. If logging is off or the log
     /// is full, abandons the log instead.
-    pub(super) fn note_gone(&mut self, key: &[u8]) {
-        let is_part = Part::named(key).is_some();
-        if is_part || self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys.is_on() {
+    pub(super) fn log_deletion(&mut self, key: &[u8]) {
+        let is_subkey = Subkey::parse(key).is_some();
+        if is_subkey
+            || self.meta.feature_level < FeatureLevel::BACKUPS
+            || self.injected_bugs.skip_deletion_log.is_on()
+        {
             return;
         }
         let bytes = u64::try_from(key.len()).unwrap_or(u64::MAX);
-        let gone = &mut self.meta.gone;
-        let kept = gone.entered_bytes.saturating_sub(gone.forgotten_bytes);
-        if gone.noted && kept.saturating_add(bytes) <= GONE_KEYS_BYTES_MAX {
-            gone.entered_bytes = gone.entered_bytes.saturating_add(bytes);
-            let record = GoneKey::encode_record(self.header, gone.entered_bytes);
-            let noted = GoneKey::encode(self.place, self.header.index, key);
-            self.work.put(noted, record);
+        let log = &mut self.meta.deletion_log;
+        let log_bytes = log.logged_bytes.saturating_sub(log.truncated_bytes);
+        if log.is_enabled && log_bytes.saturating_add(bytes) <= DELETION_LOG_BYTES_MAX {
+            log.logged_bytes = log.logged_bytes.saturating_add(bytes);
+            let record = DeletionLogKey::encode_record(self.header, log.logged_bytes);
+            let store_key = DeletionLogKey::encode(self.prefix, self.header.index, key);
+            self.work.put(store_key, record);
         } else {
-            self.give_up_gone();
+            self.abandon_deletion_log();
         }
     }
 
     /// Discards the deletion log and turns logging off. A removal that is not logged makes the
     /// existing entries useless.
-    fn give_up_gone(&mut self) {
-        let gone = &mut self.meta.gone;
-        if gone.entered_bytes > gone.forgotten_bytes {
-            let (from, to) = GoneKey::after(self.place, 0);
+    fn abandon_deletion_log(&mut self) {
+        let log = &mut self.meta.deletion_log;
+        if log.logged_bytes > log.truncated_bytes {
+            let (from, to) = DeletionLogKey::range_after(self.prefix, 0);
             self.work.delete_range(from, to);
         }
-        gone.forgotten_bytes = gone.entered_bytes;
-        gone.noted = false;
-        gone.floor = self.header.index;
+        log.truncated_bytes = log.logged_bytes;
+        log.is_enabled = false;
+        log.floor = self.header.index;
     }
 
     /// Raises the shard's feature level to `level`.
-    pub(super) fn rise(&mut self, level: Level) {
-        if self.meta.level < Level::BACKUPS && level >= Level::BACKUPS {
+    pub(super) fn raise_feature_level(&mut self, level: FeatureLevel) {
+        if self.meta.feature_level < FeatureLevel::BACKUPS && level >= FeatureLevel::BACKUPS {
             // Removals before this entry were not logged.
-            self.meta.gone.floor = self.header.index;
+            self.meta.deletion_log.floor = self.header.index;
         }
-        self.meta.level = self.meta.level.max(level);
+        self.meta.feature_level = self.meta.feature_level.max(level);
     }
 
     /// Applies the start or the completion of a backup. A start turns the deletion log on, and a
     /// completion truncates it.
-    pub(super) fn backup_noted(&mut self, note: &BackupNote) -> Result<(), Error> {
-        if self.meta.level < Level::BACKUPS {
+    pub(super) fn apply_backup_note(&mut self, note: &BackupEvent) -> Result<(), Error> {
+        if self.meta.feature_level < FeatureLevel::BACKUPS {
             return Ok(());
         }
         match note {
-            BackupNote::Begins => self.meta.gone.noted = true,
-            BackupNote::Whole { through, cut_ms } => {
-                self.forget_gone(*through)?;
-                self.meta.gone.backup_ms = self.meta.gone.backup_ms.max(*cut_ms);
+            BackupEvent::Started => self.meta.deletion_log.is_enabled = true,
+            BackupEvent::Completed { through, cut_ms } => {
+                self.truncate_deletion_log(*through)?;
+                self.meta.deletion_log.backup_ms = self.meta.deletion_log.backup_ms.max(*cut_ms);
             }
         }
         Ok(())
     }
 
-    fn forget_gone(&mut self, through: u64) -> Result<(), Error> {
+    fn truncate_deletion_log(&mut self, through: u64) -> Result<(), Error> {
         let through = through.min(self.header.index);
-        if through <= self.meta.gone.floor {
+        if through <= self.meta.deletion_log.floor {
             return Ok(());
         }
-        let (from, to) = GoneKey::after(self.place, through);
-        let mut kept = None;
+        let (from, to) = DeletionLogKey::range_after(self.prefix, through);
+        let mut truncated_bytes = None;
         let mut outcome = Ok(());
-        self.work.scan(&from, &to, &mut |stored, record| {
-            outcome = first_kept(stored, record).map(|before| kept = Some(before));
+        self.work.scan(&from, &to, &mut |store_key, record| {
+            outcome =
+                bytes_logged_before(store_key, record).map(|before| truncated_bytes = Some(before));
             ControlFlow::Break(())
         })?;
         outcome?;
-        let (from, to) = GoneKey::through(self.place, through);
+        let (from, to) = DeletionLogKey::range_through(self.prefix, through);
         self.work.delete_range(from, to);
-        let gone = &mut self.meta.gone;
-        gone.forgotten_bytes = kept.unwrap_or(gone.entered_bytes);
-        gone.floor = through;
+        let log = &mut self.meta.deletion_log;
+        log.truncated_bytes = truncated_bytes.unwrap_or(log.logged_bytes);
+        log.floor = through;
         Ok(())
     }
 }
 
 /// Given the first entry that a truncation keeps, returns the total size of all keys logged before
 /// it.
-fn first_kept(stored: &[u8], record: &[u8]) -> Result<u64, Error> {
-    let own = u64::try_from(GoneKey::user_key(stored)?.len()).unwrap_or(u64::MAX);
-    Ok(GoneKey::decode_record(stored, record)?.saturating_sub(own))
+fn bytes_logged_before(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
+    let key_bytes = u64::try_from(DeletionLogKey::user_key(store_key)?.len()).unwrap_or(u64::MAX);
+    Ok(DeletionLogKey::decode_record(store_key, record)?.saturating_sub(key_bytes))
 }

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, Incarnation, Parted, Renaming, VersionVector};
+use meridian_causal::{CounterSplit, Dot, Incarnation, Renaming, VersionVector};
 use meridian_storage::{Read, TolerantRead};
 
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
 use crate::api::write::Effect;
 use crate::error::Error;
@@ -29,30 +29,32 @@ use crate::store::meta::ShardMeta;
 impl ShardMeta {
     /// Returns whether the group may switch to the incarnation `new`. It must belong to the same
     /// zone, and the group must never have used it or received writes from it.
-    pub fn may_become(&self, new: Incarnation) -> bool {
+    pub fn can_become(&self, new: Incarnation) -> bool {
         new != self.incarnation
             && new.zone() == self.incarnation.zone()
-            && !self.former.contains(&new)
+            && !self.former_incarnations.contains(&new)
             && self.received.get(new) == 0
     }
 }
 
 /// The effects that this group wrote after its store was restored.
-struct Since {
+struct EffectsSinceRestore {
     effects: Vec<(u64, Effect)>,
     /// For each key with a counter, the point that this group's total had reached in the restored
     /// copy.
-    parted: BTreeMap<Bytes, Parted>,
+    counter_splits: BTreeMap<Bytes, CounterSplit>,
     /// The total bytes that the incarnation had added to the outbox before these effects.
     bytes_before: Option<u64>,
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Puts the group in quarantine. `resume` is the last sequence number in the restored copy. If
     /// the group is already in quarantine, the first value is kept.
-    pub(super) fn quarantine(&mut self, incarnation: Incarnation, resume: u64) {
-        let made = self.meta.received.get(incarnation);
-        if incarnation == self.meta.incarnation && self.meta.quarantined.is_none() && resume <= made
+    pub(super) fn enter_quarantine(&mut self, incarnation: Incarnation, resume: u64) {
+        let last_seq = self.meta.received.get(incarnation);
+        if incarnation == self.meta.incarnation
+            && self.meta.quarantined.is_none()
+            && resume <= last_seq
         {
             self.meta.quarantined = Some(resume);
         }
@@ -60,7 +62,7 @@ impl Step<'_, '_, '_> {
 
     /// Switches from the incarnation `old` to `new`, and renames the writes made since the restore.
     /// Does nothing unless the group is in quarantine under `old` and has never seen `new`.
-    pub(super) fn take_incarnation(
+    pub(super) fn switch_incarnation(
         &mut self,
         old: Incarnation,
         new: Incarnation,
@@ -68,7 +70,7 @@ impl Step<'_, '_, '_> {
         let Some(resume) = self.meta.quarantined else {
             return Ok(());
         };
-        if old != self.meta.incarnation || !self.meta.may_become(new) {
+        if old != self.meta.incarnation || !self.meta.can_become(new) {
             return Ok(());
         }
         let renaming = Renaming {
@@ -76,8 +78,8 @@ impl Step<'_, '_, '_> {
             above: resume,
             to: new,
         };
-        let since = self.effects_since(renaming)?;
-        let mut keys: BTreeSet<Bytes> = since
+        let restored = self.effects_since_restore(renaming)?;
+        let mut keys: BTreeSet<Bytes> = restored
             .effects
             .iter()
             .map(|(_, effect)| effect.key.clone())
@@ -87,24 +89,24 @@ impl Step<'_, '_, '_> {
             // were written.
             keys.extend(self.all_keys()?);
         }
-        let made = self.meta.received.get(old);
-        self.leave(renaming, since.bytes_before);
+        let last_seq = self.meta.received.get(old);
+        self.rename_meta(renaming, restored.bytes_before);
         for key in &keys {
-            self.rename_key(renaming, key, since.parted.get(key).copied())?;
+            self.rename_key(renaming, key, restored.counter_splits.get(key).copied())?;
         }
-        for (counter, mut effect) in since.effects {
-            effect.replaced = renaming.context(&effect.replaced);
-            let parted = since.parted.get(&effect.key).copied();
-            effect.content = renaming.content(&effect.content, parted);
+        for (counter, mut effect) in restored.effects {
+            effect.replaced = renaming.rename_context(&effect.replaced);
+            let split = restored.counter_splits.get(&effect.key).copied();
+            effect.content = renaming.rename_content(&effect.content, split);
             if let Some(op_id) = effect.op_id {
                 self.rename_op_id(renaming, op_id.id)?;
             }
-            self.ship(renaming.dot(Dot::new(old, counter)), effect);
+            self.emit_effect(renaming.rename_dot(Dot::new(old, counter)), effect);
         }
-        let (from, to) = OutboxKey::range(self.place, old, resume.saturating_add(1), made);
+        let (from, to) = OutboxKey::range(self.prefix, old, resume.saturating_add(1), last_seq);
         self.work.delete_range(from, to);
         // The changes that watchers received under the old dots are no longer stored.
-        self.lose_changes()?;
+        self.invalidate_watches()?;
         self.rename_intents(renaming)
     }
 
@@ -112,36 +114,36 @@ impl Step<'_, '_, '_> {
     fn rename_intents(&mut self, renaming: Renaming) -> Result<(), Error> {
         let prepared: Vec<_> = self.locks.prepared().keys().copied().collect();
         for id in prepared {
-            let stored = IntentKey::encode(self.place, id);
-            let Some(record) = self.get(&stored)? else {
+            let store_key = IntentKey::encode(self.prefix, id);
+            let Some(record) = self.get(&store_key)? else {
                 continue;
             };
-            let (_, mut intent) = IntentKey::decode_record(&stored, &record)?;
+            let (_, mut intent) = IntentKey::decode_record(&store_key, &record)?;
             for write in intent.then.iter_mut().chain(&mut intent.otherwise) {
-                write.replaced = renaming.context(&write.replaced);
+                write.replaced = renaming.rename_context(&write.replaced);
             }
             self.work
-                .put(stored, IntentKey::encode_record(self.header, &intent));
+                .put(store_key, IntentKey::encode_record(self.header, &intent));
         }
         Ok(())
     }
 
-    fn effects_since(&self, renaming: Renaming) -> Result<Since, Error> {
+    fn effects_since_restore(&self, renaming: Renaming) -> Result<EffectsSinceRestore, Error> {
         let first = renaming.above.saturating_add(1);
-        let (from, to) = OutboxKey::range(self.place, renaming.from, first, u64::MAX);
-        let mut since = Since {
+        let (from, to) = OutboxKey::range(self.prefix, renaming.from, first, u64::MAX);
+        let mut restored = EffectsSinceRestore {
             effects: Vec::new(),
-            parted: BTreeMap::new(),
+            counter_splits: BTreeMap::new(),
             bytes_before: None,
         };
         let mut outcome = Ok(());
-        self.work.scan(&from, &to, &mut |stored, record| {
-            let read = OutboxKey::dot(stored)
-                .and_then(|dot| Ok((dot, OutboxKey::decode_record(stored, record)?)));
-            match read {
+        self.work.scan(&from, &to, &mut |store_key, record| {
+            let decoded = OutboxKey::dot(store_key)
+                .and_then(|dot| Ok((dot, OutboxKey::decode_record(store_key, record)?)));
+            match decoded {
                 Ok((dot, record)) => {
-                    since.bytes_before.get_or_insert(record.bytes_before);
-                    since.effects.push((dot.counter, record.effect));
+                    restored.bytes_before.get_or_insert(record.bytes_before);
+                    restored.effects.push((dot.counter, record.effect));
                     ControlFlow::Continue(())
                 }
                 Err(error) => {
@@ -151,23 +153,23 @@ impl Step<'_, '_, '_> {
             }
         })?;
         outcome?;
-        for (_, effect) in &since.effects {
-            let known = since.parted.contains_key(&effect.key);
-            if let Some(parted) = renaming.parted(&effect.content).filter(|_| !known) {
-                since.parted.insert(effect.key.clone(), parted);
+        for (_, effect) in &restored.effects {
+            let has_split = restored.counter_splits.contains_key(&effect.key);
+            if let Some(split) = renaming.find_split(&effect.content).filter(|_| !has_split) {
+                restored.counter_splits.insert(effect.key.clone(), split);
             }
         }
-        Ok(since)
+        Ok(restored)
     }
 
     fn all_keys(&self) -> Result<Vec<Bytes>, Error> {
         let mut keys = Vec::new();
         versions::scan(
             &TolerantRead(&*self.work),
-            self.place,
+            self.prefix,
             (&[], None),
-            &mut |stored, _| {
-                keys.push(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
+            &mut |store_key, _| {
+                keys.push(Bytes::copy_from_slice(VersionKey::user_key(store_key)?));
                 Ok(ControlFlow::Continue(()))
             },
         )?;
@@ -175,64 +177,64 @@ impl Step<'_, '_, '_> {
     }
 
     /// Updates the shard's metadata, and this entry's results so far, for the new incarnation.
-    fn leave(&mut self, renaming: Renaming, bytes_before: Option<u64>) {
+    fn rename_meta(&mut self, renaming: Renaming, bytes_before: Option<u64>) {
         let meta = &mut *self.meta;
         let Renaming { from, above, to } = renaming;
         meta.incarnation = to;
-        meta.former.insert(from);
+        meta.former_incarnations.insert(from);
         meta.quarantined = None;
         // A running anti-entropy round may use a view that contains the other writes of `from`,
         // which the restore lost.
-        meta.compare = None;
-        meta.received = renaming.vector(&meta.received);
-        meta.dropped = renaming.vector(&meta.dropped);
+        meta.anti_entropy = None;
+        meta.received = renaming.rename_vector(&meta.received);
+        meta.dropped = renaming.rename_vector(&meta.dropped);
         let floor = meta.outbox_floor.get(from);
         meta.outbox_floor.remove(from);
-        set(&mut meta.outbox_floor, from, floor.min(above));
-        set(&mut meta.outbox_floor, to, floor.saturating_sub(above));
+        advance_if_nonzero(&mut meta.outbox_floor, from, floor.min(above));
+        advance_if_nonzero(&mut meta.outbox_floor, to, floor.saturating_sub(above));
         let totals = meta.outbox_totals.entry(from).or_default();
-        let entered = bytes_before.unwrap_or(totals.entered);
-        let moved = totals.entered.saturating_sub(entered);
-        totals.entered = entered;
+        let bytes_added = bytes_before.unwrap_or(totals.appended);
+        let moved = totals.appended.saturating_sub(bytes_added);
+        totals.appended = bytes_added;
         meta.outbox_bytes = meta.outbox_bytes.saturating_sub(moved);
         // The fencing tokens issued after the copy was taken are unknown, and none of them may be
         // issued again.
-        meta.fencing = meta.fencing.max(self.header.hlc.wall_ms());
+        meta.last_fencing_token = meta.last_fencing_token.max(self.header.hlc.wall_ms());
         self.applied.reincarnated = true;
-        self.applied.compare_changed = true;
+        self.applied.anti_entropy_changed = true;
         // Report this entry's earlier writes under their new dots.
         for (_, _, outcome) in &mut self.applied.outcomes {
             if let WriteOutcome::Written { dot, context, .. } = outcome {
-                *dot = renaming.dot(*dot);
-                *context = renaming.context(context);
+                *dot = renaming.rename_dot(*dot);
+                *context = renaming.rename_context(context);
             }
         }
         self.applied
             .effects
-            .retain(|(dot, _)| renaming.dot(*dot) == *dot);
+            .retain(|(dot, _)| renaming.rename_dot(*dot) == *dot);
     }
 
     fn rename_key(
         &mut self,
         renaming: Renaming,
         key: &[u8],
-        parted: Option<Parted>,
+        split: Option<CounterSplit>,
     ) -> Result<(), Error> {
-        let mut held = self.hold(key)?;
-        let renamed = renaming.set(&held.set, parted);
-        if renamed == held.set {
+        let mut state = self.load_key(key)?;
+        let renamed = renaming.rename_set(&state.set, split);
+        if renamed == state.set {
             return Ok(());
         }
-        self.require_values(&held)?;
-        let others: BTreeSet<u128> = renamed
+        self.require_values(&state)?;
+        let op_ids: BTreeSet<u128> = renamed
             .siblings()
             .iter()
             .filter(|sibling| sibling.dot.incarnation != renaming.to)
             .filter_map(|sibling| Some(sibling.op_id?.id))
             .collect();
-        held.set = renamed;
-        self.store(key, held)?;
-        for id in others {
+        state.set = renamed;
+        self.store_key_state(key, state)?;
+        for id in op_ids {
             self.rename_op_id(renaming, id)?;
         }
         Ok(())
@@ -241,14 +243,14 @@ impl Step<'_, '_, '_> {
     /// Renames the dots in an op id record, so that a retry gets a receipt with the new dot. The
     /// eviction order of op ids is unchanged.
     fn rename_op_id(&mut self, renaming: Renaming, id: u128) -> Result<(), Error> {
-        self.amend_operation(id, |operation| {
-            operation.dot = renaming.dot(operation.dot);
-            operation.context = renaming.context(&operation.context);
+        self.update_op_id_record(id, |operation| {
+            operation.dot = renaming.rename_dot(operation.dot);
+            operation.context = renaming.rename_context(&operation.context);
         })
     }
 }
 
-fn set(vector: &mut VersionVector, incarnation: Incarnation, counter: u64) {
+fn advance_if_nonzero(vector: &mut VersionVector, incarnation: Incarnation, counter: u64) {
     if counter > 0 {
         vector.advance(incarnation, counter);
     }

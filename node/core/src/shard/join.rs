@@ -10,63 +10,63 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, Part, Sibling, SiblingSet, VersionVector, ZoneId};
+use meridian_causal::{CausalContext, Dot, Sibling, SiblingSet, Subkey, VersionVector, ZoneId};
 use meridian_storage::TolerantRead;
 
-use super::step::Step;
+use super::step::Applier;
 use super::{anti_entropy, versions};
 use crate::error::Error;
-use crate::log::command::JoinAt;
+use crate::log::command::JoinAtOp;
 use crate::store::keys::VersionKey;
-use crate::store::meta::CompareState;
+use crate::store::meta::AntiEntropyState;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Starts an anti-entropy round with a view of the zone `source`, whose received vector is
     /// `snapshot`.
     ///
     /// Does nothing if `source` is fenced, or if it claims to have more of this group's writes than
     /// the group has made. Such a zone has a different history of this group, so none of its data
     /// is accepted (protocol rule 5).
-    pub(super) fn compare_begin(&mut self, source: ZoneId, snapshot: &VersionVector) {
+    pub(super) fn begin_anti_entropy(&mut self, source: ZoneId, snapshot: &VersionVector) {
         let own = self.meta.incarnation;
-        if snapshot.get(own) > self.meta.received.get(own) || self.meta.has_fenced(source) {
+        if snapshot.get(own) > self.meta.received.get(own) || self.meta.is_zone_fenced(source) {
             return;
         }
-        self.meta.compare = Some(CompareState {
+        self.meta.anti_entropy = Some(AntiEntropyState {
             source,
             snapshot: snapshot.clone(),
         });
-        self.applied.compare_changed = true;
+        self.applied.anti_entropy_changed = true;
     }
 
-    fn is_comparing(&self, snapshot: &VersionVector) -> bool {
+    fn is_current_round(&self, snapshot: &VersionVector) -> bool {
         self.meta
-            .compare
+            .anti_entropy
             .as_ref()
-            .is_some_and(|compare| compare.snapshot == *snapshot)
+            .is_some_and(|round| round.snapshot == *snapshot)
     }
 
     /// Joins `states`, which are all keys that the remote view has in a range, with all local keys
     /// in that range.
-    pub(super) fn compare_join(
+    pub(super) fn join_range(
         &mut self,
         snapshot: &VersionVector,
-        ends_after_ms: Option<u64>,
+        revive_after_ms: Option<u64>,
         (from, to): (&[u8], &[u8]),
         states: &[(Bytes, Bytes)],
     ) -> Result<(), Error> {
-        if !self.is_comparing(snapshot) {
+        if !self.is_current_round(snapshot) {
             return Ok(());
         }
         let to = (!to.is_empty()).then_some(to);
-        let Some(theirs) = read_states(states) else {
+        let Some(theirs) = decode_states(states) else {
             // Every replica fails to decode the same states. The round is useless without this
             // range, so it is aborted.
-            self.meta.compare = None;
-            self.applied.compare_changed = true;
+            self.meta.anti_entropy = None;
+            self.applied.anti_entropy_changed = true;
             return Ok(());
         };
-        let mut joins: BTreeMap<Bytes, SiblingSet> = self.keys_in(from, to)?;
+        let mut joins: BTreeMap<Bytes, SiblingSet> = self.local_keys_in(from, to)?;
         joins.extend(
             theirs
                 .into_iter()
@@ -74,20 +74,20 @@ impl Step<'_, '_, '_> {
         );
         let mut changed = false;
         for (key, theirs) in joins {
-            changed |= self.join_key(&key, &theirs, snapshot, ends_after_ms)?;
+            changed |= self.join_key(&key, &theirs, snapshot, revive_after_ms)?;
         }
         if changed {
-            self.lose_changes()?;
+            self.invalidate_watches()?;
         }
         Ok(())
     }
 
     /// Like `join_range`, for an entry that also carries the agreed time, so that versions that
     /// expired too early can be revived.
-    pub(super) fn compare_join_at(&mut self, join: &JoinAt) -> Result<(), Error> {
-        self.compare_join(
+    pub(super) fn join_range_at(&mut self, join: &JoinAtOp) -> Result<(), Error> {
+        self.join_range(
             &join.snapshot,
-            Some(join.ends_after_ms),
+            Some(join.expires_after_ms),
             (&join.from, &join.to),
             &join.states,
         )
@@ -95,7 +95,7 @@ impl Step<'_, '_, '_> {
 
     /// Returns every local key in a range with an empty sibling set, which is the remote state of
     /// any key that the other zone did not send.
-    fn keys_in(
+    fn local_keys_in(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
@@ -103,11 +103,11 @@ impl Step<'_, '_, '_> {
         let mut keys = BTreeMap::new();
         versions::scan(
             &TolerantRead(&*self.work),
-            self.place,
+            self.prefix,
             (from, to),
-            &mut |stored, _| {
+            &mut |store_key, _| {
                 keys.insert(
-                    Bytes::copy_from_slice(VersionKey::user_key(stored)?),
+                    Bytes::copy_from_slice(VersionKey::user_key(store_key)?),
                     SiblingSet::new(),
                 );
                 Ok(ControlFlow::Continue(()))
@@ -122,54 +122,55 @@ impl Step<'_, '_, '_> {
         key: &[u8],
         theirs: &SiblingSet,
         snapshot: &VersionVector,
-        ends_after_ms: Option<u64>,
+        revive_after_ms: Option<u64>,
     ) -> Result<bool, Error> {
-        let mut held = self.hold(key)?;
-        held.damaged.repair(&mut held.set, theirs);
-        let before = held.set.clone();
-        held.set.join_at(theirs, &self.meta.received, snapshot);
-        if let Some(ends_after_ms) = ends_after_ms {
+        let mut state = self.load_key(key)?;
+        state.damaged.repair(&mut state.set, theirs);
+        let before = state.set.clone();
+        state.set.join_at(theirs, &self.meta.received, snapshot);
+        if let Some(revive_after_ms) = revive_after_ms {
             let seen = [&self.meta.received, snapshot];
-            live_on(&mut held.set, [&before, theirs], seen, ends_after_ms);
+            revive_early_expiries(&mut state.set, [&before, theirs], seen, revive_after_ms);
         }
-        let takes_over = self.meta.received.get(self.meta.incarnation) == 0;
-        if takes_over && snapshot.includes(&self.meta.received) {
+        let has_no_own_writes = self.meta.received.get(self.meta.incarnation) == 0;
+        if has_no_own_writes && snapshot.includes(&self.meta.received) {
             // The local data came from a mirror, which drops tombstones. The other zone has seen
             // all of this data, and still has the tombstones that must be kept.
-            held.set.keep_tombstones(theirs);
+            state.set.keep_tombstones(theirs);
         }
         // If the join emptied the key, leave a tombstone. The other zone may have dropped its own,
         // because it does not wait for this zone's mirrors. If the key simply disappeared here,
         // those mirrors would serve it forever (protocol rule 24). Only `drop_tombstones` removes a
         // tombstone, and only after the mirrors have passed it.
-        if Part::named(key).is_some() {
+        if Subkey::parse(key).is_some() {
             // Clear the expiry times, so that a deleted expiry subkey is not mistaken for one that
             // has expired.
-            held.set.leave_tombstone(&before.clone().without_ends());
+            state.set.leave_tombstone(&before.clone().without_expiry());
         } else {
-            held.set.leave_tombstone(&before);
+            state.set.leave_tombstone(&before);
         }
-        if held.set == before
-            || (self.planted.join_drops_parts.is_on() && Part::named(key).is_some())
+        if state.set == before
+            || (self.injected_bugs.anti_entropy_drops_subkeys.is_on()
+                && Subkey::parse(key).is_some())
         {
             return Ok(false);
         }
-        let arrived: Vec<_> = held
+        let arrived: Vec<_> = state
             .set
             .siblings()
             .iter()
             .filter(|s| !before.context().covers(s.dot))
             .cloned()
             .collect();
-        held.damaged.equalize(&mut held.set);
-        self.store(key, held)?;
+        state.damaged.equalize(&mut state.set);
+        self.store_key_state(key, state)?;
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
-        self.list_returned(key, &dots)?;
+        self.list_recovered_writes(key, &dots)?;
         for sibling in arrived {
             if let Some(op_id) = sibling.op_id
-                && self.is_to_remember(op_id)?
+                && self.should_record_op_id(op_id)?
             {
-                self.enter_op_id(
+                self.record_write_op_id(
                     op_id,
                     key,
                     None,
@@ -186,28 +187,28 @@ impl Step<'_, '_, '_> {
     ///
     /// Also raises the op id floor to `floor_ms`, because the op ids that the view has evicted
     /// cannot be recovered.
-    pub(super) fn compare_remember(
+    pub(super) fn join_op_ids(
         &mut self,
         snapshot: &VersionVector,
         floor_ms: u64,
         operations: &[(Bytes, Bytes)],
     ) -> Result<(), Error> {
-        if !self.is_comparing(snapshot) {
+        if !self.is_current_round(snapshot) {
             return Ok(());
         }
-        self.enter_recalled(operations)?;
+        self.import_op_ids(operations)?;
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
         Ok(())
     }
 
     /// Stores the op id records of another group that this shard does not have yet.
-    pub(super) fn enter_recalled(&mut self, operations: &[(Bytes, Bytes)]) -> Result<(), Error> {
+    pub(super) fn import_op_ids(&mut self, operations: &[(Bytes, Bytes)]) -> Result<(), Error> {
         for (id, record) in operations {
             // Every replica skips the same malformed records.
-            if let Some((op_id, operation)) = anti_entropy::recalled(id, record)
-                && self.is_to_remember(op_id)?
+            if let Some((op_id, operation)) = anti_entropy::decode_op_id(id, record)
+                && self.should_record_op_id(op_id)?
             {
-                self.enter_operation(op_id, operation);
+                self.record_op_id(op_id, operation);
             }
         }
         Ok(())
@@ -222,33 +223,33 @@ impl Step<'_, '_, '_> {
     /// Tombstones among those effects may not have arrived at all. A mirror keeps none, and a
     /// predecessor group may have dropped some that a third group still has. The whole interval is
     /// therefore added to the `dropped` vector, which writes to empty keys replace.
-    pub(super) fn compare_end(&mut self, snapshot: &VersionVector) -> Result<(), Error> {
-        if !self.is_comparing(snapshot) {
+    pub(super) fn finish_anti_entropy(&mut self, snapshot: &VersionVector) -> Result<(), Error> {
+        if !self.is_current_round(snapshot) {
             return Ok(());
         }
         if !self.meta.received.includes(snapshot) {
-            self.lose_changes()?;
+            self.invalidate_watches()?;
         }
         for (incarnation, counter) in snapshot.iter() {
             let received = self.meta.received.get(incarnation);
             if counter <= received || incarnation == self.meta.incarnation {
                 continue;
             }
-            let entered = self
+            let bytes_added = self
                 .meta
                 .outbox_totals
                 .get(&incarnation)
-                .map_or(0, |totals| totals.entered);
+                .map_or(0, |totals| totals.appended);
             if received > self.meta.outbox_floor.get(incarnation) {
-                self.drop_outbox(incarnation, received, entered);
+                self.drop_outbox_through(incarnation, received, bytes_added);
             }
             self.meta.received.advance(incarnation, counter);
             self.meta.outbox_floor.advance(incarnation, counter);
             self.meta.dropped.advance(incarnation, counter);
         }
-        self.meta.compare = None;
-        self.applied.compare_changed = true;
-        self.save_returned();
+        self.meta.anti_entropy = None;
+        self.applied.anti_entropy_changed = true;
+        self.save_recovered_counts();
         Ok(())
     }
 }
@@ -259,23 +260,23 @@ impl Step<'_, '_, '_> {
 /// other side has seen. Otherwise it may have been replaced. A version that is live here stays live
 /// until this zone logs its expiry. A version that has expired here is revived only if it expires
 /// after `revive_after_ms`.
-fn live_on(
+fn revive_early_expiries(
     joined: &mut SiblingSet,
     [ours, theirs]: [&SiblingSet; 2],
     [ours_seen, theirs_seen]: [&VersionVector; 2],
-    ends_after_ms: u64,
+    revive_after_ms: u64,
 ) {
-    if theirs.context().within(ours_seen) {
+    if theirs.context().is_within(ours_seen) {
         joined.revive(ours, |_| true);
     }
-    if ours.context().within(theirs_seen) {
-        let ends_later = |version: &Sibling| version.expires_at_ms > Some(ends_after_ms);
-        joined.revive(theirs, ends_later);
+    if ours.context().is_within(theirs_seen) {
+        let expires_later = |version: &Sibling| version.expires_at_ms > Some(revive_after_ms);
+        joined.revive(theirs, expires_later);
     }
 }
 
 /// Decodes key states into sibling sets. Returns `None` if any of them is malformed.
-fn read_states(states: &[(Bytes, Bytes)]) -> Option<BTreeMap<Bytes, SiblingSet>> {
+fn decode_states(states: &[(Bytes, Bytes)]) -> Option<BTreeMap<Bytes, SiblingSet>> {
     states
         .iter()
         .map(|(key, set)| Some((key.clone(), SiblingSet::decode_shared(set).ok()?)))

@@ -16,56 +16,60 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, OpId, SiblingSet};
 use meridian_storage::Read;
 
-use super::step::Step;
+use super::step::Applier;
 use crate::api::lease::{
-    self, AcquireOp, Holding, LeaseChange, LeaseOutcome, LeaseRecord, LeaseRef,
+    self, AcquireOp, LeaseChange, LeaseGrant, LeaseOutcome, LeaseRecord, LeaseRef,
 };
 use crate::api::write::Waiter;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::LEASED_KEYS_VANISH_MAX;
+use crate::limits::LEASED_KEYS_DELETED_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
-use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey, Place};
+use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey, ShardPrefix};
 
 /// Loads the active lease with this name, if there is one.
-pub fn load(read: &dyn Read, place: Place, name: &[u8]) -> Result<Option<LeaseRecord>, Error> {
-    let stored = LeaseKey::encode(place, name);
-    let record = read.get(&stored)?;
+pub fn load(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    name: &[u8],
+) -> Result<Option<LeaseRecord>, Error> {
+    let store_key = LeaseKey::encode(prefix, name);
+    let record = read.get(&store_key)?;
     record
-        .map(|record| LeaseKey::decode_record(&stored, &record).map(|(_, lease)| lease))
+        .map(|record| LeaseKey::decode_record(&store_key, &record).map(|(_, lease)| lease))
         .transpose()
 }
 
 /// Returns whether `lease` is still active, that is, whether the stored lease with its name has the
 /// same fencing token.
-pub fn stands(read: &dyn Read, place: Place, lease: &LeaseRef) -> Result<bool, Error> {
-    let held = load(read, place, &lease.name)?;
-    Ok(held.is_some_and(|held| held.token == lease.token))
+pub fn is_active(read: &dyn Read, prefix: ShardPrefix, lease: &LeaseRef) -> Result<bool, Error> {
+    let current = load(read, prefix, &lease.name)?;
+    Ok(current.is_some_and(|current| current.token == lease.token))
 }
 
 /// Returns the fencing token of a group's `counter`-th grant. The token exceeds those of all
 /// predecessor groups, even one that was recreated during the alter and so reached the same epoch.
 pub(super) fn token_at(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     epoch: u32,
     counter: u64,
 ) -> Result<u64, Error> {
-    let floor = HandoverKey::load(read, place)?.token_floor;
-    Ok(lease::token(epoch, counter).max(floor.saturating_add(counter)))
+    let floor = HandoverKey::load(read, prefix)?.token_floor;
+    Ok(lease::fencing_token(epoch, counter).max(floor.saturating_add(counter)))
 }
 
 /// Returns every key that is attached to a lease, with the op ids of the writes that attached it.
-pub(crate) fn all_attached(
+pub(crate) fn all_attached_keys(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
 ) -> Result<BTreeMap<Bytes, Vec<OpId>>, Error> {
-    let (from, to) = LeasedKey::all(place);
+    let (from, to) = LeasedKey::all(prefix);
     let mut attached = BTreeMap::<Bytes, Vec<OpId>>::new();
     let mut outcome = Ok(());
-    read.scan(&from, &to, &mut |stored, record| {
-        outcome = LeasedKey::parts(stored).and_then(|(_, key)| {
-            let op_id = LeasedKey::decode_record(stored, record)?;
+    read.scan(&from, &to, &mut |store_key, record| {
+        outcome = LeasedKey::decode(store_key).and_then(|(_, key)| {
+            let op_id = LeasedKey::decode_record(store_key, record)?;
             let key = Bytes::copy_from_slice(key);
             attached.entry(key).or_default().push(op_id);
             Ok(())
@@ -79,44 +83,51 @@ pub(crate) fn all_attached(
     outcome.map(|()| attached)
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Grants the lease if it is free. If the requester already owns it, returns the existing
     /// grant.
-    pub(super) fn lease_acquire(&mut self, op: &AcquireOp) -> Result<(), Error> {
-        let outcome = match load(self.work, self.place, &op.name)? {
+    pub(super) fn acquire_lease(&mut self, op: &AcquireOp) -> Result<(), Error> {
+        let outcome = match load(self.work, self.prefix, &op.name)? {
             _ if self.meta.is_sealed() => LeaseOutcome::Moving,
-            Some(held) if held.owner == op.owner => LeaseOutcome::Granted(holding(op, &held)),
-            Some(_) => LeaseOutcome::Held,
-            None => LeaseOutcome::Granted(self.grant(op)?),
+            Some(current) if current.owner == op.owner => {
+                LeaseOutcome::Granted(to_grant(op, &current))
+            }
+            Some(_) => LeaseOutcome::HeldByOther,
+            None => LeaseOutcome::Granted(self.grant_lease(op)?),
         };
         self.applied.leases.push((op.waiter, outcome));
         Ok(())
     }
 
     /// Issues the next fencing token.
-    pub(super) fn next_token(&mut self) -> Result<u64, Error> {
-        self.meta.fencing = self.meta.fencing.saturating_add(1);
-        token_at(self.work, self.place, self.epoch, self.meta.fencing)
+    pub(super) fn next_fencing_token(&mut self) -> Result<u64, Error> {
+        self.meta.last_fencing_token = self.meta.last_fencing_token.saturating_add(1);
+        token_at(
+            self.work,
+            self.prefix,
+            self.epoch,
+            self.meta.last_fencing_token,
+        )
     }
 
-    fn grant(&mut self, op: &AcquireOp) -> Result<Holding, Error> {
-        let held = LeaseRecord {
-            token: self.next_token()?,
+    fn grant_lease(&mut self, op: &AcquireOp) -> Result<LeaseGrant, Error> {
+        let lease = LeaseRecord {
+            token: self.next_fencing_token()?,
             ttl_ms: op.ttl_ms,
             owner: op.owner,
             acquired: self.header.hlc,
         };
-        let record = LeaseKey::encode_record(self.header, &held);
+        let record = LeaseKey::encode_record(self.header, &lease);
         self.work
-            .put(LeaseKey::encode(self.place, &op.name), record);
-        let granted = holding(op, &held);
-        self.lease_changed(LeaseChange::Granted(granted.clone()));
+            .put(LeaseKey::encode(self.prefix, &op.name), record);
+        let granted = to_grant(op, &lease);
+        self.record_lease_change(LeaseChange::Granted(granted.clone()));
         Ok(granted)
     }
 
     /// Ends those of `leases` that are still active, and deletes the keys attached to them in this
     /// shard.
-    pub(super) fn lease_end(
+    pub(super) fn end_leases(
         &mut self,
         leases: &[LeaseRef],
         waiter: Option<Waiter>,
@@ -127,10 +138,10 @@ impl Step<'_, '_, '_> {
             (LeaseOutcome::NotHeld, leases)
         };
         for lease in ending {
-            if stands(self.work, self.place, lease)? {
-                self.work.delete(LeaseKey::encode(self.place, &lease.name));
-                self.lease_changed(LeaseChange::Gone(lease.clone()));
-                self.vanish(lease)?;
+            if is_active(self.work, self.prefix, lease)? {
+                self.work.delete(LeaseKey::encode(self.prefix, &lease.name));
+                self.record_lease_change(LeaseChange::Ended(lease.clone()));
+                self.delete_attached_keys(lease)?;
                 outcome = LeaseOutcome::Ended;
             }
         }
@@ -142,45 +153,45 @@ impl Step<'_, '_, '_> {
 
     /// Deletes the keys attached to a lease that has ended. The lease belongs either to another
     /// shard, or to this shard if it had more keys than one entry may delete.
-    pub(super) fn lease_gone(&mut self, lease: &LeaseRef) -> Result<(), Error> {
-        if self.meta.is_sealed() || stands(self.work, self.place, lease)? {
+    pub(super) fn clean_up_ended_lease(&mut self, lease: &LeaseRef) -> Result<(), Error> {
+        if self.meta.is_sealed() || is_active(self.work, self.prefix, lease)? {
             // No leader proposes this for an active lease of this shard. The check never matches a
             // lease of another shard, whose name is not stored here.
             return Ok(());
         }
-        self.vanish(lease)
+        self.delete_attached_keys(lease)
     }
 
     /// Applies a client write and attaches its key to a lease.
     ///
     /// A lease of this shard must be active. A lease of another shard is checked with that shard
     /// afterwards.
-    pub(super) fn leased_write(
+    pub(super) fn apply_leased_write(
         &mut self,
         lease: &LeaseRef,
-        home: bool,
+        is_local_lease: bool,
         op: &WriteOp,
     ) -> Result<(), Error> {
-        let known = self.remembered(op.op_id, &op.key, &op.content)?;
-        let refused = known.is_none()
-            && home
+        let previous = self.retry_outcome(op.op_id, &op.key, &op.content)?;
+        let is_rejected = previous.is_none()
+            && is_local_lease
             && !self.meta.is_sealed()
-            && !stands(self.work, self.place, lease)?;
-        if refused {
+            && !is_active(self.work, self.prefix, lease)?;
+        if is_rejected {
             let outcome = WriteOutcome::LeaseNotFound;
             self.applied.outcomes.push((op.waiter, op.op_id, outcome));
             return Ok(());
         }
-        if known.is_none() && self.is_locked(&op.key) {
+        if previous.is_none() && self.is_locked(&op.key) {
             // A write that waits for a lock is proposed again as a plain write, without its lease.
             // The client must retry this one instead.
             let outcome = WriteOutcome::Locked;
             self.applied.outcomes.push((op.waiter, op.op_id, outcome));
             return Ok(());
         }
-        self.write(op)?;
+        self.apply_write(op)?;
         let written = self.applied.outcomes.last();
-        let now = matches!(
+        let is_first_attempt = matches!(
             written,
             Some((
                 _,
@@ -191,38 +202,38 @@ impl Step<'_, '_, '_> {
                 }
             ))
         );
-        if now && op.content.value().is_some() {
-            let stored = LeasedKey::encode(self.place, lease, &op.key);
+        if is_first_attempt && op.content.value().is_some() {
+            let store_key = LeasedKey::encode(self.prefix, lease, &op.key);
             let record = LeasedKey::encode_record(self.header, op.op_id);
-            self.work.put(stored, record);
+            self.work.put(store_key, record);
         }
         Ok(())
     }
 
     /// Deletes the keys attached to an ended lease, up to the limit for one operation. The
     /// remaining keys stay in the index of attached keys.
-    fn vanish(&mut self, lease: &LeaseRef) -> Result<(), Error> {
-        for (stored, key, op_id) in self.attached(lease)? {
+    fn delete_attached_keys(&mut self, lease: &LeaseRef) -> Result<(), Error> {
+        for (store_key, key, op_id) in self.attached_keys(lease)? {
             if self.is_locked(&key) {
                 continue;
             }
             self.delete_version(&key, op_id)?;
-            self.work.delete(stored);
+            self.work.delete(store_key);
         }
         Ok(())
     }
 
-    fn attached(&self, lease: &LeaseRef) -> Result<Vec<(Vec<u8>, Bytes, OpId)>, Error> {
-        let (from, to) = LeasedKey::range(self.place, lease);
+    fn attached_keys(&self, lease: &LeaseRef) -> Result<Vec<(Vec<u8>, Bytes, OpId)>, Error> {
+        let (from, to) = LeasedKey::range(self.prefix, lease);
         let mut attached = Vec::new();
         let mut outcome = Ok(());
-        self.work.scan(&from, &to, &mut |stored, record| {
-            let read = LeasedKey::parts(stored).and_then(|(_, key)| {
-                let op_id = LeasedKey::decode_record(stored, record)?;
-                Ok((stored.to_vec(), Bytes::copy_from_slice(key), op_id))
+        self.work.scan(&from, &to, &mut |store_key, record| {
+            let decoded = LeasedKey::decode(store_key).and_then(|(_, key)| {
+                let op_id = LeasedKey::decode_record(store_key, record)?;
+                Ok((store_key.to_vec(), Bytes::copy_from_slice(key), op_id))
             });
-            outcome = read.map(|entry| attached.push(entry));
-            if outcome.is_err() || attached.len() >= LEASED_KEYS_VANISH_MAX {
+            outcome = decoded.map(|entry| attached.push(entry));
+            if outcome.is_err() || attached.len() >= LEASED_KEYS_DELETED_MAX {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -234,41 +245,41 @@ impl Step<'_, '_, '_> {
     /// Replaces the version that the write `op_id` created with a tombstone, and leaves the key's
     /// other siblings unchanged.
     pub(super) fn delete_version(&mut self, key: &Bytes, op_id: OpId) -> Result<(), Error> {
-        let held = self.hold(key)?;
-        let replaced = self.left_by(op_id, &held.set);
+        let state = self.load_key(key)?;
+        let replaced = self.context_written_by(op_id, &state.set);
         if replaced.is_empty() {
             return Ok(());
         }
-        let effect = self.effect(key, &held.set, &Content::Tombstone, replaced, None);
-        let dot = self.next_dot();
-        self.take_effect(dot, effect, held).map(drop)
+        let effect = self.build_effect(key, &state.set, &Content::Tombstone, replaced, None);
+        let dot = self.allocate_dot();
+        self.apply_effect(dot, effect, state).map(drop)
     }
 
-    fn left_by(&self, op_id: OpId, set: &SiblingSet) -> CausalContext {
+    fn context_written_by(&self, op_id: OpId, set: &SiblingSet) -> CausalContext {
         let mut context = CausalContext::new();
         for sibling in set.siblings() {
             // A key adopted in a handover was written by a predecessor group, possibly in another
             // zone.
-            let own = self.meta.level >= Level::HANDOVER
+            let is_eligible = self.meta.feature_level >= FeatureLevel::HANDOVER
                 || sibling.dot.zone() == self.meta.incarnation.zone();
-            if own && sibling.is_live() && sibling.op_id == Some(op_id) {
+            if is_eligible && sibling.is_live() && sibling.op_id == Some(op_id) {
                 context.insert(sibling.dot);
             }
         }
         context
     }
 
-    fn lease_changed(&mut self, change: LeaseChange) {
+    fn record_lease_change(&mut self, change: LeaseChange) {
         self.applied.lease_changes.push(change);
     }
 }
 
-fn holding(op: &AcquireOp, held: &LeaseRecord) -> Holding {
-    Holding {
+fn to_grant(op: &AcquireOp, lease: &LeaseRecord) -> LeaseGrant {
+    LeaseGrant {
         lease: LeaseRef {
             name: op.name.clone(),
-            token: held.token,
+            token: lease.token,
         },
-        ttl_ms: held.ttl_ms,
+        ttl_ms: lease.ttl_ms,
     }
 }

@@ -4,36 +4,38 @@
 //! The rules are defined in `counter::expiry` of `meridian_causal`.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, Moment, SiblingSet};
+use meridian_causal::{CausalContext, Content, CounterWrite, Dot, SiblingSet};
 
-use super::step::{Held, Step};
+use super::step::{Applier, KeyState};
 use crate::api::write::Effect;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Returns the content and expiry time that a write stores, including the counter's lifetime.
     ///
     /// `resolved` is the result without lifetime tracking, which groups at earlier feature levels
     /// use unchanged.
-    pub(super) fn living(
+    pub(super) fn resolve_counter_ttl(
         &self,
         set: &SiblingSet,
-        asked: &Content,
+        requested: &Content,
         replaced: &CausalContext,
-        left: (Content, Option<u64>),
-        given_ms: Option<u64>,
+        resolved: (Content, Option<u64>),
+        requested_expiry_ms: Option<u64>,
     ) -> (Content, Option<u64>) {
-        if self.meta.level < Level::AGREED_TIME || self.planted.ends_stay_here.is_on() {
-            return left;
+        if self.meta.feature_level < FeatureLevel::AGREED_TIME
+            || self.injected_bugs.counter_ttl_stays_local.is_on()
+        {
+            return resolved;
         }
-        let write = Moment {
-            dot: self.upcoming_dot(),
+        let write = CounterWrite {
+            dot: self.peek_dot(),
             at_ms: self.agreed_ms.unwrap_or_else(|| self.header.hlc.wall_ms()),
             written_ms: self.header.hlc.wall_ms(),
-            ends_ms: given_ms,
+            expires_at_ms: requested_expiry_ms,
         };
-        set.living(asked, replaced, left.0, write)
+        set.resolve_lifetime(requested, replaced, resolved.0, write)
     }
 
     /// Expires counter siblings that were incremented in one zone while another zone set the key's
@@ -42,23 +44,23 @@ impl Step<'_, '_, '_> {
     /// An ordinary write assigns that expiry time to them, because nothing else ever would. If the
     /// counter does not record which zone set which expiry time, the siblings are deleted
     /// immediately.
-    pub(super) fn end_outlived(
+    pub(super) fn expire_overdue_counters(
         &mut self,
         key: &Bytes,
-        held: Held,
-        outlived: &[Dot],
+        state: KeyState,
+        overdue_dots: &[Dot],
     ) -> Result<(), Error> {
-        if outlived.is_empty() || self.meta.quarantined.is_some() {
+        if overdue_dots.is_empty() || self.meta.quarantined.is_some() {
             return Ok(());
         }
-        let effect = if let Some(overdue) = held.set.with_their_end(outlived) {
+        let effect = if let Some(overdue) = state.set.merge_overdue(overdue_dots) {
             Effect {
                 key: key.clone(),
                 content: overdue.content,
                 replaced: overdue.replaced,
                 // This is not a client write, so under last-writer-wins it must not change which
                 // version wins.
-                written_at: if self.meta.shows.shows_newest() {
+                written_at: if self.meta.conflict_policy.is_lww() {
                     overdue.written_at
                 } else {
                     self.header.hlc
@@ -69,12 +71,12 @@ impl Step<'_, '_, '_> {
             }
         } else {
             let mut replaced = CausalContext::new();
-            for dot in outlived {
+            for dot in overdue_dots {
                 replaced.insert(*dot);
             }
-            self.effect(key, &held.set, &Content::Tombstone, replaced, None)
+            self.build_effect(key, &state.set, &Content::Tombstone, replaced, None)
         };
-        let dot = self.next_dot();
-        self.take_effect(dot, effect, held).map(drop)
+        let dot = self.allocate_dot();
+        self.apply_effect(dot, effect, state).map(drop)
     }
 }

@@ -14,15 +14,15 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use meridian_storage::Read;
 
-use crate::api::transaction::{Action, Compare, Part, TransactionId};
+use crate::api::transaction::{Action, Compare, TransactionId, TransactionPart};
 use crate::error::Error;
 use crate::ids::ShardId;
-use crate::store::keys::{DecisionKey, IntentKey, Place};
-use crate::store::promises::{Decided, Intent};
+use crate::store::keys::{DecisionKey, IntentKey, ShardPrefix};
+use crate::store::promises::{CommitDecision, Intent};
 
 /// The transactions that hold a lock on one key.
 #[derive(Clone, Debug, Default)]
-struct Holders {
+struct KeyLockHolders {
     writer: Option<TransactionId>,
     readers: BTreeSet<TransactionId>,
 }
@@ -33,7 +33,7 @@ pub struct PreparedPart {
     /// The anchor shard, which decides whether the transaction commits.
     pub anchor: ShardId,
     /// Whether the comparisons of this part hold.
-    pub holds: bool,
+    pub comparisons_hold: bool,
     /// The keys that this part writes in either its `then` or its `otherwise` branch.
     pub writes: Vec<Bytes>,
     reads: Vec<Bytes>,
@@ -43,23 +43,23 @@ pub struct PreparedPart {
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
     prepared: BTreeMap<TransactionId, PreparedPart>,
-    keys: BTreeMap<Bytes, Holders>,
+    keys: BTreeMap<Bytes, KeyLockHolders>,
     ranges: Vec<(TransactionId, Bytes, Bytes)>,
-    decided: BTreeMap<TransactionId, (u64, Decided)>,
+    decided: BTreeMap<TransactionId, (u64, CommitDecision)>,
 }
 
 impl Locks {
     /// Rebuilds the table from the stored intents and decisions.
-    pub(crate) fn load(read: &dyn Read, place: Place) -> Result<Self, Error> {
+    pub(crate) fn load(read: &dyn Read, prefix: ShardPrefix) -> Result<Self, Error> {
         let mut locks = Self::default();
-        each(read, IntentKey::all(place), &mut |stored, record| {
-            let (_, intent) = IntentKey::decode_record(stored, record)?;
-            locks.lock(IntentKey::id(stored)?, &intent);
+        for_each_record(read, IntentKey::all(prefix), &mut |store_key, record| {
+            let (_, intent) = IntentKey::decode_record(store_key, record)?;
+            locks.lock(IntentKey::id(store_key)?, &intent);
             Ok(())
         })?;
-        each(read, DecisionKey::all(place), &mut |stored, record| {
-            let (header, decided) = DecisionKey::decode_record(stored, record)?;
-            locks.decide(DecisionKey::id(stored)?, header.index, decided);
+        for_each_record(read, DecisionKey::all(prefix), &mut |store_key, record| {
+            let (header, decided) = DecisionKey::decode_record(store_key, record)?;
+            locks.add_decision(DecisionKey::id(store_key)?, header.index, decided);
             Ok(())
         })?;
         Ok(locks)
@@ -72,7 +72,7 @@ impl Locks {
 
     /// Returns this shard's commit decisions that some participant may not have applied yet, each
     /// with the log index of the deciding entry.
-    pub fn decided(&self) -> &BTreeMap<TransactionId, (u64, Decided)> {
+    pub fn decided(&self) -> &BTreeMap<TransactionId, (u64, CommitDecision)> {
         &self.decided
     }
 
@@ -106,7 +106,7 @@ impl Locks {
             id,
             PreparedPart {
                 anchor: intent.anchor,
-                holds: intent.holds,
+                comparisons_hold: intent.comparisons_hold,
                 writes: writes.into_iter().cloned().collect(),
                 reads: intent.reads.clone(),
             },
@@ -130,11 +130,11 @@ impl Locks {
         self.ranges.retain(|(holder, _, _)| *holder != id);
     }
 
-    pub(super) fn decide(&mut self, id: TransactionId, index: u64, decided: Decided) {
+    pub(super) fn add_decision(&mut self, id: TransactionId, index: u64, decided: CommitDecision) {
         self.decided.insert(id, (index, decided));
     }
 
-    pub(super) fn forget(&mut self, id: TransactionId) {
+    pub(super) fn remove_decision(&mut self, id: TransactionId) {
         self.decided.remove(&id);
     }
 
@@ -162,25 +162,26 @@ impl Locks {
         if self.prepared.is_empty() {
             return None;
         }
-        let held = self.keys.get(key);
-        let holder = held.and_then(|held| held.writer.or(held.readers.first().copied()));
+        let holders = self.keys.get(key);
+        let holder =
+            holders.and_then(|holders| holders.writer.or(holders.readers.first().copied()));
         holder.or_else(|| {
-            let inside = |(_, from, to): &&(TransactionId, Bytes, Bytes)| {
+            let contains_key = |(_, from, to): &&(TransactionId, Bytes, Bytes)| {
                 from.as_ref() <= key && (to.is_empty() || key < to.as_ref())
             };
-            self.ranges.iter().find(inside).map(|(id, _, _)| *id)
+            self.ranges.iter().find(contains_key).map(|(id, _, _)| *id)
         })
     }
 
     /// Returns a prepared transaction whose locks conflict with `part`, if there is one.
-    pub(super) fn against(&self, part: &Part) -> Option<TransactionId> {
+    pub(super) fn find_conflict(&self, part: &TransactionPart) -> Option<TransactionId> {
         if self.prepared.is_empty() {
             return None;
         }
         let compared = part
             .compare
             .iter()
-            .find_map(|one| self.against_compare(one));
+            .find_map(|comparison| self.find_compare_conflict(comparison));
         compared.or_else(|| {
             let mut actions = part.then.iter().chain(&part.otherwise);
             actions.find_map(|action| match action {
@@ -190,7 +191,7 @@ impl Locks {
         })
     }
 
-    fn against_compare(&self, compare: &Compare) -> Option<TransactionId> {
+    fn find_compare_conflict(&self, compare: &Compare) -> Option<TransactionId> {
         match compare {
             Compare::RangeUnchanged { from, to, .. } => {
                 let to = (!to.is_empty()).then_some(to.as_ref());
@@ -206,16 +207,16 @@ impl Locks {
 }
 
 /// A callback that receives a store key and its record.
-type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'v;
+type RecordVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'v;
 
-fn each(
+fn for_each_record(
     read: &dyn Read,
     (from, to): (Vec<u8>, Vec<u8>),
-    visit: &mut Visit<'_>,
+    visit: &mut RecordVisitor<'_>,
 ) -> Result<(), Error> {
     let mut outcome = Ok(());
-    read.scan(&from, &to, &mut |stored, record| {
-        outcome = visit(stored, record);
+    read.scan(&from, &to, &mut |store_key, record| {
+        outcome = visit(store_key, record);
         if outcome.is_err() {
             ControlFlow::Break(())
         } else {

@@ -16,150 +16,169 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, Sameness, Sibling, SiblingSet, VersionVector};
+use meridian_causal::{
+    CausalContext, Content, Dot, Sibling, SiblingDedup, SiblingSet, VersionVector,
+};
 use meridian_storage::Read;
 
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
-use crate::api::write::{Crowding, Effect};
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::api::write::{Effect, SiblingOverflow};
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::config::BugSwitch;
 use crate::error::Error;
-use crate::limits::LOST_LOOKED_AT_MAX;
-use crate::store::keys::{ConflictKey, Losers, Place, successor};
+use crate::limits::LOSER_SCAN_KEYS_MAX;
+use crate::store::keys::{ConflictKey, LwwLosers, ShardPrefix, successor};
 use crate::store::meta::ShardMeta;
 
 /// The parameters of one scan for LWW losers.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct LoserScan<'a> {
     /// The first key to scan.
     pub from: &'a [u8],
     /// The current agreed time, in Unix milliseconds.
     pub now_ms: u64,
     /// The retention time of LWW losers, in milliseconds.
-    pub keep_ms: u64,
+    pub retention_ms: u64,
     /// The writes that every zone has received.
     pub stable: &'a VersionVector,
     /// Injected bug: measures the retention time from when a version was written.
-    pub by_age: BugSwitch,
+    pub retain_by_write_time: BugSwitch,
 }
 
 /// A list of keys, each with the dots of some of its versions.
-pub type ByKey = Vec<(Bytes, Vec<Dot>)>;
+pub type DotsByKey = Vec<(Bytes, Vec<Dot>)>;
 
 /// The LWW losers for which the leader should propose an operation, as found by one scan.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct LoserActions {
     /// Losers whose winner every zone has received, so that their retention time can start.
-    pub lost: ByKey,
+    pub new_losers: DotsByKey,
     /// Losers whose retention time has ended.
-    pub overdue: ByKey,
+    pub overdue: DotsByKey,
     /// The key at which the next scan starts. If empty, it starts from the beginning.
     pub next: Bytes,
 }
 
 /// Scans the next batch of conflicting keys for losers whose retention time should start or has
 /// ended.
-pub fn look(
+pub fn scan_losers(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     meta: &ShardMeta,
-    asked: Asked<'_>,
-) -> Result<Found, Error> {
-    let (first, end) = ConflictKey::range(place, asked.from, None);
-    let mut keys: Vec<(Bytes, Losers)> = Vec::new();
+    scan: LoserScan<'_>,
+) -> Result<LoserActions, Error> {
+    let (first, end) = ConflictKey::range(prefix, scan.from, None);
+    let mut keys: Vec<(Bytes, LwwLosers)> = Vec::new();
     let mut outcome = Ok(());
-    read.scan(&first, &end, &mut |stored, record| {
-        let losers = ConflictKey::decode_record(stored, record);
-        let key = ConflictKey::user_key(stored).map(Bytes::copy_from_slice);
-        let found = key.and_then(|key| Ok((key, losers?)));
-        outcome = found.map(|found| keys.push(found));
-        if outcome.is_err() || keys.len() >= LOST_LOOKED_AT_MAX {
+    read.scan(&first, &end, &mut |store_key, record| {
+        let losers = ConflictKey::decode_record(store_key, record);
+        let key = ConflictKey::user_key(store_key).map(Bytes::copy_from_slice);
+        let actions = key.and_then(|key| Ok((key, losers?)));
+        outcome = actions.map(|actions| keys.push(actions));
+        if outcome.is_err() || keys.len() >= LOSER_SCAN_KEYS_MAX {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     })?;
     outcome?;
-    let last = keys.last().filter(|_| keys.len() >= LOST_LOOKED_AT_MAX);
+    let last = keys.last().filter(|_| keys.len() >= LOSER_SCAN_KEYS_MAX);
     let next = last.map(|(last, _)| Bytes::from(successor(last)));
-    let mut found = Found {
+    let mut actions = LoserActions {
         next: next.unwrap_or_default(),
-        ..Found::default()
+        ..LoserActions::default()
     };
     for (key, losers) in keys {
-        let set = versions::load_tolerant(read, place, &key)?;
-        if set.context().within(asked.stable) {
-            let (lost, overdue) = judge(&set, &losers, meta.newest_since_ms, asked);
-            found.lost.extend(some(&key, lost));
-            found.overdue.extend(some(&key, overdue));
+        let set = versions::load_tolerant(read, prefix, &key)?;
+        if set.context().is_within(scan.stable) {
+            let (new_losers, overdue) = classify_losers(&set, &losers, meta.lww_since_ms, scan);
+            actions.new_losers.extend(non_empty_entry(&key, new_losers));
+            actions.overdue.extend(non_empty_entry(&key, overdue));
         }
     }
-    Ok(found)
+    Ok(actions)
 }
 
-fn some(key: &Bytes, dots: Vec<Dot>) -> Option<(Bytes, Vec<Dot>)> {
+fn non_empty_entry(key: &Bytes, dots: Vec<Dot>) -> Option<(Bytes, Vec<Dot>)> {
     (!dots.is_empty()).then(|| (key.clone(), dots))
 }
 
 /// Returns two lists of a key's losers: those whose retention time should start, and those whose
 /// retention time has ended.
-fn judge(
+fn classify_losers(
     set: &SiblingSet,
-    losers: &Losers,
+    losers: &LwwLosers,
     since_ms: u64,
-    asked: Asked<'_>,
+    scan: LoserScan<'_>,
 ) -> (Vec<Dot>, Vec<Dot>) {
-    let lost = set.lost_or_over(Sameness::Value);
-    if asked.by_age.is_on() {
+    let loser_dots = set.all_lww_losers(SiblingDedup::Value);
+    if scan.retain_by_write_time.is_on() {
         let old = |sibling: &&Sibling| {
-            sibling.written_at.wall_ms().saturating_add(asked.keep_ms) <= asked.now_ms
+            sibling
+                .written_at
+                .wall_ms()
+                .saturating_add(scan.retention_ms)
+                <= scan.now_ms
         };
         let old = set.siblings().iter().filter(old).map(|old| old.dot);
-        return (Vec::new(), old.filter(|dot| lost.contains(dot)).collect());
+        return (
+            Vec::new(),
+            old.filter(|dot| loser_dots.contains(dot)).collect(),
+        );
     }
-    let is_noted = |dot: &Dot| losers.iter().any(|(noted, _)| noted == dot);
-    let is_over = |at_ms: u64| at_ms.max(since_ms).saturating_add(asked.keep_ms) <= asked.now_ms;
+    let is_recorded = |dot: &Dot| losers.iter().any(|(recorded, _)| recorded == dot);
+    let is_overdue =
+        |at_ms: u64| at_ms.max(since_ms).saturating_add(scan.retention_ms) <= scan.now_ms;
     let overdue = losers
         .iter()
-        .filter(|(dot, at_ms)| lost.contains(dot) && is_over(*at_ms));
+        .filter(|(dot, at_ms)| loser_dots.contains(dot) && is_overdue(*at_ms));
     let overdue = overdue.map(|(dot, _)| *dot).collect();
     (
-        lost.into_iter().filter(|dot| !is_noted(dot)).collect(),
+        loser_dots
+            .into_iter()
+            .filter(|dot| !is_recorded(dot))
+            .collect(),
         overdue,
     )
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Sets the conflict policy for subsequent operations, and records the time of a switch to LWW.
-    pub(super) fn show(&mut self, conflicts: Conflicts) {
-        let begins = conflicts.shows_newest() && !self.meta.shows.shows_newest();
-        if begins && self.meta.level >= Level::AGREED_TIME {
-            self.meta.newest_since_ms = self.time_ms();
+    pub(super) fn set_conflict_policy(&mut self, policy: ConflictPolicy) {
+        let enables_lww = policy.is_lww() && !self.meta.conflict_policy.is_lww();
+        if enables_lww && self.meta.feature_level >= FeatureLevel::AGREED_TIME {
+            self.meta.lww_since_ms = self.entry_time_ms();
         }
-        self.meta.shows = conflicts;
+        self.meta.conflict_policy = policy;
     }
 
     /// Starts the retention time of the listed versions, if they are still losers.
-    pub(super) fn note_lost(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
-        if self.meta.level < Level::AGREED_TIME || !self.meta.shows.shows_newest() {
+    pub(super) fn start_loser_retention(
+        &mut self,
+        keys: &[(Bytes, Vec<Dot>)],
+    ) -> Result<(), Error> {
+        if self.meta.feature_level < FeatureLevel::AGREED_TIME
+            || !self.meta.conflict_policy.is_lww()
+        {
             return Ok(());
         }
-        let now_ms = self.time_ms();
+        let now_ms = self.entry_time_ms();
         for (key, dots) in keys {
-            let lost =
-                versions::load_tolerant(self.work, self.place, key)?.lost_or_over(Sameness::Value);
-            let before = self.losers(key)?;
-            let since = |dot: &Dot| before.iter().find(|(noted, _)| noted == dot);
-            let now = |dot: &Dot| dots.contains(dot).then_some((*dot, now_ms));
-            let losers = lost.iter();
-            let losers = losers.filter_map(|dot| since(dot).copied().or_else(|| now(dot)));
-            let losers: Losers = losers.collect();
+            let loser_dots = versions::load_tolerant(self.work, self.prefix, key)?
+                .all_lww_losers(SiblingDedup::Value);
+            let before = self.load_losers(key)?;
+            let existing_entry = |dot: &Dot| before.iter().find(|(recorded, _)| recorded == dot);
+            let new_entry = |dot: &Dot| dots.contains(dot).then_some((*dot, now_ms));
+            let losers = loser_dots.iter();
+            let losers =
+                losers.filter_map(|dot| existing_entry(dot).copied().or_else(|| new_entry(dot)));
+            let losers: LwwLosers = losers.collect();
             if losers != before {
-                let stored = ConflictKey::encode(self.place, key);
+                let store_key = ConflictKey::encode(self.prefix, key);
                 let record = ConflictKey::encode_record(self.header, &losers);
-                self.work.put(stored, record);
+                self.work.put(store_key, record);
             }
         }
         Ok(())
@@ -167,41 +186,41 @@ impl Step<'_, '_, '_> {
 
     /// Returns the losers recorded for a conflicting key, each with the start of its retention
     /// time.
-    fn losers(&self, key: &[u8]) -> Result<Losers, Error> {
-        let stored = ConflictKey::encode(self.place, key);
-        let record = self.get(&stored)?;
-        record.map_or(Ok(Losers::new()), |record| {
-            ConflictKey::decode_record(&stored, &record)
+    fn load_losers(&self, key: &[u8]) -> Result<LwwLosers, Error> {
+        let store_key = ConflictKey::encode(self.prefix, key);
+        let record = self.get(&store_key)?;
+        record.map_or(Ok(LwwLosers::new()), |record| {
+            ConflictKey::decode_record(&store_key, &record)
         })
     }
 
     /// Returns the entry's agreed time, or the entry's own timestamp if the agreed time was
     /// uncertain.
-    fn time_ms(&self) -> u64 {
+    fn entry_time_ms(&self) -> u64 {
         self.agreed_ms.unwrap_or(self.header.hlc.wall_ms())
     }
 
     /// Removes the listed versions, if they are still losers. Skips locked keys, and does nothing
     /// while the shard is sealed or in quarantine.
-    pub(super) fn drop_lost(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
-        let waits = self.meta.is_sealed() || self.meta.quarantined.is_some();
-        for (key, dots) in keys.iter().filter(|_| !waits) {
+    pub(super) fn drop_losers(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
+        let is_frozen = self.meta.is_sealed() || self.meta.quarantined.is_some();
+        for (key, dots) in keys.iter().filter(|_| !is_frozen) {
             if !self.is_locked(key) {
-                self.drop_lost_of(key, dots)?;
+                self.drop_losers_of_key(key, dots)?;
             }
         }
         Ok(())
     }
 
-    fn drop_lost_of(&mut self, key: &Bytes, dots: &[Dot]) -> Result<(), Error> {
-        let held = self.hold(key)?;
+    fn drop_losers_of_key(&mut self, key: &Bytes, dots: &[Dot]) -> Result<(), Error> {
+        let state = self.load_key(key)?;
         let mut replaced = CausalContext::new();
-        for dot in held.set.lost_or_over(Sameness::Value) {
+        for dot in state.set.all_lww_losers(SiblingDedup::Value) {
             if dots.contains(&dot) {
                 replaced.insert(dot);
             }
         }
-        if replaced.is_empty() || !self.meta.shows.shows_newest() {
+        if replaced.is_empty() || !self.meta.conflict_policy.is_lww() {
             return Ok(());
         }
         let effect = Effect {
@@ -213,29 +232,29 @@ impl Step<'_, '_, '_> {
             op_id: None,
             transaction: None,
         };
-        let dot = self.next_dot();
-        self.take_effect(dot, effect, held).map(drop)
+        let dot = self.allocate_dot();
+        self.apply_effect(dot, effect, state).map(drop)
     }
 
     /// Returns the context that a write must replace to stay within the sibling limits, or the
     /// limit that it would exceed.
     ///
     /// Under LWW, the oldest losers are added to `replaced` until the write fits.
-    pub(super) fn with_room(
+    pub(super) fn fit_sibling_limits(
         &self,
         set: &SiblingSet,
         mut replaced: CausalContext,
         content: &Content,
-    ) -> Result<CausalContext, Crowding> {
-        let mut lost = if self.meta.shows.shows_newest() {
-            set.lost(Sameness::Value)
+    ) -> Result<CausalContext, SiblingOverflow> {
+        let mut loser_dots = if self.meta.conflict_policy.is_lww() {
+            set.lww_losers(SiblingDedup::Value)
         } else {
             Vec::new()
         }
         .into_iter();
-        while let Some(crowding) = self.crowding(set, &replaced, content) {
-            let mut oldest = lost.by_ref().filter(|dot| !replaced.covers(*dot));
-            replaced.insert(oldest.next().ok_or(crowding)?);
+        while let Some(overflow) = self.sibling_overflow(set, &replaced, content) {
+            let mut oldest = loser_dots.by_ref().filter(|dot| !replaced.covers(*dot));
+            replaced.insert(oldest.next().ok_or(overflow)?);
         }
         Ok(replaced)
     }

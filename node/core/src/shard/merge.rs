@@ -1,20 +1,20 @@
 //! Applies effects received from another zone (protocol rule 8).
 
-use meridian_causal::{Dot, Incarnation, Part, key_of};
+use meridian_causal::{Dot, Incarnation, Subkey, parent_key};
 
-use super::step::Step;
+use super::step::Applier;
 use crate::api::write::Effect;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::store::keys::OpIdRecord;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Applies consecutive effects of `incarnation`, starting at sequence number `first`, and skips
     /// those already received.
     ///
     /// If there is a gap before `first`, or if a running anti-entropy round will deliver these
     /// writes, applies nothing and requests a rewind.
-    pub(super) fn merge(
+    pub(super) fn merge_effects(
         &mut self,
         incarnation: Incarnation,
         first: u64,
@@ -25,7 +25,9 @@ impl Step<'_, '_, '_> {
             // has sequence number 0.
             return Ok(());
         }
-        if self.meta.has_fenced(incarnation.zone()) && !self.planted.heed_retired.is_on() {
+        if self.meta.is_zone_fenced(incarnation.zone())
+            && !self.injected_bugs.accept_retired_zone.is_on()
+        {
             return Ok(());
         }
         let received = self.meta.received.get(incarnation);
@@ -35,7 +37,7 @@ impl Step<'_, '_, '_> {
             return Ok(());
         }
         if first.saturating_sub(1) > received || self.meta.waits_for_anti_entropy(incarnation) {
-            self.refuse(incarnation);
+            self.request_rewind(incarnation);
             return Ok(());
         }
         self.applied.effects.reserve(effects.len() - skipped);
@@ -51,39 +53,40 @@ impl Step<'_, '_, '_> {
             return Ok(());
         };
         let dot = Dot::new(incarnation, counter);
-        let held = self.hold(&effect.key)?;
-        if self.planted.deletes_unseen.is_on()
+        let state = self.load_key(&effect.key)?;
+        if self.injected_bugs.delete_concurrent_fields.is_on()
             && !effect.content.is_live()
-            && Part::named(&effect.key).is_some()
+            && Subkey::parse(&effect.key).is_some()
         {
-            effect.replaced.join(held.set.context());
+            effect.replaced.join(state.set.context());
         }
-        let known = held.set.context().covers(dot);
+        let is_known = state.set.context().covers(dot);
         self.meta.received.advance(incarnation, counter);
-        let remembered = match effect.op_id {
-            Some(op_id) if self.is_to_remember(op_id)? => {
-                Some((op_id, key_hash(key_of(&effect.key))))
+        let new_op_id = match effect.op_id {
+            Some(op_id) if self.should_record_op_id(op_id)? => {
+                Some((op_id, key_hash(parent_key(&effect.key))))
             }
             Some(_) | None => None,
         };
-        let returned = (!known && self.meta.base.is_some()).then(|| effect.key.clone());
-        let context = self.take_effect(dot, effect, held)?;
-        if let Some(key) = returned {
-            self.list_returned(&key, &[dot])?;
+        let recovered_key =
+            (!is_known && self.meta.promotion_base.is_some()).then(|| effect.key.clone());
+        let context = self.apply_effect(dot, effect, state)?;
+        if let Some(key) = recovered_key {
+            self.list_recovered_writes(&key, &[dot])?;
         }
-        if let Some((op_id, key_hash)) = remembered {
+        if let Some((op_id, key_hash)) = new_op_id {
             let operation = OpIdRecord {
                 dot,
                 context,
                 key_hash,
                 stamp_ms: op_id.stamp_ms,
             };
-            self.enter_operation(op_id, operation);
+            self.record_op_id(op_id, operation);
         }
         Ok(())
     }
 
-    fn refuse(&mut self, incarnation: Incarnation) {
+    fn request_rewind(&mut self, incarnation: Incarnation) {
         if !self.applied.rewind.contains(&incarnation) {
             self.applied.rewind.push(incarnation);
         }

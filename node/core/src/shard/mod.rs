@@ -62,19 +62,19 @@ mod transact;
 mod write;
 
 pub use locks::{Locks, PreparedPart};
-pub use transact::Resolved;
-pub(crate) use transact::results;
+pub use transact::ResolvedPart;
+pub(crate) use transact::action_results;
 
-use fronts::Fronts;
+use fronts::LowWatermarks;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
 use op_index::OpIndex;
-use step::Step;
+use step::Applier;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
 use crate::api::write::{Effect, Waiter};
-use crate::config::PlantedBugs;
+use crate::config::InjectedBugs;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op, WriteOp, WriteOutcome};
@@ -90,8 +90,8 @@ pub struct Shard {
     meta: ShardMeta,
     locks: Locks,
     op_index: OpIndex,
-    fronts: Fronts,
-    planted: PlantedBugs,
+    watermarks: LowWatermarks,
+    injected_bugs: InjectedBugs,
     /// Op ids recorded at or below this log index are treated as unknown. It is 0 unless a bug is
     /// injected.
     op_ids_lost_through: u64,
@@ -108,33 +108,33 @@ pub struct Applied {
     /// round. These effects must be requested again.
     pub rewind: Vec<Incarnation>,
     /// Whether an anti-entropy round started or ended.
-    pub compare_changed: bool,
+    pub anti_entropy_changed: bool,
     /// Whether the group switched to a new incarnation.
     pub reincarnated: bool,
     /// The outcome of each single-shard transaction, prepare, decision and resolution.
     pub transactions: Vec<(Waiter, Result<Response, Error>)>,
     /// Writes that were blocked by the lock of a prepared transaction and must be proposed again.
-    pub locked: Vec<WriteOp>,
+    pub blocked_writes: Vec<WriteOp>,
     /// The prepared transaction parts that were committed or aborted.
-    pub resolved: Vec<Resolved>,
+    pub resolved: Vec<ResolvedPart>,
     /// The outcome of each lease operation that has a waiting request.
     pub leases: Vec<(Waiter, LeaseOutcome)>,
     /// The leases that were granted or ended, in order.
     pub lease_changes: Vec<LeaseChange>,
     /// The op ids of the versions that expired.
-    pub ended: Vec<OpId>,
+    pub expired_op_ids: Vec<OpId>,
 }
 
 impl Shard {
     /// Creates an empty shard. Nothing is stored until [`Shard::save`] is called.
-    pub fn create(group: GroupId, incarnation: Incarnation, planted: PlantedBugs) -> Self {
+    pub fn create(group: GroupId, incarnation: Incarnation, injected_bugs: InjectedBugs) -> Self {
         Self {
             group,
             meta: ShardMeta::new(incarnation),
             locks: Locks::default(),
             op_index: OpIndex::default(),
-            fronts: Fronts::default(),
-            planted,
+            watermarks: LowWatermarks::default(),
+            injected_bugs,
             op_ids_lost_through: 0,
         }
     }
@@ -143,17 +143,17 @@ impl Shard {
     pub fn load(
         group: GroupId,
         read: &dyn Read,
-        planted: PlantedBugs,
+        injected_bugs: InjectedBugs,
     ) -> Result<Option<Self>, Error> {
         let Some(meta) = load_meta(read, group)? else {
             return Ok(None);
         };
-        let op_ids_lost_through = if planted.forget_op_ids_at_restart.is_on() {
+        let op_ids_lost_through = if injected_bugs.forget_op_ids_at_restart.is_on() {
             meta.applied
         } else {
             0
         };
-        let locks = if planted.forget_locks_at_restart.is_on() {
+        let locks = if injected_bugs.forget_locks_at_restart.is_on() {
             Locks::default()
         } else {
             Locks::load(read, group.into())?
@@ -164,8 +164,8 @@ impl Shard {
             meta,
             locks,
             op_index,
-            fronts: Fronts::default(),
-            planted,
+            watermarks: LowWatermarks::default(),
+            injected_bugs,
             op_ids_lost_through,
         }))
     }
@@ -176,8 +176,8 @@ impl Shard {
     }
 
     /// Returns the injected bugs that are enabled for this shard.
-    pub(crate) const fn planted(&self) -> PlantedBugs {
-        self.planted
+    pub(crate) const fn injected_bugs(&self) -> InjectedBugs {
+        self.injected_bugs
     }
 
     /// Returns the shard's metadata.
@@ -186,8 +186,8 @@ impl Shard {
     }
 
     /// Records that the group's members were changed to match this catalog revision.
-    pub(crate) fn members_changed(&mut self, revision: u64) {
-        self.meta.members_at = self.meta.members_at.max(revision);
+    pub(crate) fn record_membership_change(&mut self, revision: u64) {
+        self.meta.members_revision = self.meta.members_revision.max(revision);
     }
 
     /// Returns the locks of prepared transactions, and the commit decisions that are still stored.
@@ -208,7 +208,7 @@ impl Shard {
         }
         self.meta.applied = index;
         self.meta.hlc = self.meta.hlc.max(command.hlc);
-        let mut step = Step::new(
+        let mut applier = Applier::new(
             self,
             Header {
                 index,
@@ -224,12 +224,12 @@ impl Shard {
                 effects,
             } = op
             {
-                step.merge(incarnation, first, effects)?;
+                applier.merge_effects(incarnation, first, effects)?;
             } else {
-                step.op(&op)?;
+                applier.apply_op(&op)?;
             }
         }
-        Ok(step.finish())
+        Ok(applier.finish())
     }
 
     /// Advances the applied index past a Raft-internal entry, which contains no command.
@@ -249,37 +249,37 @@ impl Shard {
 
 /// Loads the metadata of a shard. Returns `None` if the shard was never saved.
 pub fn load_meta(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
-    let stored = ShardMetaKey::encode(group);
-    let record = read.get(&stored)?;
+    let store_key = ShardMetaKey::encode(group);
+    let record = read.get(&store_key)?;
     record
-        .map(|record| ShardMetaKey::decode_record(&stored, &record))
+        .map(|record| ShardMetaKey::decode_record(&store_key, &record))
         .transpose()
 }
 
-impl Step<'_, '_, '_> {
-    fn op(&mut self, op: &Op) -> Result<(), Error> {
+impl Applier<'_, '_, '_> {
+    fn apply_op(&mut self, op: &Op) -> Result<(), Error> {
         match op {
-            Op::Write(write) => self.write(write)?,
+            Op::Write(write) => self.apply_write(write)?,
             Op::Merge {
                 incarnation,
                 first,
                 effects,
-            } => self.merge(*incarnation, *first, effects.clone())?,
-            Op::CompareBegin { source, snapshot } => self.compare_begin(*source, snapshot),
-            Op::CompareJoin {
+            } => self.merge_effects(*incarnation, *first, effects.clone())?,
+            Op::AntiEntropyBegin { source, snapshot } => self.begin_anti_entropy(*source, snapshot),
+            Op::AntiEntropyJoin {
                 snapshot,
                 from,
                 to,
                 states,
-            } => self.compare_join(snapshot, None, (from, to), states)?,
-            Op::CompareJoinAt(join) => self.compare_join_at(join)?,
-            Op::CompareEnd { snapshot } => self.compare_end(snapshot)?,
-            Op::CompareRemember {
+            } => self.join_range(snapshot, None, (from, to), states)?,
+            Op::AntiEntropyJoinAt(join) => self.join_range_at(join)?,
+            Op::AntiEntropyEnd { snapshot } => self.finish_anti_entropy(snapshot)?,
+            Op::AntiEntropyOpIds {
                 snapshot,
                 floor_ms,
                 operations,
-            } => self.compare_remember(snapshot, *floor_ms, operations)?,
-            Op::Trim { through } => self.trim(through)?,
+            } => self.join_op_ids(snapshot, *floor_ms, operations)?,
+            Op::TrimOutbox { through } => self.trim_outbox(through)?,
             Op::DropTombstones { keys } => self.drop_tombstones(keys)?,
             Op::EvictOpIds {
                 through_index,
@@ -288,31 +288,40 @@ impl Step<'_, '_, '_> {
             Op::Quarantine {
                 incarnation,
                 resume,
-            } => self.quarantine(*incarnation, *resume),
-            Op::TakeIncarnation { old, new } => self.take_incarnation(*old, *new)?,
-            Op::Transact(op) => self.transact(op)?,
-            Op::Prepare(op) => self.prepare(op)?,
-            Op::Decide(op) => self.decide(op)?,
-            Op::Resolve(op) => self.resolve(op)?,
-            Op::Forget { ids } => self.forget(ids),
-            Op::LeaseAcquire(acquire) => self.lease_acquire(acquire)?,
-            Op::LeaseEnd { leases, waiter } => self.lease_end(leases, *waiter)?,
-            Op::LeasedWrite { lease, home, write } => self.leased_write(lease, *home, write)?,
-            Op::LeaseGone { lease } => self.lease_gone(lease)?,
-            Op::Expire { keys } => self.expire(keys)?,
-            Op::Degrade { short } => self.meta.short = short.iter().copied().collect(),
+            } => self.enter_quarantine(*incarnation, *resume),
+            Op::TakeIncarnation { old, new } => self.switch_incarnation(*old, *new)?,
+            Op::Transact(op) => self.apply_transaction(op)?,
+            Op::Prepare(op) => self.apply_prepare(op)?,
+            Op::Decide(op) => self.apply_decision(op)?,
+            Op::Resolve(op) => self.apply_resolution(op)?,
+            Op::ForgetDecisions { ids } => self.remove_decisions(ids),
+            Op::LeaseAcquire(acquire) => self.acquire_lease(acquire)?,
+            Op::LeaseEnd { leases, waiter } => self.end_leases(leases, *waiter)?,
+            Op::LeasedWrite {
+                lease,
+                is_local_lease: home,
+                write,
+            } => self.apply_leased_write(lease, *home, write)?,
+            Op::RemoteLeaseEnded { lease } => self.clean_up_ended_lease(lease)?,
+            Op::Expire { keys } => self.expire_keys(keys)?,
+            Op::Degrade { zones: short } => {
+                self.meta.degraded_zones = short.iter().copied().collect()
+            }
             Op::Seal { round } => self.seal(*round)?,
             Op::SealKeepingLeases { round } => self.seal_keeping_leases(*round),
-            Op::Adopt(op) => self.adopt(op)?,
+            Op::Adopt(op) => self.adopt_page(op)?,
             Op::Unseal { revision } => self.unseal(*revision),
-            Op::Found { base } => self.found(base),
-            Op::Rise { level } => self.rise(level.check_known()?),
-            Op::Backup(note) => self.backup_noted(note)?,
-            Op::Conflicts(conflicts) => self.show(*conflicts),
-            Op::DropLost { keys } => self.drop_lost(keys)?,
-            Op::Lost { keys } => self.note_lost(keys)?,
-            Op::Forgot { before_ms } => self.forgot(*before_ms),
-            Op::Fence { incarnation, fence } => self.fence(*incarnation, *fence)?,
+            Op::SetPromotionBase { base } => self.set_promotion_base(base),
+            Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?),
+            Op::Backup(note) => self.apply_backup_note(note)?,
+            Op::SetConflictPolicy(conflicts) => self.set_conflict_policy(*conflicts),
+            Op::DropLwwLosers { keys } => self.drop_losers(keys)?,
+            Op::MarkLwwLosers { keys } => self.start_loser_retention(keys)?,
+            Op::MarkOpIdsLost { before_ms } => self.mark_op_ids_lost(*before_ms),
+            Op::Fence {
+                incarnation,
+                stage: fence,
+            } => self.apply_fence(*incarnation, *fence)?,
         }
         Ok(())
     }

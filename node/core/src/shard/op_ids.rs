@@ -13,55 +13,56 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, MapChange, OpId, Version, key_of};
+use meridian_causal::{CausalContext, Content, Dot, MapChange, OpId, Version, parent_key};
 use meridian_storage::Read;
 
 use super::Shard;
 use super::op_index::OpIndex;
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::limits::{MAP_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
 use crate::log::command::{Op, WriteOutcome};
-use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, Place};
+use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, ShardPrefix};
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 
 /// The mask for the low bits of a stored key hash, into which the number of changed map fields plus
 /// one is XORed. This lets a retry of `HSET` return the same number as the first attempt.
-const CHANGED_MAX: u64 = (1 << 11) - 1;
+const CHANGED_FIELDS_MASK: u64 = (1 << 11) - 1;
 const _: () = assert!(2 * MAP_FIELDS_MAX < 1 << 11);
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Returns the outcome for a retry of `op_id`, or `None` if the write is new and should be
     /// applied.
     ///
     /// A retried increment returns the counter's current value. If the op id may have been evicted,
     /// the outcome is `OutcomeUnknown`.
-    pub(super) fn remembered(
+    pub(super) fn retry_outcome(
         &self,
         op_id: OpId,
         key: &[u8],
         content: &Content,
     ) -> Result<Option<WriteOutcome>, Error> {
-        let adds = content.adds();
-        if let Some(operation) = self.known(op_id)? {
+        let is_increment = content.is_increment();
+        if let Some(operation) = self.lookup_op_id(op_id)? {
             let OpIdRecord { dot, context, .. } = operation;
-            let beside_hash = operation.key_hash ^ key_hash(key);
-            let same_key = beside_hash <= CHANGED_MAX;
-            let number = if let Some(name) = content.fields().and_then(MapChange::added_to) {
-                Some(self.number_of_field(key, name)?)
-            } else if adds {
-                let set = versions::load_tolerant(&*self.work, self.place, key)?;
-                let shown = self.meta.shows.shown(&set);
-                let numbers = shown.versions();
+            let low_bits = operation.key_hash ^ key_hash(key);
+            let same_key = low_bits <= CHANGED_FIELDS_MASK;
+            let number = if let Some(name) = content.fields().and_then(MapChange::last_incremented)
+            {
+                Some(self.field_integer(key, name)?)
+            } else if is_increment {
+                let set = versions::load_tolerant(&*self.work, self.prefix, key)?;
+                let visible = self.meta.conflict_policy.without_losers(&set);
+                let numbers = visible.versions();
                 // Return 0 if the counter has since been deleted or replaced by a non-integer
                 // value.
                 Some(numbers.iter().find_map(Version::number).unwrap_or(0))
             } else {
-                beside_hash
+                low_bits
                     .checked_sub(1)
                     .and_then(|changed| i64::try_from(changed).ok())
             };
@@ -79,11 +80,15 @@ impl Step<'_, '_, '_> {
         }
         // Increments have an additional floor. A put that a deposed home zone also applied becomes
         // one version when it is recovered, but an increment would count twice.
-        let add_floor_ms = if adds { self.meta.add_floor_ms } else { 0 };
-        let known_since_ms = if self.planted.redo_forgotten.is_on() {
+        let add_floor_ms = if is_increment {
+            self.meta.increment_floor_ms
+        } else {
+            0
+        };
+        let known_since_ms = if self.injected_bugs.reapply_lost_ops.is_on() {
             self.meta.op_floor_ms
         } else {
-            self.meta.known_since_ms()
+            self.meta.op_ids_complete_since_ms()
         };
         let floor_ms = known_since_ms.max(add_floor_ms);
         Ok((op_id.stamp_ms < floor_ms).then_some(WriteOutcome::OutcomeUnknown))
@@ -93,30 +98,31 @@ impl Step<'_, '_, '_> {
     ///
     /// An op id below the floor is not needed, because its retries are rejected anyway. If an
     /// operation was applied in two zones, retries get the result that was recorded here first.
-    pub(super) fn is_to_remember(&self, op_id: OpId) -> Result<bool, Error> {
-        Ok(op_id.stamp_ms >= self.meta.op_floor_ms && self.known(op_id)?.is_none())
+    pub(super) fn should_record_op_id(&self, op_id: OpId) -> Result<bool, Error> {
+        Ok(op_id.stamp_ms >= self.meta.op_floor_ms && self.lookup_op_id(op_id)?.is_none())
     }
 
     /// Records that this group may have lost op ids with timestamps before `before_ms`. Such op ids
     /// are known only if another zone sends them.
-    pub(super) fn forgot(&mut self, before_ms: u64) {
-        self.meta.forgot_before_ms = self.meta.forgot_before_ms.max(before_ms);
+    pub(super) fn mark_op_ids_lost(&mut self, before_ms: u64) {
+        self.meta.ops_lost_before_ms = self.meta.ops_lost_before_ms.max(before_ms);
     }
 
     /// Returns the record of `op_id`, if it is retained.
     ///
     /// The index is consulted even for op ids recorded by the current entry, because one
     /// anti-entropy entry can contain thousands.
-    pub(super) fn known(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
-        let heeded = self.op_ids_lost_through.saturating_add(1);
-        let heeded = heeded.max(self.meta.op_first_index);
-        for index in self.op_index.entries(op_id.id) {
+    pub(super) fn lookup_op_id(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
+        let first_index = self.op_ids_lost_through.saturating_add(1);
+        let first_index = first_index.max(self.meta.op_first_index);
+        for index in self.op_index.candidates(op_id.id) {
             let found = if index == self.header.index {
-                let mut own = self.entered.operations.iter();
-                own.find(|(id, _)| *id == op_id.id)
+                let mut candidate = self.new_op_ids.operations.iter();
+                candidate
+                    .find(|(id, _)| *id == op_id.id)
                     .map(|(_, operation)| operation.clone())
-            } else if index >= heeded {
-                entered_by(self.work, self.place, index, op_id.id)?
+            } else if index >= first_index {
+                read_op_id_record(self.work, self.prefix, index, op_id.id)?
             } else {
                 None
             };
@@ -128,15 +134,15 @@ impl Step<'_, '_, '_> {
     }
 
     /// Returns the log index and the record of an op id that an earlier entry recorded.
-    fn find(&self, id: u128) -> Result<Option<(u64, OpIdRecord)>, Error> {
+    fn find_earlier_op_id(&self, id: u128) -> Result<Option<(u64, OpIdRecord)>, Error> {
         // The current entry's op ids are already in the index, but are not stored yet.
-        let stored = self.meta.op_first_index..self.header.index;
-        find(self.work, self.place, self.op_index, stored, id)
+        let stored_indexes = self.meta.op_first_index..self.header.index;
+        find_stored_op_id(self.work, self.prefix, self.op_index, stored_indexes, id)
     }
 
     /// Records the result of a write under its op id, including the number of map fields that it
     /// added or removed, if known.
-    pub(super) fn enter_op_id(
+    pub(super) fn record_write_op_id(
         &mut self,
         op_id: OpId,
         key: &[u8],
@@ -144,54 +150,57 @@ impl Step<'_, '_, '_> {
         dot: Dot,
         context: &CausalContext,
     ) {
-        let beside_hash = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
+        let low_bits = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
         assert!(
-            beside_hash <= CHANGED_MAX,
+            low_bits <= CHANGED_FIELDS_MASK,
             "internal error: a write changed more map fields than can be recorded"
         );
         let operation = OpIdRecord {
             dot,
             context: context.clone(),
-            key_hash: key_hash(key_of(key)) ^ beside_hash,
+            key_hash: key_hash(parent_key(key)) ^ low_bits,
             stamp_ms: op_id.stamp_ms,
         };
-        self.enter_operation(op_id, operation);
+        self.record_op_id(op_id, operation);
     }
 
     /// Adds an op id record to the current entry's order record and to the index.
-    pub(super) fn enter_operation(&mut self, op_id: OpId, operation: OpIdRecord) {
+    pub(super) fn record_op_id(&mut self, op_id: OpId, operation: OpIdRecord) {
         if self.meta.op_count == 0 {
             self.meta.op_first_index = self.header.index;
         }
         self.meta.op_count = self.meta.op_count.saturating_add(1);
-        self.entered.stamp_ms_max = self.entered.stamp_ms_max.max(op_id.stamp_ms);
-        self.entered.operations.push((op_id.id, operation));
-        self.op_index.enter(self.header.index, op_id.id);
+        self.new_op_ids.stamp_ms_max = self.new_op_ids.stamp_ms_max.max(op_id.stamp_ms);
+        self.new_op_ids.operations.push((op_id.id, operation));
+        self.op_index.insert(self.header.index, op_id.id);
         self.op_index.stamp_ms_max = self.op_index.stamp_ms_max.max(op_id.stamp_ms);
     }
 
     /// Updates the record of an op id in place. Does nothing if the op id is not retained.
-    pub(super) fn amend_operation(
+    pub(super) fn update_op_id_record(
         &mut self,
         id: u128,
-        amend: impl Fn(&mut OpIdRecord),
+        update: impl Fn(&mut OpIdRecord),
     ) -> Result<(), Error> {
-        let mut own = self.entered.operations.iter_mut();
-        if let Some((_, operation)) = own.find(|(own, _)| *own == id) {
-            amend(operation);
+        let mut candidate = self.new_op_ids.operations.iter_mut();
+        if let Some((_, operation)) = candidate.find(|(candidate, _)| *candidate == id) {
+            update(operation);
             return Ok(());
         }
-        let Some((index, _)) = self.find(id)? else {
+        let Some((index, _)) = self.find_earlier_op_id(id)? else {
             return Ok(());
         };
-        let (stored, record) = order_of(self.work, self.place, index)?;
-        let (header, mut order) = OpOrderKey::decode_record(&stored, &record)?;
-        let mut named = order.operations.iter_mut().filter(|(own, _)| *own == id);
-        if let Some((_, operation)) = named.next() {
-            amend(operation);
+        let (store_key, record) = load_order_record(self.work, self.prefix, index)?;
+        let (header, mut order) = OpOrderKey::decode_record(&store_key, &record)?;
+        let mut matching = order
+            .operations
+            .iter_mut()
+            .filter(|(candidate, _)| *candidate == id);
+        if let Some((_, operation)) = matching.next() {
+            update(operation);
         }
         let record = OpOrderKey::encode_record(header, &order);
-        self.work.put(stored, record);
+        self.work.put(store_key, record);
         Ok(())
     }
 
@@ -201,17 +210,17 @@ impl Step<'_, '_, '_> {
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
         // The current entry's op ids are not stored yet, so they cannot be evicted.
         let last = through_index.min(self.header.index.saturating_sub(1));
-        let mut doomed = Vec::new();
-        let more = visit(
+        let mut evicted = Vec::new();
+        let flow = scan_order_records(
             self.work,
-            self.place,
+            self.prefix,
             (self.meta.op_first_index, last),
             &mut |header, order| {
-                doomed.push((header.index, order));
+                evicted.push((header.index, order));
                 ControlFlow::Continue(())
             },
         )?;
-        for (index, order) in doomed {
+        for (index, order) in evicted {
             self.meta.op_floor_ms = self
                 .meta
                 .op_floor_ms
@@ -219,12 +228,12 @@ impl Step<'_, '_, '_> {
             let operations = u64::from(order.operations);
             self.meta.op_count = self.meta.op_count.saturating_sub(operations);
             self.meta.op_first_index = index.saturating_add(1);
-            self.work.delete(OpOrderKey::encode(self.place, index));
+            self.work.delete(OpOrderKey::encode(self.prefix, index));
         }
-        if more.is_continue() {
+        if flow.is_continue() {
             self.meta.op_first_index = self.meta.op_first_index.max(last.saturating_add(1));
         }
-        self.op_index.forget_before(self.meta.op_first_index);
+        self.op_index.evict_before(self.meta.op_first_index);
         Ok(())
     }
 }
@@ -232,31 +241,37 @@ impl Step<'_, '_, '_> {
 impl Shard {
     /// Returns the timestamp that new op ids must exceed: the maximum of all floors and of all op
     /// ids recorded since the shard was opened.
-    pub fn stamp_ms(&self) -> u64 {
-        let floor_ms = self.meta.known_since_ms().max(self.meta.add_floor_ms);
+    pub fn max_op_id_time_ms(&self) -> u64 {
+        let floor_ms = self
+            .meta
+            .op_ids_complete_since_ms()
+            .max(self.meta.increment_floor_ms);
         floor_ms.max(self.op_index.stamp_ms_max)
     }
 
     /// Returns whether the store contains a record for `op_id`.
-    pub fn remembers(&self, read: &dyn Read, op_id: OpId) -> Result<bool, Error> {
-        let place = self.group.into();
-        let stored = self.meta.op_first_index..self.meta.applied.saturating_add(1);
-        let found = find(read, place, &self.op_index, stored, op_id.id)?;
+    pub fn has_op_id(&self, read: &dyn Read, op_id: OpId) -> Result<bool, Error> {
+        let prefix = self.group.into();
+        let stored_indexes = self.meta.op_first_index..self.meta.applied.saturating_add(1);
+        let found = find_stored_op_id(read, prefix, &self.op_index, stored_indexes, op_id.id)?;
         Ok(found.is_some())
     }
 }
 
 /// Looks up an op id in the given range of log indexes, whose order records must be stored. Returns
 /// the log index and the op id's record.
-fn find(
+fn find_stored_op_id(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     op_index: &OpIndex,
-    stored: Range<u64>,
+    stored_indexes: Range<u64>,
     id: u128,
 ) -> Result<Option<(u64, OpIdRecord)>, Error> {
-    for index in op_index.entries(id).filter(|index| stored.contains(index)) {
-        if let Some(operation) = entered_by(read, place, index, id)? {
+    for index in op_index
+        .candidates(id)
+        .filter(|index| stored_indexes.contains(index))
+    {
+        if let Some(operation) = read_op_id_record(read, prefix, index, id)? {
             return Ok(Some((index, operation)));
         }
     }
@@ -264,43 +279,47 @@ fn find(
 }
 
 /// Returns the record of an op id if the stored order record of the entry at `index` contains it.
-fn entered_by(
+fn read_op_id_record(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     index: u64,
     id: u128,
 ) -> Result<Option<OpIdRecord>, Error> {
-    let (stored, record) = order_of(read, place, index)?;
-    let (_, order) = OpOrderKey::open_record(&stored, &record)?;
+    let (store_key, record) = load_order_record(read, prefix, index)?;
+    let (_, order) = OpOrderKey::parse_record(&store_key, &record)?;
     let mut operations = order.operations.into_iter();
-    let Some((_, bytes)) = operations.find(|(own, _)| *own == id) else {
+    let Some((_, bytes)) = operations.find(|(candidate, _)| *candidate == id) else {
         return Ok(None);
     };
     let operation = OpIdRecord::decode(bytes);
     operation
         .map(Some)
-        .map_err(|error| keys::corrupt(&stored, error))
+        .map_err(|error| keys::corruption_error(&store_key, error))
 }
 
 /// Returns the store key and the order record of the entry at `index`. The entry must have recorded
 /// op ids that are not evicted yet.
-fn order_of(read: &dyn Read, place: Place, index: u64) -> Result<(Vec<u8>, Bytes), Error> {
-    let stored = OpOrderKey::encode(place, index);
+fn load_order_record(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    index: u64,
+) -> Result<(Vec<u8>, Bytes), Error> {
+    let store_key = OpOrderKey::encode(prefix, index);
     let missing = || {
-        keys::corrupt(
-            &stored,
+        keys::corruption_error(
+            &store_key,
             "the record of a recent op id (idempotency key) is missing from the store",
         )
     };
-    let record = read.get(&stored)?.ok_or_else(missing)?;
-    Ok((stored, record))
+    let record = read.get(&store_key)?.ok_or_else(missing)?;
+    Ok((store_key, record))
 }
 
 /// The limits that determine which op ids a leader may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Forgettable {
+pub struct EvictionLimits {
     /// The number of op ids to retain. The oldest ones in excess of it are evicted.
-    pub beyond: u64,
+    pub max_retained: u64,
     /// The last log index whose op ids may be evicted because of their number. The floor may only
     /// rise to timestamps that every node has learned of. The retained op ids are therefore bounded
     /// by `max_retained` plus those written in the meantime.
@@ -312,25 +331,25 @@ pub struct Forgettable {
 
 /// Returns the log operation that evicts op ids that are too old or too many, or `None` if there
 /// are none.
-pub fn eviction(
+pub fn plan_eviction(
     read: &dyn Read,
     meta: &ShardMeta,
     group: GroupId,
-    may: Forgettable,
+    limits: EvictionLimits,
 ) -> Result<Option<Op>, Error> {
-    let mut excess = meta.op_count.saturating_sub(may.beyond);
+    let mut excess = meta.op_count.saturating_sub(limits.max_retained);
     let mut through = None;
     let mut floor_ms = meta.op_floor_ms;
     if meta.op_count == 0 {
         return Ok(None);
     }
-    let _seen_all = visit(
+    let _seen_all = scan_order_records(
         read,
         group.into(),
         (meta.op_first_index, meta.applied),
         &mut |header, order| {
-            let too_many = excess > 0 && header.index <= may.settled_through;
-            if !too_many && header.index > may.aged_through {
+            let too_many = excess > 0 && header.index <= limits.settled_through;
+            if !too_many && header.index > limits.aged_through {
                 return ControlFlow::Break(());
             }
             excess = excess.saturating_sub(u64::from(order.operations));
@@ -347,24 +366,25 @@ pub fn eviction(
 
 /// Visits up to [`OP_ID_EVICTIONS_MAX`] order records with log indexes in `first..=last`, oldest
 /// first. Returns `Break` if the visitor stopped the scan or the limit was reached.
-fn visit(
+fn scan_order_records(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     (first, last): (u64, u64),
-    each: &mut dyn FnMut(Header, OpOrderSummary) -> ControlFlow<()>,
+    visitor: &mut dyn FnMut(Header, OpOrderSummary) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, Error> {
-    let (from, to) = OpOrderKey::range(place, first, last);
-    let mut left = OP_ID_EVICTIONS_MAX;
+    let (from, to) = OpOrderKey::range(prefix, first, last);
+    let mut remaining = OP_ID_EVICTIONS_MAX;
     let mut outcome = Ok(ControlFlow::Continue(()));
-    read.scan(&from, &to, &mut |stored, record| {
-        let flow =
-            OpOrderKey::summary(stored, record).map(|(header, order)| match left.checked_sub(1) {
-                Some(fewer) => {
-                    left = fewer;
-                    each(header, order)
+    read.scan(&from, &to, &mut |store_key, record| {
+        let flow = OpOrderKey::decode_summary(store_key, record).map(|(header, order)| {
+            match remaining.checked_sub(1) {
+                Some(next_remaining) => {
+                    remaining = next_remaining;
+                    visitor(header, order)
                 }
                 None => ControlFlow::Break(()),
-            });
+            }
+        });
         let stop = !matches!(flow, Ok(ControlFlow::Continue(())));
         outcome = flow;
         if stop {

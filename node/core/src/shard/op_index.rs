@@ -23,30 +23,30 @@ use std::ops::ControlFlow;
 use meridian_storage::Read;
 
 use crate::error::Error;
-use crate::store::keys::{OpOrderKey, Place};
+use crate::store::keys::{OpOrderKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 /// The capacity of the first segment, in op ids. Each further segment has four times the capacity
 /// of the previous one.
-const FIRST_PART_IDS: usize = 1 << 10;
+const FIRST_SEGMENT_IDS: usize = 1 << 10;
 /// The maximum capacity of a segment, in op ids, each of which takes 8 bytes.
 ///
 /// A segment is dropped as a whole, so this bounds the number of evicted op ids that a shard keeps
 /// in memory. A smaller value would give more segments, and every write checks all of them: the
 /// million op ids of a busy shard would need 16 segments of 2^16.
-const PART_IDS_MAX: usize = 1 << 18;
+const SEGMENT_IDS_MAX: usize = 1 << 18;
 /// The number of op ids that one filter block is sized for.
-const LINE_IDS: usize = 32;
+const IDS_PER_BLOCK: usize = 32;
 /// The number of bits that an op id sets in its filter block.
-const BITS: u32 = 6;
+const BITS_PER_ID: u32 = 6;
 
 /// One block of a Bloom filter, the size of a CPU cache line.
-type Line = [u64; 8];
+type FilterBlock = [u64; 8];
 
 /// Maps an op id to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpIndex {
-    parts: VecDeque<Part>,
+    segments: VecDeque<Segment>,
     /// The largest timestamp of all op ids that were inserted.
     pub(super) stamp_ms_max: u64,
 }
@@ -55,32 +55,36 @@ pub(super) struct OpIndex {
 ///
 /// Invariant: `fingerprints` and `offsets` describe the same op ids, in log order.
 #[derive(Clone, Debug)]
-struct Part {
+struct Segment {
     first_index: u64,
     last_index: u64,
-    lines: Vec<Line>,
-    marks: Vec<u16>,
+    blocks: Vec<FilterBlock>,
+    fingerprints: Vec<u16>,
     /// The log index of each op id's entry, relative to `first_index`.
-    entries: Vec<u32>,
+    offsets: Vec<u32>,
 }
 
 impl OpIndex {
     /// Builds the index from a shard's stored order records.
-    pub(super) fn load(read: &dyn Read, place: Place, meta: &ShardMeta) -> Result<Self, Error> {
+    pub(super) fn load(
+        read: &dyn Read,
+        prefix: ShardPrefix,
+        meta: &ShardMeta,
+    ) -> Result<Self, Error> {
         let mut loaded = Self::default();
         if meta.op_count == 0 {
             return Ok(loaded);
         }
-        let (from, to) = OpOrderKey::range(place, meta.op_first_index, meta.applied);
+        let (from, to) = OpOrderKey::range(prefix, meta.op_first_index, meta.applied);
         let mut outcome = Ok(());
         read.scan(
             &from,
             &to,
-            &mut |stored, record| match OpOrderKey::open_record(stored, record) {
+            &mut |store_key, record| match OpOrderKey::parse_record(store_key, record) {
                 Ok((header, order)) => {
                     loaded.stamp_ms_max = loaded.stamp_ms_max.max(order.stamp_ms_max);
                     for (id, _) in order.operations {
-                        loaded.enter(header.index, id);
+                        loaded.insert(header.index, id);
                     }
                     ControlFlow::Continue(())
                 }
@@ -95,125 +99,126 @@ impl OpIndex {
 
     /// Inserts an op id that the entry at `index` recorded. `index` must not be less than in
     /// earlier calls.
-    pub(super) fn enter(&mut self, index: u64, id: u128) {
-        let fits = |part: &Part| part.ids() < part.room() && part.entry(index).is_some();
-        if !self.parts.back().is_some_and(fits) {
-            let room = self
-                .parts
-                .back()
-                .map_or(FIRST_PART_IDS, |part| part.room().saturating_mul(4));
-            self.parts
-                .push_back(Part::of_ids(room.min(PART_IDS_MAX), index));
+    pub(super) fn insert(&mut self, index: u64, id: u128) {
+        let fits = |segment: &Segment| {
+            segment.id_count() < segment.capacity() && segment.offset_of(index).is_some()
+        };
+        if !self.segments.back().is_some_and(fits) {
+            let capacity = self.segments.back().map_or(FIRST_SEGMENT_IDS, |segment| {
+                segment.capacity().saturating_mul(4)
+            });
+            self.segments
+                .push_back(Segment::with_capacity(capacity.min(SEGMENT_IDS_MAX), index));
         }
-        if let Some(part) = self.parts.back_mut() {
-            part.enter(index, id);
+        if let Some(segment) = self.segments.back_mut() {
+            segment.insert(index, id);
         }
     }
 
     /// Drops the segments that contain only entries before `first_index`, which have been evicted.
-    pub(super) fn forget_before(&mut self, first_index: u64) {
+    pub(super) fn evict_before(&mut self, first_index: u64) {
         while self
-            .parts
+            .segments
             .front()
-            .is_some_and(|part| part.last_index < first_index)
+            .is_some_and(|segment| segment.last_index < first_index)
         {
-            self.parts.pop_front();
+            self.segments.pop_front();
         }
     }
 
     /// Returns the log indexes of the entries that may have recorded `id`, newest segment first.
     /// Some of them may already be evicted.
-    pub(super) fn entries(&self, id: u128) -> impl Iterator<Item = u64> + '_ {
-        let bits = Bits::of(id);
-        let mark = bits.mark;
-        let parts = self.parts.iter().rev();
-        parts
-            .filter(move |part| part.may_hold(&bits))
-            .flat_map(move |part| part.entries(mark))
+    pub(super) fn candidates(&self, id: u128) -> impl Iterator<Item = u64> + '_ {
+        let hash = OpIdHash::new(id);
+        let fingerprint = hash.fingerprint;
+        let segments = self.segments.iter().rev();
+        segments
+            .filter(move |segment| segment.may_contain(&hash))
+            .flat_map(move |segment| segment.candidates(fingerprint))
     }
 }
 
-impl Part {
-    fn of_ids(ids: usize, first_index: u64) -> Self {
+impl Segment {
+    fn with_capacity(capacity: usize, first_index: u64) -> Self {
         Self {
             first_index,
             last_index: first_index,
-            lines: vec![[0; 8]; ids.div_ceil(LINE_IDS)],
-            marks: Vec::new(),
-            entries: Vec::new(),
+            blocks: vec![[0; 8]; capacity.div_ceil(IDS_PER_BLOCK)],
+            fingerprints: Vec::new(),
+            offsets: Vec::new(),
         }
     }
 
-    fn ids(&self) -> usize {
-        self.marks.len()
+    fn id_count(&self) -> usize {
+        self.fingerprints.len()
     }
 
-    fn room(&self) -> usize {
-        self.lines.len().saturating_mul(LINE_IDS)
+    fn capacity(&self) -> usize {
+        self.blocks.len().saturating_mul(IDS_PER_BLOCK)
     }
 
     /// Returns `index` relative to the start of this segment, or `None` if the offset does not fit
     /// in a `u32`.
-    fn entry(&self, index: u64) -> Option<u32> {
+    fn offset_of(&self, index: u64) -> Option<u32> {
         u32::try_from(index.checked_sub(self.first_index)?).ok()
     }
 
-    fn enter(&mut self, index: u64, id: u128) {
+    fn insert(&mut self, index: u64, id: u128) {
         assert!(index >= self.last_index, "log indexes must increase");
-        let Some(entry) = self.entry(index) else {
+        let Some(offset) = self.offset_of(index) else {
             return;
         };
         self.last_index = index;
-        let bits = Bits::of(id);
-        let place = self.line_of(&bits);
-        if let Some(line) = self.lines.get_mut(place) {
-            for (word, bits) in line.iter_mut().zip(bits.mask) {
+        let bits = OpIdHash::new(id);
+        let block_index = self.block_index(&bits);
+        if let Some(block) = self.blocks.get_mut(block_index) {
+            for (word, bits) in block.iter_mut().zip(bits.mask) {
                 *word |= bits;
             }
         }
-        self.marks.push(bits.mark);
-        self.entries.push(entry);
+        self.fingerprints.push(bits.fingerprint);
+        self.offsets.push(offset);
     }
 
-    fn may_hold(&self, bits: &Bits) -> bool {
-        let line = self.lines.get(self.line_of(bits));
-        line.is_some_and(|line| {
-            let mut words = line.iter().zip(bits.mask);
+    fn may_contain(&self, bits: &OpIdHash) -> bool {
+        let block = self.blocks.get(self.block_index(bits));
+        block.is_some_and(|block| {
+            let mut words = block.iter().zip(bits.mask);
             words.all(|(word, bits)| word & bits == bits)
         })
     }
 
-    fn entries(&self, mark: u16) -> impl Iterator<Item = u64> + '_ {
-        let marked = self.marks.iter().zip(&self.entries);
-        marked
-            .filter(move |(own, _)| **own == mark)
-            .map(|(_, entry)| self.first_index.saturating_add(u64::from(*entry)))
+    fn candidates(&self, fingerprint: u16) -> impl Iterator<Item = u64> + '_ {
+        let pairs = self.fingerprints.iter().zip(&self.offsets);
+        pairs
+            .filter(move |(stored, _)| **stored == fingerprint)
+            .map(|(_, offset)| self.first_index.saturating_add(u64::from(*offset)))
     }
 
-    fn line_of(&self, bits: &Bits) -> usize {
-        let lines = u128::try_from(self.lines.len()).unwrap_or(0);
-        usize::try_from(u128::from(bits.hash).saturating_mul(lines) >> 64).unwrap_or(0)
+    fn block_index(&self, id_hash: &OpIdHash) -> usize {
+        let blocks = u128::try_from(self.blocks.len()).unwrap_or(0);
+        usize::try_from(u128::from(id_hash.hash).saturating_mul(blocks) >> 64).unwrap_or(0)
     }
 }
 
 /// The hash values that represent an op id in the index.
-struct Bits {
+struct OpIdHash {
     /// The hash whose upper bits select the filter block.
     hash: u64,
     /// The bits that the op id sets in its filter block.
-    mask: Line,
-    mark: u16,
+    mask: FilterBlock,
+    fingerprint: u16,
 }
 
-impl Bits {
-    fn of(id: u128) -> Self {
+impl OpIdHash {
+    fn new(id: u128) -> Self {
         let [high, low] =
             [id >> 64, id & u128::from(u64::MAX)].map(|half| u64::try_from(half).unwrap_or(0));
-        let hash = mixed(mixed(high) ^ low);
+        let hash = mix(mix(high) ^ low);
         let mut mask = [0; 8];
-        let mut bits = mixed(hash);
-        let [.., upper, lower] = mixed(bits).to_be_bytes();
-        for _ in 0..BITS {
+        let mut bits = mix(hash);
+        let [.., upper, lower] = mix(bits).to_be_bytes();
+        for _ in 0..BITS_PER_ID {
             if let Some(word) = mask.get_mut(usize::try_from(bits & 7).unwrap_or(0)) {
                 *word |= 1 << ((bits >> 3) & 63);
             }
@@ -222,14 +227,14 @@ impl Bits {
         Self {
             hash,
             mask,
-            mark: u16::from_be_bytes([upper, lower]),
+            fingerprint: u16::from_be_bytes([upper, lower]),
         }
     }
 }
 
 /// Hashes a word with the splitmix64 finalizer (Steele, Lea, Flood 2014). The function is fixed so
 /// that simulations are reproducible.
-const fn mixed(word: u64) -> u64 {
+const fn mix(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     word ^ (word >> 31)
@@ -240,70 +245,79 @@ mod tests {
     use super::*;
 
     fn ids(range: std::ops::Range<u64>) -> impl Iterator<Item = (u64, u128)> {
-        range.map(|n| {
-            (
-                n,
-                u128::from(mixed(n)) << 64 | u128::from(mixed(n ^ 0x5555)),
-            )
-        })
+        range.map(|n| (n, u128::from(mix(n)) << 64 | u128::from(mix(n ^ 0x5555))))
     }
 
-    fn index_of(range: std::ops::Range<u64>) -> OpIndex {
+    fn build_index(range: std::ops::Range<u64>) -> OpIndex {
         let mut index = OpIndex::default();
         for (entry, id) in ids(range) {
-            index.enter(entry, id);
+            index.insert(entry, id);
         }
         index
     }
 
-    fn names(index: &OpIndex, (entry, id): (u64, u128)) -> bool {
-        index.entries(id).any(|named| named == entry)
+    fn has_candidate(index: &OpIndex, (entry, id): (u64, u128)) -> bool {
+        index.candidates(id).any(|candidate| candidate == entry)
     }
 
     #[test]
-    fn what_has_entered_is_named_and_little_else() {
-        let index = index_of(0..200_000);
-        let some = || ids(0..200_000).step_by(997);
-        assert!(some().all(|one| names(&index, one)));
-        let vain: usize = ids(200_000..300_000)
-            .map(|(_, id)| index.entries(id).count())
+    fn inserted_op_ids_are_found_with_few_false_positives() {
+        let index = build_index(0..200_000);
+        let sample = || ids(0..200_000).step_by(997);
+        assert!(sample().all(|pair| has_candidate(&index, pair)));
+        let false_positives: usize = ids(200_000..300_000)
+            .map(|(_, id)| index.candidates(id).count())
             .sum();
-        assert!(vain < 600, "{vain} entries would be read for nothing");
+        assert!(
+            false_positives < 600,
+            "{false_positives} entries would be read for nothing"
+        );
         let passed = ids(200_000..300_000);
         let passes = |id| {
-            let bits = Bits::of(id);
-            index.parts.iter().any(|part| part.may_hold(&bits))
+            let bits = OpIdHash::new(id);
+            index
+                .segments
+                .iter()
+                .any(|segment| segment.may_contain(&bits))
         };
         let passed = passed.filter(|(_, id)| passes(*id));
-        let (passed, parts) = (passed.count(), index.parts.len());
-        assert!(passed < 1_500, "{passed} of 100,000 pass {parts} parts");
+        let (passed, segments) = (passed.count(), index.segments.len());
+        assert!(passed < 1_500, "{passed} of 100,000 pass {segments} parts");
     }
 
     #[test]
-    fn a_part_goes_with_its_last_entry_and_not_before() {
-        let mut index = index_of(0..5_000);
-        index.forget_before(1_023);
-        assert!(ids(1_023..5_000).step_by(7).all(|one| names(&index, one)));
-        assert_eq!(index.parts.len(), 2);
-        index.forget_before(1_024);
-        assert_eq!(index.parts.len(), 1);
-        assert!(ids(1_024..5_000).step_by(7).all(|one| names(&index, one)));
-        index.forget_before(5_000);
-        assert!(index.parts.is_empty());
+    fn segment_is_dropped_only_when_its_last_entry_is_evicted() {
+        let mut index = build_index(0..5_000);
+        index.evict_before(1_023);
+        assert!(
+            ids(1_023..5_000)
+                .step_by(7)
+                .all(|pair| has_candidate(&index, pair))
+        );
+        assert_eq!(index.segments.len(), 2);
+        index.evict_before(1_024);
+        assert_eq!(index.segments.len(), 1);
+        assert!(
+            ids(1_024..5_000)
+                .step_by(7)
+                .all(|pair| has_candidate(&index, pair))
+        );
+        index.evict_before(5_000);
+        assert!(index.segments.is_empty());
     }
 
     #[test]
-    fn an_id_that_comes_twice_is_named_with_both_entries_and_far_ones_have_parts_of_their_own() {
+    fn op_id_inserted_at_two_distant_indexes_is_found_in_both_segments() {
         let mut index = OpIndex::default();
         let far = 7 + (1 << 40);
         for entry in [7, far] {
-            index.enter(entry, 1);
+            index.insert(entry, 1);
         }
-        assert_eq!(index.entries(1).collect::<Vec<_>>(), [far, 7]);
+        assert_eq!(index.candidates(1).collect::<Vec<_>>(), [far, 7]);
     }
 
     #[test]
-    fn an_empty_index_names_nothing() {
-        assert_eq!(OpIndex::default().entries(0).count(), 0);
+    fn empty_index_has_no_candidates() {
+        assert_eq!(OpIndex::default().candidates(0).count(), 0);
     }
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::Read;
 
-use crate::api::request::Answer;
+use crate::api::request::ReadResult;
 use crate::api::script_keys::is_script_key;
 use crate::error::Error;
 use crate::limits::{RANGE_KEYS_MAX, SCAN_BYTES_MAX};
-use crate::shard::whole::{Whole, is_counted, map_bytes};
-use crate::store::keys::{Place, VersionKey};
+use crate::shard::whole::{LogicalKeyReader, is_live_key, map_bytes};
+use crate::store::keys::{ShardPrefix, VersionKey};
 
 /// Computes the stamp of a range from its keys and the log index of each key's last change.
 ///
@@ -45,24 +45,24 @@ impl RangeHash {
 
 /// Returns a page of live keys starting at `from`, with the stamp of the range that the page
 /// covers.
-pub(crate) fn read(
+pub(crate) fn read_page(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     (from, to): (&[u8], Option<&[u8]>),
     limit: usize,
-) -> Result<Answer, Error> {
+) -> Result<ReadResult, Error> {
     let limit = limit.clamp(1, RANGE_KEYS_MAX);
     let mut keys: Vec<(Bytes, SiblingSet)> = Vec::new();
     let mut hash = RangeHash::new();
     let mut bytes = 0;
     let mut next: Option<Bytes> = None;
-    let whole = Whole::logged(read, place);
-    whole.scan((from, to), &mut |stored, record| {
+    let key_reader = LogicalKeyReader::as_logged(read, prefix);
+    key_reader.scan((from, to), &mut |store_key, record| {
         let (header, set) = (
-            VersionKey::header(stored, record)?,
-            whole.visited(stored, record)?,
+            VersionKey::header(store_key, record)?,
+            key_reader.load_scanned(store_key, record)?,
         );
-        let key = VersionKey::user_key(stored)?;
+        let key = VersionKey::user_key(store_key)?;
         if set.has_live() && !is_script_key(key) {
             bytes += record.len() + map_bytes(&set);
             if keys.len() >= limit || (bytes > SCAN_BYTES_MAX && !keys.is_empty()) {
@@ -76,7 +76,7 @@ pub(crate) fn read(
     })?;
     let more = next.is_some();
     let end = next.or_else(|| to.map(Bytes::copy_from_slice));
-    Ok(Answer::Range {
+    Ok(ReadResult::Range {
         keys,
         end: end.unwrap_or_default(),
         stamp: hash.finish(),
@@ -88,22 +88,24 @@ pub(crate) fn read(
 /// transaction may compare.
 pub(crate) fn stamp(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     from: &[u8],
     to: &[u8],
 ) -> Result<Option<u128>, Error> {
     let mut hash = RangeHash::new();
-    let mut left = RANGE_KEYS_MAX;
+    let mut remaining = RANGE_KEYS_MAX;
     let mut too_many = false;
     let to = (!to.is_empty()).then_some(to);
-    Whole::logged(read, place).scan((from, to), &mut |stored, record| {
-        let (header, set) = VersionKey::decode_visited(stored, record)?;
-        let Some(fewer) = left.checked_sub(usize::from(is_counted(stored, record, &set)?)) else {
+    LogicalKeyReader::as_logged(read, prefix).scan((from, to), &mut |store_key, record| {
+        let (header, set) = VersionKey::decode_borrowed(store_key, record)?;
+        let Some(next_remaining) =
+            remaining.checked_sub(usize::from(is_live_key(store_key, record, &set)?))
+        else {
             too_many = true;
             return Ok(ControlFlow::Break(()));
         };
-        left = fewer;
-        hash.add(VersionKey::user_key(stored)?, header.index);
+        remaining = next_remaining;
+        hash.add(VersionKey::user_key(store_key)?, header.index);
         Ok(ControlFlow::Continue(()))
     })?;
     Ok((!too_many).then(|| hash.finish()))

@@ -7,35 +7,38 @@
 
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
-use super::step::Step;
+use super::step::Applier;
 use crate::error::Error;
-use crate::log::command::Fence;
+use crate::log::command::FenceStage;
 use crate::store::meta::ShardMeta;
 
 /// The placeholder for an incarnation's final sequence number while other zones may still have more
 /// of its writes than this zone.
-const OPEN: u64 = u64::MAX;
+const FINAL_UNKNOWN: u64 = u64::MAX;
 
 /// The marker for "every surviving write" of a retired incarnation. It exceeds the number of writes
 /// that any incarnation makes, but is small enough not to overflow a sum.
-const ALL: u64 = 1 << 48;
+const ALL_WRITES: u64 = 1 << 48;
 
 impl ShardMeta {
     /// Returns whether `zone` is fenced, so that its effects are no longer merged.
-    pub(crate) fn has_fenced(&self, zone: ZoneId) -> bool {
-        self.of_zone(zone).next().is_some()
+    pub(crate) fn is_zone_fenced(&self, zone: ZoneId) -> bool {
+        self.finals_of_zone(zone).next().is_some()
     }
 
     /// Returns whether `zone` is fenced and this shard has received all of its surviving writes.
-    pub(crate) fn has_last_of(&self, zone: ZoneId) -> bool {
-        self.has_fenced(zone) && self.of_zone(zone).all(|(_, last)| last != OPEN)
+    pub(crate) fn has_final_writes_of(&self, zone: ZoneId) -> bool {
+        self.is_zone_fenced(zone)
+            && self
+                .finals_of_zone(zone)
+                .all(|(_, last)| last != FINAL_UNKNOWN)
     }
 
     /// Returns whether the retirement of `zone` is complete in this shard, so that no data is
     /// retained because of it.
-    pub(crate) fn has_dropped(&self, zone: ZoneId) -> bool {
-        let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL;
-        self.has_last_of(zone) && self.of_zone(zone).all(is_all)
+    pub(crate) fn is_zone_dropped(&self, zone: ZoneId) -> bool {
+        let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL_WRITES;
+        self.has_final_writes_of(zone) && self.finals_of_zone(zone).all(is_all)
     }
 
     /// Returns `vector` with each `ALL_WRITES` marker replaced by the final sequence number of its
@@ -46,12 +49,12 @@ impl ShardMeta {
     /// final sequence number. In such a group the marker is left unchanged.
     pub(crate) fn resolve_markers(&self, vector: &VersionVector) -> VersionVector {
         let resolve = |(incarnation, counter): (Incarnation, u64)| {
-            if counter < ALL || !self.has_last_of(incarnation.zone()) {
+            if counter < ALL_WRITES || !self.has_final_writes_of(incarnation.zone()) {
                 return (incarnation, counter);
             }
             // An earlier incarnation that only another zone knew of arrives after the fence, and so
             // has no final sequence number recorded.
-            let last = self.finals.get(&incarnation).copied();
+            let last = self.final_counters.get(&incarnation).copied();
             let last = last.unwrap_or_else(|| self.received.get(incarnation));
             (incarnation, last)
         };
@@ -67,28 +70,35 @@ impl ShardMeta {
     /// Returns the zones that are fenced.
     pub(crate) fn fenced_zones(&self) -> impl Iterator<Item = ZoneId> {
         let mut last = None;
-        let zones = self.finals.keys().map(|incarnation| incarnation.zone());
+        let zones = self
+            .final_counters
+            .keys()
+            .map(|incarnation| incarnation.zone());
         zones.filter(move |zone| last.replace(*zone) != Some(*zone))
     }
 
-    fn of_zone(&self, zone: ZoneId) -> impl Iterator<Item = (Incarnation, u64)> {
-        let finals = self.finals.iter();
+    fn finals_of_zone(&self, zone: ZoneId) -> impl Iterator<Item = (Incarnation, u64)> {
+        let finals = self.final_counters.iter();
         let finals = finals.filter(move |(incarnation, _)| incarnation.zone() == zone);
         finals.map(|(incarnation, last)| (*incarnation, *last))
     }
 }
 
-impl Step<'_, '_, '_> {
-    pub(super) fn fence(&mut self, incarnation: Incarnation, fence: Fence) -> Result<(), Error> {
+impl Applier<'_, '_, '_> {
+    pub(super) fn apply_fence(
+        &mut self,
+        incarnation: Incarnation,
+        fence: FenceStage,
+    ) -> Result<(), Error> {
         let zone = incarnation.zone();
         if zone == self.meta.incarnation.zone() {
             return Ok(());
         }
         match fence {
-            Fence::Open => self.open_fence(incarnation),
-            Fence::Last if self.meta.has_fenced(zone) => self.note_last(zone),
-            Fence::Gone if self.meta.has_last_of(zone) => self.drop_zone(zone)?,
-            Fence::Last | Fence::Gone => {}
+            FenceStage::Open => self.open_fence(incarnation),
+            FenceStage::Final if self.meta.is_zone_fenced(zone) => self.record_final_writes(zone),
+            FenceStage::Released if self.meta.has_final_writes_of(zone) => self.drop_zone(zone)?,
+            FenceStage::Final | FenceStage::Released => {}
         }
         Ok(())
     }
@@ -97,38 +107,38 @@ impl Step<'_, '_, '_> {
     /// earlier. Aborts any anti-entropy round with that zone, because it can never complete.
     fn open_fence(&mut self, incarnation: Incarnation) {
         let zone = incarnation.zone();
-        if self.meta.has_fenced(zone) {
+        if self.meta.is_zone_fenced(zone) {
             return;
         }
         let received = self.meta.received.iter().map(|(known, _)| known);
         let known = received.filter(|known| known.zone() == zone);
         let all: Vec<Incarnation> = known.chain([incarnation]).collect();
         self.meta
-            .finals
-            .extend(all.into_iter().map(|one| (one, OPEN)));
-        let compare = self.meta.compare.as_ref();
-        if compare.is_some_and(|compare| compare.source == zone) {
-            self.meta.compare = None;
-            self.applied.compare_changed = true;
+            .final_counters
+            .extend(all.into_iter().map(|fenced| (fenced, FINAL_UNKNOWN)));
+        let round = self.meta.anti_entropy.as_ref();
+        if round.is_some_and(|round| round.source == zone) {
+            self.meta.anti_entropy = None;
+            self.applied.anti_entropy_changed = true;
         }
     }
 
-    fn note_last(&mut self, zone: ZoneId) {
+    fn record_final_writes(&mut self, zone: ZoneId) {
         let received = &self.meta.received;
-        for (incarnation, last) in &mut self.meta.finals {
-            if incarnation.zone() == zone && *last == OPEN {
+        for (incarnation, last) in &mut self.meta.final_counters {
+            if incarnation.zone() == zone && *last == FINAL_UNKNOWN {
                 *last = received.get(*incarnation);
             }
         }
     }
 
     fn drop_zone(&mut self, zone: ZoneId) -> Result<(), Error> {
-        let finals: Vec<(Incarnation, u64)> = self.meta.of_zone(zone).collect();
+        let finals: Vec<(Incarnation, u64)> = self.meta.finals_of_zone(zone).collect();
         let last: VersionVector = finals.iter().copied().collect();
-        self.trim(&last)?;
+        self.trim_outbox(&last)?;
         for (incarnation, _) in finals {
-            self.meta.received.advance(incarnation, ALL);
-            self.meta.outbox_floor.advance(incarnation, ALL);
+            self.meta.received.advance(incarnation, ALL_WRITES);
+            self.meta.outbox_floor.advance(incarnation, ALL_WRITES);
         }
         Ok(())
     }

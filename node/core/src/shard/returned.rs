@@ -16,148 +16,155 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, SiblingSet, VersionVector, key_of};
+use meridian_causal::{Dot, SiblingSet, VersionVector, parent_key};
 use meridian_storage::Read;
 
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
-use crate::api::request::{Answer, ReturnedRow};
-use crate::api::returned::{Became, ReturnedCounts, ReturnedWrite};
-use crate::catalog::level::Level;
+use crate::api::request::{ReadResult, RecoveredRow};
+use crate::api::returned::{RecoveredCounts, RecoveredWrite, RecoveryOutcome};
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{RETURNED_KEYS_MAX, RETURNED_PAGE_KEYS, RETURNED_WRITES_MAX};
-use crate::store::keys::{Place, ReturnedKey, successor};
-use crate::store::meta::{Base, ShardMeta};
+use crate::limits::{RECOVERED_KEYS_MAX, RECOVERED_PAGE_KEYS, RECOVERED_WRITES_MAX};
+use crate::store::keys::{RecoveredWriteKey, ShardPrefix, successor};
+use crate::store::meta::{PromotionBase, ShardMeta};
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Records that the shard now contains a complete mirror generation, whose received vector is
     /// `base`. An existing base is kept.
-    pub(super) fn found(&mut self, base: &VersionVector) {
+    pub(super) fn set_promotion_base(&mut self, base: &VersionVector) {
         // Below this feature level there are no increments, and the stored metadata has no field
         // for their floor.
-        if self.meta.base.is_none() && self.meta.level >= Level::COUNTS {
-            self.meta.add_floor_ms = self.header.hlc.wall_ms();
+        if self.meta.promotion_base.is_none() && self.meta.feature_level >= FeatureLevel::COUNTERS {
+            self.meta.increment_floor_ms = self.header.hlc.wall_ms();
         }
-        self.meta.base.get_or_insert_with(|| Base {
-            received: base.clone(),
-            counts: ReturnedCounts::default(),
-        });
+        self.meta
+            .promotion_base
+            .get_or_insert_with(|| PromotionBase {
+                received: base.clone(),
+                counts: RecoveredCounts::default(),
+            });
     }
 
     /// Lists those of `dots` that the promoted mirror was missing. Call this after storing remote
     /// versions of `key`.
-    pub(super) fn list_returned(&mut self, key: &[u8], dots: &[Dot]) -> Result<(), Error> {
-        let Some(base) = &self.meta.base else {
+    pub(super) fn list_recovered_writes(&mut self, key: &[u8], dots: &[Dot]) -> Result<(), Error> {
+        let Some(base) = &self.meta.promotion_base else {
             return Ok(());
         };
-        let lacked = |dot: &&Dot| dot.counter > base.received.get(dot.incarnation);
-        let lacked: Vec<Dot> = dots.iter().filter(lacked).copied().collect();
-        if lacked.is_empty() {
+        let missing = |dot: &&Dot| dot.counter > base.received.get(dot.incarnation);
+        let missing: Vec<Dot> = dots.iter().filter(missing).copied().collect();
+        if missing.is_empty() {
             return Ok(());
         }
-        let stored = ReturnedKey::encode(self.place, key_of(key));
-        let before = self.get(&stored)?;
-        let is_listed = self.count_returned(lacked.len(), before.is_none());
+        let store_key = RecoveredWriteKey::encode(self.prefix, parent_key(key));
+        let before = self.get(&store_key)?;
+        let is_listed = self.count_recovered(missing.len(), before.is_none());
         if is_listed {
             let mut writes = match before {
-                Some(record) => ReturnedKey::decode_record(&stored, &record)?,
+                Some(record) => RecoveredWriteKey::decode_record(&store_key, &record)?,
                 None => Vec::new(),
             };
-            let set = versions::load_tolerant(self.work, self.place, key)?;
-            writes.extend(lacked.into_iter().map(|dot| ReturnedWrite {
+            let set = versions::load_tolerant(self.work, self.prefix, key)?;
+            writes.extend(missing.into_iter().map(|dot| RecoveredWrite {
                 dot,
-                became: became(&set, dot),
+                outcome: recovery_outcome(&set, dot),
             }));
-            let surplus = writes.len().saturating_sub(RETURNED_WRITES_MAX);
+            let surplus = writes.len().saturating_sub(RECOVERED_WRITES_MAX);
             writes.drain(..surplus);
-            let record = ReturnedKey::encode_record(self.header, &writes);
-            self.work.put(stored, record);
+            let record = RecoveredWriteKey::encode_record(self.header, &writes);
+            self.work.put(store_key, record);
         }
-        self.save_returned();
+        self.save_recovered_counts();
         Ok(())
     }
 
     /// Counts the recovered versions of one key. Returns whether the key is listed, which a new key
     /// is only if the list is not full.
-    fn count_returned(&mut self, versions: usize, is_new: bool) -> bool {
-        let Some(base) = self.meta.base.as_mut() else {
+    fn count_recovered(&mut self, versions: usize, is_new: bool) -> bool {
+        let Some(base) = self.meta.promotion_base.as_mut() else {
             return false;
         };
         let counts = &mut base.counts;
         counts.versions += u64::try_from(versions).unwrap_or(u64::MAX);
-        let is_listed = !is_new || counts.keys < RETURNED_KEYS_MAX;
+        let is_listed = !is_new || counts.keys < RECOVERED_KEYS_MAX;
         counts.keys += u64::from(is_listed && is_new);
         is_listed
     }
 
     /// Stores the totals of recovered writes in the record that `read_page` reads.
-    pub(super) fn save_returned(&mut self) {
-        let writes = self.meta.writes_returned();
-        let Some(base) = self.meta.base.as_mut() else {
+    pub(super) fn save_recovered_counts(&mut self) {
+        let writes = self.meta.recovered_write_count();
+        let Some(base) = self.meta.promotion_base.as_mut() else {
             return;
         };
         base.counts.writes = writes;
-        let record = ReturnedKey::encode_counts(self.header, base.counts);
-        self.work.put(ReturnedKey::counts(self.place), record);
+        let record = RecoveredWriteKey::encode_counts(self.header, base.counts);
+        self.work
+            .put(RecoveredWriteKey::counts_key(self.prefix), record);
     }
 }
 
 impl ShardMeta {
     /// Returns the number of writes of other groups beyond the base, which a deposed home zone made
     /// after the cut.
-    fn writes_returned(&self) -> u64 {
-        let Some(base) = &self.base else {
+    fn recovered_write_count(&self) -> u64 {
+        let Some(base) = &self.promotion_base else {
             return 0;
         };
-        let foreign = self.received.iter();
-        foreign
-            .filter(|(of, _)| *of != self.incarnation)
-            .map(|(of, counter)| counter.saturating_sub(base.received.get(of)))
+        let remote = self.received.iter();
+        remote
+            .filter(|(incarnation, _)| *incarnation != self.incarnation)
+            .map(|(incarnation, counter)| counter.saturating_sub(base.received.get(incarnation)))
             .sum()
     }
 }
 
-fn became(set: &SiblingSet, dot: Dot) -> Became {
+fn recovery_outcome(set: &SiblingSet, dot: Dot) -> RecoveryOutcome {
     let sibling = set.siblings().iter().find(|sibling| sibling.dot == dot);
     match sibling {
-        Some(sibling) if sibling.is_live() && set.siblings().len() == 1 => Became::Newest,
-        Some(_) if set.has_live() => Became::Sibling,
-        Some(_) | None => Became::Unseen,
+        Some(sibling) if sibling.is_live() && set.siblings().len() == 1 => RecoveryOutcome::Newest,
+        Some(_) if set.has_live() => RecoveryOutcome::Sibling,
+        Some(_) | None => RecoveryOutcome::Unseen,
     }
 }
 
 /// Returns a page of a shard's recovered writes, starting at the key `from`, with the totals for
 /// the entire shard.
-pub fn page(read: &dyn Read, place: Place, from: &[u8]) -> Result<Answer, Error> {
-    let stored = ReturnedKey::counts(place);
-    let counts = match read.get(&stored)? {
-        Some(record) => ReturnedKey::decode_counts(&stored, &record)?,
-        None => ReturnedCounts::default(),
+pub fn read_page(read: &dyn Read, prefix: ShardPrefix, from: &[u8]) -> Result<ReadResult, Error> {
+    let store_key = RecoveredWriteKey::counts_key(prefix);
+    let counts = match read.get(&store_key)? {
+        Some(record) => RecoveredWriteKey::decode_counts(&store_key, &record)?,
+        None => RecoveredCounts::default(),
     };
     let first = if from.is_empty() {
-        successor(&stored)
+        successor(&store_key)
     } else {
-        ReturnedKey::encode(place, from)
+        RecoveredWriteKey::encode(prefix, from)
     };
-    let mut rows: Vec<ReturnedRow> = Vec::new();
+    let mut rows: Vec<RecoveredRow> = Vec::new();
     let mut next = None;
     let mut outcome = Ok(());
-    read.scan(&first, &ReturnedKey::end(place), &mut |stored, record| {
-        let key = ReturnedKey::user_key(stored).map(Bytes::copy_from_slice);
-        if rows.len() >= RETURNED_PAGE_KEYS {
-            outcome = key.map(|key| next = Some(key));
-            return ControlFlow::Break(());
-        }
-        outcome = key.and_then(|key| {
-            let writes = ReturnedKey::decode_record(stored, record)?;
-            rows.push(ReturnedRow { key, writes });
-            Ok(())
-        });
-        if outcome.is_err() {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    })?;
-    outcome.map(|()| Answer::Returned { counts, rows, next })
+    read.scan(
+        &first,
+        &RecoveredWriteKey::range_end(prefix),
+        &mut |store_key, record| {
+            let key = RecoveredWriteKey::user_key(store_key).map(Bytes::copy_from_slice);
+            if rows.len() >= RECOVERED_PAGE_KEYS {
+                outcome = key.map(|key| next = Some(key));
+                return ControlFlow::Break(());
+            }
+            outcome = key.and_then(|key| {
+                let writes = RecoveredWriteKey::decode_record(store_key, record)?;
+                rows.push(RecoveredRow { key, writes });
+                Ok(())
+            });
+            if outcome.is_err() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        },
+    )?;
+    outcome.map(|()| ReadResult::RecoveredWrites { counts, rows, next })
 }

@@ -16,10 +16,10 @@ use meridian_causal::{OpId, VersionVector};
 use meridian_storage::Read;
 
 use super::Shard;
-use super::step::Step;
+use super::step::Applier;
 use crate::error::Error;
-use crate::limits::LEASED_KEYS_VANISH_MAX;
-use crate::store::keys::{LeasedKey, Place};
+use crate::limits::LEASED_KEYS_DELETED_MAX;
+use crate::store::keys::{LeasedKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 impl Shard {
@@ -28,29 +28,33 @@ impl Shard {
     ///
     /// All prepared transactions must be resolved first. Unless `keeps_leases` is set because the
     /// successor keeps the leases, all attached keys must be deleted first too.
-    pub fn last_vector(
+    pub fn final_vector(
         &self,
         read: &dyn Read,
         keeps_leases: bool,
     ) -> Result<Option<VersionVector>, Error> {
         let meta = self.meta();
-        let open = !meta.is_sealed() || !self.locks().prepared().is_empty();
-        if open || !(keeps_leases || attached(read, self.group().into(), 1)?.is_empty()) {
+        let can_still_write = !meta.is_sealed() || !self.locks().prepared().is_empty();
+        if can_still_write
+            || !(keeps_leases || scan_attached_keys(read, self.group().into(), 1)?.is_empty())
+        {
             return Ok(None);
         }
         Ok(Some(meta.received.clone()))
     }
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Seals the shard and deletes a batch of the keys attached to leases. The leader repeats this
     /// operation until none is left.
     pub(super) fn seal(&mut self, round: u64) -> Result<(), Error> {
         self.seal_keeping_leases(round);
-        for (stored, key, op_id) in attached(self.work, self.place, LEASED_KEYS_VANISH_MAX)? {
+        for (store_key, key, op_id) in
+            scan_attached_keys(self.work, self.prefix, LEASED_KEYS_DELETED_MAX)?
+        {
             if !self.is_locked(&key) {
                 self.delete_version(&key, op_id)?;
-                self.work.delete(stored);
+                self.work.delete(store_key);
             }
         }
         Ok(())
@@ -58,14 +62,14 @@ impl Step<'_, '_, '_> {
 
     /// Seals the shard, and leaves attached keys in place.
     pub(super) fn seal_keeping_leases(&mut self, round: u64) {
-        self.meta.sealed = self.meta.sealed.max(round);
+        self.meta.sealed_round = self.meta.sealed_round.max(round);
     }
 
     /// Unseals the shard, unless it was sealed in a round that started at or after the catalog
     /// revision `revision`.
     pub(super) const fn unseal(&mut self, revision: u64) {
-        if revision > self.meta.sealed {
-            self.meta.sealed = 0;
+        if revision > self.meta.sealed_round {
+            self.meta.sealed_round = 0;
         }
     }
 }
@@ -73,24 +77,24 @@ impl Step<'_, '_, '_> {
 impl ShardMeta {
     /// Returns whether the shard is sealed and therefore rejects client writes.
     pub const fn is_sealed(&self) -> bool {
-        self.sealed > 0
+        self.sealed_round > 0
     }
 }
 
 /// Returns up to `limit` attachments of keys to any lease: the store key, the user key and the op
 /// id of the attaching write.
-fn attached(
+fn scan_attached_keys(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, Bytes, OpId)>, Error> {
-    let (from, to) = LeasedKey::all(place);
+    let (from, to) = LeasedKey::all(prefix);
     let mut attached = Vec::new();
     let mut outcome = Ok(());
-    read.scan(&from, &to, &mut |stored, record| {
-        let entry = LeasedKey::parts(stored).and_then(|(_, key)| {
-            let op_id = LeasedKey::decode_record(stored, record)?;
-            Ok((stored.to_vec(), Bytes::copy_from_slice(key), op_id))
+    read.scan(&from, &to, &mut |store_key, record| {
+        let entry = LeasedKey::decode(store_key).and_then(|(_, key)| {
+            let op_id = LeasedKey::decode_record(store_key, record)?;
+            Ok((store_key.to_vec(), Bytes::copy_from_slice(key), op_id))
         });
         outcome = entry.map(|entry| attached.push(entry));
         if outcome.is_err() || attached.len() >= limit {

@@ -14,15 +14,16 @@
 //!   attempt was aborted holds its locks until the shard has queried the anchor shard.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, key_of};
+use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, parent_key};
 use meridian_storage::Read;
 
 use super::damaged_values::needs_value;
-use super::step::{Held, Step};
-use crate::api::inner::InnerResponse;
+use super::step::{Applier, KeyState};
+use crate::api::inner::InternalResponse;
 use crate::api::request::Response;
 use crate::api::transaction::{
-    Action, ActionResult, Compare, Part, Transacted, TransactionId, Verdict, Vote,
+    Action, ActionResult, Compare, TransactionId, TransactionPart, TransactionResult, TxnDecision,
+    Vote,
 };
 use crate::api::write::Effect;
 use crate::error::Error;
@@ -30,7 +31,7 @@ use crate::limits::PREPARED_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::shard::conditions;
 use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
-use crate::store::promises::{Decided, Intent, IntentWrite};
+use crate::store::promises::{CommitDecision, Intent, IntentWrite};
 
 /// The values that replace the key hash in a transaction's op id record, and identify the branch
 /// that ran.
@@ -47,11 +48,11 @@ pub(super) const fn is_transaction(record: &OpIdRecord) -> bool {
 
 /// The resolution of a prepared part, for views that were opened before it was resolved.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Resolved {
+pub struct ResolvedPart {
     /// The id of the transaction attempt.
     pub id: TransactionId,
     /// Whether the attempt committed or aborted.
-    pub verdict: Verdict,
+    pub verdict: TxnDecision,
     /// The store keys and new contents of the part's version records and conflict index entries.
     /// `None` means that the record does not exist.
     pub records: Vec<(Bytes, Option<Bytes>)>,
@@ -59,168 +60,174 @@ pub struct Resolved {
 
 /// The writes of a branch whose conditions hold. A small sibling set that was loaded for the check
 /// is kept for the write.
-type Plan = Vec<(IntentWrite, Option<Held>)>;
+type WritePlan = Vec<(IntentWrite, Option<KeyState>)>;
 
 /// The size of the largest record that a plan keeps in memory. A transaction may replace thousands
 /// of large values.
 const PLANNED_RECORD_BYTES_MAX: usize = 4 << 10;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Applies a transaction that involves only this shard.
-    pub(super) fn transact(&mut self, op: &TransactOp) -> Result<(), Error> {
-        let outcome = self.transact_once(op)?;
+    pub(super) fn apply_transaction(&mut self, op: &TransactOp) -> Result<(), Error> {
+        let outcome = self.try_transaction(op)?;
         self.applied.transactions.push((op.waiter, outcome));
         Ok(())
     }
 
-    fn transact_once(&mut self, op: &TransactOp) -> Result<Result<Response, Error>, Error> {
-        if let Some(known) = self.known_transaction(op.op_id)? {
-            return Ok(known);
+    fn try_transaction(&mut self, op: &TransactOp) -> Result<Result<Response, Error>, Error> {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+            return Ok(previous);
         }
-        let holds = match self.checked(&op.part, op.part.otherwise.is_empty())? {
+        let holds = match self.check_comparisons(&op.part, op.part.otherwise.is_empty())? {
             Ok(holds) => holds,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(error) => return Ok(Err(error)),
         };
-        let list = op.part.list(holds);
-        let plan = match self.plan(list)? {
+        let branch = op.part.branch(holds);
+        let plan = match self.plan_branch(branch)? {
             Ok(plan) => plan,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(error) => return Ok(Err(error)),
         };
-        let reads = self.reads(list, &plan)?;
+        let reads = self.read_branch(branch, &plan)?;
         let tag = TransactionTag {
             id: op.op_id.id,
             parts: 1,
         };
-        let written = self.write_all(plan, tag)?;
+        let written = self.apply_plan(plan, tag)?;
         if let Some((dot, context)) = written.last() {
-            self.remember(op.op_id, holds, *dot, context);
+            self.record_txn_op_id(op.op_id, holds, *dot, context);
         }
-        let results = results(list, reads, written.into_iter().map(Some));
-        Ok(Ok(self.transacted(op.op_id, holds, results, 1)))
+        let results = action_results(branch, reads, written.into_iter().map(Some));
+        Ok(Ok(self.txn_response(op.op_id, holds, results, 1)))
     }
 
     /// Prepares this shard's part of a transaction that another shard decides, and reports the
     /// vote.
-    pub(super) fn prepare(&mut self, op: &PrepareOp) -> Result<(), Error> {
-        let outcome = self.prepare_once(op)?;
+    pub(super) fn apply_prepare(&mut self, op: &PrepareOp) -> Result<(), Error> {
+        let outcome = self.try_prepare(op)?;
         self.applied.transactions.push((
             op.waiter,
-            outcome.map(|vote| InnerResponse::Voted(vote).into()),
+            outcome.map(|vote| InternalResponse::Voted(vote).into()),
         ));
         Ok(())
     }
 
-    fn prepare_once(&mut self, op: &PrepareOp) -> Result<Result<Vote, Error>, Error> {
-        let stored = IntentKey::encode(self.place, op.id);
-        if let Some(record) = self.get(&stored)? {
-            let (_, intent) = IntentKey::decode_record(&stored, &record)?;
-            return self.vote(&intent).map(Ok);
+    fn try_prepare(&mut self, op: &PrepareOp) -> Result<Result<Vote, Error>, Error> {
+        let store_key = IntentKey::encode(self.prefix, op.id);
+        if let Some(record) = self.get(&store_key)? {
+            let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
+            return self.build_vote(&intent).map(Ok);
         }
-        if let Some(refusal) = self.may_not_prepare(op)? {
-            return Ok(Err(refusal));
+        if let Some(error) = self.prepare_rejection(op)? {
+            return Ok(Err(error));
         }
-        let holds = match self.checked(&op.part, op.refuse)? {
+        let holds = match self.check_comparisons(&op.part, op.abort_on_mismatch)? {
             Ok(holds) => holds,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(error) => return Ok(Err(error)),
         };
         // The anchor shard chooses the branch, so the write conditions must hold in every branch
         // that could still run.
         let then = if holds { op.part.then.as_slice() } else { &[] };
-        let (then_plan, otherwise_plan) = match (self.plan(then)?, self.plan(&op.part.otherwise)?) {
+        let (then_plan, otherwise_plan) = match (
+            self.plan_branch(then)?,
+            self.plan_branch(&op.part.otherwise)?,
+        ) {
             (Ok(then), Ok(otherwise)) => (then, otherwise),
-            (Err(refusal), _) | (_, Err(refusal)) => return Ok(Err(refusal)),
+            (Err(error), _) | (_, Err(error)) => return Ok(Err(error)),
         };
         let intent = Intent {
             stamp_ms: op.op_id.stamp_ms,
             tag: op.op_id.id,
             anchor: op.anchor,
-            parts: op.parts,
-            holds,
-            reads: read_keys(&op.part),
-            ranges: ranges(&op.part),
-            then: without_sets(then_plan),
-            otherwise: without_sets(otherwise_plan),
-            then_reads: got_keys(then),
-            otherwise_reads: got_keys(&op.part.otherwise),
+            participants: op.parts,
+            comparisons_hold: holds,
+            reads: keys_to_read_lock(&op.part),
+            ranges: compared_ranges(&op.part),
+            then: into_writes(then_plan),
+            otherwise: into_writes(otherwise_plan),
+            then_reads: keys_to_get(then),
+            otherwise_reads: keys_to_get(&op.part.otherwise),
         };
         self.work
-            .put(stored, IntentKey::encode_record(self.header, &intent));
+            .put(store_key, IntentKey::encode_record(self.header, &intent));
         self.locks.lock(op.id, &intent);
-        self.vote(&intent).map(Ok)
+        self.build_vote(&intent).map(Ok)
     }
 
     /// Returns the error for an attempt that cannot be prepared regardless of its content, because
     /// too many are prepared or because it arrived too late.
-    fn may_not_prepare(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
+    fn prepare_rejection(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
         if self.locks.prepared().len() >= PREPARED_MAX {
             let what = "the table of prepared transactions".to_owned();
             return Ok(Some(Error::Overloaded { what }));
         }
-        let late = op.op_id.stamp_ms < self.meta.op_floor_ms
+        let is_late = op.op_id.stamp_ms < self.meta.op_floor_ms
             || self
-                .known(OpId {
+                .lookup_op_id(OpId {
                     id: op.id.0,
                     ..op.op_id
                 })?
                 .is_some();
-        Ok(late.then(|| conflict("the prepare request of the two-phase commit arrived after the transaction had ended")))
+        Ok(is_late.then(|| conflict_error("the prepare request of the two-phase commit arrived after the transaction had ended")))
     }
 
-    fn vote(&self, intent: &Intent) -> Result<Vote, Error> {
+    fn build_vote(&self, intent: &Intent) -> Result<Vote, Error> {
         let read = |keys: &[Bytes]| -> Result<Vec<SiblingSet>, Error> {
-            keys.iter().map(|key| self.set(key)).collect()
+            keys.iter().map(|key| self.read_key(key)).collect()
         };
         Ok(Vote {
-            holds: intent.holds,
+            holds: intent.comparisons_hold,
             then: read(&intent.then_reads)?,
             otherwise: read(&intent.otherwise_reads)?,
         })
     }
 
     /// Applies the anchor shard's part of a transaction and stores the commit decision.
-    pub(super) fn decide(&mut self, op: &DecideOp) -> Result<(), Error> {
-        let outcome = self.decide_once(op)?;
+    pub(super) fn apply_decision(&mut self, op: &DecideOp) -> Result<(), Error> {
+        let outcome = self.try_decision(op)?;
         self.applied.transactions.push((op.waiter, outcome));
         Ok(())
     }
 
-    fn decide_once(&mut self, op: &DecideOp) -> Result<Result<Response, Error>, Error> {
-        if let Some(known) = self.known_transaction(op.op_id)? {
-            return Ok(known);
+    fn try_decision(&mut self, op: &DecideOp) -> Result<Result<Response, Error>, Error> {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+            return Ok(previous);
         }
-        let holds = match self.checked(&op.part, op.refuse)? {
+        let holds = match self.check_comparisons(&op.part, op.abort_on_mismatch)? {
             Ok(holds) => holds && op.others_hold,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(error) => return Ok(Err(error)),
         };
-        let list = op.part.list(holds);
-        let plan = match self.plan(list)? {
+        let branch = op.part.branch(holds);
+        let plan = match self.plan_branch(branch)? {
             Ok(plan) => plan,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(error) => return Ok(Err(error)),
         };
-        let reads = self.reads(list, &plan)?;
+        let reads = self.read_branch(branch, &plan)?;
         let parts = u16::try_from(op.others.len().saturating_add(1)).unwrap_or(u16::MAX);
         let tag = TransactionTag {
             id: op.op_id.id,
             parts,
         };
-        let written = self.write_all(plan, tag)?;
-        let (dot, context) = written.last().cloned().unwrap_or_else(|| self.no_write());
-        self.remember(op.op_id, holds, dot, &context);
-        let decided = Decided {
+        let written = self.apply_plan(plan, tag)?;
+        let (dot, context) = written
+            .last()
+            .cloned()
+            .unwrap_or_else(|| self.placeholder_receipt());
+        self.record_txn_op_id(op.op_id, holds, dot, &context);
+        let decided = CommitDecision {
             succeeded: holds,
             others: op.others.clone(),
         };
-        let stored = DecisionKey::encode(self.place, op.id);
+        let store_key = DecisionKey::encode(self.prefix, op.id);
         self.work
-            .put(stored, DecisionKey::encode_record(self.header, &decided));
-        self.locks.decide(op.id, self.header.index, decided);
-        let results = results(list, reads, written.into_iter().map(Some));
-        Ok(Ok(self.transacted(op.op_id, holds, results, parts)))
+            .put(store_key, DecisionKey::encode_record(self.header, &decided));
+        self.locks.add_decision(op.id, self.header.index, decided);
+        let results = action_results(branch, reads, written.into_iter().map(Some));
+        Ok(Ok(self.txn_response(op.op_id, holds, results, parts)))
     }
 
     /// Returns the dot and context for the op id record of a transaction that wrote nothing in this
     /// shard.
-    fn no_write(&self) -> (Dot, CausalContext) {
+    fn placeholder_receipt(&self) -> (Dot, CausalContext) {
         let own = self.meta.incarnation;
         let counter = self.meta.received.get(own).max(1);
         (Dot::new(own, counter), CausalContext::new())
@@ -228,19 +235,19 @@ impl Step<'_, '_, '_> {
 
     /// Commits or aborts a prepared part. If its intent is not stored, the part was already
     /// resolved.
-    pub(super) fn resolve(&mut self, op: &ResolveOp) -> Result<(), Error> {
-        let stored = IntentKey::encode(self.place, op.id);
-        if let Some(record) = self.get(&stored)? {
-            let (_, intent) = IntentKey::decode_record(&stored, &record)?;
-            self.work.delete(stored);
+    pub(super) fn apply_resolution(&mut self, op: &ResolveOp) -> Result<(), Error> {
+        let store_key = IntentKey::encode(self.prefix, op.id);
+        if let Some(record) = self.get(&store_key)? {
+            let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
+            self.work.delete(store_key);
             self.locks.unlock(op.id);
             let records = match op.verdict {
-                Verdict::Committed { succeeded, .. } => {
-                    self.take_intent(op.id, &intent, succeeded)?
+                TxnDecision::Committed { succeeded, .. } => {
+                    self.commit_intent(op.id, &intent, succeeded)?
                 }
-                Verdict::Aborted => Vec::new(),
+                TxnDecision::Aborted => Vec::new(),
             };
-            self.applied.resolved.push(Resolved {
+            self.applied.resolved.push(ResolvedPart {
                 id: op.id,
                 verdict: op.verdict,
                 records,
@@ -248,85 +255,94 @@ impl Step<'_, '_, '_> {
         }
         self.applied
             .transactions
-            .push((op.waiter, Ok(InnerResponse::Resolved.into())));
+            .push((op.waiter, Ok(InternalResponse::Resolved.into())));
         Ok(())
     }
 
-    fn take_intent(
+    fn commit_intent(
         &mut self,
         id: TransactionId,
         intent: &Intent,
         succeeded: bool,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
         let writes = intent.writes(succeeded).iter();
-        let plan: Plan = writes.map(|write| (write.clone(), None)).collect();
+        let plan: WritePlan = writes.map(|write| (write.clone(), None)).collect();
         let effects_before = self.applied.effects.len();
         let mut keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
         let tag = TransactionTag {
             id: intent.tag,
-            parts: intent.parts,
+            parts: intent.participants,
         };
-        let written = self.write_all(plan, tag)?;
-        let (dot, context) = written.last().cloned().unwrap_or_else(|| self.no_write());
+        let written = self.apply_plan(plan, tag)?;
+        let (dot, context) = written
+            .last()
+            .cloned()
+            .unwrap_or_else(|| self.placeholder_receipt());
         let op_id = OpId {
             stamp_ms: intent.stamp_ms,
             id: id.0,
         };
-        self.remember(op_id, succeeded, dot, &context);
+        self.record_txn_op_id(op_id, succeeded, dot, &context);
         let effects = self.applied.effects.iter().skip(effects_before);
         let names = effects.map(|(_, effect)| effect.key.clone());
-        keys.extend(names.filter(|name| key_of(name) != name));
+        keys.extend(names.filter(|name| parent_key(name) != name));
         let mut records = Vec::new();
         for key in keys {
-            for stored in [
-                VersionKey::encode(self.place, &key),
-                ConflictKey::encode(self.place, &key),
+            for store_key in [
+                VersionKey::encode(self.prefix, &key),
+                ConflictKey::encode(self.prefix, &key),
             ] {
                 // An empty record does not decode, so a view that reads a damaged key fails instead
                 // of returning a stand-in.
-                let record = self.work.get_partial(&stored)?.map(|record| {
+                let record = self.work.get_partial(&store_key)?.map(|record| {
                     if record.damaged.is_empty() {
                         record.bytes
                     } else {
                         Bytes::new()
                     }
                 });
-                records.push((Bytes::from(stored), record));
+                records.push((Bytes::from(store_key), record));
             }
         }
         Ok(records)
     }
 
     /// Deletes commit decisions that every participant has applied.
-    pub(super) fn forget(&mut self, ids: &[TransactionId]) {
+    pub(super) fn remove_decisions(&mut self, ids: &[TransactionId]) {
         for id in ids {
-            self.work.delete(DecisionKey::encode(self.place, *id));
-            self.locks.forget(*id);
+            self.work.delete(DecisionKey::encode(self.prefix, *id));
+            self.locks.remove_decision(*id);
         }
     }
 
     /// Returns the outcome for a retry of a transaction, or `None` if the transaction is new. The
     /// outcome is `OutcomeUnknown` if the op id may have been evicted.
-    fn known_transaction(&self, op_id: OpId) -> Result<Option<Result<Response, Error>>, Error> {
-        if let Some(OpIdRecord { key_hash, .. }) = self.known(op_id)? {
+    fn txn_retry_outcome(&self, op_id: OpId) -> Result<Option<Result<Response, Error>>, Error> {
+        if let Some(OpIdRecord { key_hash, .. }) = self.lookup_op_id(op_id)? {
             let succeeded = match key_hash {
                 THEN_MARK => true,
                 OTHERWISE_MARK => false,
                 _ => return Ok(Some(Err(Error::OpIdReused { op_id }))),
             };
-            let mut response = self.transacted(op_id, succeeded, Vec::new(), 0);
+            let mut response = self.txn_response(op_id, succeeded, Vec::new(), 0);
             if let Response::Transacted(transacted) = &mut response {
                 transacted.repeated = true;
             }
             return Ok(Some(Ok(response)));
         }
-        let forgotten = op_id.stamp_ms < self.meta.known_since_ms();
-        Ok(forgotten.then_some(Err(Error::OutcomeUnknown { op_id })))
+        let may_be_evicted = op_id.stamp_ms < self.meta.op_ids_complete_since_ms();
+        Ok(may_be_evicted.then_some(Err(Error::OutcomeUnknown { op_id })))
     }
 
-    fn remember(&mut self, op_id: OpId, succeeded: bool, dot: Dot, context: &CausalContext) {
+    fn record_txn_op_id(
+        &mut self,
+        op_id: OpId,
+        succeeded: bool,
+        dot: Dot,
+        context: &CausalContext,
+    ) {
         let mark = if succeeded { THEN_MARK } else { OTHERWISE_MARK };
-        self.enter_operation(
+        self.record_op_id(
             op_id,
             OpIdRecord {
                 dot,
@@ -337,14 +353,14 @@ impl Step<'_, '_, '_> {
         );
     }
 
-    fn transacted(
+    fn txn_response(
         &self,
         op_id: OpId,
         succeeded: bool,
         results: Vec<ActionResult>,
         parts: u16,
     ) -> Response {
-        Response::Transacted(Box::new(Transacted {
+        Response::Transacted(Box::new(TransactionResult {
             succeeded,
             results,
             parts,
@@ -359,32 +375,38 @@ impl Step<'_, '_, '_> {
     ///
     /// The inner result is an error if the shard is sealed, if the part conflicts with the locks of
     /// a prepared transaction, or if a comparison fails and `must_hold` is set.
-    fn checked(&mut self, part: &Part, refuse: bool) -> Result<Result<bool, Error>, Error> {
+    fn check_comparisons(
+        &mut self,
+        part: &TransactionPart,
+        must_hold: bool,
+    ) -> Result<Result<bool, Error>, Error> {
         if self.meta.is_sealed() {
             return Ok(Err(Error::KeyspaceMoving));
         }
-        if self.locks.against(part).is_some() {
-            return Ok(Err(conflict("a key is locked by another transaction")));
+        if self.locks.find_conflict(part).is_some() {
+            return Ok(Err(conflict_error(
+                "a key is locked by another transaction",
+            )));
         }
         for key in part.keys() {
             if !self.is_locked(key) {
                 self.expire_if_due(key)?;
             }
         }
-        let reader = conditions::Reader {
-            conflicts: self.meta.shows,
-            level: self.meta.level,
-            sameness: self.meta.sameness(),
+        let rules = conditions::CompareRules {
+            conflict_policy: self.meta.conflict_policy,
+            feature_level: self.meta.feature_level,
+            dedup: self.meta.sibling_dedup(),
         };
-        for one in &part.compare {
-            if self.planted.skip_range_validation.is_on()
-                && matches!(one, Compare::RangeUnchanged { .. })
+        for comparison in &part.compare {
+            if self.injected_bugs.skip_range_validation.is_on()
+                && matches!(comparison, Compare::RangeUnchanged { .. })
             {
                 continue;
             }
-            if !conditions::holds(&*self.work, self.place, one, reader)? {
-                return Ok(if refuse {
-                    Err(conflict(
+            if !conditions::holds(&*self.work, self.prefix, comparison, rules)? {
+                return Ok(if must_hold {
+                    Err(conflict_error(
                         "a key or range that the transaction read or compared has changed",
                     ))
                 } else {
@@ -397,9 +419,9 @@ impl Step<'_, '_, '_> {
 
     /// Plans the writes of a branch. The inner result is an error if one of the writes is rejected,
     /// for example because its condition fails.
-    fn plan(&self, list: &[Action]) -> Result<Result<Plan, Error>, Error> {
-        let mut plan = Plan::new();
-        for action in list {
+    fn plan_branch(&self, branch: &[Action]) -> Result<Result<WritePlan, Error>, Error> {
+        let mut plan = WritePlan::new();
+        for action in branch {
             let Action::Write {
                 key,
                 content,
@@ -421,88 +443,88 @@ impl Step<'_, '_, '_> {
                 plan.push((write, None));
                 continue;
             }
-            let unread = if *content == Content::Tombstone && !needs_value(intent, content) {
-                self.hold_without_value(key)?
+            let without_value = if *content == Content::Tombstone && !needs_value(intent, content) {
+                self.load_key_without_value(key)?
             } else {
                 None
             };
-            let is_complete = unread.is_none();
-            let held = unread.map_or_else(|| self.hold(key), Ok)?;
-            write.replaced = match self.plan_write(key, &held, intent, content)? {
+            let is_complete = without_value.is_none();
+            let state = without_value.map_or_else(|| self.load_key(key), Ok)?;
+            write.replaced = match self.plan_write(key, &state, intent, content)? {
                 Ok(replaced) => replaced,
-                Err(refusal) => return Ok(Err(refusal.into())),
+                Err(error) => return Ok(Err(error.into())),
             };
-            let is_small = held.record.as_ref().map_or(0, Bytes::len) <= PLANNED_RECORD_BYTES_MAX;
-            plan.push((write, (is_complete && is_small).then_some(held)));
+            let is_small = state.record.as_ref().map_or(0, Bytes::len) <= PLANNED_RECORD_BYTES_MAX;
+            plan.push((write, (is_complete && is_small).then_some(state)));
         }
         Ok(Ok(plan))
     }
 
-    fn set(&self, key: &[u8]) -> Result<SiblingSet, Error> {
-        self.whole().load(key)
+    fn read_key(&self, key: &[u8]) -> Result<SiblingSet, Error> {
+        self.key_reader().load(key)
     }
 
-    fn reads(&self, list: &[Action], plan: &Plan) -> Result<Vec<SiblingSet>, Error> {
+    fn read_branch(&self, branch: &[Action], plan: &WritePlan) -> Result<Vec<SiblingSet>, Error> {
         let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
-            Some((_, Some(held))) if held.parts.is_none() && held.damaged.is_empty() => {
-                Ok(held.set.clone())
+            Some((_, Some(state))) if state.subkeys.is_none() && state.damaged.is_empty() => {
+                Ok(state.set.clone())
             }
-            Some(_) | None => self.set(key),
+            Some(_) | None => self.read_key(key),
         };
-        got_keys(list).iter().map(read).collect()
+        keys_to_get(branch).iter().map(read).collect()
     }
 
     /// Loads the sibling set that `write` changes. A delete does not read the value that it
     /// replaces.
-    fn hold_for(&self, write: &IntentWrite) -> Result<Held, Error> {
+    fn load_for_write(&self, write: &IntentWrite) -> Result<KeyState, Error> {
         if write.content == Content::Tombstone
-            && let Some(held) = self.hold_without_value(&write.key)?
-            && held
+            && let Some(state) = self.load_key_without_value(&write.key)?
+            && state
                 .set
                 .siblings()
                 .iter()
                 .all(|sibling| write.replaced.covers(sibling.dot))
         {
-            return Ok(held);
+            return Ok(state);
         }
-        self.hold(&write.key)
+        self.load_key(&write.key)
     }
 
     /// Applies all planned writes, and returns the dot and context of each.
-    fn write_all(
+    fn apply_plan(
         &mut self,
-        plan: Plan,
+        plan: WritePlan,
         tag: TransactionTag,
     ) -> Result<Vec<(Dot, CausalContext)>, Error> {
         let mut written = Vec::with_capacity(plan.len());
-        for (mut write, held) in plan {
-            let held = held.map_or_else(|| self.hold_for(&write), Ok)?;
-            if write.content.added().is_some() {
+        for (mut write, state) in plan {
+            let state = state.map_or_else(|| self.load_for_write(&write), Ok)?;
+            if write.content.delta().is_some() {
                 // The increment also builds on the increments that have arrived since the part was
                 // prepared.
-                write.replaced.join(&held.set.numbers());
+                write.replaced.join(&state.set.numeric_context());
             }
-            if held.involves_parts(&write.content) {
-                let done = self.write_with_parts(&write, None, Some(tag))?;
-                written.push((done.dot, done.context));
+            if state.involves_subkeys(&write.content) {
+                let result = self.apply_map_write(&write, None, Some(tag))?;
+                written.push((result.dot, result.context));
                 continue;
             }
-            if write.content == Content::Same {
-                self.require_values(&held)?;
+            if write.content == Content::SetExpiry {
+                self.require_values(&state)?;
             }
-            let replaced = self.with_dropped(write.replaced, &held.set);
+            let replaced = self.with_dropped(write.replaced, &state.set);
             let effect = Effect {
                 transaction: Some(tag),
-                ..self.effect(
+                ..self.build_effect(
                     &write.key,
-                    &held.set,
+                    &state.set,
                     &write.content,
                     replaced,
                     write.expires_at_ms,
                 )
             };
-            let dot = self.next_dot();
-            let context = self.take_effect(dot, effect, held)?;
+            let dot = self.allocate_dot();
+            let context = self.apply_effect(dot, effect, state)?;
             written.push((dot, context));
         }
         Ok(written)
@@ -510,46 +532,48 @@ impl Step<'_, '_, '_> {
 }
 
 /// Combines the read and write results of a branch in the order of its actions.
-pub(crate) fn results(
-    list: &[Action],
+pub(crate) fn action_results(
+    branch: &[Action],
     reads: impl IntoIterator<Item = SiblingSet>,
     writes: impl IntoIterator<Item = Option<(Dot, CausalContext)>>,
 ) -> Vec<ActionResult> {
     let (mut reads, mut writes) = (reads.into_iter(), writes.into_iter());
-    list.iter()
+    branch
+        .iter()
         .map(|action| match action {
-            Action::Get { .. } => ActionResult::Got(reads.next().unwrap_or_default()),
+            Action::Get { .. } => ActionResult::Read(reads.next().unwrap_or_default()),
             Action::Write { .. } => ActionResult::Written(writes.next().flatten()),
         })
         .collect()
 }
 
-fn without_sets(plan: Plan) -> Vec<IntentWrite> {
+fn into_writes(plan: WritePlan) -> Vec<IntentWrite> {
     plan.into_iter().map(|(write, _)| write).collect()
 }
 
-fn conflict(what: &str) -> Error {
+fn conflict_error(reason: &str) -> Error {
     Error::Conflict {
-        what: what.to_owned(),
+        what: reason.to_owned(),
     }
 }
 
-fn got_keys(list: &[Action]) -> Vec<Bytes> {
-    list.iter()
+fn keys_to_get(branch: &[Action]) -> Vec<Bytes> {
+    branch
+        .iter()
         .filter(|action| !action.is_write())
         .map(|action| action.key().clone())
         .collect()
 }
 
-fn read_keys(part: &Part) -> Vec<Bytes> {
+fn keys_to_read_lock(part: &TransactionPart) -> Vec<Bytes> {
     let compared = part.compare.iter().filter_map(Compare::key).cloned();
     compared
-        .chain(got_keys(&part.then))
-        .chain(got_keys(&part.otherwise))
+        .chain(keys_to_get(&part.then))
+        .chain(keys_to_get(&part.otherwise))
         .collect()
 }
 
-fn ranges(part: &Part) -> Vec<(Bytes, Bytes)> {
+fn compared_ranges(part: &TransactionPart) -> Vec<(Bytes, Bytes)> {
     part.compare
         .iter()
         .filter_map(|compare| match compare {

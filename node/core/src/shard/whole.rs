@@ -7,123 +7,132 @@
 
 use std::ops::ControlFlow;
 
-use meridian_causal::{Gathering, Label, PARTS_FROM, PARTS_TO, Part, SiblingSet, parts_of};
+use meridian_causal::{
+    MapBuilder, SUBKEY_PREFIX, SUBKEY_RANGE_END, SiblingSet, Subkey, SubkeyKind, subkey_prefix,
+};
 use meridian_storage::{Read, TolerantRead, prefix_end};
 
 use super::damaged_values::DamagedValues;
-use super::expiry::in_time;
-use super::versions::{self, VisitRecord};
+use super::expiry::with_expiry_applied;
+use super::versions::{self, RecordVisitor};
 use crate::error::Error;
-use crate::store::keys::{Parts, Place, VersionKey};
+use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
 /// Reads the keys of one shard, including their maps.
 #[derive(Clone, Copy)]
-pub struct Whole<'r> {
+pub struct LogicalKeyReader<'r> {
     /// The state of the store to read from.
     pub read: &'r dyn Read,
     /// The shard to read.
-    pub place: Place,
+    pub prefix: ShardPrefix,
     /// If set, versions that are due at this time are returned as expired, even if their expiry is
     /// not logged yet.
-    pub ended_by_ms: Option<u64>,
+    pub expire_at_ms: Option<u64>,
 }
 
 /// A callback that receives the kind and the sibling set of each subkey of a key.
-pub(super) type VisitPart<'v> = dyn FnMut(Label<'_>, SiblingSet) + 'v;
+pub(super) type SubkeyVisitor<'v> = dyn FnMut(SubkeyKind<'_>, SiblingSet) + 'v;
 
-impl<'r> Whole<'r> {
+impl<'r> LogicalKeyReader<'r> {
     /// Creates a reader that returns exactly the logged state, so a version is live until its
     /// expiry is logged.
-    pub const fn logged(read: &'r dyn Read, place: Place) -> Self {
+    pub const fn as_logged(read: &'r dyn Read, prefix: ShardPrefix) -> Self {
         Self {
             read,
-            place,
-            ended_by_ms: None,
+            prefix,
+            expire_at_ms: None,
         }
     }
 
     /// Loads a key's siblings, including its map. Returns an empty set if the key has no record.
     pub fn load(self, key: &[u8]) -> Result<SiblingSet, Error> {
-        self.examine(key).map(|(_, set)| set)
+        self.load_stamped(key).map(|(_, set)| set)
     }
 
     /// Like [`LogicalKeyReader::load`], but with stand-ins for damaged values. For callers that do
     /// not need the content of a value.
     pub(super) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
-        let stored = VersionKey::encode(self.place, key);
-        let Some(record) = self.read.get_partial(&stored)? else {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let Some(record) = self.read.get_partial(&store_key)? else {
             return Ok(SiblingSet::new());
         };
-        let (own, _) = DamagedValues::decode(&stored, &record)?;
-        let parts = VersionKey::parts(&stored, &record.bytes)?;
-        self.tolerant(|whole| whole.with_parts(key, own, parts))
+        let (own, _) = DamagedValues::decode(&store_key, &record)?;
+        let subkeys = VersionKey::subkey_summary(&store_key, &record.bytes)?;
+        self.with_stand_ins(|reader| reader.with_map(key, own, subkeys))
     }
 
     /// Runs `action` with a reader that returns stand-ins for damaged values.
-    pub(super) fn tolerant<T>(self, act: impl FnOnce(Whole<'_>) -> T) -> T {
+    pub(super) fn with_stand_ins<T>(self, action: impl FnOnce(LogicalKeyReader<'_>) -> T) -> T {
         let read = &TolerantRead(self.read);
-        act(Whole { read, ..self })
+        action(LogicalKeyReader { read, ..self })
     }
 
     /// Like [`LogicalKeyReader::load`], but also returns the key's stamp: the log index of its last
     /// change.
-    pub fn examine(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
-        let stored = VersionKey::encode(self.place, key);
-        let Some(record) = self.read.get(&stored)? else {
+    pub fn load_stamped(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let Some(record) = self.read.get(&store_key)? else {
             return Ok((None, SiblingSet::new()));
         };
-        let (header, own) = VersionKey::decode_record(&stored, &record)?;
-        let parts = VersionKey::parts(&stored, &record)?;
-        Ok((Some(header.index), self.with_parts(key, own, parts)?))
+        let (header, own) = VersionKey::decode_record(&store_key, &record)?;
+        let subkeys = VersionKey::subkey_summary(&store_key, &record)?;
+        Ok((Some(header.index), self.with_map(key, own, subkeys)?))
     }
 
     /// Like [`LogicalKeyReader::load_stamped`], but with stand-ins for large values, which are not
     /// read.
-    pub fn examine_without_values(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
-        let stored = VersionKey::encode(self.place, key);
-        let Some(record) = self.read.get_without_values(&stored)? else {
+    pub fn load_stamped_without_values(
+        self,
+        key: &[u8],
+    ) -> Result<(Option<u64>, SiblingSet), Error> {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let Some(record) = self.read.get_without_values(&store_key)? else {
             return Ok((None, SiblingSet::new()));
         };
-        let (header, own) = VersionKey::decode_record(&stored, &record)?;
-        let parts = VersionKey::parts(&stored, &record)?;
-        let set = self.tolerant(|whole| whole.with_parts(key, own, parts))?;
+        let (header, own) = VersionKey::decode_record(&store_key, &record)?;
+        let subkeys = VersionKey::subkey_summary(&store_key, &record)?;
+        let set = self.with_stand_ins(|reader| reader.with_map(key, own, subkeys))?;
         Ok((Some(header.index), set))
     }
 
     /// Returns the siblings, including the map, of a key whose record a scan has produced.
-    pub fn visited(self, stored: &[u8], record: &[u8]) -> Result<SiblingSet, Error> {
-        let (_, own) = VersionKey::decode_visited(stored, record)?;
-        let parts = VersionKey::parts(stored, record)?;
-        self.with_parts(VersionKey::user_key(stored)?, own, parts)
+    pub fn load_scanned(self, store_key: &[u8], record: &[u8]) -> Result<SiblingSet, Error> {
+        let (_, own) = VersionKey::decode_borrowed(store_key, record)?;
+        let subkeys = VersionKey::subkey_summary(store_key, record)?;
+        self.with_map(VersionKey::user_key(store_key)?, own, subkeys)
     }
 
-    pub(super) fn with_parts(
+    pub(super) fn with_map(
         self,
         key: &[u8],
         own: SiblingSet,
-        parts: Option<Parts>,
+        subkeys: Option<SubkeySummary>,
     ) -> Result<SiblingSet, Error> {
-        let own = in_time(own, self.ended_by_ms);
-        if !Parts::show(parts) {
+        let own = with_expiry_applied(own, self.expire_at_ms);
+        if !SubkeySummary::has_visible_fields(subkeys) {
             return Ok(own);
         }
-        let mut map = Gathering::default();
-        self.parts(key, &mut |label, set| map.take(label, &set))?;
-        Ok(map.beside(own))
+        let mut map = MapBuilder::default();
+        self.scan_subkeys(key, &mut |kind, set| map.add_subkey(kind, &set))?;
+        Ok(map.finish(own))
     }
 
     /// Visits all subkeys of a key, starting with the expiry subkey.
-    pub(super) fn parts(self, key: &[u8], visit: &mut VisitPart<'_>) -> Result<(), Error> {
-        let from = parts_of(key);
+    pub(super) fn scan_subkeys(
+        self,
+        key: &[u8],
+        visit: &mut SubkeyVisitor<'_>,
+    ) -> Result<(), Error> {
+        let from = subkey_prefix(key);
         let to = prefix_end(&from);
         versions::scan(
             self.read,
-            self.place,
+            self.prefix,
             (&from, Some(&to)),
-            &mut |stored, record| {
-                if let Some(part) = Part::named(VersionKey::user_key(stored)?) {
-                    let (_, set) = VersionKey::decode_visited(stored, record)?;
-                    visit(part.label, in_time(set, self.ended_by_ms));
+            &mut |store_key, record| {
+                if let Some(subkey) = Subkey::parse(VersionKey::user_key(store_key)?) {
+                    let (_, set) = VersionKey::decode_borrowed(store_key, record)?;
+                    visit(subkey.kind, with_expiry_applied(set, self.expire_at_ms));
                 }
                 Ok(ControlFlow::Continue(()))
             },
@@ -135,31 +144,32 @@ impl<'r> Whole<'r> {
     pub fn scan(
         self,
         (from, to): (&[u8], Option<&[u8]>),
-        visit: &mut VisitRecord<'_>,
+        visit: &mut RecordVisitor<'_>,
     ) -> Result<(), Error> {
-        let mut goes_on = true;
-        let before = to.map_or(PARTS_FROM, |to| to.min(PARTS_FROM));
-        if from < before {
+        let mut should_continue = true;
+        let first_end = to.map_or(SUBKEY_PREFIX, |to| to.min(SUBKEY_PREFIX));
+        if from < first_end {
             versions::scan(
                 self.read,
-                self.place,
-                (from, Some(before)),
-                &mut |stored, record| {
-                    visit(stored, record).inspect(|flow| goes_on = flow.is_continue())
+                self.prefix,
+                (from, Some(first_end)),
+                &mut |store_key, record| {
+                    visit(store_key, record).inspect(|flow| should_continue = flow.is_continue())
                 },
             )?;
         }
-        let behind = from.max(PARTS_TO);
-        if goes_on && to.is_none_or(|to| behind < to) {
-            versions::scan(self.read, self.place, (behind, to), visit)?;
+        let second_start = from.max(SUBKEY_RANGE_END);
+        if should_continue && to.is_none_or(|to| second_start < to) {
+            versions::scan(self.read, self.prefix, (second_start, to), visit)?;
         }
         Ok(())
     }
 }
 
 /// Returns whether a key has a live sibling or a visible map field, using only its own record.
-pub fn is_counted(stored: &[u8], record: &[u8], own: &SiblingSet) -> Result<bool, Error> {
-    Ok(own.has_live() || Parts::show(VersionKey::parts(stored, record)?))
+pub fn is_live_key(store_key: &[u8], record: &[u8], own: &SiblingSet) -> Result<bool, Error> {
+    Ok(own.has_live()
+        || SubkeySummary::has_visible_fields(VersionKey::subkey_summary(store_key, record)?))
 }
 
 /// Returns the size in bytes of the map in `set` as a reader receives it, or 0 if there is no map.
@@ -167,6 +177,6 @@ pub fn map_bytes(set: &SiblingSet) -> usize {
     let maps = set
         .siblings()
         .iter()
-        .filter(|one| one.content.map().is_some());
-    maps.map(|one| one.content.size_bytes()).sum()
+        .filter(|sibling| sibling.content.map().is_some());
+    maps.map(|sibling| sibling.content.size_bytes()).sum()
 }

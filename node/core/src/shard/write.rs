@@ -5,60 +5,61 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, NotCounted, Replace, Sibling, SiblingSet, number_of, put_context,
+    CausalContext, Content, Dot, Replace, Sibling, SiblingSet, UpdateError, parse_integer,
+    put_context,
 };
 
 use super::damaged_values::needs_value;
-use super::step::{Held, Step};
+use super::step::{Applier, KeyState};
 use super::versions;
-use crate::api::write::{Crowding, Effect, WriteIntent};
+use crate::api::write::{Effect, SiblingOverflow, WriteIntent};
 use crate::error::Error;
 use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::promises::IntentWrite;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Applies a client write and records its outcome for the waiting request. A write to a locked
     /// key is set aside to be proposed again.
-    pub(super) fn write(&mut self, op: &WriteOp) -> Result<(), Error> {
-        let counted_anew = op.content.adds() && self.planted.recount_retries.is_on();
-        let known = self.remembered(op.op_id, &op.key, &op.content)?;
-        let outcome = match known.filter(|_| !counted_anew) {
+    pub(super) fn apply_write(&mut self, op: &WriteOp) -> Result<(), Error> {
+        let skips_dedup = op.content.is_increment() && self.injected_bugs.recount_retries.is_on();
+        let previous = self.retry_outcome(op.op_id, &op.key, &op.content)?;
+        let outcome = match previous.filter(|_| !skips_dedup) {
             Some(outcome) => outcome,
-            None if self.meta.is_sealed() => WriteOutcome::Moving,
+            None if self.meta.is_sealed() => WriteOutcome::Sealed,
             None if self.locks.holder_of(&op.key).is_some() => WriteOutcome::Locked,
-            None => self.write_once(op)?,
+            None => self.try_write(op)?,
         };
         if outcome == WriteOutcome::Locked {
-            self.applied.locked.push(op.clone());
+            self.applied.blocked_writes.push(op.clone());
             return Ok(());
         }
         self.applied.outcomes.push((op.waiter, op.op_id, outcome));
         Ok(())
     }
 
-    fn write_once(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
-        let held = self.hold_in_time(&op.key)?;
-        let replaced = match self.plan_write(&op.key, &held, &op.intent, &op.content)? {
+    fn try_write(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
+        let state = self.load_and_expire(&op.key)?;
+        let replaced = match self.plan_write(&op.key, &state, &op.intent, &op.content)? {
             Ok(replaced) => replaced,
-            Err(refusal) => return Ok(refusal.into()),
+            Err(rejection) => return Ok(rejection.into()),
         };
-        let Done {
+        let WriteResult {
             dot,
             context,
             number,
-        } = if held.involves_parts(&op.content) {
+        } = if state.involves_subkeys(&op.content) {
             let write = IntentWrite {
                 key: op.key.clone(),
                 content: op.content.clone(),
                 replaced,
                 expires_at_ms: op.expires_at_ms,
             };
-            self.write_with_parts(&write, Some(op.op_id), None)?
+            self.apply_map_write(&write, Some(op.op_id), None)?
         } else {
-            self.write_plain(op, replaced, held)?
+            self.write_plain(op, replaced, state)?
         };
-        let changed = number.filter(|_| !op.content.adds());
-        self.enter_op_id(op.op_id, &op.key, changed, dot, &context);
+        let changed = number.filter(|_| !op.content.is_increment());
+        self.record_write_op_id(op.op_id, &op.key, changed, dot, &context);
         Ok(WriteOutcome::Written {
             dot,
             context,
@@ -71,16 +72,16 @@ impl Step<'_, '_, '_> {
         &mut self,
         op: &WriteOp,
         replaced: CausalContext,
-        held: Held,
-    ) -> Result<Done, Error> {
+        state: KeyState,
+    ) -> Result<WriteResult, Error> {
         let effect = Effect {
             op_id: Some(op.op_id),
-            ..self.effect(&op.key, &held.set, &op.content, replaced, op.expires_at_ms)
+            ..self.build_effect(&op.key, &state.set, &op.content, replaced, op.expires_at_ms)
         };
-        let number = number_added(&op.content, &effect.content);
-        let dot = self.next_dot();
-        let context = self.take_effect(dot, effect, held)?;
-        Ok(Done {
+        let number = incremented_value(&op.content, &effect.content);
+        let dot = self.allocate_dot();
+        let context = self.apply_effect(dot, effect, state)?;
+        Ok(WriteResult {
             dot,
             context,
             number,
@@ -92,42 +93,45 @@ impl Step<'_, '_, '_> {
     pub(super) fn plan_write(
         &self,
         key: &Bytes,
-        held: &Held,
+        state: &KeyState,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Result<Result<CausalContext, Refusal>, Error> {
+    ) -> Result<Result<CausalContext, WriteRejection>, Error> {
         if needs_value(intent, content) {
-            self.require_values(held)?;
+            self.require_values(state)?;
         }
-        if held.involves_parts(content) {
-            return self.planned_with_parts(key, held, intent, content);
+        if state.involves_subkeys(content) {
+            return self.plan_map_write(key, state, intent, content);
         }
-        Ok(self.planned(&held.set, intent, content))
+        Ok(self.plan_plain_write(&state.set, intent, content))
     }
 
     /// Like `plan_write`, for a key without subkeys.
-    pub(super) fn planned(
+    pub(super) fn plan_plain_write(
         &self,
         set: &SiblingSet,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Result<CausalContext, Refusal> {
-        let shown = self.meta.shows.shown(set);
-        let compared = self.meta.shows.compared(set, self.meta.level);
+    ) -> Result<CausalContext, WriteRejection> {
+        let visible = self.meta.conflict_policy.without_losers(set);
+        let compared = self
+            .meta
+            .conflict_policy
+            .for_condition(set, self.meta.feature_level);
         if !condition_holds(intent, &compared, self.meta) {
-            let found = shown.read_context();
-            return Err(Refusal::Mismatch { found });
+            let found = visible.read_context();
+            return Err(WriteRejection::Mismatch { found });
         }
-        let blind = *intent == WriteIntent::Blind;
-        let replaced = if blind && (content.goes_on() || self.meta.shows.shows_newest()) {
-            shown.read_context()
+        let is_blind = *intent == WriteIntent::Blind;
+        let replaced = if is_blind && (content.is_update() || self.meta.conflict_policy.is_lww()) {
+            visible.read_context()
         } else {
-            self.implied(intent, &shown)
+            self.implied_context(intent, &visible)
         };
-        let replaced = self.with_room(set, self.with_dropped(replaced, set), content);
-        let replaced = replaced.map_err(Refusal::Crowded)?;
-        let left = set.left_by(content, &replaced, self.upcoming_dot());
-        left.map_err(Refusal::NotCounted)?;
+        let replaced = self.fit_sibling_limits(set, self.with_dropped(replaced, set), content);
+        let replaced = replaced.map_err(WriteRejection::Overflow)?;
+        let resolved = set.resolve_write(content, &replaced, self.peek_dot());
+        resolved.map_err(WriteRejection::InvalidUpdate)?;
         Ok(replaced)
     }
 
@@ -135,40 +139,45 @@ impl Step<'_, '_, '_> {
     ///
     /// If the write was planned before other writes arrived and can no longer be applied, the
     /// effect changes nothing.
-    pub(super) fn effect(
+    pub(super) fn build_effect(
         &self,
         key: &Bytes,
         set: &SiblingSet,
-        asked: &Content,
+        requested: &Content,
         replaced: CausalContext,
         expires_at_ms: Option<u64>,
     ) -> Effect {
-        let mut greatest = Cow::Borrowed(set);
-        if self.planted.counts_by_maximum.is_on() {
-            keep_newest(greatest.to_mut());
+        let mut siblings = Cow::Borrowed(set);
+        if self.injected_bugs.counters_use_maximum.is_on() {
+            keep_newest(siblings.to_mut());
         }
-        let (set, given_ms) = (&*greatest, expires_at_ms);
-        let expires_at_ms = set.expiry_left_by(asked, &replaced, expires_at_ms);
-        let (content, replaced) = match set.left_by(asked, &replaced, self.upcoming_dot()) {
+        let (set, requested_expiry_ms) = (&*siblings, expires_at_ms);
+        let expires_at_ms = set.resolve_expiry(requested, &replaced, expires_at_ms);
+        let (content, replaced) = match set.resolve_write(requested, &replaced, self.peek_dot()) {
             Ok(content) => (content, replaced),
             Err(_) => (Content::Nothing, CausalContext::new()),
         };
-        let (content, expires_at_ms) =
-            self.living(set, asked, &replaced, (content, expires_at_ms), given_ms);
+        let (content, expires_at_ms) = self.resolve_counter_ttl(
+            set,
+            requested,
+            &replaced,
+            (content, expires_at_ms),
+            requested_expiry_ms,
+        );
         // Under last-writer-wins, the writer has seen the current winner. The new write must get a
         // later timestamp, however wrong the clock of the earlier write was.
-        let after = set
-            .written_last()
-            .filter(|_| self.meta.shows.shows_newest());
+        let latest = set
+            .last_written_at()
+            .filter(|_| self.meta.conflict_policy.is_lww());
         Effect {
             key: key.clone(),
-            content: if self.planted.resets_forget.is_on() {
-                content.without_memory()
+            content: if self.injected_bugs.resets_forget.is_on() {
+                content.without_reset_record()
             } else {
                 content
             },
             replaced,
-            written_at: after.map_or(self.header.hlc, |last| last.tick(0).max(self.header.hlc)),
+            written_at: latest.map_or(self.header.hlc, |last| last.tick(0).max(self.header.hlc)),
             expires_at_ms,
             op_id: None,
             transaction: None,
@@ -177,9 +186,11 @@ impl Step<'_, '_, '_> {
 
     /// Returns the context that a write with this intent replaces, among the visible siblings
     /// `set`.
-    fn implied(&self, intent: &WriteIntent, set: &SiblingSet) -> CausalContext {
+    fn implied_context(&self, intent: &WriteIntent, set: &SiblingSet) -> CausalContext {
         let replace = match intent {
-            WriteIntent::Blind if self.planted.alike_by_length.is_on() && are_as_long(set) => {
+            WriteIntent::Blind
+                if self.injected_bugs.dedup_by_length.is_on() && has_equal_lengths(set) =>
+            {
                 Replace::All
             }
             WriteIntent::Blind => Replace::Newest,
@@ -191,7 +202,7 @@ impl Step<'_, '_, '_> {
             }
         };
         let zone = self.meta.incarnation.zone();
-        set.replaced_by(zone, &replace, self.meta.sameness())
+        set.replaced_context(zone, &replace, self.meta.sibling_dedup())
     }
 
     /// Extends `replaced` if the key has no live sibling, in which case there is nothing to
@@ -212,12 +223,12 @@ impl Step<'_, '_, '_> {
     }
 
     /// Returns the dot that the next write will get, without allocating it.
-    pub(super) fn upcoming_dot(&self) -> Dot {
+    pub(super) fn peek_dot(&self) -> Dot {
         let own = self.meta.incarnation;
         Dot::new(own, self.meta.received.get(own).saturating_add(1))
     }
 
-    pub(super) fn next_dot(&mut self) -> Dot {
+    pub(super) fn allocate_dot(&mut self) -> Dot {
         let own = self.meta.incarnation;
         let counter = self.meta.received.get(own).checked_add(1);
         #[expect(
@@ -233,35 +244,40 @@ impl Step<'_, '_, '_> {
     /// can use for its next write.
     ///
     /// `dot` must be the next dot of its incarnation, and must already be in the received vector.
-    pub(super) fn take_effect(
+    pub(super) fn apply_effect(
         &mut self,
         dot: Dot,
         effect: Effect,
-        mut held: Held,
+        mut state: KeyState,
     ) -> Result<CausalContext, Error> {
-        held.set
-            .apply(sibling(dot, &effect), &effect.replaced, &self.meta.received);
-        held.damaged.equalize(&mut held.set);
-        let shown = self.meta.shows.shown(&held.set);
-        let context = shown.condensed(put_context(&effect.replaced, dot));
-        if self.planted.lose_sibling_in_merge.is_on() && dot.incarnation != self.meta.incarnation {
-            keep_newest(&mut held.set);
+        state.set.apply(
+            to_sibling(dot, &effect),
+            &effect.replaced,
+            &self.meta.received,
+        );
+        state.damaged.equalize(&mut state.set);
+        let visible = self.meta.conflict_policy.without_losers(&state.set);
+        let context = visible.condense_context(put_context(&effect.replaced, dot));
+        if self.injected_bugs.lose_sibling_in_merge.is_on()
+            && dot.incarnation != self.meta.incarnation
+        {
+            keep_newest(&mut state.set);
         }
-        self.store(&effect.key, held)?;
-        self.ship(dot, effect);
+        self.store_key_state(&effect.key, state)?;
+        self.emit_effect(dot, effect);
         Ok(context)
     }
 }
 
-impl Held {
+impl KeyState {
     /// Returns whether the key has subkeys, or whether the `requested` write changes map fields.
-    pub(super) fn involves_parts(&self, asked: &Content) -> bool {
-        self.parts.is_some() || asked.fields().is_some()
+    pub(super) fn involves_subkeys(&self, requested: &Content) -> bool {
+        self.subkeys.is_some() || requested.fields().is_some()
     }
 }
 
 /// The result of a write that was applied.
-pub(super) struct Done {
+pub(super) struct WriteResult {
     /// The dot of the write's last effect.
     pub(super) dot: Dot,
     /// The context that the writer can use for its next write.
@@ -273,51 +289,40 @@ pub(super) struct Done {
 
 /// Returns the counter's new value if `requested` is an increment. `resolved` is the content that
 /// the write stores.
-pub(super) fn number_added(asked: &Content, left: &Content) -> Option<i64> {
-    let text = asked.added().and_then(|_| left.shown());
-    text.as_deref().and_then(number_of)
+pub(super) fn incremented_value(requested: &Content, resolved: &Content) -> Option<i64> {
+    let text = requested.delta().and_then(|_| resolved.visible_value());
+    text.as_deref().and_then(parse_integer)
 }
 
 /// The reason why a write is rejected.
-pub(super) enum Refusal {
+pub(super) enum WriteRejection {
     /// The write's condition does not hold.
     Mismatch {
         /// The context of the versions that the key currently has.
         found: CausalContext,
     },
     /// The write would exceed a limit on the key's siblings or map fields.
-    Crowded(Crowding),
+    Overflow(SiblingOverflow),
     /// The key has no value that the update can be applied to.
-    NotCounted(NotCounted),
+    InvalidUpdate(UpdateError),
 }
 
-impl From<Refusal> for WriteOutcome {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Mismatch { found } => Self::VersionMismatch { found },
-            Refusal::Crowded(crowding) => Self::Crowded(crowding),
-            Refusal::NotCounted(why) => Self::NotCounted(why),
+impl From<WriteRejection> for WriteOutcome {
+    fn from(rejection: WriteRejection) -> Self {
+        match rejection {
+            WriteRejection::Mismatch { found } => Self::VersionMismatch { found },
+            WriteRejection::Overflow(overflow) => Self::SiblingOverflow(overflow),
+            WriteRejection::InvalidUpdate(error) => Self::UpdateFailed(error),
         }
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Mismatch { found } => Self::VersionMismatch { found },
-            Refusal::Crowded(crowding) => crowding.into(),
-            Refusal::NotCounted(why) => why.into(),
-        }
-    }
-}
-
-impl WriteIntent {
-    /// Returns whether the write takes effect only if the key's state in this zone meets a
-    /// condition.
-    pub(crate) const fn is_conditional(&self) -> bool {
-        match self {
-            Self::Blind | Self::Context(_) | Self::Overwrite => false,
-            Self::IfAbsent | Self::IfContext(_) | Self::IfValue(_) => true,
+impl From<WriteRejection> for Error {
+    fn from(rejection: WriteRejection) -> Self {
+        match rejection {
+            WriteRejection::Mismatch { found } => Self::VersionMismatch { found },
+            WriteRejection::Overflow(overflow) => overflow.into(),
+            WriteRejection::InvalidUpdate(error) => error.into(),
         }
     }
 }
@@ -335,13 +340,13 @@ pub(super) fn condition_holds(
         WriteIntent::IfContext(context) if set.is_empty() => {
             context.is_empty() || context.vector().includes(&meta.dropped)
         }
-        WriteIntent::IfValue(value) => versions::holds_value(set, value, meta.sameness()),
+        WriteIntent::IfValue(value) => versions::has_single_value(set, value, meta.sibling_dedup()),
         WriteIntent::IfContext(context) => set.is_covered_by(context),
     }
 }
 
 /// Returns the sibling that an effect creates.
-fn sibling(dot: Dot, effect: &Effect) -> Sibling {
+fn to_sibling(dot: Dot, effect: &Effect) -> Sibling {
     Sibling {
         dot,
         content: effect.content.clone(),
@@ -353,7 +358,7 @@ fn sibling(dot: Dot, effect: &Effect) -> Sibling {
 }
 
 /// Returns whether all siblings are values of the same length. Used only by an injected bug.
-fn are_as_long(set: &SiblingSet) -> bool {
+fn has_equal_lengths(set: &SiblingSet) -> bool {
     let lengths = set.siblings().iter();
     let mut lengths = lengths.map(|sibling| sibling.content.value().map(bytes::Bytes::len));
     let first = lengths.next().flatten();

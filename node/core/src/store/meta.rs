@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_causal::{CausalContext, Hlc, Incarnation, Sameness, VersionVector, ZoneId};
+use meridian_causal::{CausalContext, Hlc, Incarnation, SiblingDedup, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::returned::ReturnedCounts;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::api::returned::RecoveredCounts;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 
 /// The state of a shard, apart from its per-key records.
 ///
@@ -51,10 +51,10 @@ pub struct ShardMeta {
     /// The number of tombstones in keys that have only tombstones.
     pub tombstones: u64,
     /// The anti-entropy round in progress, if any.
-    pub compare: Option<CompareState>,
+    pub anti_entropy: Option<AntiEntropyState>,
     /// The final counter of each retired incarnation (protocol rules 14 and 15). It is `u64::MAX`
     /// while other zones may have more of its writes.
-    pub finals: BTreeMap<Incarnation, u64>,
+    pub final_counters: BTreeMap<Incarnation, u64>,
     /// Reserved for fencing this zone (protocol rule 14). Never set.
     pub fenced: bool,
     /// Set if the store is an outdated copy, to the group's own counter at the time that the copy
@@ -62,7 +62,7 @@ pub struct ShardMeta {
     /// replication until it has a new incarnation.
     pub quarantined: Option<u64>,
     /// The previous incarnations of this group, which it never uses again.
-    pub former: BTreeSet<Incarnation>,
+    pub former_incarnations: BTreeSet<Incarnation>,
     /// The sequence number of the last change that this group has applied, from any origin. A watch
     /// uses these numbers as its position.
     pub changes: u64,
@@ -70,43 +70,43 @@ pub struct ShardMeta {
     /// longer available.
     pub changes_floor: u64,
     /// The last fencing token that this shard has issued.
-    pub fencing: u64,
+    pub last_fencing_token: u64,
     /// The sealing round of an alter, or 0 if the shard is not sealed. A sealed shard rejects
     /// client writes (`shard::seal`).
-    pub sealed: u64,
+    pub sealed_round: u64,
     /// The zones that `ack = all` currently does not wait for, as recorded in the group's log
     /// (protocol rule 20).
-    pub short: BTreeSet<ZoneId>,
+    pub degraded_zones: BTreeSet<ZoneId>,
     /// Set if the shard was created from a promoted mirror.
-    pub base: Option<Base>,
+    pub promotion_base: Option<PromotionBase>,
     /// The feature level according to the group's log. It is encoded separately, and is absent from
     /// the oldest record format (`store::keys::shard_meta`).
     #[serde(skip)]
-    pub level: Level,
+    pub feature_level: FeatureLevel,
     /// The catalog revision that last changed the group's members. A leader never changes them
     /// based on an older revision. Stored from feature level 3 on.
     #[serde(skip)]
-    pub members_at: u64,
+    pub members_revision: u64,
     /// The state of the log of deleted keys. Stored from feature level 7 on.
     #[serde(skip)]
-    pub gone: GoneKeys,
+    pub deletion_log: DeletionLogState,
     /// The conflict policy that writes observe, according to the group's log. Stored from feature
     /// level 9 on.
     #[serde(skip)]
-    pub shows: Conflicts,
+    pub conflict_policy: ConflictPolicy,
     /// A counter increment that is stamped before this time and whose op id is unknown may have
     /// taken effect in a deposed home zone. Stored from feature level 9 on.
     #[serde(skip)]
-    pub add_floor_ms: u64,
+    pub increment_floor_ms: u64,
     /// The time at which last-writer-wins was enabled, in milliseconds since 1970. No version
     /// became an LWW loser before then. Stored from feature level 10 on.
     #[serde(skip)]
-    pub newest_since_ms: u64,
+    pub lww_since_ms: u64,
     /// An operation that is stamped before this time and whose op id is unknown may still have
     /// taken effect: on a disk that was lost, or after the copy from which this store was restored
     /// had been made. Stored from feature level 10 on.
     #[serde(skip)]
-    pub forgot_before_ms: u64,
+    pub ops_lost_before_ms: u64,
 }
 
 /// The state of a shard's deletion log, which lists removed keys for incremental backups
@@ -115,15 +115,15 @@ pub struct ShardMeta {
 /// Invariant: each key that was removed after `floor` either has an entry in the deletion log or
 /// exists in the shard again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GoneKeys {
+pub struct DeletionLogState {
     /// Whether removed keys are being logged.
-    pub noted: bool,
+    pub is_enabled: bool,
     /// The log is incomplete for keys that were removed at or before this Raft log index.
     pub floor: u64,
     /// The total bytes of keys ever logged.
-    pub entered_bytes: u64,
+    pub logged_bytes: u64,
     /// The total bytes of logged keys that have since been truncated.
-    pub forgotten_bytes: u64,
+    pub truncated_bytes: u64,
     /// The time of the cut of the last completed backup, in milliseconds since 1970, or 0 if there
     /// is none.
     pub backup_ms: u64,
@@ -132,32 +132,32 @@ pub struct GoneKeys {
 /// The state of a mirror when it was promoted, and how many of its missing writes have been
 /// recovered since (`shard::replication::recovered_writes`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
+pub struct PromotionBase {
     /// The writes that the mirror had received when it was promoted.
     pub received: VersionVector,
     /// The totals of the writes that have been recovered from the deposed home zone.
-    pub counts: ReturnedCounts,
+    pub counts: RecoveredCounts,
 }
 
 /// The outbox byte totals of one incarnation, since the group was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxBytes {
     /// The total bytes of effects appended to the outbox.
-    pub entered: u64,
+    pub appended: u64,
     /// The total bytes of effects trimmed from the outbox.
-    pub dropped: u64,
+    pub trimmed: u64,
 }
 
 impl OutboxBytes {
     /// Returns the bytes of effects that are currently in the outbox.
-    pub const fn kept(self) -> u64 {
-        self.entered.saturating_sub(self.dropped)
+    pub const fn retained(self) -> u64 {
+        self.appended.saturating_sub(self.trimmed)
     }
 }
 
 /// The state of an anti-entropy round in progress (protocol rule 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CompareState {
+pub struct AntiEntropyState {
     /// The zone that this shard is being compared with.
     pub source: ZoneId,
     /// The vector S of rule 11: the writes that the source zone's view contains.
@@ -182,53 +182,53 @@ impl ShardMeta {
             keys: 0,
             conflicts: 0,
             tombstones: 0,
-            compare: None,
-            finals: BTreeMap::new(),
+            anti_entropy: None,
+            final_counters: BTreeMap::new(),
             fenced: false,
             quarantined: None,
-            former: BTreeSet::new(),
+            former_incarnations: BTreeSet::new(),
             changes: 0,
             changes_floor: 0,
-            fencing: 0,
-            sealed: 0,
-            short: BTreeSet::new(),
-            base: None,
-            level: Level::FIRST,
-            members_at: 0,
-            gone: GoneKeys::default(),
-            shows: Conflicts::default(),
-            add_floor_ms: 0,
-            newest_since_ms: 0,
-            forgot_before_ms: 0,
+            last_fencing_token: 0,
+            sealed_round: 0,
+            degraded_zones: BTreeSet::new(),
+            promotion_base: None,
+            feature_level: FeatureLevel::FIRST,
+            members_revision: 0,
+            deletion_log: DeletionLogState::default(),
+            conflict_policy: ConflictPolicy::default(),
+            increment_floor_ms: 0,
+            lww_since_ms: 0,
+            ops_lost_before_ms: 0,
         }
     }
 
     /// Returns the stamp from which the shard's op ids are complete. For an older operation with an
     /// unknown op id, the shard cannot determine whether it took effect.
-    pub(crate) fn known_since_ms(&self) -> u64 {
-        self.op_floor_ms.max(self.forgot_before_ms)
+    pub(crate) fn op_ids_complete_since_ms(&self) -> u64 {
+        self.op_floor_ms.max(self.ops_lost_before_ms)
     }
 
     /// Returns the rule by which applying an entry treats several siblings as one version.
-    pub(crate) fn sameness(&self) -> Sameness {
-        if self.level >= Level::EQUAL_SIBLINGS {
-            Sameness::Content
+    pub(crate) fn sibling_dedup(&self) -> SiblingDedup {
+        if self.feature_level >= FeatureLevel::EQUAL_SIBLINGS {
+            SiblingDedup::Content
         } else {
-            Sameness::Operation
+            SiblingDedup::Operation
         }
     }
 
     /// Returns whether merges from `incarnation` must wait until the current anti-entropy round
     /// ends.
     pub fn waits_for_anti_entropy(&self, incarnation: Incarnation) -> bool {
-        let ahead = |compare: &CompareState| {
-            compare.snapshot.get(incarnation) > self.received.get(incarnation)
+        let is_ahead = |round: &AntiEntropyState| {
+            round.snapshot.get(incarnation) > self.received.get(incarnation)
         };
-        self.compare.as_ref().is_some_and(ahead)
+        self.anti_entropy.as_ref().is_some_and(is_ahead)
     }
 
     /// Records that a record with this context was dropped.
-    pub(crate) fn forget(&mut self, context: &CausalContext) {
+    pub(crate) fn record_dropped_context(&mut self, context: &CausalContext) {
         self.dropped.join(context.vector());
         for dot in context.dots() {
             self.dropped.advance(dot.incarnation, dot.counter);

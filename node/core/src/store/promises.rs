@@ -17,9 +17,9 @@ pub struct Intent {
     /// The shard that stores the decision.
     pub anchor: ShardId,
     /// The number of participating shards.
-    pub parts: u16,
+    pub participants: u16,
     /// Whether all comparisons of this part hold.
-    pub holds: bool,
+    pub comparisons_hold: bool,
     /// The keys that were compared or read. They are locked against writes.
     pub reads: Vec<Bytes>,
     /// The key ranges that were compared. All keys in them are locked against writes. An empty end
@@ -50,7 +50,7 @@ pub struct IntentWrite {
 
 /// The decision to commit a transaction, as stored at its anchor shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decided {
+pub struct CommitDecision {
     /// Whether all comparisons held.
     pub succeeded: bool,
     /// The other participating shards, which must be notified of the decision.

@@ -79,7 +79,7 @@ fn low_bits(value: u64) -> u8 {
 
 /// Parses the frame of a record, and returns its header and its undecoded body. Fails if the record
 /// does not have the expected format.
-pub fn open(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordError> {
+pub fn parse_frame(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordError> {
     let truncated = || RecordError::Truncated { len: record.len() };
     let (&found, rest) = record.split_first().ok_or_else(truncated)?;
     if found != known {
@@ -131,7 +131,7 @@ pub fn append<T: Serialize>(record: Vec<u8>, body: &T) -> Vec<u8> {
 
 /// Decodes a record that [`encode`] produced.
 pub fn decode<T: DeserializeOwned>(record: &[u8], known: u8) -> Result<(Header, T), RecordError> {
-    let (header, body) = open(record, known)?;
+    let (header, body) = parse_frame(record, known)?;
     Ok((header, decode_body(body)?))
 }
 
@@ -155,14 +155,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_reads_back(index: u64, hlc: u64, body: Vec<u8>) {
+        fn record_round_trips(index: u64, hlc: u64, body: Vec<u8>) {
             let header = Header { index, hlc: Hlc(hlc) };
             let record = encode(3, header, &body, body.len());
             prop_assert_eq!(decode(&record, 3), Ok((header, body)));
         }
 
         #[test]
-        fn a_record_cut_short_is_an_error(index: u64, body in prop::collection::vec(any::<u8>(), 1..40)) {
+        fn truncated_record_is_an_error(index: u64, body in prop::collection::vec(any::<u8>(), 1..40)) {
             let record = encode(3, Header { index, hlc: Hlc(5) }, &body, body.len());
             for end in 0..record.len() {
                 prop_assert!(decode::<Vec<u8>>(&record[..end], 3).is_err());
@@ -170,13 +170,13 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_never_panic(record: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(record: Vec<u8>) {
             let _read_or_refused = decode::<Vec<u8>>(&record, 1).is_ok();
         }
     }
 
     #[test]
-    fn an_unknown_format_is_refused_by_number() {
+    fn unknown_format_is_rejected_with_its_number() {
         let record = encode(4, Header::default(), &0_u8, 1);
         assert_eq!(
             decode::<u8>(&record, 3),
@@ -185,10 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn an_index_past_64_bits_is_refused() {
+    fn index_over_64_bits_is_rejected() {
         let mut record = vec![1];
         record.extend([0xff; 9]);
         record.extend([2; 9]);
-        assert!(open(&record, 1).is_err());
+        assert!(parse_frame(&record, 1).is_err());
     }
 }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageError, Visitor};
 
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
-use crate::store::keys::Kind;
+use crate::store::keys::RecordKind;
 
 /// The number of slots in a set, which are the slots that can hold a given key.
 const WAYS: usize = 4;
@@ -43,45 +43,46 @@ pub(crate) struct RecordCache {
     bytes: usize,
     bytes_max: usize,
     /// The position at which the next eviction starts.
-    hand: usize,
+    eviction_cursor: usize,
 }
 
 impl RecordCache {
     /// Creates an empty cache that uses at most `bytes_max` bytes. If that is too small for one
     /// set, nothing is cached.
-    pub(crate) fn of_bytes(bytes_max: u64) -> Self {
+    pub(crate) fn with_capacity(bytes_max: u64) -> Self {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        let wanted = bytes_max / (WAYS * RECORD_CACHE_SLOT_BYTES);
-        let count = wanted.checked_ilog2().map_or(0, |log| 1_usize << log);
+        let max_sets = bytes_max / (WAYS * RECORD_CACHE_SLOT_BYTES);
+        let count = max_sets.checked_ilog2().map_or(0, |log| 1_usize << log);
         let sets: Vec<[Slot; WAYS]> = (0..count).map(|_| [const { None }; WAYS]).collect();
         Self {
             bytes: count * WAYS * SLOT_BYTES,
             sets,
             bytes_max,
-            hand: 0,
+            eviction_cursor: 0,
         }
     }
 
     /// Returns the cached record of `key`, if any.
     fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let (set, tag) = self.place_of(key)?;
-        let here = self.sets.get(set)?.iter().flatten();
-        here.filter(|entry| entry.tag == tag)
-            .find_map(|entry| entry.record_of(key))
+        let (set, tag) = self.set_and_tag(key)?;
+        let entries = self.sets.get(set)?.iter().flatten();
+        entries
+            .filter(|entry| entry.tag == tag)
+            .find_map(|entry| entry.record_for(key))
     }
 
     /// Updates the cache with a batch that is being written to the engine.
-    pub(crate) fn follow(&mut self, batch: &Batch) {
+    pub(crate) fn apply_batch(&mut self, batch: &Batch) {
         if self.sets.is_empty() {
             return;
         }
         for op in batch {
             match op {
-                Op::Put { key, value } if is_cached(key) => self.put(key, value),
-                Op::Delete { key } | Op::PutPartial { key, .. } if is_cached(key) => {
-                    self.forget(key);
+                Op::Put { key, value } if is_version_key(key) => self.put(key, value),
+                Op::Delete { key } | Op::PutPartial { key, .. } if is_version_key(key) => {
+                    self.remove(key);
                 }
-                Op::DeleteRange { from, to } if is_of_records(from, to) => self.clear(),
+                Op::DeleteRange { from, to } if overlaps_versions(from, to) => self.clear(),
                 Op::Put { .. }
                 | Op::PutPartial { .. }
                 | Op::Delete { .. }
@@ -95,95 +96,99 @@ impl RecordCache {
     }
 
     fn put(&mut self, key: &[u8], record: &[u8]) {
-        let Some((set, tag)) = self.place_of(key) else {
+        let Some((set, tag)) = self.set_and_tag(key) else {
             return;
         };
-        let own = key.len() + record.len();
-        let here = self.way_of(set, tag, key);
-        if let Some(way) = here {
+        let entry_bytes = key.len() + record.len();
+        let existing_way = self.find_way(set, tag, key);
+        if let Some(way) = existing_way {
             let entry = self.sets.get_mut(set).and_then(|set| set.get_mut(way));
             let entry = entry.and_then(Option::as_mut);
-            if entry.is_some_and(|entry| entry.takes(key, record)) {
+            if entry.is_some_and(|entry| entry.try_overwrite(key, record)) {
                 return;
             }
-            self.empty(set, way);
+            self.clear_slot(set, way);
         }
-        let Some(key_bytes) = fitting(key, record) else {
+        let Some(key_bytes) = key_len_if_cacheable(key, record) else {
             return;
         };
         let free = || self.sets.get(set).and_then(free_way);
-        let way = here.or_else(free).unwrap_or(self.hand % WAYS);
-        self.hand = self.hand.wrapping_add(1);
-        self.empty(set, way);
-        self.make_room(own);
+        let way = existing_way
+            .or_else(free)
+            .unwrap_or(self.eviction_cursor % WAYS);
+        self.eviction_cursor = self.eviction_cursor.wrapping_add(1);
+        self.clear_slot(set, way);
+        self.evict_until_fits(entry_bytes);
         if let Some(slot) = self.sets.get_mut(set).and_then(|set| set.get_mut(way)) {
             *slot = Some(Entry {
                 tag,
                 key_bytes,
                 bytes: [key, record].concat().into_boxed_slice(),
             });
-            self.bytes = self.bytes.saturating_add(own);
+            self.bytes = self.bytes.saturating_add(entry_bytes);
         }
     }
 
-    fn forget(&mut self, key: &[u8]) {
-        if let Some((set, tag)) = self.place_of(key)
-            && let Some(way) = self.way_of(set, tag, key)
+    fn remove(&mut self, key: &[u8]) {
+        if let Some((set, tag)) = self.set_and_tag(key)
+            && let Some(way) = self.find_way(set, tag, key)
         {
-            self.empty(set, way);
+            self.clear_slot(set, way);
         }
     }
 
     fn clear(&mut self) {
-        *self = Self::of_bytes(u64::try_from(self.bytes_max).unwrap_or(u64::MAX));
+        *self = Self::with_capacity(u64::try_from(self.bytes_max).unwrap_or(u64::MAX));
     }
 
     /// Evicts entire sets, starting at the eviction cursor, until `entry_bytes` more bytes fit.
-    fn make_room(&mut self, own: usize) {
+    fn evict_until_fits(&mut self, entry_bytes: usize) {
         let mut visited = 0;
-        while self.bytes.saturating_add(own) > self.bytes_max && visited < self.sets.len() {
-            let set = self.hand % self.sets.len();
-            (0..WAYS).for_each(|way| self.empty(set, way));
-            self.hand = self.hand.wrapping_add(1);
+        while self.bytes.saturating_add(entry_bytes) > self.bytes_max && visited < self.sets.len() {
+            let set = self.eviction_cursor % self.sets.len();
+            (0..WAYS).for_each(|way| self.clear_slot(set, way));
+            self.eviction_cursor = self.eviction_cursor.wrapping_add(1);
             visited += 1;
         }
     }
 
-    fn empty(&mut self, set: usize, way: usize) {
+    fn clear_slot(&mut self, set: usize, way: usize) {
         let slot = self.sets.get_mut(set).and_then(|set| set.get_mut(way));
         if let Some(entry) = slot.and_then(Option::take) {
             self.bytes = self.bytes.saturating_sub(entry.bytes.len());
         }
     }
 
-    fn way_of(&self, set: usize, tag: u32, key: &[u8]) -> Option<usize> {
-        let is_here = |slot: &Slot| {
+    fn find_way(&self, set: usize, tag: u32, key: &[u8]) -> Option<usize> {
+        let holds_key = |slot: &Slot| {
             let entry = slot.as_ref().filter(|entry| entry.tag == tag);
-            entry.is_some_and(|entry| entry.record_of(key).is_some())
+            entry.is_some_and(|entry| entry.record_for(key).is_some())
         };
-        self.sets.get(set)?.iter().position(is_here)
+        self.sets.get(set)?.iter().position(holds_key)
     }
 
     /// Returns the set index and the tag of a key, which are the low and the high bits of its hash.
-    fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
-        let last = u64::try_from(self.sets.len()).ok()?.checked_sub(1)?;
-        let hash = spread(key);
+    fn set_and_tag(&self, key: &[u8]) -> Option<(usize, u32)> {
+        let mask = u64::try_from(self.sets.len()).ok()?.checked_sub(1)?;
+        let hash = hash_key(key);
         let tag = u32::try_from(hash >> 32).ok()?;
-        Some((usize::try_from(hash & last).ok()?, tag))
+        Some((usize::try_from(hash & mask).ok()?, tag))
     }
 }
 
 impl Entry {
-    fn record_of(&self, key: &[u8]) -> Option<&[u8]> {
-        let (own, record) = self.bytes.split_at_checked(self.key_len())?;
-        (own == key).then_some(record)
+    fn record_for(&self, key: &[u8]) -> Option<&[u8]> {
+        let (cached_key, record) = self.bytes.split_at_checked(self.key_len())?;
+        (cached_key == key).then_some(record)
     }
 
     /// Overwrites the record in place if the new one has the same length. Returns whether it did.
-    fn takes(&mut self, key: &[u8], record: &[u8]) -> bool {
-        let place = self.bytes.get_mut(key.len()..);
-        let place = place.filter(|place| place.len() == record.len());
-        place.map(|place| place.copy_from_slice(record)).is_some()
+    fn try_overwrite(&mut self, key: &[u8], record: &[u8]) -> bool {
+        let target = self.bytes.get_mut(key.len()..);
+        let target = target.filter(|target| target.len() == record.len());
+        target
+            .map(|target| target.copy_from_slice(record))
+            .is_some()
     }
 
     fn key_len(&self) -> usize {
@@ -192,28 +197,28 @@ impl Entry {
 }
 
 /// Returns the length of the key, or `None` if the key and its record are too large to cache.
-fn fitting(key: &[u8], record: &[u8]) -> Option<u32> {
-    let all = key.len().saturating_add(record.len());
+fn key_len_if_cacheable(key: &[u8], record: &[u8]) -> Option<u32> {
+    let total = key.len().saturating_add(record.len());
     let key_bytes = u32::try_from(key.len()).ok();
-    key_bytes.filter(|_| all <= CACHED_RECORD_BYTES_MAX)
+    key_bytes.filter(|_| total <= CACHED_RECORD_BYTES_MAX)
 }
 
 fn free_way(set: &[Slot; WAYS]) -> Option<usize> {
     set.iter().position(Option::is_none)
 }
 
-fn is_cached(key: &[u8]) -> bool {
-    key.first() == Some(&(Kind::Version as u8))
+fn is_version_key(key: &[u8]) -> bool {
+    key.first() == Some(&(RecordKind::Version as u8))
 }
 
-fn is_of_records(from: &[u8], to: &[u8]) -> bool {
-    let first = Kind::Version as u8;
+fn overlaps_versions(from: &[u8], to: &[u8]) -> bool {
+    let first = RecordKind::Version as u8;
     from < &[first + 1][..] && to > &[first][..]
 }
 
 /// Hashes a key. The function is fixed, so that simulations are reproducible. It does not resist
 /// deliberate collisions, which can only reduce performance here.
-fn spread(key: &[u8]) -> u64 {
+fn hash_key(key: &[u8]) -> u64 {
     let (words, rest) = key.as_chunks::<8>();
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
     let rest = rest.iter().map(|byte| u64::from(*byte));
@@ -225,28 +230,29 @@ fn spread(key: &[u8]) -> u64 {
 }
 
 /// Reads from the record cache, and from the engine on a miss.
-pub(crate) struct Recent<'a> {
+pub(crate) struct CachedReader<'a> {
     engine: &'a dyn Read,
-    records: &'a RecordCache,
+    cache: &'a RecordCache,
 }
 
-impl<'a> Recent<'a> {
+impl<'a> CachedReader<'a> {
     /// Creates a reader. `cache` must have been updated with every batch that this core has written
     /// to `engine`.
-    pub(crate) fn of(engine: &'a dyn Read, records: &'a RecordCache) -> Self {
-        Self { engine, records }
+    pub(crate) fn new(engine: &'a dyn Read, cache: &'a RecordCache) -> Self {
+        Self { engine, cache }
     }
 }
 
-impl Recent<'_> {
+impl CachedReader<'_> {
     fn cached(&self, key: &[u8]) -> Option<Bytes> {
-        let here = Some(key).filter(|key| is_cached(key));
-        here.and_then(|key| self.records.get(key))
+        let version_key = Some(key).filter(|key| is_version_key(key));
+        version_key
+            .and_then(|key| self.cache.get(key))
             .map(Bytes::copy_from_slice)
     }
 }
 
-impl Read for Recent<'_> {
+impl Read for CachedReader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         match self.cached(key) {
             Some(record) => Ok(Some(record)),
@@ -299,7 +305,7 @@ mod tests {
     use super::*;
 
     fn key(number: u8) -> Vec<u8> {
-        vec![Kind::Version as u8, number]
+        vec![RecordKind::Version as u8, number]
     }
 
     #[derive(Clone, Debug)]
@@ -331,27 +337,29 @@ mod tests {
                 Change::Put(number, len, fill) => batch.put(key(*number), vec![*fill; *len]),
                 Change::Delete(number) => batch.delete(key(*number)),
                 Change::DeleteRange(from, to) => batch.delete_range(key(*from), key(*to)),
-                Change::Other(number) => batch.put(vec![Kind::OpOrder as u8, *number], vec![1]),
+                Change::Other(number) => {
+                    batch.put(vec![RecordKind::OpOrder as u8, *number], vec![1])
+                }
             }
         }
         batch
     }
 
-    fn filled(records: &mut RecordCache, changes: &[Change]) {
-        records.follow(&batch(changes));
+    fn apply_changes(cache: &mut RecordCache, changes: &[Change]) {
+        cache.apply_batch(&batch(changes));
     }
 
     proptest! {
         #[test]
-        fn what_is_read_is_what_the_engine_holds(batches in any_batches(), bytes_max in 0..40_000_u64) {
+        fn cached_reads_match_the_engine(batches in any_batches(), bytes_max in 0..40_000_u64) {
             let engine = MemoryEngine::new();
-            let mut records = RecordCache::of_bytes(bytes_max);
+            let mut records = RecordCache::with_capacity(bytes_max);
             for changes in batches {
                 let batch = batch(&changes);
                 engine.write(&batch, Durability::Buffered).unwrap();
-                records.follow(&batch);
+                records.apply_batch(&batch);
                 for number in 0..=u8::MAX {
-                    let seen = Recent::of(&engine, &records).get(&key(number)).unwrap();
+                    let seen = CachedReader::new(&engine, &records).get(&key(number)).unwrap();
                     prop_assert_eq!(seen, engine.get(&key(number)).unwrap());
                 }
             }
@@ -359,60 +367,63 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_written_is_here_until_it_is_deleted() {
-        let mut records = RecordCache::of_bytes(1 << 20);
-        filled(&mut records, &[Change::Put(1, 3, 0), Change::Put(2, 4, 0)]);
-        assert_eq!(records.get(&key(1)).map(<[u8]>::len), Some(3));
-        filled(&mut records, &[Change::Put(1, 5, 0), Change::Delete(2)]);
-        assert_eq!(records.get(&key(1)).map(<[u8]>::len), Some(5));
-        assert_eq!(records.get(&key(2)), None);
+    fn written_record_is_cached_until_it_is_deleted() {
+        let mut cache = RecordCache::with_capacity(1 << 20);
+        apply_changes(&mut cache, &[Change::Put(1, 3, 0), Change::Put(2, 4, 0)]);
+        assert_eq!(cache.get(&key(1)).map(<[u8]>::len), Some(3));
+        apply_changes(&mut cache, &[Change::Put(1, 5, 0), Change::Delete(2)]);
+        assert_eq!(cache.get(&key(1)).map(<[u8]>::len), Some(5));
+        assert_eq!(cache.get(&key(2)), None);
     }
 
     #[test]
-    fn a_record_as_long_as_the_one_before_takes_its_place() {
-        let mut records = RecordCache::of_bytes(1 << 20);
-        filled(&mut records, &[Change::Put(1, 3, 7), Change::Put(2, 3, 7)]);
-        let bytes = records.bytes;
-        filled(&mut records, &[Change::Put(1, 3, 8)]);
-        assert_eq!(records.get(&key(1)), Some(&[8; 3][..]));
-        assert_eq!(records.get(&key(2)), Some(&[7; 3][..]));
-        assert_eq!(records.bytes, bytes);
+    fn record_of_equal_length_is_overwritten_in_place() {
+        let mut cache = RecordCache::with_capacity(1 << 20);
+        apply_changes(&mut cache, &[Change::Put(1, 3, 7), Change::Put(2, 3, 7)]);
+        let bytes = cache.bytes;
+        apply_changes(&mut cache, &[Change::Put(1, 3, 8)]);
+        assert_eq!(cache.get(&key(1)), Some(&[8; 3][..]));
+        assert_eq!(cache.get(&key(2)), Some(&[7; 3][..]));
+        assert_eq!(cache.bytes, bytes);
     }
 
     #[test]
-    fn a_dropped_range_takes_its_records_and_one_of_other_kinds_none() {
-        let mut records = RecordCache::of_bytes(1 << 20);
-        filled(&mut records, &[Change::Put(1, 3, 0)]);
+    fn range_delete_clears_the_cache_only_if_it_covers_versions() {
+        let mut cache = RecordCache::with_capacity(1 << 20);
+        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
         let mut trim = Batch::new();
-        trim.delete_range(vec![Kind::Outbox as u8], vec![Kind::Outbox as u8 + 1]);
-        records.follow(&trim);
-        assert!(records.get(&key(1)).is_some());
-        filled(&mut records, &[Change::DeleteRange(0, 2)]);
-        assert_eq!(records.get(&key(1)), None);
+        trim.delete_range(
+            vec![RecordKind::Outbox as u8],
+            vec![RecordKind::Outbox as u8 + 1],
+        );
+        cache.apply_batch(&trim);
+        assert!(cache.get(&key(1)).is_some());
+        apply_changes(&mut cache, &[Change::DeleteRange(0, 2)]);
+        assert_eq!(cache.get(&key(1)), None);
     }
 
     #[test]
-    fn a_large_record_is_not_kept_nor_is_what_it_replaces() {
-        let mut records = RecordCache::of_bytes(1 << 20);
-        filled(&mut records, &[Change::Put(1, 3, 0)]);
-        filled(&mut records, &[Change::Put(1, CACHED_RECORD_BYTES_MAX, 0)]);
-        assert_eq!(records.get(&key(1)), None);
+    fn large_record_is_not_cached_and_evicts_its_predecessor() {
+        let mut cache = RecordCache::with_capacity(1 << 20);
+        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
+        apply_changes(&mut cache, &[Change::Put(1, CACHED_RECORD_BYTES_MAX, 0)]);
+        assert_eq!(cache.get(&key(1)), None);
     }
 
     #[test]
-    fn it_stays_within_its_bytes_and_keeps_what_came_last() {
-        let mut records = RecordCache::of_bytes(8_192);
+    fn cache_stays_within_capacity_and_keeps_the_latest_record() {
+        let mut cache = RecordCache::with_capacity(8_192);
         for number in 0..=u8::MAX {
-            filled(&mut records, &[Change::Put(number, 900, 0)]);
-            assert!(records.get(&key(number)).is_some());
+            apply_changes(&mut cache, &[Change::Put(number, 900, 0)]);
+            assert!(cache.get(&key(number)).is_some());
         }
-        assert!(records.bytes <= 8_192);
+        assert!(cache.bytes <= 8_192);
     }
 
     #[test]
-    fn without_bytes_nothing_is_kept() {
-        let mut records = RecordCache::of_bytes(100);
-        filled(&mut records, &[Change::Put(1, 3, 0)]);
-        assert_eq!(records.get(&key(1)), None);
+    fn undersized_cache_stores_nothing() {
+        let mut cache = RecordCache::with_capacity(100);
+        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
+        assert_eq!(cache.get(&key(1)), None);
     }
 }

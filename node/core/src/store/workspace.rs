@@ -25,7 +25,7 @@ use meridian_storage::{
 };
 
 /// The callback that a scan calls with each key and record.
-type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
+type ScanVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
 /// The pending writes of one turn. Reads see these writes on top of the engine's contents.
 pub struct Workspace<'a> {
@@ -37,7 +37,7 @@ pub struct Workspace<'a> {
     /// Whether a read has failed because stored bytes are damaged.
     has_read_damage: Cell<bool>,
     /// The disjoint ranges to delete from the engine, as a map from start to exclusive end.
-    deleted: BTreeMap<Bytes, Bytes>,
+    deleted_ranges: BTreeMap<Bytes, Bytes>,
     hash: Option<EntryHash>,
     size_bytes: usize,
 }
@@ -51,7 +51,7 @@ impl<'a> Workspace<'a> {
             pending: BTreeMap::new(),
             damaged: BTreeMap::new(),
             has_read_damage: Cell::new(false),
-            deleted: BTreeMap::new(),
+            deleted_ranges: BTreeMap::new(),
             hash: observe.then(EntryHash::new),
             size_bytes: 0,
         }
@@ -59,7 +59,7 @@ impl<'a> Workspace<'a> {
 
     /// Returns whether there are no pending writes.
     pub fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.deleted.is_empty()
+        self.pending.is_empty() && self.deleted_ranges.is_empty()
     }
 
     /// Returns the bytes put and deleted so far, including repeated writes of a key. This is used
@@ -77,9 +77,9 @@ impl<'a> Workspace<'a> {
     pub fn put_partial(&mut self, key: Bytes, record: PartialRecord) {
         if let Some(hash) = &mut self.hash {
             // A replica knows the checksum of a damaged value, so it still computes the same hash.
-            let sum = record.checksum();
-            hash.add(b"put", &key, &sum.to_be_bytes());
-            hash.touched.insert(key.clone());
+            let checksum = record.checksum();
+            hash.add(b"put", &key, &checksum.to_be_bytes());
+            hash.keys.insert(key.clone());
         }
         self.size_bytes += key.len() + record.bytes.len();
         if record.damaged.is_empty() {
@@ -95,7 +95,7 @@ impl<'a> Workspace<'a> {
         let key = key.into();
         if let Some(hash) = &mut self.hash {
             hash.add(b"delete", &key, &[]);
-            hash.touched.insert(key.clone());
+            hash.keys.insert(key.clone());
         }
         self.size_bytes += key.len();
         self.damaged.remove(&key);
@@ -115,18 +115,18 @@ impl<'a> Workspace<'a> {
         }
         self.size_bytes += from.len() + to.len();
         self.discard_pending(&from, &to);
-        while let Some((start, end)) = self.deleted_touching(&from, &to) {
-            self.deleted.remove(&start);
+        while let Some((start, end)) = self.find_adjoining_range(&from, &to) {
+            self.deleted_ranges.remove(&start);
             from = from.min(start);
             to = to.max(end);
         }
-        self.deleted.insert(from, to);
+        self.deleted_ranges.insert(from, to);
     }
 
     /// Discards this turn's writes to `[from, to)`.
     pub fn discard(&mut self, from: &[u8], to: &[u8]) {
         self.discard_pending(from, to);
-        self.deleted
+        self.deleted_ranges
             .retain(|start, _| !(from..to).contains(&start.as_ref()));
     }
 
@@ -147,7 +147,7 @@ impl<'a> Workspace<'a> {
         self.has_read_damage.get()
     }
 
-    fn noting_damage<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
+    fn track_damage<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(StorageError::Corruption { .. }) = read {
             self.has_read_damage.set(true);
         }
@@ -160,14 +160,14 @@ impl<'a> Workspace<'a> {
             return Ok(());
         }
         let detail = format!("a value of record {} is damaged", key.escape_ascii());
-        self.noting_damage(Err(StorageError::Corruption { detail }))
+        self.track_damage(Err(StorageError::Corruption { detail }))
     }
 
     /// Runs a scan, and fails it if it reaches a pending record with a damaged value.
     fn scan_intact(
         &self,
-        visit: &mut Visit<'_>,
-        scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StorageError>,
+        visit: &mut ScanVisitor<'_>,
+        scan: impl FnOnce(&mut ScanVisitor<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let mut outcome = Ok(());
         let scanned = scan(&mut |key, record| {
@@ -178,7 +178,7 @@ impl<'a> Workspace<'a> {
                 ControlFlow::Break(())
             }
         });
-        self.noting_damage(scanned).and(outcome)
+        self.track_damage(scanned).and(outcome)
     }
 
     /// Starts a new entry. [`Workspace::entry_hash`] covers the writes from this point on.
@@ -196,14 +196,14 @@ impl<'a> Workspace<'a> {
     /// Returns the individual keys put or deleted since [`Workspace::begin_entry`]. Empty unless
     /// observing.
     pub fn entry_keys(&self) -> Vec<Bytes> {
-        let touched = self.hash.as_ref().map(|hash| &hash.touched);
-        touched.into_iter().flatten().cloned().collect()
+        let keys = self.hash.as_ref().map(|hash| &hash.keys);
+        keys.into_iter().flatten().cloned().collect()
     }
 
     /// Converts the pending writes into a batch for the engine.
     pub fn into_batch(mut self) -> Batch {
-        let mut batch = Batch::with_capacity(self.deleted.len() + self.pending.len());
-        for (from, to) in self.deleted {
+        let mut batch = Batch::with_capacity(self.deleted_ranges.len() + self.pending.len());
+        for (from, to) in self.deleted_ranges {
             batch.delete_range(from, to);
         }
         for (key, value) in self.pending {
@@ -229,9 +229,9 @@ impl<'a> Workspace<'a> {
     }
 
     /// Returns a deleted range that overlaps `[from, to)` or is adjacent to it.
-    fn deleted_touching(&self, from: &[u8], to: &[u8]) -> Option<(Bytes, Bytes)> {
+    fn find_adjoining_range(&self, from: &[u8], to: &[u8]) -> Option<(Bytes, Bytes)> {
         let (start, end) = self
-            .deleted
+            .deleted_ranges
             .range::<[u8], _>((Bound::Unbounded, Bound::Included(to)))
             .next_back()?;
         (end.as_ref() >= from).then(|| (start.clone(), end.clone()))
@@ -239,7 +239,7 @@ impl<'a> Workspace<'a> {
 
     fn is_deleted(&self, key: &[u8]) -> bool {
         let before = self
-            .deleted
+            .deleted_ranges
             .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
             .next_back();
         before.is_some_and(|(_, end)| key < end.as_ref())
@@ -247,25 +247,27 @@ impl<'a> Workspace<'a> {
 
     /// Merges the pending writes into a scan of the engine. `precedes` defines the order of the
     /// scan.
-    fn merged<'p>(
+    fn merge_scan<'p>(
         &'p self,
         pending: impl Iterator<Item = (&'p Bytes, &'p Option<Bytes>)>,
-        earlier: fn(&[u8], &[u8]) -> bool,
-        visit: &mut Visit<'_>,
-        scan: &mut dyn FnMut(&mut Visit<'_>) -> Result<(), StorageError>,
+        precedes: fn(&[u8], &[u8]) -> bool,
+        visit: &mut ScanVisitor<'_>,
+        scan: &mut dyn FnMut(&mut ScanVisitor<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let mut pending = pending.peekable();
         let mut stopped = false;
         scan(&mut |key, value| {
             let mut flow = ControlFlow::Continue(());
-            while let Some((own, written)) =
-                pending.next_if(|(own, _)| flow.is_continue() && earlier(own, key))
+            while let Some((pending_key, written)) =
+                pending.next_if(|(pending_key, _)| flow.is_continue() && precedes(pending_key, key))
             {
-                flow = show(own, written.as_ref(), visit);
+                flow = visit_pending(pending_key, written.as_ref(), visit);
             }
             if flow.is_continue() {
-                flow = match pending.next_if(|(own, _)| own.as_ref() == key) {
-                    Some((own, written)) => show(own, written.as_ref(), visit),
+                flow = match pending.next_if(|(pending_key, _)| pending_key.as_ref() == key) {
+                    Some((pending_key, written)) => {
+                        visit_pending(pending_key, written.as_ref(), visit)
+                    }
                     None if self.is_deleted(key) => flow,
                     None => visit(key, value),
                 };
@@ -274,8 +276,8 @@ impl<'a> Workspace<'a> {
             flow
         })?;
         if !stopped {
-            for (own, written) in pending {
-                if show(own, written.as_ref(), visit).is_break() {
+            for (pending_key, written) in pending {
+                if visit_pending(pending_key, written.as_ref(), visit).is_break() {
                     break;
                 }
             }
@@ -284,7 +286,11 @@ impl<'a> Workspace<'a> {
     }
 }
 
-fn show(key: &Bytes, written: Option<&Bytes>, visit: &mut Visit<'_>) -> ControlFlow<()> {
+fn visit_pending(
+    key: &Bytes,
+    written: Option<&Bytes>,
+    visit: &mut ScanVisitor<'_>,
+) -> ControlFlow<()> {
     written.map_or(ControlFlow::Continue(()), |value| visit(key, value))
 }
 
@@ -293,30 +299,40 @@ impl Read for Workspace<'_> {
         match self.pending.get(key) {
             Some(written) => self.check_intact(key).map(|()| written.clone()),
             None if self.is_deleted(key) => Ok(None),
-            None => self.noting_damage(self.engine.get(key)),
+            None => self.track_damage(self.engine.get(key)),
         }
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanVisitor<'_>,
+    ) -> Result<(), StorageError> {
         if from >= to {
             return Ok(());
         }
         let pending = self.pending_in(from, to);
         self.scan_intact(visit, |visit| {
-            self.merged(pending, |a, b| a < b, visit, &mut |each| {
-                self.engine.scan(from, to, each)
+            self.merge_scan(pending, |a, b| a < b, visit, &mut |on_record| {
+                self.engine.scan(from, to, on_record)
             })
         })
     }
 
-    fn scan_back(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), StorageError> {
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanVisitor<'_>,
+    ) -> Result<(), StorageError> {
         if from >= to {
             return Ok(());
         }
         let pending = self.pending_in(from, to).rev();
         self.scan_intact(visit, |visit| {
-            self.merged(pending, |a, b| a > b, visit, &mut |each| {
-                self.engine.scan_back(from, to, each)
+            self.merge_scan(pending, |a, b| a > b, visit, &mut |on_record| {
+                self.engine.scan_back(from, to, on_record)
             })
         })
     }
@@ -328,7 +344,7 @@ impl Read for Workspace<'_> {
                 damaged: self.damaged.get(key).cloned().unwrap_or_default(),
             })),
             None if self.is_deleted(key) => Ok(None),
-            None => self.noting_damage(self.engine.get_partial(key)),
+            None => self.track_damage(self.engine.get_partial(key)),
         }
     }
 
@@ -336,7 +352,7 @@ impl Read for Workspace<'_> {
         match self.pending.get(key) {
             Some(written) => Ok(written.clone()),
             None if self.is_deleted(key) => Ok(None),
-            None => self.noting_damage(self.engine.get_without_values(key)),
+            None => self.track_damage(self.engine.get_without_values(key)),
         }
     }
 
@@ -359,14 +375,14 @@ impl Read for Workspace<'_> {
             visit(key, record, is_damaged)
         };
         let pending = self.pending_in(from, to);
-        let scanned = self.merged(pending, |a, b| a < b, &mut flagged, &mut |each| {
+        let scanned = self.merge_scan(pending, |a, b| a < b, &mut flagged, &mut |on_record| {
             self.engine
                 .scan_partial(from, to, &mut |key, record, is_damaged| {
                     is_stored_damaged.set(is_damaged);
-                    each(key, record)
+                    on_record(key, record)
                 })
         });
-        self.noting_damage(scanned)
+        self.track_damage(scanned)
     }
 }
 
@@ -374,31 +390,31 @@ impl Read for Workspace<'_> {
 /// fixed, but does not resist deliberate collisions.
 struct EntryHash {
     state: u64,
-    touched: BTreeSet<Bytes>,
+    keys: BTreeSet<Bytes>,
 }
 
 impl EntryHash {
     const fn new() -> Self {
         Self {
             state: 0xcbf2_9ce4_8422_2325,
-            touched: BTreeSet::new(),
+            keys: BTreeSet::new(),
         }
     }
 
-    fn add(&mut self, what: &[u8], key: &[u8], value: &[u8]) {
-        for part in [what, key, value] {
-            self.word(u64::try_from(part.len()).unwrap_or(u64::MAX));
+    fn add(&mut self, op_name: &[u8], key: &[u8], value: &[u8]) {
+        for part in [op_name, key, value] {
+            self.mix_word(u64::try_from(part.len()).unwrap_or(u64::MAX));
             let (words, rest) = part.as_chunks::<8>();
             for word in words {
-                self.word(u64::from_be_bytes(*word));
+                self.mix_word(u64::from_be_bytes(*word));
             }
             for byte in rest {
-                self.word(u64::from(*byte));
+                self.mix_word(u64::from(*byte));
             }
         }
     }
 
-    const fn word(&mut self, word: u64) {
+    const fn mix_word(&mut self, word: u64) {
         self.state = (self.state ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.state ^= self.state >> 32;
     }
@@ -427,7 +443,7 @@ mod tests {
         prop::collection::vec(change, 0..40)
     }
 
-    fn make(work: &mut Workspace<'_>, changes: &[Change]) {
+    fn apply_changes(work: &mut Workspace<'_>, changes: &[Change]) {
         for change in changes {
             match change {
                 Change::Put(key, value) => work.put(vec![*key], vec![*value]),
@@ -437,7 +453,7 @@ mod tests {
         }
     }
 
-    fn model(map: &mut BTreeMap<u8, u8>, changes: &[Change]) {
+    fn apply_to_model(map: &mut BTreeMap<u8, u8>, changes: &[Change]) {
         for change in changes {
             match change {
                 Change::Put(key, value) => {
@@ -451,11 +467,11 @@ mod tests {
         }
     }
 
-    fn written(changes: &[Change]) -> MemoryEngine {
+    fn engine_with(changes: &[Change]) -> MemoryEngine {
         let engine = MemoryEngine::new();
         let empty = MemoryEngine::new();
         let mut work = Workspace::new(&empty, false);
-        make(&mut work, changes);
+        apply_changes(&mut work, changes);
         engine
             .write(&work.into_batch(), Durability::Buffered)
             .unwrap();
@@ -463,7 +479,12 @@ mod tests {
     }
 
     /// Returns the first `count` keys and values of a scan.
-    fn scanned(read: &dyn Read, (from, to): (u8, u8), count: usize, back: bool) -> Vec<(u8, u8)> {
+    fn scan_first(
+        read: &dyn Read,
+        (from, to): (u8, u8),
+        count: usize,
+        is_reverse: bool,
+    ) -> Vec<(u8, u8)> {
         let mut seen = Vec::new();
         let mut visit = |key: &[u8], value: &[u8]| {
             seen.push((key[0], value[0]));
@@ -473,7 +494,7 @@ mod tests {
                 ControlFlow::Break(())
             }
         };
-        let scanned = if back {
+        let scanned = if is_reverse {
             read.scan_back(&[from], &[to], &mut visit)
         } else {
             read.scan(&[from], &[to], &mut visit)
@@ -484,22 +505,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_workspace_reads_like_the_engine_that_took_its_batch(
+        fn workspace_reads_match_the_engine_after_writing_the_batch(
             before in any_changes(), changes in any_changes(), from in 0..24_u8, to in 0..26_u8, count in 1..10_usize,
         ) {
             let mut expected = BTreeMap::new();
-            model(&mut expected, &before);
-            model(&mut expected, &changes);
-            let engine = written(&before);
+            apply_to_model(&mut expected, &before);
+            apply_to_model(&mut expected, &changes);
+            let engine = engine_with(&before);
             let mut work = Workspace::new(&engine, false);
-            make(&mut work, &changes);
+            apply_changes(&mut work, &changes);
             let range: Vec<_> =
                 expected.iter().map(|(k, v)| (*k, *v)).filter(|(k, _)| (from..to).contains(k)).collect();
             let forth: Vec<_> = range.iter().copied().take(count).collect();
             let back: Vec<_> = range.iter().rev().copied().take(count).collect();
             let check = |read: &dyn Read| {
-                assert_eq!(scanned(read, (from, to), count, false), forth);
-                assert_eq!(scanned(read, (from, to), count, true), back);
+                assert_eq!(scan_first(read, (from, to), count, false), forth);
+                assert_eq!(scan_first(read, (from, to), count, true), back);
                 for key in 0..24 {
                     let value = read.get(&[key]).unwrap();
                     assert_eq!(value.map(|value| value[0]), expected.get(&key).copied());
@@ -513,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn many_writes_of_one_record_leave_as_one() {
+    fn writes_to_one_record_are_coalesced() {
         let engine = MemoryEngine::new();
         let mut work = Workspace::new(&engine, false);
         assert!(work.is_empty());
@@ -525,16 +546,16 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_hash_covers_keys_values_kind_and_order_of_its_entry_only() {
+    fn entry_hash_covers_keys_values_kind_and_order_of_its_own_writes() {
         let engine = MemoryEngine::new();
-        let hash = |act: &dyn Fn(&mut Workspace<'_>)| {
+        let hash = |action: &dyn Fn(&mut Workspace<'_>)| {
             let mut work = Workspace::new(&engine, true);
             work.put(&b"earlier"[..], &b"entry"[..]);
             work.begin_entry();
-            act(&mut work);
+            action(&mut work);
             work.entry_hash()
         };
-        let acts: [&dyn Fn(&mut Workspace<'_>); 7] = [
+        let actions: [&dyn Fn(&mut Workspace<'_>); 7] = [
             &|_| {},
             &|work| work.put(&b"a"[..], &b"b"[..]),
             &|work| work.put(&b"ab"[..], &b""[..]),
@@ -549,19 +570,25 @@ mod tests {
                 work.delete(&b"a"[..]);
             },
         ];
-        let mut hashes: Vec<_> = acts.iter().map(|act| hash(act)).collect();
-        assert_eq!(hashes, acts.iter().map(|act| hash(act)).collect::<Vec<_>>());
+        let mut hashes: Vec<_> = actions.iter().map(|action| hash(action)).collect();
+        assert_eq!(
+            hashes,
+            actions
+                .iter()
+                .map(|action| hash(action))
+                .collect::<Vec<_>>()
+        );
         hashes.sort_unstable();
         hashes.dedup();
-        assert_eq!(hashes.len(), acts.len());
-        let mut blind = Workspace::new(&engine, false);
-        blind.put(&b"a"[..], &b"b"[..]);
-        assert_eq!(blind.entry_hash(), 0);
+        assert_eq!(hashes.len(), actions.len());
+        let mut unobserved = Workspace::new(&engine, false);
+        unobserved.put(&b"a"[..], &b"b"[..]);
+        assert_eq!(unobserved.entry_hash(), 0);
     }
 
     #[test]
-    fn an_engine_that_fails_is_an_error_of_the_read() {
-        let engine = written(&[Change::Put(1, 1)]);
+    fn engine_error_fails_the_read() {
+        let engine = engine_with(&[Change::Put(1, 1)]);
         engine.corrupt(&[1]);
         let work = Workspace::new(&engine, false);
         assert!(work.get(&[1]).is_err());

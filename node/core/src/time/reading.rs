@@ -19,15 +19,15 @@ pub(super) const WALL_MS_MAX: u64 = 1 << 45;
 
 /// A clock that is within this many milliseconds of its expected value is considered not to have
 /// been set.
-pub(crate) const NEAR_MS: u64 = 1_000;
+pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
 /// The length of a sampling window. The estimate is the highest offset in the current and the
 /// previous window. Older values are discarded, so that a machine that was paused is detected too.
-const SHIFT_MS: u64 = 10_000;
+const WINDOW_MS: u64 = 10_000;
 
 /// A node's report of its own wall clock and of the agreed clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Telling {
+pub struct ClockReport {
     /// The time of the machine's wall clock. 0 if the node's release does not report it.
     pub wall_ms: u64,
     /// The time of that clock when it was last set or first sampled. 0 if not reported.
@@ -40,70 +40,73 @@ pub struct Telling {
 
 /// The estimate of one wall clock, based on the reports since the clock was last set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reading {
+pub(super) struct ClockSample {
     /// The latest report.
-    said: Telling,
-    heard_ns: u64,
+    report: ClockReport,
+    received_ns: u64,
     /// The highest offset in the current window. `previous_highest` is that of the previous window.
     highest: Offset,
-    before: Offset,
-    shift_ns: u64,
+    previous_highest: Offset,
+    window_start_ns: u64,
 }
 
-impl Reading {
+impl ClockSample {
     /// Returns the estimate that results from updating `previous` with a report received at the
     /// monotonic time `now_ns`.
     ///
     /// If the report has no `since_ms`, this function detects by itself whether the clock was set.
-    pub(super) fn next(known: Option<Self>, now_ns: u64, mut said: Telling) -> Self {
-        let heard = offset(now_ns, said.wall_ms);
-        if said.since_ms == 0 {
-            let same = known.filter(|known| known.reads().abs_diff(heard) <= NEAR_MS);
-            said.since_ms = same.map_or(said.wall_ms, |known| known.said.since_ms);
-            said.was_set = same.map_or(known.is_some(), |known| known.said.was_set);
+    pub(super) fn next(previous: Option<Self>, now_ns: u64, mut report: ClockReport) -> Self {
+        let observed = offset(now_ns, report.wall_ms);
+        if report.since_ms == 0 {
+            let unchanged = previous.filter(|previous| {
+                previous.estimated_offset().abs_diff(observed) <= CLOCK_TOLERANCE_MS
+            });
+            report.since_ms = unchanged.map_or(report.wall_ms, |previous| previous.report.since_ms);
+            report.was_set =
+                unchanged.map_or(previous.is_some(), |previous| previous.report.was_set);
         }
-        let runs_on = |known: &Self| known.said.since_ms == said.since_ms;
+        let is_same_period = |previous: &Self| previous.report.since_ms == report.since_ms;
         let first = Self {
-            said,
-            heard_ns: now_ns,
-            highest: heard,
-            before: heard,
-            shift_ns: now_ns,
+            report,
+            received_ns: now_ns,
+            highest: observed,
+            previous_highest: observed,
+            window_start_ns: now_ns,
         };
-        let Some(known) = known.filter(runs_on) else {
+        let Some(previous) = previous.filter(is_same_period) else {
             return first;
         };
-        if now_ns.saturating_sub(known.shift_ns) >= SHIFT_MS.saturating_mul(MS) {
+        if now_ns.saturating_sub(previous.window_start_ns) >= WINDOW_MS.saturating_mul(MS) {
             return Self {
-                before: known.highest,
+                previous_highest: previous.highest,
                 ..first
             };
         }
         Self {
-            said,
-            heard_ns: now_ns,
-            highest: known.highest.max(heard),
-            ..known
+            report,
+            received_ns: now_ns,
+            highest: previous.highest.max(observed),
+            ..previous
         }
     }
 
-    pub(super) fn reads(&self) -> Offset {
-        self.highest.max(self.before)
+    pub(super) fn estimated_offset(&self) -> Offset {
+        self.highest.max(self.previous_highest)
     }
 
     /// Returns the latest report, including the fields that `next` inferred.
-    pub(super) const fn said(&self) -> Telling {
-        self.said
+    pub(super) const fn last_report(&self) -> ClockReport {
+        self.report
     }
 
     /// Returns how long the clock had run without being set at the time of its latest report.
-    pub(super) const fn even_ms(&self) -> u64 {
-        self.said.wall_ms.saturating_sub(self.said.since_ms)
+    pub(super) const fn stable_ms(&self) -> u64 {
+        self.report.wall_ms.saturating_sub(self.report.since_ms)
     }
 
     /// Returns the time since the latest report was received.
     pub(super) const fn age_ms(&self, now_ns: u64) -> u64 {
-        now_ns.saturating_sub(self.heard_ns) / MS
+        now_ns.saturating_sub(self.received_ns) / MS
     }
 }
 
@@ -122,48 +125,57 @@ mod tests {
 
     /// Returns the estimate after a sequence of reports. Each is given as the monotonic time in
     /// milliseconds, `wall_ms` and `since_ms`.
-    fn after(said: &[(u64, u64, u64)]) -> Reading {
+    fn sample_after(reports: &[(u64, u64, u64)]) -> ClockSample {
         let next = |known, (at_ms, wall_ms, since_ms): &(u64, u64, u64)| {
-            let said = Telling {
+            let reports = ClockReport {
                 wall_ms: *wall_ms,
                 since_ms: *since_ms,
-                ..Telling::default()
+                ..ClockReport::default()
             };
-            Some(Reading::next(known, at_ms * MS, said))
+            Some(ClockSample::next(known, at_ms * MS, reports))
         };
-        said.iter().fold(None, next).unwrap()
+        reports.iter().fold(None, next).unwrap()
     }
 
     #[test]
-    fn a_message_that_came_late_does_not_make_a_clock_slow() {
+    fn delayed_report_does_not_lower_the_estimate() {
         let since_ms = TRUE_MS - DAY_MS;
-        let late = after(&[(0, TRUE_MS, since_ms), (9_000, TRUE_MS + 1_000, since_ms)]);
-        assert_eq!(late.reads(), offset(0, TRUE_MS));
-        assert_eq!(late.even_ms(), DAY_MS + 1_000);
+        let late = sample_after(&[(0, TRUE_MS, since_ms), (9_000, TRUE_MS + 1_000, since_ms)]);
+        assert_eq!(late.estimated_offset(), offset(0, TRUE_MS));
+        assert_eq!(late.stable_ms(), DAY_MS + 1_000);
     }
 
     #[test]
-    fn what_a_clock_read_before_it_was_set_is_forgotten_at_once() {
+    fn setting_a_clock_discards_its_earlier_reports() {
         let ahead_ms = TRUE_MS + DAY_MS;
-        let mended = after(&[(0, ahead_ms, ahead_ms - 500), (1_000, TRUE_MS, TRUE_MS - 1)]);
-        assert_eq!(mended.reads(), offset(1_000 * MS, TRUE_MS));
-        assert_eq!(mended.even_ms(), 1);
-        let unsaid = after(&[
+        let corrected =
+            sample_after(&[(0, ahead_ms, ahead_ms - 500), (1_000, TRUE_MS, TRUE_MS - 1)]);
+        assert_eq!(corrected.estimated_offset(), offset(1_000 * MS, TRUE_MS));
+        assert_eq!(corrected.stable_ms(), 1);
+        let inferred = sample_after(&[
             (0, ahead_ms, 0),
             (1_000, TRUE_MS, 0),
             (2_000, TRUE_MS + 900, 0),
         ]);
-        assert_eq!(unsaid.reads(), offset(1_000 * MS, TRUE_MS));
-        assert_eq!((unsaid.even_ms(), unsaid.said().was_set), (900, true));
+        assert_eq!(inferred.estimated_offset(), offset(1_000 * MS, TRUE_MS));
+        assert_eq!(
+            (inferred.stable_ms(), inferred.last_report().was_set),
+            (900, true)
+        );
     }
 
     #[test]
-    fn a_machine_that_stood_still_is_behind_after_a_while() {
-        let said = |second: u64| (second * 1_000, TRUE_MS + second * 1_000, TRUE_MS);
-        let stood_still =
-            |second: u64| (second * 1_000, TRUE_MS + second * 1_000 - DAY_MS, TRUE_MS);
-        let told: Vec<_> = (0..5).map(said).chain((5..30).map(stood_still)).collect();
-        assert_eq!(after(&told[..6]).reads(), offset(0, TRUE_MS));
-        assert_eq!(after(&told).reads(), offset(0, TRUE_MS - DAY_MS));
+    fn estimate_of_a_paused_machine_eventually_falls_behind() {
+        let running = |second: u64| (second * 1_000, TRUE_MS + second * 1_000, TRUE_MS);
+        let paused = |second: u64| (second * 1_000, TRUE_MS + second * 1_000 - DAY_MS, TRUE_MS);
+        let reports: Vec<_> = (0..5).map(running).chain((5..30).map(paused)).collect();
+        assert_eq!(
+            sample_after(&reports[..6]).estimated_offset(),
+            offset(0, TRUE_MS)
+        );
+        assert_eq!(
+            sample_after(&reports).estimated_offset(),
+            offset(0, TRUE_MS - DAY_MS)
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::time::{MS, Now};
 
 /// The minimum time for which a shard keeps an op id, regardless of how many it has. Nodes exchange
 /// their largest stamps once per second, and notify their clients immediately.
-pub const SETTLED_MS: u64 = 10_000;
+pub const OP_ID_RETENTION_MS_MIN: u64 = 10_000;
 
 /// If stamps jump forward by more than this, clients are notified immediately.
 const JUMP_MS: u64 = 1_000;
@@ -25,14 +25,14 @@ const STAMP_MS_MAX: u64 = 1 << 62;
 
 /// The largest stamp that a node has seen, advanced by the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamps {
+pub struct OpIdClock {
     /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: u64,
 }
 
 /// The current time, together with the stamp that new op ids get at that time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamped {
+pub(crate) struct StampTime {
     pub(crate) now: Now,
     /// The stamp that new op ids currently get.
     pub(crate) stamp_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Stamped {
     pub(crate) is_certain: bool,
 }
 
-impl Stamps {
+impl OpIdClock {
     /// Returns the stamp for a new op id. The wall time in `now` must be that of the agreed clock.
     pub fn issue_ms(self, now: Now) -> u64 {
         now.wall_ms.max(self.seen_ms(now))
@@ -54,16 +54,16 @@ impl Stamps {
 
     /// Returns the clock advanced to a newly seen stamp, or `None` if the stamp does not change the
     /// clock.
-    pub fn after(self, now: Now, stamp_ms: u64) -> Option<Self> {
-        let news = stamp_ms > self.seen_ms(now) && stamp_ms <= STAMP_MS_MAX;
-        news.then(|| Self {
+    pub fn advanced_to(self, now: Now, stamp_ms: u64) -> Option<Self> {
+        let is_newer = stamp_ms > self.seen_ms(now) && stamp_ms <= STAMP_MS_MAX;
+        is_newer.then(|| Self {
             offset_ms: stamp_ms.saturating_sub(now.mono_ns / MS),
         })
     }
 
     /// Returns whether the issued stamps are more than `JUMP_MS` ahead of those of the clock
     /// `before`.
-    pub fn jumps(self, now: Now, before: Self) -> bool {
+    pub fn has_jumped(self, now: Now, before: Self) -> bool {
         self.issue_ms(now) > before.issue_ms(now).saturating_add(JUMP_MS)
     }
 }
@@ -80,32 +80,37 @@ mod tests {
     }
 
     #[test]
-    fn stamps_are_the_wall_clock_until_one_beyond_it_was_seen() {
-        let stamps = Stamps::default();
-        assert_eq!(stamps.issue_ms(at(5, 1_000)), 1_000);
-        let stamps = stamps.after(at(5, 1_000), 9_000).unwrap();
-        assert_eq!(stamps.issue_ms(at(5, 1_000)), 9_000);
-        assert_eq!(stamps.issue_ms(at(7, 1_002)), 9_002);
-        assert_eq!(stamps.issue_ms(at(7, 20_000)), 20_000);
+    fn stamps_follow_the_wall_clock_until_a_larger_stamp_is_seen() {
+        let clock = OpIdClock::default();
+        assert_eq!(clock.issue_ms(at(5, 1_000)), 1_000);
+        let clock = clock.advanced_to(at(5, 1_000), 9_000).unwrap();
+        assert_eq!(clock.issue_ms(at(5, 1_000)), 9_000);
+        assert_eq!(clock.issue_ms(at(7, 1_002)), 9_002);
+        assert_eq!(clock.issue_ms(at(7, 20_000)), 20_000);
     }
 
     #[test]
-    fn a_wall_clock_that_is_set_back_takes_no_stamp_below_what_was_seen() {
-        let stamps = Stamps::default().after(at(5, 1_000), 1_000).unwrap();
-        assert_eq!(stamps.issue_ms(at(6, 0)), 1_001);
-        assert_eq!(stamps.after(at(6, 0), 1_001), None);
+    fn stamps_stay_above_seen_stamps_when_the_wall_clock_is_set_back() {
+        let clock = OpIdClock::default()
+            .advanced_to(at(5, 1_000), 1_000)
+            .unwrap();
+        assert_eq!(clock.issue_ms(at(6, 0)), 1_001);
+        assert_eq!(clock.advanced_to(at(6, 0), 1_001), None);
     }
 
     #[test]
-    fn a_stamp_from_which_nothing_could_go_on_is_not_followed() {
-        assert_eq!(Stamps::default().after(at(5, 1_000), u64::MAX), None);
+    fn stamp_above_the_maximum_is_ignored() {
+        assert_eq!(
+            OpIdClock::default().advanced_to(at(5, 1_000), u64::MAX),
+            None
+        );
     }
 
     #[test]
-    fn only_a_jump_is_worth_a_word() {
-        let (now, before) = (at(5, 1_000), Stamps::default());
-        let after = |stamp_ms| before.after(now, stamp_ms).unwrap();
-        assert!(!after(2_000).jumps(now, before));
-        assert!(after(2_001).jumps(now, before));
+    fn only_an_advance_above_the_threshold_counts_as_a_jump() {
+        let (now, before) = (at(5, 1_000), OpIdClock::default());
+        let after = |stamp_ms| before.advanced_to(now, stamp_ms).unwrap();
+        assert!(!after(2_000).has_jumped(now, before));
+        assert!(after(2_001).has_jumped(now, before));
     }
 }

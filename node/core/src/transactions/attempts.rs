@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::origin::Origin;
-use crate::api::transaction::{Part, Transaction, TransactionId, Vote};
+use crate::api::transaction::{Transaction, TransactionId, TransactionPart, Vote};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 /// The coordinator's state for one attempt of a transaction over several shards.
@@ -17,9 +17,9 @@ pub(crate) struct Coordination {
     pub(super) anchor: GroupId,
     pub(super) term: u64,
     pub(super) transaction: Transaction,
-    pub(super) parts: BTreeMap<ShardId, Part>,
+    pub(super) parts: BTreeMap<ShardId, TransactionPart>,
     pub(super) votes: BTreeMap<ShardId, Vote>,
-    pub(super) deciding: bool,
+    pub(super) is_deciding: bool,
 }
 
 /// The transaction attempts that this core coordinates. There is one table per core rather than per
@@ -27,41 +27,41 @@ pub(crate) struct Coordination {
 #[derive(Default)]
 pub(crate) struct Coordinations {
     pub(super) open: BTreeMap<TransactionId, Coordination>,
-    pub(super) by_operation: BTreeMap<(KeyspaceId, u128), TransactionId>,
+    pub(super) by_op_id: BTreeMap<(KeyspaceId, u128), TransactionId>,
 }
 
 impl Coordinations {
-    pub(crate) fn has(&self, id: TransactionId) -> bool {
+    pub(crate) fn contains(&self, id: TransactionId) -> bool {
         self.open.contains_key(&id)
     }
 
     /// Removes an attempt from the table, and returns its state.
     pub(super) fn close(&mut self, id: TransactionId) -> Option<Coordination> {
-        let open = self.open.remove(&id)?;
-        let transaction = &open.transaction;
-        self.by_operation
+        let attempt = self.open.remove(&id)?;
+        let transaction = &attempt.transaction;
+        self.by_op_id
             .remove(&(transaction.keyspace, transaction.op_id.id));
-        Some(open)
+        Some(attempt)
     }
 
     /// Removes all attempts after a store failure, and returns the origins that wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
-        let ended = std::mem::take(self).open.into_values();
-        ended.flat_map(|open| open.origins).collect()
+        let attempts = std::mem::take(self).open.into_values();
+        attempts.flat_map(|attempt| attempt.origins).collect()
     }
 }
 
 impl Coordination {
-    pub(super) fn others(&self) -> Vec<ShardId> {
-        let others = self.parts.keys().copied();
-        others.filter(|shard| *shard != self.anchor.shard).collect()
+    pub(super) fn participants(&self) -> Vec<ShardId> {
+        let shards = self.parts.keys().copied();
+        shards.filter(|shard| *shard != self.anchor.shard).collect()
     }
 
-    pub(super) fn refuse(&self) -> bool {
+    pub(super) fn has_no_else_branch(&self) -> bool {
         self.transaction.otherwise.is_empty()
     }
 
-    pub(super) fn others_hold(&self) -> bool {
+    pub(super) fn all_votes_hold(&self) -> bool {
         self.votes.values().all(|vote| vote.holds)
     }
 }

@@ -26,67 +26,68 @@ use std::collections::BTreeMap;
 use meridian_causal::OpId;
 use rand::Rng;
 
-use crate::api::fitness::take_room;
-use crate::api::inner::{InnerRequest, InnerResponse, Prepare};
+use crate::api::fitness::needs_disk_space;
+use crate::api::inner::{InternalRequest, InternalResponse, Prepare};
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::{
-    ActionResult, Part, Transacted, Transaction, TransactionId, Verdict,
+    ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
 };
-use crate::calls::writable::may_begin;
+use crate::calls::writable::admit_transaction;
 use crate::catalog::shard_of;
 use crate::consensus::Group;
 use crate::core::Core;
-use crate::desk::pending::{Own, What};
+use crate::desk::pending::{InternalWait, WaitReason};
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Question, Routed, To};
-use crate::error::{EffectOf, Error};
+use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
+use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, ShardId};
 use crate::lead::zone_progress::ZoneProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
-use crate::node::Node;
-use crate::shard::results;
+use crate::node::NodeContext;
+use crate::shard::action_results;
 use crate::transactions::attempts::Coordination;
 
 /// The maximum number of times that a `Prepare` is redirected to a participant's new leader.
-const VOTE_ATTEMPTS_MAX: u32 = 3;
+const PREPARE_REDIRECTS_MAX: u32 = 3;
 
 impl Core {
     /// Handles a transaction at the leader of its anchor shard. A single-shard transaction is
     /// proposed as one entry; any other starts a two-phase commit.
-    pub(crate) fn transact(&mut self, routed: Routed, transaction: Transaction) {
-        let takes_room = take_room(transaction.then.iter().chain(&transaction.otherwise));
-        let may_begin = self.in_group(routed.group, |replica, node, desk| {
-            may_begin(&replica.group, node, desk, &routed, takes_room)
+    pub(crate) fn handle_transaction(&mut self, routed: Routed, transaction: Transaction) {
+        let needs_space = needs_disk_space(transaction.then.iter().chain(&transaction.otherwise));
+        let can_begin = self.with_group(routed.group, |replica, node, tracker| {
+            admit_transaction(&replica.group, node, tracker, &routed, needs_space)
         });
-        if !may_begin {
+        if !can_begin {
             return;
         }
-        if let Err(error) = Node::check_transaction(&transaction) {
-            self.desk.answer(routed.origin, Err(error));
+        if let Err(error) = NodeContext::check_transaction(&transaction) {
+            self.tracker.respond(routed.origin, Err(error));
             return;
         }
-        let mut parts = match self.node.split(&transaction) {
+        let mut parts = match self.node.split_transaction(&transaction) {
             Ok(parts) => parts,
             Err(error) => {
-                self.desk.answer(routed.origin, Err(error));
+                self.tracker.respond(routed.origin, Err(error));
                 return;
             }
         };
-        if parts.len() > 1 && !self.remembers(routed.group, transaction.op_id) {
-            self.coordinate(routed, transaction, parts);
+        if parts.len() > 1 && !self.is_repeated_transaction(routed.group, transaction.op_id) {
+            self.start_coordination(routed, transaction, parts);
             return;
         }
         let (id, op_id) = (routed.group, transaction.op_id);
         let part = parts.remove(&id.shard).filter(|_| parts.is_empty());
-        self.with_proposer(id, |proposer, node, desk| {
-            if let Some(ticket) = desk.ticket(&routed, What::Write(id, op_id, 1)) {
+        self.with_proposer(id, |proposer, node, tracker| {
+            if let Some(ticket) = tracker.register_request(&routed, WaitReason::Write(id, op_id, 1))
+            {
                 proposer.enqueue(Op::Transact(Box::new(TransactOp {
                     op_id,
                     part: part.unwrap_or_default(),
-                    waiter: node.proposer(ticket),
+                    waiter: node.proposal_waiter(ticket),
                 })));
             }
         });
@@ -95,37 +96,37 @@ impl Core {
     /// Returns whether an earlier attempt with this op id has taken effect. If so, no participant
     /// needs to be contacted. The response comes from an entry in the anchor's log, without the
     /// original results, which are no longer known.
-    fn remembers(&self, group: GroupId, op_id: OpId) -> bool {
+    fn is_repeated_transaction(&self, group: GroupId, op_id: OpId) -> bool {
         let shard = self.groups.group(group).and_then(Group::shard);
-        let known = shard.map(|shard| shard.remembers(&*self.node.engine, op_id));
+        let known = shard.map(|shard| shard.has_op_id(&*self.node.engine, op_id));
         known.is_some_and(|known| known.unwrap_or(false))
     }
 
-    fn coordinate(
+    fn start_coordination(
         &mut self,
         routed: Routed,
         transaction: Transaction,
-        parts: BTreeMap<ShardId, Part>,
+        parts: BTreeMap<ShardId, TransactionPart>,
     ) {
         if self.coordinations.open.len() >= COORDINATIONS_MAX {
             let what = "the table of active transactions".to_owned();
-            self.desk
-                .answer(routed.origin, Err(Error::Overloaded { what }));
+            self.tracker
+                .respond(routed.origin, Err(Error::Overloaded { what }));
             return;
         }
-        let op = (transaction.keyspace, transaction.op_id.id);
-        if let Some(open) = self
+        let op_key = (transaction.keyspace, transaction.op_id.id);
+        if let Some(attempt) = self
             .coordinations
-            .by_operation
-            .get(&op)
+            .by_op_id
+            .get(&op_key)
             .and_then(|id| self.coordinations.open.get_mut(id))
         {
-            open.origins.push(routed.origin);
-            open.deadline_ns = open.deadline_ns.max(routed.deadline_ns);
+            attempt.origins.push(routed.origin);
+            attempt.deadline_ns = attempt.deadline_ns.max(routed.deadline_ns);
             return;
         }
         let id = TransactionId::new(routed.group, self.rng.random());
-        self.coordinations.by_operation.insert(op, id);
+        self.coordinations.by_op_id.insert(op_key, id);
         let coordination = Coordination {
             origins: vec![routed.origin],
             deadline_ns: routed.deadline_ns,
@@ -134,196 +135,213 @@ impl Core {
             transaction,
             parts,
             votes: BTreeMap::new(),
-            deciding: false,
+            is_deciding: false,
         };
-        let others = coordination.others();
+        let participants = coordination.participants();
         self.coordinations.open.insert(id, coordination);
-        self.desk.stage(&self.node, id, Stage::Began);
-        for shard in others {
-            self.ask_vote(id, shard, 0);
+        self.tracker.observe_txn_stage(&self.node, id, Stage::Began);
+        for shard in participants {
+            self.send_prepare(id, shard, 0);
         }
     }
 
-    fn ask_vote(&mut self, id: TransactionId, shard: ShardId, attempts: u32) {
-        let Some(open) = self.coordinations.open.get(&id) else {
+    fn send_prepare(&mut self, id: TransactionId, shard: ShardId, redirects: u32) {
+        let Some(attempt) = self.coordinations.open.get(&id) else {
             return;
         };
-        let keyspace = open.transaction.keyspace;
+        let keyspace = attempt.transaction.keyspace;
         let prepare = Prepare {
             keyspace,
             shard,
             id,
-            op_id: open.transaction.op_id,
-            anchor: open.anchor.shard,
-            parts: u16::try_from(open.parts.len()).unwrap_or(u16::MAX),
-            part: open.parts.get(&shard).cloned().unwrap_or_default(),
-            refuse: open.refuse(),
+            op_id: attempt.transaction.op_id,
+            anchor: attempt.anchor.shard,
+            parts: u16::try_from(attempt.parts.len()).unwrap_or(u16::MAX),
+            part: attempt.parts.get(&shard).cloned().unwrap_or_default(),
+            reject_on_mismatch: attempt.has_no_else_branch(),
         };
         let deadline_ns = self.node.now.after_ms(PREPARE_MS_MAX);
-        let own = Own::Vote {
+        let wait = InternalWait::Vote {
             id,
             shard,
-            attempts,
+            attempts: redirects,
         };
-        match self.node.own_group(keyspace, shard) {
+        match self.node.serving_group(keyspace, shard) {
             Some(group) => {
-                let request = InnerRequest::Prepare(prepare);
-                self.ask(Question::new(
-                    To::Leader(group),
+                let request = InternalRequest::Prepare(prepare);
+                self.send_internal(InternalCall::new(
+                    CallTarget::Leader(group),
                     request,
-                    (own, deadline_ns),
+                    (wait, deadline_ns),
                 ));
             }
-            None => self.give_up(id, Error::KeyspaceNotFound),
+            None => self.abort_attempt(id, Error::KeyspaceNotFound),
         }
     }
 
     /// Handles a participant's response to `Prepare`. Proposes the decision after the last vote,
     /// follows a leader redirect, or aborts the attempt.
-    pub(crate) fn voted(
+    pub(crate) fn handle_vote(
         &mut self,
         id: TransactionId,
         shard: ShardId,
-        attempts: u32,
+        redirects: u32,
         result: Result<Response, Error>,
     ) {
-        let Some(open) = self.coordinations.open.get_mut(&id) else {
+        let Some(attempt) = self.coordinations.open.get_mut(&id) else {
             return;
         };
         let error = match result {
-            Ok(Response::Inner(inner)) if matches!(*inner, InnerResponse::Voted(_)) => {
-                if let InnerResponse::Voted(vote) = *inner {
-                    open.votes.insert(shard, vote);
+            Ok(Response::Internal(inner)) if matches!(*inner, InternalResponse::Voted(_)) => {
+                if let InternalResponse::Voted(vote) = *inner {
+                    attempt.votes.insert(shard, vote);
                 }
-                if open.votes.len() + 1 < open.parts.len() {
-                    self.desk.stage(&self.node, id, Stage::Voted);
+                if attempt.votes.len() + 1 < attempt.parts.len() {
+                    self.tracker.observe_txn_stage(&self.node, id, Stage::Voted);
                 } else {
-                    self.decide(id);
+                    self.propose_decision(id);
                 }
                 return;
             }
-            Ok(_) => unanswered(),
+            Ok(_) => shard_timeout_error(),
             Err(error) => error,
         };
-        let is_named = matches!(error, Error::NotLeader { leader: Some(_) });
-        if is_named && attempts < VOTE_ATTEMPTS_MAX {
-            self.ask_vote(id, shard, attempts + 1);
+        let has_leader_hint = matches!(error, Error::NotLeader { leader: Some(_) });
+        if has_leader_hint && redirects < PREPARE_REDIRECTS_MAX {
+            self.send_prepare(id, shard, redirects + 1);
             return;
         }
-        let unseen = matches!(
+        let is_unknown = matches!(
             error,
             Error::OutcomeUnknown { .. } | Error::DeadlineExceeded { .. } | Error::Poisoned
         );
-        let error = if unseen {
+        let error = if is_unknown {
             // The vote may be in the participant's log, but no decision has been made and none will
             // be.
-            unanswered()
+            shard_timeout_error()
         } else {
             error
         };
-        self.give_up(id, error);
+        self.abort_attempt(id, error);
     }
 
     /// Proposes the decision once all votes have arrived. The outcome then depends on the anchor's
     /// own part.
-    fn decide(&mut self, id: TransactionId) {
-        self.desk.stage(&self.node, id, Stage::Deciding);
-        let Some(open) = self.coordinations.open.get(&id) else {
+    fn propose_decision(&mut self, id: TransactionId) {
+        self.tracker
+            .observe_txn_stage(&self.node, id, Stage::Deciding);
+        let Some(attempt) = self.coordinations.open.get(&id) else {
             return;
         };
-        let anchor = open.anchor;
+        let anchor = attempt.anchor;
         let group = self.groups.group(anchor);
-        let current = group.is_some_and(|group| group.leads() && group.term() == open.term);
-        if !current {
-            self.give_up(id, Error::NotLeader { leader: None });
+        let is_leader =
+            group.is_some_and(|group| group.is_leader() && group.term() == attempt.term);
+        if !is_leader {
+            self.abort_attempt(id, Error::NotLeader { leader: None });
             return;
         }
-        let waiter = Waiter::own(Own::Decision { id, group: anchor }, u64::MAX);
-        let Some(ticket) = self.desk.enter(waiter) else {
+        let waiter = Waiter::internal(InternalWait::Decision { id, group: anchor }, u64::MAX);
+        let Some(ticket) = self.tracker.register_waiter(waiter) else {
             return;
         };
-        let waiter = self.node.proposer(ticket);
-        let Some(open) = self.coordinations.open.get_mut(&id) else {
+        let waiter = self.node.proposal_waiter(ticket);
+        let Some(attempt) = self.coordinations.open.get_mut(&id) else {
             return;
         };
-        open.deciding = true;
-        let (others, others_hold) = (open.others(), open.others_hold());
+        attempt.is_deciding = true;
+        let (others, others_hold) = (attempt.participants(), attempt.all_votes_hold());
         let op = DecideOp {
             id,
-            op_id: open.transaction.op_id,
-            part: open.parts.get(&anchor.shard).cloned().unwrap_or_default(),
+            op_id: attempt.transaction.op_id,
+            part: attempt
+                .parts
+                .get(&anchor.shard)
+                .cloned()
+                .unwrap_or_default(),
             others,
             others_hold,
-            refuse: open.refuse(),
+            abort_on_mismatch: attempt.has_no_else_branch(),
             waiter,
         };
         self.with_proposer(anchor, |proposer, _, _| {
             proposer.enqueue(Op::Decide(Box::new(op)));
         });
-        if self.node.config.planted.decide_before_durable.is_on() {
-            let verdict = Verdict::Committed {
+        if self.node.config.injected_bugs.decide_before_durable.is_on() {
+            let verdict = TxnDecision::Committed {
                 succeeded: others_hold,
-                at: 0,
+                index: 0,
             };
-            if let Some(open) = self.coordinations.open.remove(&id) {
-                self.tell_others(id, &open, verdict);
-                self.coordinations.open.insert(id, open);
+            if let Some(attempt) = self.coordinations.open.remove(&id) {
+                self.send_verdict(id, &attempt, verdict);
+                self.coordinations.open.insert(id, attempt);
             }
         }
     }
 
     /// Handles the result of a proposed decision. Either the entry has been applied and written, or
     /// this node can no longer observe its outcome.
-    pub(crate) fn decided(
+    pub(crate) fn handle_decision(
         &mut self,
         id: TransactionId,
         group: GroupId,
         result: Result<Response, Error>,
     ) {
-        let Some(mut open) = self.coordinations.close(id) else {
+        let Some(mut attempt) = self.coordinations.close(id) else {
             return;
         };
         match result {
             Ok(Response::Transacted(mut transacted)) => {
                 if transacted.repeated {
-                    self.tell_others(id, &open, Verdict::Aborted);
+                    self.send_verdict(id, &attempt, TxnDecision::Aborted);
                 } else {
-                    let shards = self.node.shards_of(open.transaction.keyspace);
+                    let shards = self.node.shard_count(attempt.transaction.keyspace);
                     transacted.results =
-                        merged_results(&open, &transacted, |key| shard_of(key, shards));
-                    self.desk.stage(&self.node, id, Stage::Told);
-                    let questions = self.in_group(group, |replica, node, _| {
-                        replica.lead.decisions.carry(&replica.group, node, id)
+                        merge_results(&attempt, &transacted, |key| shard_of(key, shards));
+                    self.tracker.observe_txn_stage(&self.node, id, Stage::Told);
+                    let calls = self.with_group(group, |replica, node, _| {
+                        replica
+                            .leader_state
+                            .decisions
+                            .deliver_decision(&replica.group, node, id)
                     });
-                    self.ask_all(questions);
+                    self.send_all_internal(calls);
                 }
-                let origins = std::mem::take(&mut open.origins);
-                let decided = Response::Transacted(transacted);
-                self.in_group(group, |replica, node, desk| {
+                let origins = std::mem::take(&mut attempt.origins);
+                let response = Response::Transacted(transacted);
+                self.with_group(group, |replica, node, tracker| {
                     let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
-                    let acks = &mut replica.lead.zone_acks;
-                    acks.say_decided(&progress, desk, open.deadline_ns, origins, &decided);
+                    let acks = &mut replica.leader_state.zone_acks;
+                    acks.respond_to_transaction(
+                        &progress,
+                        tracker,
+                        attempt.deadline_ns,
+                        origins,
+                        &response,
+                    );
                 });
             }
             Ok(_) => {
-                let op_id = open.transaction.op_id;
-                answer_once(
-                    &mut open,
+                let op_id = attempt.transaction.op_id;
+                respond_once(
+                    &mut attempt,
                     Err(Error::OutcomeUnknown { op_id }),
-                    &mut self.desk,
+                    &mut self.tracker,
                 );
             }
-            Err(error) if error.effect() == EffectOf::None => {
-                self.end_without_effect(id, open, error);
+            Err(error) if error.effect() == EffectStatus::None => {
+                self.finish_aborted_attempt(id, attempt, error);
             }
-            Err(Error::Poisoned) => answer_once(&mut open, Err(Error::Poisoned), &mut self.desk),
+            Err(Error::Poisoned) => {
+                respond_once(&mut attempt, Err(Error::Poisoned), &mut self.tracker)
+            }
             // The decision may still commit. The participants find out by querying the anchor.
             Err(_) => {
-                let op_id = open.transaction.op_id;
-                answer_once(
-                    &mut open,
+                let op_id = attempt.transaction.op_id;
+                respond_once(
+                    &mut attempt,
                     Err(Error::OutcomeUnknown { op_id }),
-                    &mut self.desk,
+                    &mut self.tracker,
                 );
             }
         }
@@ -331,29 +349,35 @@ impl Core {
 
     /// Aborts an attempt without effect. No decision has been made, and none can be made
     /// afterwards.
-    fn give_up(&mut self, id: TransactionId, error: Error) {
-        if let Some(open) = self.coordinations.close(id) {
-            self.end_without_effect(id, open, error);
+    fn abort_attempt(&mut self, id: TransactionId, error: Error) {
+        if let Some(attempt) = self.coordinations.close(id) {
+            self.finish_aborted_attempt(id, attempt, error);
         }
     }
 
-    fn end_without_effect(&mut self, id: TransactionId, mut open: Coordination, error: Error) {
-        self.desk.stage(&self.node, id, Stage::Aborted);
-        self.tell_others(id, &open, Verdict::Aborted);
-        answer_once(&mut open, Err(error), &mut self.desk);
+    fn finish_aborted_attempt(
+        &mut self,
+        id: TransactionId,
+        mut attempt: Coordination,
+        error: Error,
+    ) {
+        self.tracker
+            .observe_txn_stage(&self.node, id, Stage::Aborted);
+        self.send_verdict(id, &attempt, TxnDecision::Aborted);
+        respond_once(&mut attempt, Err(error), &mut self.tracker);
     }
 
-    fn tell_others(&mut self, id: TransactionId, open: &Coordination, verdict: Verdict) {
-        let keyspace = open.transaction.keyspace;
-        for shard in open.others() {
-            if let Some(group) = self.node.own_group(keyspace, shard) {
-                let request = InnerRequest::Resolve {
+    fn send_verdict(&mut self, id: TransactionId, attempt: &Coordination, verdict: TxnDecision) {
+        let keyspace = attempt.transaction.keyspace;
+        for shard in attempt.participants() {
+            if let Some(group) = self.node.serving_group(keyspace, shard) {
+                let request = InternalRequest::Resolve {
                     keyspace,
                     shard,
                     id,
                     verdict,
                 };
-                self.ask(Question::said(To::Leader(group), request));
+                self.send_internal(InternalCall::one_way(CallTarget::Leader(group), request));
             }
         }
     }
@@ -361,17 +385,22 @@ impl Core {
     /// Responds to the clients of attempts whose deadline has passed, and aborts those attempts
     /// that have not proposed a decision.
     pub(crate) fn tick_coordinations(&mut self) {
-        let late = self.coordinations.open.iter().filter(|(_, open)| {
-            open.deadline_ns <= self.node.now.mono_ns && !open.origins.is_empty()
+        let expired = self.coordinations.open.iter().filter(|(_, attempt)| {
+            attempt.deadline_ns <= self.node.now.mono_ns && !attempt.origins.is_empty()
         });
-        let late: Vec<(TransactionId, bool)> =
-            late.map(|(id, open)| (*id, open.deciding)).collect();
-        for (id, deciding) in late {
-            if !deciding {
-                self.give_up(id, unanswered());
-            } else if let Some(open) = self.coordinations.open.get_mut(&id) {
-                let op_id = open.transaction.op_id;
-                answer_once(open, Err(Error::OutcomeUnknown { op_id }), &mut self.desk);
+        let expired: Vec<(TransactionId, bool)> = expired
+            .map(|(id, attempt)| (*id, attempt.is_deciding))
+            .collect();
+        for (id, is_deciding) in expired {
+            if !is_deciding {
+                self.abort_attempt(id, shard_timeout_error());
+            } else if let Some(attempt) = self.coordinations.open.get_mut(&id) {
+                let op_id = attempt.transaction.op_id;
+                respond_once(
+                    attempt,
+                    Err(Error::OutcomeUnknown { op_id }),
+                    &mut self.tracker,
+                );
             }
         }
     }
@@ -379,54 +408,63 @@ impl Core {
     /// Aborts the attempts of a group that this replica no longer leads, unless their decision has
     /// been proposed. A proposed decision gets its response through its ticket.
     pub(crate) fn drop_coordinations(&mut self, group: GroupId, leader: Option<NodeId>) {
-        let lost = self
+        let aborted = self
             .coordinations
             .open
             .iter()
-            .filter(|(_, open)| open.anchor == group && !open.deciding);
-        let lost: Vec<TransactionId> = lost.map(|(id, _)| *id).collect();
-        for id in lost {
-            self.give_up(id, Error::NotLeader { leader });
+            .filter(|(_, attempt)| attempt.anchor == group && !attempt.is_deciding);
+        let aborted: Vec<TransactionId> = aborted.map(|(id, _)| *id).collect();
+        for id in aborted {
+            self.abort_attempt(id, Error::NotLeader { leader });
         }
     }
 }
 
-fn answer_once(open: &mut Coordination, result: Result<Response, Error>, desk: &mut Desk) {
-    for origin in std::mem::take(&mut open.origins) {
-        desk.answer(origin, result.clone());
+fn respond_once(
+    attempt: &mut Coordination,
+    result: Result<Response, Error>,
+    tracker: &mut RequestTracker,
+) {
+    for origin in std::mem::take(&mut attempt.origins) {
+        tracker.respond(origin, result.clone());
     }
 }
 
-fn unanswered() -> Error {
+fn shard_timeout_error() -> Error {
     Error::Conflict {
         what: "a shard did not respond in time".to_owned(),
     }
 }
 
 /// Merges the results of all shards, in the order of the actions of the branch that was executed.
-fn merged_results(
-    open: &Coordination,
-    anchor: &Transacted,
+fn merge_results(
+    attempt: &Coordination,
+    anchor: &TransactionResult,
     shard_of: impl Fn(&[u8]) -> ShardId,
 ) -> Vec<ActionResult> {
-    let holds = anchor.succeeded;
+    let succeeded = anchor.succeeded;
     let mut by_shard: BTreeMap<ShardId, std::vec::IntoIter<ActionResult>> = BTreeMap::new();
-    for (shard, part) in &open.parts {
-        let of_shard = match open.votes.get(shard) {
+    for (shard, part) in &attempt.parts {
+        let shard_results = match attempt.votes.get(shard) {
             Some(vote) => {
-                let reads = if holds { &vote.then } else { &vote.otherwise };
-                results(part.list(holds), reads.clone(), std::iter::empty())
+                let reads = if succeeded {
+                    &vote.then
+                } else {
+                    &vote.otherwise
+                };
+                action_results(part.branch(succeeded), reads.clone(), std::iter::empty())
             }
             None => anchor.results.clone(),
         };
-        by_shard.insert(*shard, of_shard.into_iter());
+        by_shard.insert(*shard, shard_results.into_iter());
     }
-    let list = if holds {
-        &open.transaction.then
+    let actions = if succeeded {
+        &attempt.transaction.then
     } else {
-        &open.transaction.otherwise
+        &attempt.transaction.otherwise
     };
-    list.iter()
+    actions
+        .iter()
         .filter_map(|action| by_shard.get_mut(&shard_of(action.key()))?.next())
         .collect()
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use crate::api::fields::{check_fields, check_unreserved};
 use crate::api::put_then_add::check_repeated_writes;
-use crate::api::transaction::{Action, Compare, Part, Transaction};
+use crate::api::transaction::{Action, Compare, Transaction, TransactionPart};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::{
     KEY_SIZE_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_SIZE_BYTES_MAX,
 };
-use crate::node::Node;
+use crate::node::NodeContext;
 
-impl Node {
+impl NodeContext {
     pub(super) fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
         let operations =
             transaction.compare.len() + transaction.then.len() + transaction.otherwise.len();
-        limit(
+        check_limit(
             "the number of operations in the transaction",
             operations,
             TRANSACTION_OPERATIONS_MAX,
@@ -24,7 +24,7 @@ impl Node {
         let compared: usize = transaction.compare.iter().map(Compare::encoded_bytes).sum();
         let actions = transaction.then.iter().chain(&transaction.otherwise);
         let bytes = compared + actions.clone().map(Action::encoded_bytes).sum::<usize>();
-        limit(
+        check_limit(
             "the transaction size in bytes",
             bytes,
             TRANSACTION_BYTES_MAX,
@@ -35,14 +35,14 @@ impl Node {
                 let message = "the key must not be empty".to_owned();
                 return Err(Error::InvalidArgument { message });
             }
-            limit("the key size in bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
+            check_limit("the key size in bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
             check_unreserved(key)?;
         }
         for action in actions {
             if let Action::Write { content, .. } = action {
                 check_fields(content)?;
                 let bytes = content.size_bytes();
-                limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
+                check_limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
             }
         }
         check_repeated_writes(&transaction.then)?;
@@ -50,16 +50,16 @@ impl Node {
     }
 
     /// Splits a transaction into the comparisons and actions for each shard.
-    pub(super) fn split(
+    pub(super) fn split_transaction(
         &self,
         transaction: &Transaction,
-    ) -> Result<BTreeMap<ShardId, Part>, Error> {
+    ) -> Result<BTreeMap<ShardId, TransactionPart>, Error> {
         let keyspace = self
             .catalog
             .keyspaces
             .get(&transaction.keyspace)
             .ok_or(Error::KeyspaceNotFound)?;
-        let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
+        let mut parts: BTreeMap<ShardId, TransactionPart> = BTreeMap::new();
         for compare in &transaction.compare {
             let shard = match compare {
                 Compare::RangeUnchanged { shard, .. } => *shard,
@@ -91,7 +91,7 @@ impl Node {
     }
 }
 
-fn limit(what: &str, found: usize, limit: usize) -> Result<(), Error> {
+fn check_limit(what: &str, found: usize, limit: usize) -> Result<(), Error> {
     if found <= limit {
         return Ok(());
     }

@@ -27,13 +27,15 @@ impl Core {
     /// parts that have waited too long.
     pub(crate) fn tick_decisions(&mut self, id: GroupId) {
         let coordinations = &self.coordinations;
-        let questions = self.groups.at(id, |replica| {
-            let (decisions, proposer) =
-                (&mut replica.lead.decisions, &mut replica.group.proposer());
-            decisions.tick_decisions(proposer, &self.node, &mut self.desk, |id| {
-                coordinations.has(*id)
+        let calls = self.groups.with_replica(id, |replica| {
+            let (decisions, proposer) = (
+                &mut replica.leader_state.decisions,
+                &mut replica.group.proposer(),
+            );
+            decisions.tick_decisions(proposer, &self.node, &mut self.tracker, |id| {
+                coordinations.contains(*id)
             })
         });
-        self.ask_all(questions);
+        self.send_all_internal(calls);
     }
 }

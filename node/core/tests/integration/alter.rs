@@ -4,7 +4,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{AlterAsk, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::{Mode, PolicyChange};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::store::keys::MirrorPointerKey;
@@ -14,12 +14,12 @@ use crate::three_zones::{TICK_MS, World, ZONES};
 
 /// The keys of the acknowledged writes, all of which must exist at the end of a test.
 #[derive(Default)]
-struct Acknowledged(Vec<String>);
+struct AckedWrites(Vec<String>);
 
-impl Acknowledged {
+impl AckedWrites {
     /// Writes one new key in each zone and records the acknowledged keys. A write that is rejected
     /// because the keyspace is moving is not recorded.
-    fn write(&mut self, world: &mut World) {
+    fn write_in_each_zone(&mut self, world: &mut World) {
         for zone in 0..ZONES {
             let key = format!("z{zone}-{}", self.0.len());
             match world.write(zone, &key, &key) {
@@ -30,30 +30,30 @@ impl Acknowledged {
         }
     }
 
-    fn all_there(&self, world: &World) {
+    fn assert_all_present(&self, world: &World) {
         for key in &self.0 {
-            assert_eq!(world.everywhere(key), [key.as_str()]);
+            assert_eq!(world.converged_values(key), [key.as_str()]);
         }
     }
 }
 
-fn alter(world: &mut World, ask: AlterAsk) -> Result<Response, Error> {
+fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        ask,
-        near: ZoneId(1),
+        request: action,
+        local_zone: ZoneId(1),
     }));
-    world.ask(0, request).unwrap()
+    world.request(0, request).unwrap()
 }
 
-fn to(mode: Mode) -> AlterAsk {
-    AlterAsk::Change(PolicyChange {
+fn change_to(mode: Mode) -> AlterRequest {
+    AlterRequest::Change(PolicyChange {
         mode: Some(mode),
         ..PolicyChange::default()
     })
 }
 
-fn mode(world: &World, node: usize) -> Mode {
+fn mode_at(world: &World, node: usize) -> Mode {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();
     let keyspace = catalog.keyspace_named("default").unwrap();
@@ -62,11 +62,11 @@ fn mode(world: &World, node: usize) -> Mode {
 
 /// Runs the cluster, with clients writing, until the keyspace has the mode `target` in every node's
 /// catalog.
-fn until(world: &mut World, wanted: Mode, written: &mut Acknowledged) {
+fn run_until_mode(world: &mut World, target: Mode, acked: &mut AckedWrites) {
     for _ in 0..400 {
         world.run(50);
-        written.write(world);
-        if (0..ZONES).all(|node| mode(world, node) == wanted) {
+        acked.write_in_each_zone(world);
+        if (0..ZONES).all(|node| mode_at(world, node) == target) {
             return;
         }
     }
@@ -75,40 +75,36 @@ fn until(world: &mut World, wanted: Mode, written: &mut Acknowledged) {
     let alters = keyspaces.values().map(|keyspace| &keyspace.alter);
     panic!(
         "never became {}: {:?}",
-        wanted.name(),
+        target.name(),
         alters.collect::<Vec<_>>()
     );
 }
 
 #[test]
-fn no_acknowledged_write_is_lost_on_the_way_to_sync_and_back() {
+fn no_acknowledged_write_is_lost_when_altering_to_sync_and_back() {
     let mut world = World::new(2);
-    let mut written = Acknowledged::default();
+    let mut acked = AckedWrites::default();
     for _ in 0..30 {
-        written.write(&mut world);
+        acked.write_in_each_zone(&mut world);
     }
     for mode in [Mode::Sync, Mode::Async, Mode::Sync] {
         let before = world.keyspace(0);
-        alter(&mut world, to(mode)).unwrap();
-        until(&mut world, mode, &mut written);
+        request_alter(&mut world, change_to(mode)).unwrap();
+        run_until_mode(&mut world, mode, &mut acked);
         assert_ne!(world.keyspace(0), before);
         for _ in 0..5 {
-            written.write(&mut world);
+            acked.write_in_each_zone(&mut world);
         }
         world.run(5_000);
-        written.all_there(&world);
-        world.same_digests();
+        acked.assert_all_present(&world);
+        world.assert_equal_digests();
     }
-    assert!(
-        written.0.len() > 150,
-        "clients went on: {}",
-        written.0.len()
-    );
-    assert_eq!(world.damage, [""; 0]);
+    assert!(acked.0.len() > 150, "clients went on: {}", acked.0.len());
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 /// Overwrites ten keys repeatedly for more than a minute.
-fn overwritten(world: &mut World) {
+fn overwrite_keys(world: &mut World) {
     let value = "v".repeat(8 << 10);
     for n in 0..1_500 {
         world
@@ -121,52 +117,52 @@ fn overwritten(world: &mut World) {
 /// Clients write throughout the alter. The period in which neither the old keyspace nor its
 /// successor accepts their writes must be very short.
 #[test]
-fn what_was_overwritten_is_not_waited_for() {
+fn alter_does_not_wait_for_overwritten_versions() {
     let mut world = World::new(1);
-    overwritten(&mut world);
-    alter(&mut world, to(Mode::Sync)).unwrap();
-    let (mut ticks, mut refused) = (0, 0);
-    while (0..ZONES).any(|node| mode(&world, node) != Mode::Sync) {
+    overwrite_keys(&mut world);
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    let (mut ticks, mut rejected) = (0, 0);
+    while (0..ZONES).any(|node| mode_at(&world, node) != Mode::Sync) {
         world.run(TICK_MS);
         ticks += 1;
-        refused += usize::from(world.write(0, "k0", "meanwhile").is_err());
+        rejected += usize::from(world.write(0, "k0", "meanwhile").is_err());
         assert!(ticks < 60, "three seconds");
     }
-    assert!(refused <= 10, "writes were refused for {refused} ticks");
+    assert!(rejected <= 10, "writes were refused for {rejected} ticks");
     world.run(5_000);
-    world.same_digests();
-    assert_eq!(world.damage, [""; 0]);
+    world.assert_equal_digests();
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 #[test]
-fn siblings_and_deletes_survive_the_way() {
+fn siblings_and_deletes_survive_an_alter() {
     let mut world = World::new(2);
     world.write(0, "deleted", "once").unwrap();
     world.write(0, "both", "first").unwrap();
     world.run(1_000);
-    world.cut = vec![true; ZONES];
+    world.isolated = vec![true; ZONES];
     world.write(0, "both", "from 1").unwrap();
     world.write(1, "both", "from 2").unwrap();
     world.delete(1, "deleted").unwrap();
-    world.cut = vec![false; ZONES];
+    world.isolated = vec![false; ZONES];
     world.run(3_000);
-    let mut written = Acknowledged::default();
-    alter(&mut world, to(Mode::Sync)).unwrap();
-    until(&mut world, Mode::Sync, &mut written);
+    let mut acked = AckedWrites::default();
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    run_until_mode(&mut world, Mode::Sync, &mut acked);
     world.run(3_000);
-    assert_eq!(world.everywhere("both"), ["from 1", "from 2"]);
+    assert_eq!(world.converged_values("both"), ["from 1", "from 2"]);
     assert_eq!(world.siblings(2, "deleted"), []);
 }
 
 /// Runs until sealing of the altered keyspace's old groups begins, then isolates the last zone so
 /// that the successor cannot take over the name. Returns the id of the old keyspace.
-fn cut_off_while_sealing(world: &mut World) -> KeyspaceId {
+fn isolate_zone_while_sealing(world: &mut World) -> KeyspaceId {
     for _ in 0..400 {
         world.run(TICK_MS);
         let catalog = world.nodes[0].core.as_ref().unwrap().catalog();
         let old = catalog.keyspace_named("default").unwrap();
         if old.alter.as_ref().is_some_and(|alter| alter.sealing > 0) {
-            world.cut[2] = true;
+            world.isolated[2] = true;
             world.run(TICK_MS * 10);
             return old.id;
         }
@@ -175,18 +171,18 @@ fn cut_off_while_sealing(world: &mut World) -> KeyspaceId {
 }
 
 #[test]
-fn a_sealed_group_writes_nothing_and_gives_no_view_until_the_round_is_given_up() {
+fn sealed_group_rejects_writes_and_views_until_the_round_is_abandoned() {
     let mut world = World::new(2);
-    let mut written = Acknowledged::default();
-    written.write(&mut world);
-    alter(&mut world, to(Mode::Sync)).unwrap();
-    let keyspace = cut_off_while_sealing(&mut world);
-    let view = |world: &mut World| world.ask(0, Request::ViewOpen { keyspace });
-    assert_eq!(view(&mut world), Some(Err(Error::KeyspaceMoving)));
-    let refused = world.write(0, "k", "v");
-    assert_eq!(refused, Err(Error::KeyspaceMoving));
+    let mut acked = AckedWrites::default();
+    acked.write_in_each_zone(&mut world);
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    let keyspace = isolate_zone_while_sealing(&mut world);
+    let open_view = |world: &mut World| world.request(0, Request::ViewOpen { keyspace });
+    assert_eq!(open_view(&mut world), Some(Err(Error::KeyspaceMoving)));
+    let rejected = world.write(0, "k", "v");
+    assert_eq!(rejected, Err(Error::KeyspaceMoving));
     world.run(10_000);
-    let opened = view(&mut world);
+    let opened = open_view(&mut world);
     assert!(
         matches!(opened, Some(Ok(Response::ViewOpened(_)))),
         "{opened:?}"
@@ -197,48 +193,48 @@ fn a_sealed_group_writes_nothing_and_gives_no_view_until_the_round_is_given_up()
 /// The isolated zone keeps the successor from being filled. The home zone's partial copy is not a
 /// consistent cut, so no mirror may serve it.
 #[test]
-fn no_mirror_shows_a_keyspace_that_has_not_taken_over() {
+fn mirror_does_not_serve_a_successor_before_it_takes_over() {
     let mut world = World::new(2);
-    let mut written = Acknowledged::default();
-    written.write(&mut world);
-    world.cut[2] = true;
+    let mut acked = AckedWrites::default();
+    acked.write_in_each_zone(&mut world);
+    world.isolated[2] = true;
     let snapshot = PolicyChange {
         mode: Some(Mode::Snapshot),
         interval_ms: Some(500),
         ..PolicyChange::default()
     };
-    alter(&mut world, AlterAsk::Change(snapshot)).unwrap();
-    let shows = |world: &World| {
+    request_alter(&mut world, AlterRequest::Change(snapshot)).unwrap();
+    let has_mirror = |world: &World| {
         let core = world.nodes[0].core.as_ref().unwrap();
         let newest = core.catalog().keyspaces.keys().copied().max();
         let pointer = MirrorPointerKey::encode(newest.unwrap());
         world.nodes[1].engine.get(&pointer).unwrap().is_some()
     };
     world.run(5_000);
-    assert!(!shows(&world));
-    world.cut[2] = false;
+    assert!(!has_mirror(&world));
+    world.isolated[2] = false;
     world.run(20_000);
-    assert_eq!(mode(&world, 1), Mode::Snapshot);
-    assert!(shows(&world));
+    assert_eq!(mode_at(&world, 1), Mode::Snapshot);
+    assert!(has_mirror(&world));
 }
 
 #[test]
-fn a_zone_that_is_away_holds_an_alter_up_and_clients_go_on_until_it_is_cancelled() {
+fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled() {
     let mut world = World::new(2);
-    let mut written = Acknowledged::default();
-    written.write(&mut world);
+    let mut acked = AckedWrites::default();
+    acked.write_in_each_zone(&mut world);
     world.run(1_000);
-    world.cut[2] = true;
-    alter(&mut world, to(Mode::Sync)).unwrap();
+    world.isolated[2] = true;
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
     for _ in 0..100 {
         world.run(50);
-        let key = format!("meanwhile-{}", written.0.len());
+        let key = format!("meanwhile-{}", acked.0.len());
         world.write(0, &key, &key).unwrap();
-        written.0.push(key);
+        acked.0.push(key);
     }
-    assert_eq!(mode(&world, 0), Mode::Async);
-    alter(&mut world, AlterAsk::Cancel).unwrap();
-    world.cut[2] = false;
+    assert_eq!(mode_at(&world, 0), Mode::Async);
+    request_alter(&mut world, AlterRequest::Cancel).unwrap();
+    world.isolated[2] = false;
     world.run(10_000);
     assert!(
         (0..ZONES).all(|node| {
@@ -247,7 +243,7 @@ fn a_zone_that_is_away_holds_an_alter_up_and_clients_go_on_until_it_is_cancelled
         }),
         "nothing is left of the successor"
     );
-    written.all_there(&world);
-    let again = alter(&mut world, AlterAsk::Cancel).unwrap_err();
+    acked.assert_all_present(&world);
+    let again = request_alter(&mut world, AlterRequest::Cancel).unwrap_err();
     assert!(matches!(again, Error::InvalidArgument { .. }), "{again}");
 }

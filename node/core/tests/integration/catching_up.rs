@@ -9,61 +9,66 @@ use crate::three_zones::World;
 
 /// The number of writes that the isolated zone misses. They fill several chunks and exceed the
 /// sender's in-memory effect cache.
-const WRITES: usize = 4_000;
+const MISSED_WRITES: usize = 4_000;
 
 /// An upper bound on the bytes that a turn writes per byte of an effect. It covers the log, the
 /// key's record, the outbox, the op id and the indexes.
-const WRITTEN_PER_BYTE: usize = 8;
+const WRITE_AMPLIFICATION_MAX: usize = 8;
 
 /// Returns a cluster in which zone 3 was isolated while the other zones wrote, and has just been
 /// reconnected.
-fn healed() -> World {
+fn cluster_with_backlog() -> World {
     let mut world = World::new(1);
-    world.cut[2] = true;
+    world.isolated[2] = true;
     let value = "v".repeat(600);
-    for n in 0..WRITES {
+    for n in 0..MISSED_WRITES {
         world.write(n % 2, &format!("key{n}"), &value).unwrap();
     }
     world.run(2_000);
-    world.cut[2] = false;
-    world.turn_bytes = 0;
+    world.isolated[2] = false;
+    world.turn_bytes_max = 0;
     world
 }
 
 #[test]
-fn everything_arrives_in_turns_that_take_in_little() {
-    let mut world = healed();
+fn backlog_is_merged_completely_in_small_turns() {
+    let mut world = cluster_with_backlog();
     world.run(60_000);
-    world.same_digests();
-    assert_eq!(world.siblings(2, &format!("key{}", WRITES - 1)).len(), 1);
-    let most = world.turn_bytes;
+    world.assert_equal_digests();
+    assert_eq!(
+        world
+            .siblings(2, &format!("key{}", MISSED_WRITES - 1))
+            .len(),
+        1
+    );
+    let max_bytes = world.turn_bytes_max;
     assert!(
-        most <= MERGE_TURN_BYTES * WRITTEN_PER_BYTE,
-        "{most} bytes in a turn"
+        max_bytes <= MERGE_TURN_BYTES * WRITE_AMPLIFICATION_MAX,
+        "{max_bytes} bytes in a turn"
     );
 }
 
 #[test]
-fn writes_of_the_zone_that_catches_up_are_done_and_reach_the_others() {
-    let mut world = healed();
+fn zone_accepts_and_replicates_writes_while_it_catches_up() {
+    let mut world = cluster_with_backlog();
     for n in 0..20 {
         world.run(50);
         world.write(2, &format!("own{n}"), "meanwhile").unwrap();
     }
     world.run(60_000);
-    world.same_digests();
+    world.assert_equal_digests();
     for n in 0..20 {
-        assert_eq!(world.everywhere(&format!("own{n}")), ["meanwhile"]);
+        assert_eq!(world.converged_values(&format!("own{n}")), ["meanwhile"]);
     }
 }
 
 /// A zone of one node applies a proposal in the turn that proposes it (see the `single_replica`
 /// tests), so there is no work to defer to a later turn.
 #[test]
-fn a_write_and_what_came_with_it_from_another_zone_are_one_turn() {
+fn local_write_and_replicated_write_that_arrive_together_share_one_turn() {
     let mut world = World::new(1);
-    let turns = world.meet((0, "theirs"), (2, "own"));
+    let turns = world.write_during_merge((0, "theirs"), (2, "own"));
     assert_eq!(turns.first(), Some(&(true, true)), "{turns:?}");
     world.run(10_000);
-    world.same_digests();
+    world.assert_equal_digests();
 }

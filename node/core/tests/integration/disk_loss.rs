@@ -4,11 +4,13 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
-use meridian_core::api::copies::are_all_there;
-use meridian_core::api::node::NodeAsk;
-use meridian_core::api::request::{AlterAsk, KeyspaceAlter, ReadLevel, Request, Response, Write};
+use meridian_core::api::copies::is_fully_replicated;
+use meridian_core::api::node::NodeRequest;
+use meridian_core::api::request::{
+    AlterRequest, KeyspaceAlter, ReadLevel, Request, Response, Write,
+};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, Returned};
+use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, RecoveryStatus};
 use meridian_core::ids::NodeId;
 use meridian_core::{Core, Error};
 use meridian_storage::MemoryEngine;
@@ -22,7 +24,7 @@ const LOST: usize = 0;
 const OTHER: usize = 1;
 const THIRD: usize = 2;
 
-fn written(policy: Policy) -> World {
+fn cluster_with_keys(policy: Policy) -> World {
     let mut world = World::with_policy(1, policy);
     for n in 0..KEYS {
         world.write(LOST, &format!("k{n}"), "before").unwrap();
@@ -31,8 +33,8 @@ fn written(policy: Policy) -> World {
     world
 }
 
-fn mirrored() -> World {
-    written(Policy {
+fn mirrored_cluster() -> World {
+    cluster_with_keys(Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
         interval_ms: 500,
@@ -53,13 +55,13 @@ fn put_if_absent(world: &mut World, node: usize, key: &str) -> Result<Response, 
         expires_at_ms: None,
     };
     world
-        .ask(node, Request::Write(write))
+        .request(node, Request::Write(write))
         .unwrap_or(Err(Error::NoQuorum))
 }
 
 /// Runs until the wiped node is admitted again, at which point reads in its zone fail with
 /// `DiskLost`.
-fn until_admitted(world: &mut World) {
+fn run_until_admitted(world: &mut World) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
         if world.get(LOST, "k0", ReadLevel::Linearizable) == Err(Error::DiskLost) {
@@ -79,34 +81,34 @@ fn divergence(world: &World) -> Option<Divergence> {
         .clone()
 }
 
-fn operator_asks(world: &mut World, ask: AlterAsk) -> Result<Response, Error> {
+fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        ask,
-        near: ZoneId(2),
+        request: action,
+        local_zone: ZoneId(2),
     }));
-    world.ask(OTHER, request).unwrap()
+    world.request(OTHER, request).unwrap()
 }
 
-fn failover() -> AlterAsk {
-    AlterAsk::Change(PolicyChange {
+fn failover() -> AlterRequest {
+    AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     })
 }
 
-fn promote() -> AlterAsk {
-    AlterAsk::Promote {
+fn promote() -> AlterRequest {
+    AlterRequest::Promote {
         zone: ZoneId(2),
         force: true,
     }
 }
 
 #[test]
-fn nothing_is_said_to_be_absent_that_other_zones_have() {
-    let mut world = written(Policy::default());
-    world.restore(LOST, MemoryEngine::new());
-    until_admitted(&mut world);
+fn wiped_zone_never_reports_a_key_as_absent_that_other_zones_have() {
+    let mut world = cluster_with_keys(Policy::default());
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_admitted(&mut world);
     for level in [ReadLevel::Linearizable, ReadLevel::Eventual] {
         assert_eq!(world.get(LOST, "k1", level), Err(Error::DiskLost));
     }
@@ -126,29 +128,29 @@ fn nothing_is_said_to_be_absent_that_other_zones_have() {
     let values = world.get(LOST, "k4", ReadLevel::Linearizable);
     assert_eq!(values.unwrap(), ["before"], "it never serves again");
     assert!(put_if_absent(&mut world, LOST, "k2").is_err());
-    assert_eq!(world.everywhere("k3"), ["before", "since"]);
+    assert_eq!(world.converged_values("k3"), ["before", "since"]);
     for n in 4..KEYS {
-        assert_eq!(world.everywhere(&format!("k{n}")), ["before"]);
+        assert_eq!(world.converged_values(&format!("k{n}")), ["before"]);
     }
 }
 
 /// In a group of two replicas each has every acknowledged write, including the writes that no other
 /// zone has received.
 #[test]
-fn a_zone_of_two_nodes_that_loses_one_disk_loses_nothing() {
+fn two_node_zone_loses_no_data_with_one_disk() {
     for lost in [0, 1] {
-        let mut world = World::of_nodes(2, 1, Policy::default());
-        world.rise();
-        world.cut = vec![false, false, true, true, true, true];
+        let mut world = World::with_zone_size(2, 1, Policy::default());
+        world.finish_upgrade();
+        world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
-        world.restore(lost, MemoryEngine::new());
-        world.cut.fill(false);
+        world.replace_disk(lost, MemoryEngine::new());
+        world.isolated.fill(false);
         world.run(20_000);
         for node in [0, 1] {
             let read = world.get(node, "own", ReadLevel::Linearizable);
             assert_eq!(read.unwrap(), ["before"]);
         }
-        world.restore(1 - lost, MemoryEngine::new());
+        world.replace_disk(1 - lost, MemoryEngine::new());
         world.run(20_000);
         let read = world.get(lost, "own", ReadLevel::Linearizable);
         assert_eq!(read.unwrap(), ["before"], "the other disk, later");
@@ -156,35 +158,38 @@ fn a_zone_of_two_nodes_that_loses_one_disk_loses_nothing() {
 }
 
 /// Returns whether a disk can be replaced safely, using the same check as `kv node settle`.
-fn may_replace_a_disk(world: &World) -> bool {
+fn can_replace_a_disk(world: &World) -> bool {
     let cores = world.nodes.iter().filter_map(|node| node.core.as_ref());
-    let said = (1..).map(NodeId).zip(cores.map(Core::copies)).collect();
+    let reports = (1..)
+        .map(NodeId)
+        .zip(cores.map(Core::replica_health))
+        .collect();
     let core = world.nodes[0].core.as_ref().unwrap();
-    are_all_there(&core.catalog(), &said)
+    is_fully_replicated(&core.catalog(), &reports)
 }
 
 /// The cluster starts at the old feature level, as it does for the hour after an upgrade or for as
 /// long as no operator finishes the upgrade.
 #[test]
-fn disks_of_two_nodes_are_replaced_in_turn_once_the_cluster_says_so_whatever_its_level() {
+fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_level() {
     for lost in [0, 1] {
-        let mut world = World::of_nodes(2, 1, Policy::default());
-        assert!(may_replace_a_disk(&world));
-        world.cut = vec![false, false, true, true, true, true];
+        let mut world = World::with_zone_size(2, 1, Policy::default());
+        assert!(can_replace_a_disk(&world));
+        world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
-        world.cut.fill(false);
-        world.restore(lost, MemoryEngine::new());
+        world.isolated.fill(false);
+        world.replace_disk(lost, MemoryEngine::new());
         world.run(20_000);
         let read = world.get(lost, "own", ReadLevel::Linearizable);
         assert_eq!(read.unwrap(), ["before"]);
         assert!(
-            !may_replace_a_disk(&world),
+            !can_replace_a_disk(&world),
             "the other one would be the last"
         );
-        world.rise();
+        world.finish_upgrade();
         for next in [1 - lost, lost] {
-            assert!(may_replace_a_disk(&world));
-            world.restore(next, MemoryEngine::new());
+            assert!(can_replace_a_disk(&world));
+            world.replace_disk(next, MemoryEngine::new());
             world.run(20_000);
             let read = world.get(next, "own", ReadLevel::Linearizable);
             assert_eq!(read.unwrap(), ["before"]);
@@ -195,22 +200,22 @@ fn disks_of_two_nodes_are_replaced_in_turn_once_the_cluster_says_so_whatever_its
 /// The leader has started a membership change that removes the other node, and cannot complete that
 /// change.
 #[test]
-fn one_of_two_nodes_that_is_lost_for_good_can_be_drained() {
+fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
     for lost in [0, 1] {
-        let mut world = World::of_nodes(2, 4, Policy::default());
-        world.rise();
+        let mut world = World::with_zone_size(2, 4, Policy::default());
+        world.finish_upgrade();
         world.write(0, "own", "before").unwrap();
-        let change = |world: &mut World, ask| {
-            let changed = world.ask(2, Request::Nodes(Box::new(ask)));
+        let change = |world: &mut World, action| {
+            let changed = world.request(2, Request::Nodes(Box::new(action)));
             assert!(matches!(changed, Some(Ok(_))), "{changed:?}");
         };
         let name = format!("n{lost}");
-        change(&mut world, NodeAsk::Drain { name: name.clone() });
+        change(&mut world, NodeRequest::Drain { name: name.clone() });
         world.nodes[lost].core = None;
         world.run(10_000);
-        world.restore(lost, MemoryEngine::new());
+        world.replace_disk(lost, MemoryEngine::new());
         world.run(30_000);
-        change(&mut world, NodeAsk::Remove { name });
+        change(&mut world, NodeRequest::Remove { name });
         let read = world.get(1 - lost, "own", ReadLevel::Linearizable);
         assert_eq!(read.unwrap(), ["before"]);
     }
@@ -219,9 +224,9 @@ fn one_of_two_nodes_that_is_lost_for_good_can_be_drained() {
 /// Both nodes of the zone lose their disks at the same time, so no member is left to add the other
 /// one back to the group.
 #[test]
-fn a_zone_of_two_nodes_that_loses_both_disks_gets_everything_back() {
-    let mut world = World::of_nodes(2, 1, Policy::default());
-    world.rise();
+fn two_node_zone_recovers_all_data_after_losing_both_disks() {
+    let mut world = World::with_zone_size(2, 1, Policy::default());
+    world.finish_upgrade();
     for n in 0..KEYS {
         world.write(0, &format!("k{n}"), "before").unwrap();
     }
@@ -230,7 +235,7 @@ fn a_zone_of_two_nodes_that_loses_both_disks_gets_everything_back() {
         world.nodes[node].core = None;
     }
     for node in [0, 1] {
-        world.restore(node, MemoryEngine::new());
+        world.replace_disk(node, MemoryEngine::new());
     }
     world.run(30_000);
     for key in ["k0", "k299"] {
@@ -240,7 +245,7 @@ fn a_zone_of_two_nodes_that_loses_both_disks_gets_everything_back() {
     world.write(1, "k0", "since").unwrap();
 }
 
-fn sync() -> Policy {
+fn sync_policy() -> Policy {
     Policy {
         mode: Mode::Sync,
         ..Policy::default()
@@ -248,95 +253,95 @@ fn sync() -> Policy {
 }
 
 #[test]
-fn a_disk_that_is_lost_again_and_again_is_filled_again_as_soon() {
-    let mut world = written(sync());
+fn repeated_disk_losses_do_not_slow_down_recovery() {
+    let mut world = cluster_with_keys(sync_policy());
     for n in 0..3 {
-        world.restore(LOST, MemoryEngine::new());
+        world.replace_disk(LOST, MemoryEngine::new());
         // The wiped node may have been the leader, so allow time for an election.
         world.run(2_000);
         world.write(OTHER, "k0", &format!("since {n}")).unwrap();
         world.run(2_000);
-        assert_eq!(world.everywhere("k0"), [format!("since {n}")]);
+        assert_eq!(world.converged_values("k0"), [format!("since {n}")]);
     }
 }
 
 /// The recovery of each group needs a view that another node keeps open.
 #[test]
-fn a_node_of_many_groups_gets_all_of_them_back_soon() {
-    let mut world = World::with_policy(120, sync());
+fn node_with_many_groups_recovers_all_of_them_quickly() {
+    let mut world = World::with_policy(120, sync_policy());
     for n in 0..KEYS {
         world.write(OTHER, &format!("k{n}"), "before").unwrap();
     }
-    world.restore(LOST, MemoryEngine::new());
+    world.replace_disk(LOST, MemoryEngine::new());
     world.run(15_000);
     for n in 0..KEYS {
-        assert_eq!(world.everywhere(&format!("k{n}")), ["before"]);
+        assert_eq!(world.converged_values(&format!("k{n}")), ["before"]);
     }
 }
 
 /// Returns a cluster in which the last write before the disk loss reached only the third zone. That
 /// zone's replication is stalled when the disk is replaced.
-fn lost_with_a_write_in_the_third_zone() -> World {
-    let mut world = written(Policy::default());
-    world.rise();
-    world.cut[OTHER] = true;
+fn lose_disk_with_last_write_in_third_zone() -> World {
+    let mut world = cluster_with_keys(Policy::default());
+    world.finish_upgrade();
+    world.isolated[OTHER] = true;
     world.write(LOST, "last", "acknowledged").unwrap();
     world.run(500);
-    world.cut[OTHER] = false;
-    world.replicates_nothing = Some(THIRD);
-    world.restore(LOST, MemoryEngine::new());
-    until_admitted(&mut world);
+    world.isolated[OTHER] = false;
+    world.stalled_sender = Some(THIRD);
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_admitted(&mut world);
     world
 }
 
 #[test]
-fn a_zone_waits_for_all_that_may_have_what_it_has_acknowledged() {
-    let mut world = lost_with_a_write_in_the_third_zone();
+fn rebuild_waits_for_every_zone_that_may_have_an_acknowledged_write() {
+    let mut world = lose_disk_with_last_write_in_third_zone();
     world.run(30_000);
     let read = world.get(LOST, "last", ReadLevel::Linearizable);
     assert_eq!(read, Err(Error::DiskLost));
     world.write(LOST, "since", "taken").unwrap();
-    world.replicates_nothing = None;
+    world.stalled_sender = None;
     world.run(10_000);
     let read = world.get(LOST, "last", ReadLevel::Linearizable);
     assert_eq!(read.unwrap(), ["acknowledged"]);
 }
 
 #[test]
-fn a_zone_that_is_retired_is_not_waited_for() {
-    let mut world = lost_with_a_write_in_the_third_zone();
+fn rebuild_does_not_wait_for_a_retired_zone() {
+    let mut world = lose_disk_with_last_write_in_third_zone();
     world.run(10_000);
-    world.cut[THIRD] = true;
+    world.isolated[THIRD] = true;
     world.run(10_000);
     let name = world.nodes[OTHER].core.as_ref().unwrap().catalog().zones[&ZoneId(3)].clone();
-    let retire = Request::Nodes(Box::new(NodeAsk::ZoneRetire { name, force: true }));
-    world.ask_for(OTHER, retire, 2_000).unwrap();
+    let retire = Request::Nodes(Box::new(NodeRequest::ZoneRetire { name, force: true }));
+    world.request_within(OTHER, retire, 2_000).unwrap();
     world.run(10_000);
     let read = world.get(LOST, "k1", ReadLevel::Linearizable);
     assert_eq!(read.unwrap(), ["before"]);
 }
 
 #[test]
-fn a_zone_that_no_other_is_heard_by_does_not_take_itself_for_whole() {
-    let mut world = written(Policy::default());
-    world.restore(LOST, MemoryEngine::new());
-    until_admitted(&mut world);
-    world.cut[LOST] = true;
+fn isolated_zone_does_not_consider_its_rebuild_complete() {
+    let mut world = cluster_with_keys(Policy::default());
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_admitted(&mut world);
+    world.isolated[LOST] = true;
     world.restart(LOST);
     world.run(30_000);
     let read = world.get(LOST, "k1", ReadLevel::Linearizable);
     assert_eq!(read, Err(Error::DiskLost));
-    world.cut[LOST] = false;
+    world.isolated[LOST] = false;
     world.run(10_000);
     let read = world.get(LOST, "k1", ReadLevel::Linearizable);
     assert_eq!(read.unwrap(), ["before"]);
 }
 
 #[test]
-fn mirrors_keep_what_a_home_zone_has_lost_and_one_is_promoted() {
-    let mut world = mirrored();
-    world.restore(LOST, MemoryEngine::new());
-    until_admitted(&mut world);
+fn mirrors_keep_the_data_of_a_wiped_home_zone_and_can_be_promoted() {
+    let mut world = mirrored_cluster();
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_admitted(&mut world);
     // Run for many mirror intervals, to check that the empty home zone is never mirrored.
     world.run(30_000);
     assert_eq!(world.write(LOST, "k0", "since"), Err(Error::DiskLost));
@@ -344,27 +349,30 @@ fn mirrors_keep_what_a_home_zone_has_lost_and_one_is_promoted() {
         let mirror = world.get(OTHER, &format!("k{n}"), ReadLevel::Eventual);
         assert_eq!(mirror.unwrap(), ["before"]);
     }
-    let refused = operator_asks(&mut world, failover());
+    let rejected = request_alter(&mut world, failover());
     assert!(
-        matches!(refused, Err(Error::InvalidArgument { .. })),
-        "it would never end: {refused:?}"
+        matches!(rejected, Err(Error::InvalidArgument { .. })),
+        "it would never end: {rejected:?}"
     );
-    operator_asks(&mut world, promote()).unwrap();
+    request_alter(&mut world, promote()).unwrap();
     world.run(20_000);
     world.write(OTHER, "k0", "since").unwrap();
     for n in 1..KEYS {
         let home = world.get(OTHER, &format!("k{n}"), ReadLevel::Linearizable);
         assert_eq!(home.unwrap(), ["before"]);
     }
-    let returned = divergence(&world).unwrap().returned;
+    let recovery = divergence(&world).unwrap().recovery;
     assert_eq!(
-        returned,
-        Returned::Awaited,
+        recovery,
+        RecoveryStatus::Pending,
         "what is lost has not come back"
     );
-    operator_asks(&mut world, AlterAsk::GiveUpReturn).unwrap();
+    request_alter(&mut world, AlterRequest::AbandonRecovery).unwrap();
     world.run(20_000);
-    assert_eq!(divergence(&world).unwrap().returned, Returned::GivenUp);
+    assert_eq!(
+        divergence(&world).unwrap().recovery,
+        RecoveryStatus::Abandoned
+    );
     for n in 1..KEYS {
         let mirror = world.get(LOST, &format!("k{n}"), ReadLevel::Eventual);
         assert_eq!(mirror.unwrap(), ["before"]);
@@ -372,21 +380,21 @@ fn mirrors_keep_what_a_home_zone_has_lost_and_one_is_promoted() {
 }
 
 #[test]
-fn a_home_that_loses_its_disk_during_a_failover_hands_over_no_emptiness() {
-    let mut world = mirrored();
-    world.cut[LOST] = true;
+fn home_zone_wiped_during_a_failover_does_not_hand_over_an_empty_keyspace() {
+    let mut world = mirrored_cluster();
+    world.isolated[LOST] = true;
     // The control group may have to elect a new leader.
     world.run(10_000);
-    operator_asks(&mut world, failover()).unwrap();
+    request_alter(&mut world, failover()).unwrap();
     world.run(1_000);
-    world.cut[LOST] = false;
-    world.restore(LOST, MemoryEngine::new());
-    until_admitted(&mut world);
+    world.isolated[LOST] = false;
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_admitted(&mut world);
     world.run(30_000);
     let mirror = world.get(OTHER, "k1", ReadLevel::Eventual);
     assert_eq!(mirror.unwrap(), ["before"], "the name has not moved");
-    operator_asks(&mut world, AlterAsk::Cancel).unwrap();
-    operator_asks(&mut world, promote()).unwrap();
+    request_alter(&mut world, AlterRequest::Cancel).unwrap();
+    request_alter(&mut world, promote()).unwrap();
     world.run(20_000);
     for n in 0..KEYS {
         let home = world.get(OTHER, &format!("k{n}"), ReadLevel::Linearizable);

@@ -5,11 +5,11 @@
 //! and simulated time.
 
 use bytes::Bytes;
-use meridian_causal::{Content, OpId, Tally, ZoneId};
+use meridian_causal::{Content, CounterState, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAsk, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, Write,
+    AlterRequest, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, PolicyChange};
@@ -25,13 +25,13 @@ const OTHER: usize = 1;
 
 type Outcome = Result<Response, Error>;
 
-fn risen(policy: Policy) -> World {
+fn upgraded_cluster(policy: Policy) -> World {
     let mut world = World::with_policy(1, policy);
-    world.rise();
+    world.finish_upgrade();
     world
 }
 
-fn write(world: &World, key: &'static str, content: Content, id: u128) -> Write {
+fn build_write(world: &World, key: &'static str, content: Content, id: u128) -> Write {
     Write {
         keyspace: world.keyspace(LOST),
         key: Bytes::from_static(key.as_bytes()),
@@ -45,19 +45,19 @@ fn write(world: &World, key: &'static str, content: Content, id: u128) -> Write 
     }
 }
 
-fn add(world: &World, id: u128) -> Write {
-    write(world, "count", Content::Add(1), id)
+fn build_increment(world: &World, id: u128) -> Write {
+    build_write(world, "count", Content::Add(1), id)
 }
 
-fn sent(world: &mut World, write: &Write) -> Outcome {
-    let answer = world.ask(LOST, Request::Write(write.clone()));
-    answer.unwrap_or(Err(Error::NoQuorum))
+fn send_write(world: &mut World, write: &Write) -> Outcome {
+    let response = world.request(LOST, Request::Write(write.clone()));
+    response.unwrap_or(Err(Error::NoQuorum))
 }
 
 /// Sends `write` until the zone returns a final result, retrying while the zone is unavailable.
-fn sent_until_judged(world: &mut World, write: &Write) -> Outcome {
+fn send_with_retries(world: &mut World, write: &Write) -> Outcome {
     for _ in 0..1_000 {
-        match sent(world, write) {
+        match send_write(world, write) {
             Err(
                 Error::DiskLost
                 | Error::NotAdmitted
@@ -65,7 +65,7 @@ fn sent_until_judged(world: &mut World, write: &Write) -> Outcome {
                 | Error::Quarantined
                 | Error::NotLeader { .. },
             ) => world.run(TICK_MS),
-            judged => return judged,
+            result => return result,
         }
     }
     panic!("never judged");
@@ -75,7 +75,7 @@ fn is_repeated(outcome: &Outcome) -> bool {
     matches!(outcome, Ok(Response::Written(receipt)) if receipt.repeated)
 }
 
-fn acquire(world: &World, keyspace: KeyspaceId, owner: u128, wait: bool) -> Request {
+fn acquire_request(world: &World, keyspace: KeyspaceId, owner: u128, wait: bool) -> Request {
     Request::LeaseAcquire(LeaseAcquire {
         keyspace,
         name: Bytes::from_static(b"job"),
@@ -89,18 +89,18 @@ fn acquire(world: &World, keyspace: KeyspaceId, owner: u128, wait: bool) -> Requ
 }
 
 fn lock(world: &mut World, owner: u128) -> Result<LeaseRef, Error> {
-    let request = acquire(world, world.keyspace(LOST), owner, false);
-    let answer = world.ask_for(LOST, request, 2_000)?;
-    let Response::LeaseHeld(holding) = answer else {
-        panic!("another answer: {answer:?}")
+    let request = acquire_request(world, world.keyspace(LOST), owner, false);
+    let response = world.request_within(LOST, request, 2_000)?;
+    let Response::LeaseHeld(holding) = response else {
+        panic!("another answer: {response:?}")
     };
     Ok(holding.lease)
 }
 
 /// Asserts that an acquisition was rejected because leases were lost, and returns the time until
 /// which a client may still hold the lease.
-fn held_until(refused: Result<LeaseRef, Error>) -> u64 {
-    match refused {
+fn expect_grace_period(rejected: Result<LeaseRef, Error>) -> u64 {
+    match rejected {
         Err(error @ Error::LeasesForgotten { until_ms, .. }) => {
             assert_eq!(error.reason(), "LEASE_HELD", "what older clients know");
             until_ms
@@ -109,17 +109,17 @@ fn held_until(refused: Result<LeaseRef, Error>) -> u64 {
     }
 }
 
-fn unlock(world: &mut World, zone: Option<ZoneId>) -> Outcome {
+fn free_leases(world: &mut World, zone: Option<ZoneId>) -> Outcome {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        ask: AlterAsk::FreeLeases { zone },
-        near: ZoneId(2),
+        request: AlterRequest::FreeLeases { zone },
+        local_zone: ZoneId(2),
     }));
-    world.ask_for(OTHER, request, 2_000)
+    world.request_within(OTHER, request, 2_000)
 }
 
 /// Runs until the zone has rebuilt its data from the other zones.
-fn refilled(world: &mut World) {
+fn run_until_rebuilt(world: &mut World) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
         if world.get(LOST, "count", ReadLevel::Linearizable).is_ok() {
@@ -129,155 +129,162 @@ fn refilled(world: &mut World) {
     panic!("it never has everything back");
 }
 
-fn number(world: &World, node: usize) -> i64 {
-    Tally::of(&world.siblings(node, "count")).number()
+fn counter_value(world: &World, node: usize) -> i64 {
+    CounterState::from_siblings(&world.siblings(node, "count")).number()
 }
 
 #[test]
-fn an_add_from_before_the_disk_was_lost_is_not_done_again() {
-    let mut world = risen(Policy::default());
-    let before = add(&world, 1_001);
-    assert!(sent(&mut world, &before).is_ok());
+fn increment_from_before_a_disk_loss_is_not_applied_twice() {
+    let mut world = upgraded_cluster(Policy::default());
+    let before = build_increment(&world, 1_001);
+    assert!(send_write(&mut world, &before).is_ok());
     world.run(2_000);
-    world.restore(LOST, MemoryEngine::new());
-    let judged = sent_until_judged(&mut world, &before);
+    world.replace_disk(LOST, MemoryEngine::new());
+    let result = send_with_retries(&mut world, &before);
     assert!(
-        is_repeated(&judged)
-            || judged
+        is_repeated(&result)
+            || result
                 == Err(Error::OutcomeUnknown {
                     op_id: before.op_id
                 }),
-        "{judged:?}"
+        "{result:?}"
     );
-    let since = add(&world, 1_002);
+    let after = build_increment(&world, 1_002);
     assert!(
-        sent_until_judged(&mut world, &since).is_ok(),
+        send_with_retries(&mut world, &after).is_ok(),
         "new ones are taken"
     );
-    refilled(&mut world);
+    run_until_rebuilt(&mut world);
     assert!(
-        is_repeated(&sent(&mut world, &before)),
+        is_repeated(&send_write(&mut world, &before)),
         "others have told what became of it"
     );
     world.run(5_000);
     for node in 0..3 {
-        assert_eq!(number(&world, node), 2, "zone {node}");
+        assert_eq!(counter_value(&world, node), 2, "zone {node}");
     }
 }
 
 #[test]
-fn a_put_from_before_does_not_come_back_beside_what_replaced_it() {
-    let mut world = risen(Policy::default());
-    let first = write(
+fn retried_put_from_before_a_disk_loss_does_not_reappear_as_a_sibling() {
+    let mut world = upgraded_cluster(Policy::default());
+    let first = build_write(
         &world,
         "k",
         Content::Value(Bytes::from_static(b"first")),
         1_001,
     );
-    assert!(sent(&mut world, &first).is_ok());
+    assert!(send_write(&mut world, &first).is_ok());
     world.run(1_000);
     world.write(LOST, "k", "second").unwrap();
     world.run(2_000);
     // Replication from the other zones resumes later, so no data has been recovered when the retry
     // arrives.
-    world.restore(LOST, MemoryEngine::new());
-    drop(sent_until_judged(&mut world, &first));
+    world.replace_disk(LOST, MemoryEngine::new());
+    drop(send_with_retries(&mut world, &first));
     world.run(20_000);
-    assert_eq!(world.everywhere("k"), ["second"]);
+    assert_eq!(world.converged_values("k"), ["second"]);
 }
 
 #[test]
-fn what_came_after_the_copy_of_a_store_is_not_done_again() {
-    let mut world = risen(Policy::default());
+fn increment_missing_from_an_old_store_copy_is_not_applied_twice() {
+    let mut world = upgraded_cluster(Policy::default());
     world.write(LOST, "k", "old").unwrap();
     world.run(1_000);
     let copy = world.nodes[LOST].engine.durable_copy();
-    let since = add(&world, 1_001);
-    assert!(sent(&mut world, &since).is_ok());
+    let after_copy = build_increment(&world, 1_001);
+    assert!(send_write(&mut world, &after_copy).is_ok());
     world.run(2_000);
-    world.restore(LOST, copy);
-    let judged = sent_until_judged(&mut world, &since);
+    world.replace_disk(LOST, copy);
+    let result = send_with_retries(&mut world, &after_copy);
     assert!(
-        is_repeated(&judged) || judged == Err(Error::OutcomeUnknown { op_id: since.op_id }),
-        "{judged:?}"
+        is_repeated(&result)
+            || result
+                == Err(Error::OutcomeUnknown {
+                    op_id: after_copy.op_id
+                }),
+        "{result:?}"
     );
     world.run(20_000);
     for node in 0..3 {
-        assert_eq!(number(&world, node), 1, "zone {node}");
+        assert_eq!(counter_value(&world, node), 1, "zone {node}");
     }
-    assert!(is_repeated(&sent(&mut world, &since)));
+    assert!(is_repeated(&send_write(&mut world, &after_copy)));
 }
 
 #[test]
-fn a_lock_that_somebody_may_hold_is_given_to_nobody_until_it_is_over() {
-    let mut world = risen(Policy::default());
+fn lock_that_may_still_be_held_is_not_granted_during_the_grace_period() {
+    let mut world = upgraded_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
-    world.restore(LOST, MemoryEngine::new());
-    refilled(&mut world);
-    let until_ms = held_until(lock(&mut world, 2));
-    let left_ms = until_ms - world.now().wall_ms;
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_rebuilt(&mut world);
+    let until_ms = expect_grace_period(lock(&mut world, 2));
+    let remaining_ms = until_ms - world.now().wall_ms;
     assert!(
-        (LEASE_TTL_MS_MAX - 30_000..=LEASE_TTL_MS_MAX).contains(&left_ms),
-        "{left_ms}"
+        (LEASE_TTL_MS_MAX - 30_000..=LEASE_TTL_MS_MAX).contains(&remaining_ms),
+        "{remaining_ms}"
     );
     // A request that is willing to wait is not granted the lease either.
-    let request = acquire(&world, world.keyspace(LOST), 3, true);
-    let waited = world.ask_for(LOST, request, 5_000);
+    let request = acquire_request(&world, world.keyspace(LOST), 3, true);
+    let waited = world.request_within(LOST, request, 5_000);
     assert_eq!(waited.unwrap_err().reason(), "LEASE_HELD");
-    world.ms += left_ms;
+    world.ms += remaining_ms;
     world.run(5_000);
     lock(&mut world, 2).unwrap();
-    assert_eq!(unlock(&mut world, None), Ok(Response::LeasesFreed(vec![])));
+    assert_eq!(
+        free_leases(&mut world, None),
+        Ok(Response::LeasesFreed(vec![]))
+    );
 }
 
 #[test]
-fn a_restart_and_a_second_loss_begin_the_wait_anew() {
-    let mut world = risen(Policy::default());
+fn restart_or_second_disk_loss_restarts_the_grace_period() {
+    let mut world = upgraded_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
-    world.restore(LOST, MemoryEngine::new());
-    refilled(&mut world);
-    let first_ms = held_until(lock(&mut world, 2));
-    for lose in [false, true] {
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_rebuilt(&mut world);
+    let first_ms = expect_grace_period(lock(&mut world, 2));
+    for lose_disk in [false, true] {
         world.ms += LEASE_TTL_MS_MAX / 2;
-        if lose {
-            world.restore(LOST, MemoryEngine::new());
+        if lose_disk {
+            world.replace_disk(LOST, MemoryEngine::new());
         } else {
             world.restart(LOST);
         }
         world.run(5_000);
-        refilled(&mut world);
-        let until_ms = held_until(lock(&mut world, 2));
+        run_until_rebuilt(&mut world);
+        let until_ms = expect_grace_period(lock(&mut world, 2));
         assert!(until_ms >= first_ms + LEASE_TTL_MS_MAX / 2);
     }
 }
 
 #[test]
-fn an_operator_who_knows_that_nobody_holds_a_lock_ends_the_wait() {
-    let mut world = risen(Policy::default());
+fn operator_can_end_the_grace_period() {
+    let mut world = upgraded_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
-    world.restore(LOST, MemoryEngine::new());
-    refilled(&mut world);
-    held_until(lock(&mut world, 2));
-    let elsewhere = unlock(&mut world, Some(ZoneId(2)));
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_rebuilt(&mut world);
+    expect_grace_period(lock(&mut world, 2));
+    let elsewhere = free_leases(&mut world, Some(ZoneId(2)));
     assert_eq!(elsewhere, Ok(Response::LeasesFreed(vec![])));
-    held_until(lock(&mut world, 2));
-    let freed = unlock(&mut world, None);
+    expect_grace_period(lock(&mut world, 2));
+    let freed = free_leases(&mut world, None);
     assert_eq!(freed, Ok(Response::LeasesFreed(vec![ZoneId(1)])));
     lock(&mut world, 2).unwrap();
 }
 
 #[test]
-fn a_lock_taken_since_the_store_was_copied_is_given_to_nobody_else() {
-    let mut world = risen(Policy::default());
+fn lock_missing_from_an_old_store_copy_is_not_granted_again() {
+    let mut world = upgraded_cluster(Policy::default());
     let copy = world.nodes[LOST].engine.durable_copy();
     lock(&mut world, 1).unwrap();
     world.run(1_000);
-    world.restore(LOST, copy);
+    world.replace_disk(LOST, copy);
     for _ in 0..200 {
         match lock(&mut world, 2) {
             Err(error) if error.is_retryable() => world.run(TICK_MS),
-            judged => {
-                held_until(judged);
+            result => {
+                expect_grace_period(result);
                 return;
             }
         }
@@ -286,114 +293,114 @@ fn a_lock_taken_since_the_store_was_copied_is_given_to_nobody_else() {
 }
 
 #[test]
-fn a_lock_of_a_keyspace_that_the_copy_does_not_know_is_given_to_nobody_else() {
-    let mut world = risen(Policy::default());
+fn lock_in_a_keyspace_missing_from_an_old_store_copy_is_not_granted_again() {
+    let mut world = upgraded_cluster(Policy::default());
     let copy = world.nodes[LOST].engine.durable_copy();
-    let keyspace = create(&mut world, "since");
+    let keyspace = create_keyspace(&mut world, "since");
     world.run(3_000);
-    let request = acquire(&world, keyspace, 1, false);
-    world.ask_for(LOST, request, 2_000).unwrap();
+    let request = acquire_request(&world, keyspace, 1, false);
+    world.request_within(LOST, request, 2_000).unwrap();
     world.run(2_000);
-    world.restore(LOST, copy);
+    world.replace_disk(LOST, copy);
     world.run(10_000);
-    let request = acquire(&world, keyspace, 2, false);
-    let refused = world.ask_for(LOST, request, 2_000);
+    let request = acquire_request(&world, keyspace, 2, false);
+    let rejected = world.request_within(LOST, request, 2_000);
     assert!(
-        matches!(refused, Err(Error::LeasesForgotten { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(Error::LeasesForgotten { .. })),
+        "{rejected:?}"
     );
 }
 
 /// If the old copy were mirrored, the writes acknowledged since the copy was taken would be lost
 /// from the mirrors too.
 #[test]
-fn a_home_on_an_old_copy_serves_nobody_and_leaves_its_mirrors_as_they_are() {
-    for is_known in [true, false] {
-        let mut world = risen(if is_known {
-            mirrored()
+fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged() {
+    for is_snapshot_in_copy in [true, false] {
+        let mut world = upgraded_cluster(if is_snapshot_in_copy {
+            snapshot_policy()
         } else {
             Policy::default()
         });
         let copy = world.nodes[LOST].engine.durable_copy();
-        if !is_known {
+        if !is_snapshot_in_copy {
             let alter = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
                 name: "default".to_owned(),
-                ask: AlterAsk::Change(PolicyChange {
+                request: AlterRequest::Change(PolicyChange {
                     mode: Some(Mode::Snapshot),
                     home: Some(ZoneId(1)),
                     interval_ms: Some(500),
                     ..PolicyChange::default()
                 }),
-                near: ZoneId(1),
+                local_zone: ZoneId(1),
             }));
-            world.ask_for(LOST, alter, 2_000).unwrap();
+            world.request_within(LOST, alter, 2_000).unwrap();
             world.run(20_000);
         }
         world.write(LOST, "k", "since").unwrap();
         world.run(3_000);
-        world.restore(LOST, copy);
+        world.replace_disk(LOST, copy);
         world.run(20_000);
-        let own = world.get(LOST, "k", ReadLevel::Linearizable);
-        assert_eq!(own, Err(Error::DiskLost), "{is_known}");
+        let home = world.get(LOST, "k", ReadLevel::Linearizable);
+        assert_eq!(home, Err(Error::DiskLost), "{is_snapshot_in_copy}");
         let mirror = world.get(OTHER, "k", ReadLevel::Eventual);
-        assert_eq!(mirror.unwrap(), ["since"], "{is_known}");
+        assert_eq!(mirror.unwrap(), ["since"], "{is_snapshot_in_copy}");
     }
 }
 
-fn create(world: &mut World, name: &str) -> KeyspaceId {
+fn create_keyspace(world: &mut World, name: &str) -> KeyspaceId {
     let create = KeyspaceCreate {
         name: name.to_owned(),
         shards: Some(1),
         policy: Policy::default(),
-        near: ZoneId(2),
+        local_zone: ZoneId(2),
     };
-    match world.ask_for(OTHER, Request::KeyspaceCreate(Box::new(create)), 2_000) {
+    match world.request_within(OTHER, Request::KeyspaceCreate(Box::new(create)), 2_000) {
         Ok(Response::KeyspaceCreated(id)) => id,
         other => panic!("not created: {other:?}"),
     }
 }
 
 #[test]
-fn a_keyspace_in_which_nobody_has_taken_a_lock_does_not_wait() {
-    let mut world = risen(Policy::default());
-    let before = create(&mut world, "before");
+fn keyspace_that_never_had_a_lock_has_no_grace_period() {
+    let mut world = upgraded_cluster(Policy::default());
+    let before = create_keyspace(&mut world, "before");
     world.run(1_000);
     world.nodes[LOST].core = None;
     world.run(10_000);
-    let meanwhile = create(&mut world, "meanwhile");
-    world.restore(LOST, MemoryEngine::new());
-    refilled(&mut world);
+    let meanwhile = create_keyspace(&mut world, "meanwhile");
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_rebuilt(&mut world);
     world.run(5_000);
     for keyspace in [before, meanwhile] {
-        let request = acquire(&world, keyspace, 1, false);
-        let taken = world.ask_for(LOST, request, 2_000);
-        assert!(matches!(taken, Ok(Response::LeaseHeld(_))), "{taken:?}");
+        let request = acquire_request(&world, keyspace, 1, false);
+        let granted = world.request_within(LOST, request, 2_000);
+        assert!(matches!(granted, Ok(Response::LeaseHeld(_))), "{granted:?}");
     }
     // The zone has now granted a lease, so a second disk loss has a lease to lose.
-    world.restore(LOST, MemoryEngine::new());
-    refilled(&mut world);
+    world.replace_disk(LOST, MemoryEngine::new());
+    run_until_rebuilt(&mut world);
     world.run(5_000);
-    let request = acquire(&world, before, 2, false);
-    let refused = world.ask_for(LOST, request, 2_000);
+    let request = acquire_request(&world, before, 2, false);
+    let rejected = world.request_within(LOST, request, 2_000);
     assert!(
-        matches!(refused, Err(Error::LeasesForgotten { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(Error::LeasesForgotten { .. })),
+        "{rejected:?}"
     );
 }
 
 #[test]
-fn a_zone_that_is_cut_off_gives_the_first_lock_of_a_keyspace_all_the_same() {
-    let mut world = risen(Policy::default());
-    let keyspace = create(&mut world, "cut");
+fn isolated_zone_still_grants_the_first_lock_of_a_keyspace() {
+    let mut world = upgraded_cluster(Policy::default());
+    let keyspace = create_keyspace(&mut world, "cut");
     world.run(1_000);
-    world.cut[LOST] = true;
+    world.isolated[LOST] = true;
     world.run(5_000);
-    let request = acquire(&world, keyspace, 1, false);
-    let taken = world.ask_for(LOST, request, 3_000);
-    assert!(matches!(taken, Ok(Response::LeaseHeld(_))), "{taken:?}");
+    let request = acquire_request(&world, keyspace, 1, false);
+    let granted = world.request_within(LOST, request, 3_000);
+    assert!(matches!(granted, Ok(Response::LeaseHeld(_))), "{granted:?}");
 }
 
-fn mirrored() -> Policy {
+fn snapshot_policy() -> Policy {
     Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
@@ -405,25 +412,25 @@ fn mirrored() -> Policy {
 /// Lets the mirrors catch up, isolates the home zone, and promotes another zone in its place.
 fn promote(world: &mut World) {
     world.run(3_000);
-    world.cut[LOST] = true;
+    world.isolated[LOST] = true;
     world.run(10_000);
     let promote = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        ask: AlterAsk::Promote {
+        request: AlterRequest::Promote {
             zone: ZoneId(2),
             force: true,
         },
-        near: ZoneId(2),
+        local_zone: ZoneId(2),
     }));
-    world.ask_for(OTHER, promote, 2_000).unwrap();
+    world.request_within(OTHER, promote, 2_000).unwrap();
     world.run(20_000);
 }
 
 #[test]
-fn a_put_from_before_a_promotion_does_not_undo_what_had_replaced_it() {
-    let mut world = risen(mirrored());
+fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
+    let mut world = upgraded_cluster(snapshot_policy());
     let put = |world: &World, text: &'static str, id| {
-        write(
+        build_write(
             world,
             "k",
             Content::Value(Bytes::from_static(text.as_bytes())),
@@ -431,36 +438,36 @@ fn a_put_from_before_a_promotion_does_not_undo_what_had_replaced_it() {
         )
     };
     let first = put(&world, "first", 2_001);
-    assert!(sent(&mut world, &first).is_ok());
+    assert!(send_write(&mut world, &first).is_ok());
     world.run(1_000);
     let second = put(&world, "second", 2_002);
-    assert!(sent(&mut world, &second).is_ok());
+    assert!(send_write(&mut world, &second).is_ok());
     promote(&mut world);
-    let again = |world: &mut World, write: Write| {
+    let retry = |world: &mut World, write: Write| {
         let keyspace = world.keyspace(OTHER);
         let write = Write { keyspace, ..write };
-        world.ask_for(OTHER, Request::Write(write), 2_000)
+        world.request_within(OTHER, Request::Write(write), 2_000)
     };
     let op_id = first.op_id;
     assert_eq!(
-        again(&mut world, first),
+        retry(&mut world, first),
         Err(Error::OutcomeUnknown { op_id })
     );
-    assert!(is_repeated(&again(&mut world, second)));
+    assert!(is_repeated(&retry(&mut world, second)));
     let read = world.get(OTHER, "k", ReadLevel::Linearizable);
     assert_eq!(read.unwrap(), ["second"]);
 }
 
 #[test]
-fn a_home_that_was_promoted_does_not_give_the_locks_of_the_one_that_is_gone() {
-    let mut world = risen(mirrored());
+fn promoted_zone_does_not_grant_locks_held_in_the_old_home_zone() {
+    let mut world = upgraded_cluster(snapshot_policy());
     lock(&mut world, 1).unwrap();
     world.write(LOST, "k", "v").unwrap();
     promote(&mut world);
-    let request = acquire(&world, world.keyspace(OTHER), 2, false);
-    let refused = world.ask_for(OTHER, request, 2_000);
+    let request = acquire_request(&world, world.keyspace(OTHER), 2, false);
+    let rejected = world.request_within(OTHER, request, 2_000);
     assert!(
-        matches!(refused, Err(Error::LeasesForgotten { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(Error::LeasesForgotten { .. })),
+        "{rejected:?}"
     );
 }

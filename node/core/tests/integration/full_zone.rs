@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::fitness::Fitness;
-use meridian_core::api::request::{Answer, Query, Request, Response, Write};
+use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
@@ -16,9 +16,9 @@ use crate::three_zones::World;
 const FULL: usize = 0;
 const OTHER: usize = 1;
 
-fn is(world: &mut World, fitness: Fitness) {
+fn set_condition(world: &mut World, condition: NodeCondition) {
     let node = NodeId(u64::try_from(FULL).unwrap() + 1);
-    world.input(FULL, Input::Fitness { node, fitness });
+    world.input(FULL, Input::NodeCondition { node, condition });
 }
 
 /// Resolves a conflict in the full zone by replacing all siblings of `key` with `value`.
@@ -27,7 +27,7 @@ fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error>
     let query = Query::Get { key: key.clone() };
     let engine = &*world.nodes[FULL].engine;
     let found = meridian_core::reads::serve(engine, world.keyspace(FULL), 1, &query);
-    let Answer::Key(set) = found.unwrap() else {
+    let ReadResult::Key(set) = found.unwrap() else {
         panic!("another answer")
     };
     let write = Write {
@@ -41,19 +41,19 @@ fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error>
         },
         expires_at_ms: None,
     };
-    world.ask(FULL, Request::Write(write)).unwrap()
+    world.request(FULL, Request::Write(write)).unwrap()
 }
 
 #[test]
-fn a_zone_without_room_takes_deletes_and_what_resolves_a_conflict_with_less() {
+fn zone_low_on_space_accepts_only_deletes_and_conflict_resolutions_that_shrink_a_key() {
     let mut world = World::new(1);
-    world.cut[FULL] = true;
+    world.isolated[FULL] = true;
     world.write(FULL, "k", "here").unwrap();
     world.write(OTHER, "k", "there").unwrap();
-    world.cut[FULL] = false;
+    world.isolated[FULL] = false;
     world.run(5_000);
-    assert_eq!(world.everywhere("k"), ["here", "there"]);
-    is(&mut world, Fitness::Low);
+    assert_eq!(world.converged_values("k"), ["here", "there"]);
+    set_condition(&mut world, NodeCondition::DiskLow);
     assert_eq!(world.write(FULL, "new", "v"), Err(Error::DiskFull));
     assert_eq!(
         resolve(&mut world, "k", "here and there"),
@@ -61,24 +61,24 @@ fn a_zone_without_room_takes_deletes_and_what_resolves_a_conflict_with_less() {
     );
     assert!(resolve(&mut world, "k", "here").is_ok());
     world.run(5_000);
-    assert_eq!(world.everywhere("k"), ["here"]);
+    assert_eq!(world.converged_values("k"), ["here"]);
     assert_eq!(resolve(&mut world, "k", ""), Err(Error::DiskFull));
     assert!(world.delete(FULL, "k").is_ok());
 }
 
 #[test]
-fn writes_of_other_zones_arrive_until_the_last_reserve_and_the_rest_once_there_is_room() {
+fn replication_pauses_only_when_the_disk_is_full_and_resumes_once_space_is_free() {
     let mut world = World::new(1);
-    is(&mut world, Fitness::Low);
+    set_condition(&mut world, NodeCondition::DiskLow);
     world.write(OTHER, "k", "1").unwrap();
     world.run(5_000);
-    assert_eq!(world.everywhere("k"), ["1"]);
-    is(&mut world, Fitness::Full);
+    assert_eq!(world.converged_values("k"), ["1"]);
+    set_condition(&mut world, NodeCondition::DiskFull);
     world.write(OTHER, "k", "2").unwrap();
     world.run(5_000);
     assert_eq!(world.siblings(FULL, "k")[0].content.value().unwrap(), "1");
-    is(&mut world, Fitness::Fit);
+    set_condition(&mut world, NodeCondition::Healthy);
     world.run(5_000);
-    assert_eq!(world.everywhere("k"), ["2"]);
-    world.same_digests();
+    assert_eq!(world.converged_values("k"), ["2"]);
+    world.assert_equal_digests();
 }

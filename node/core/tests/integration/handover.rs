@@ -6,14 +6,16 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
 };
 use meridian_core::api::transaction::{Action, Transaction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Alter, Mode, Policy, PolicyChange};
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::limits::{COMPARE_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, LEASE_NAME_BYTES_MAX};
-use meridian_core::store::keys::{Place, ShardMetaKey};
+use meridian_core::limits::{
+    ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, LEASE_NAME_BYTES_MAX,
+};
+use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use meridian_core::{Error, Input};
 
 use crate::three_zones::{TICK_MS, World, ZONES};
@@ -24,7 +26,7 @@ const TTL_MS: u64 = 20_000;
 /// One key in each of the two shards.
 const KEYS: [&str; 2] = ["a", "b"];
 
-fn text(text: &str) -> Bytes {
+fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
@@ -43,7 +45,7 @@ fn policy(mode: Mode) -> Policy {
 
 fn cluster(mode: Mode) -> World {
     let mut world = World::with_policy(SHARDS, policy(mode));
-    world.rise();
+    world.finish_upgrade();
     world
 }
 
@@ -64,7 +66,7 @@ fn to_zones(zones: &[u16]) -> PolicyChange {
 
 /// Returns every change of mode as `(from, to)`. The pair from `Snapshot` to `Snapshot` is a
 /// failover.
-fn all_moves() -> impl Iterator<Item = (Mode, Mode)> {
+fn all_mode_changes() -> impl Iterator<Item = (Mode, Mode)> {
     let modes = [Mode::Async, Mode::Sync, Mode::Snapshot];
     let pairs = modes
         .into_iter()
@@ -73,18 +75,18 @@ fn all_moves() -> impl Iterator<Item = (Mode, Mode)> {
 }
 
 impl World {
-    fn call(&mut self, node: usize, request: Request) -> Result<Response, Error> {
-        self.ask_for(node, Request::AtHome(Box::new(request)), 2_000)
+    fn request_at_home(&mut self, node: usize, request: Request) -> Result<Response, Error> {
+        self.request_within(node, Request::AtHome(Box::new(request)), 2_000)
     }
 
-    fn start_alter(&mut self, ask: AlterAsk) {
+    fn start_alter(&mut self, action: AlterRequest) {
         let alter = KeyspaceAlter {
             name: "default".to_owned(),
-            ask,
-            near: ZoneId(1),
+            request: action,
+            local_zone: ZoneId(1),
         };
         let request = Request::KeyspaceAlter(Box::new(alter));
-        self.ask_for(1, request, 2_000).unwrap();
+        self.request_within(1, request, 2_000).unwrap();
     }
 
     fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
@@ -100,11 +102,11 @@ impl World {
     fn finish_alter(&mut self) {
         let old = self.keyspace(0);
         self.run_until(|world| (0..ZONES).all(|node| world.keyspace(node) != old));
-        assert_eq!(self.damage, [""; 0]);
+        assert_eq!(self.damage_reports, [""; 0]);
     }
 
     fn alter(&mut self, change: PolicyChange) {
-        self.start_alter(AlterAsk::Change(change));
+        self.start_alter(AlterRequest::Change(change));
         self.finish_alter();
     }
 
@@ -114,11 +116,11 @@ impl World {
     }
 
     fn is_sealed(&self, node: usize, keyspace: KeyspaceId, shard: u16) -> bool {
-        let place = Place {
+        let prefix = ShardPrefix {
             keyspace,
             shard: ShardId(shard),
         };
-        let meta = ShardMetaKey::newest(&*self.nodes[node].engine, place).unwrap();
+        let meta = ShardMetaKey::load_latest(&*self.nodes[node].engine, prefix).unwrap();
         meta.is_some_and(|meta| meta.is_sealed())
     }
 
@@ -132,36 +134,36 @@ impl World {
     fn acquire(&mut self, node: usize, name: &str, owner: u128) -> Result<LeaseRef, Error> {
         let acquire = LeaseAcquire {
             keyspace: self.keyspace(node),
-            name: text(name),
+            name: to_bytes(name),
             ttl_ms: TTL_MS,
             op_id: self.op_id(owner),
             wait: false,
         };
-        let response = self.call(node, Request::LeaseAcquire(acquire))?;
-        let Response::LeaseHeld(holding) = response else {
+        let response = self.request_at_home(node, Request::LeaseAcquire(acquire))?;
+        let Response::LeaseHeld(grant) = response else {
             panic!("unexpected response: {response:?}")
         };
-        Ok(holding.lease)
+        Ok(grant.lease)
     }
 
     fn renew(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
         let (keyspace, lease) = (self.keyspace(node), lease.clone());
-        self.call(node, Request::LeaseRenew { keyspace, lease })
+        self.request_at_home(node, Request::LeaseRenew { keyspace, lease })
             .map(drop)
     }
 
     fn release(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
         let (keyspace, lease) = (self.keyspace(node), lease.clone());
-        self.call(node, Request::LeaseEnd { keyspace, lease })
+        self.request_at_home(node, Request::LeaseEnd { keyspace, lease })
             .map(drop)
     }
 
     fn attach(&mut self, node: usize, lease: &LeaseRef, key: &str) {
-        let Request::Write(write) = self.request_to_write(node, key, "attached") else {
+        let Request::Write(write) = self.write_request(node, key, "attached") else {
             panic!("not a write")
         };
         let lease = lease.clone();
-        self.call(node, Request::LeasedWrite { lease, write })
+        self.request_at_home(node, Request::LeasedWrite { lease, write })
             .unwrap();
     }
 
@@ -175,8 +177,8 @@ impl World {
         value: &str,
     ) -> Result<bool, Error> {
         let write = |key: &&str| Action::Write {
-            key: text(key),
-            content: Content::Value(text(value)),
+            key: to_bytes(key),
+            content: Content::Value(to_bytes(value)),
             intent: WriteIntent::Overwrite,
             expires_at_ms: None,
         };
@@ -187,7 +189,7 @@ impl World {
             then: keys.iter().map(write).collect(),
             otherwise: Vec::new(),
         };
-        let response = self.call(node, Request::Transact(Box::new(transaction)))?;
+        let response = self.request_at_home(node, Request::Transact(Box::new(transaction)))?;
         let Response::Transacted(done) = response else {
             panic!("unexpected response: {response:?}")
         };
@@ -202,10 +204,10 @@ impl World {
 }
 
 #[test]
-fn a_transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
-    for (from, to) in all_moves() {
+fn transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
+    for (from, to) in all_mode_changes() {
         let mut world = cluster(from);
-        world.start_alter(AlterAsk::Change(to_mode(to)));
+        world.start_alter(AlterRequest::Change(to_mode(to)));
         let old = world.keyspace(0);
         let mut committed = Vec::new();
         for id in 0.. {
@@ -238,9 +240,9 @@ fn a_transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
 }
 
 #[test]
-fn op_ids_and_leases_of_several_pages_arrive_completely() {
+fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
     let mut world = World::with_policy(1, policy(Mode::Snapshot));
-    world.rise();
+    world.finish_upgrade();
     let names: Vec<String> = (0..=HANDOVER_LEASE_BYTES_MAX / LEASE_NAME_BYTES_MAX)
         .map(|n| format!("{n:LEASE_NAME_BYTES_MAX$}"))
         .collect();
@@ -248,17 +250,17 @@ fn op_ids_and_leases_of_several_pages_arrive_completely() {
         .iter()
         .map(|name| world.acquire(0, name, 1).unwrap())
         .collect();
-    world.start_alter(AlterAsk::Change(to_mode(Mode::Sync)));
+    world.start_alter(AlterRequest::Change(to_mode(Mode::Sync)));
     // The successor's first anti-entropy round copies the op ids that exist by then, so these
     // commit after it.
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
-    let op_ids = (0..=COMPARE_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
+    let op_ids = (0..=ANTI_ENTROPY_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
     let op_ids: Vec<OpId> = op_ids.collect();
     for op_id in &op_ids {
         assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(false));
     }
     world.finish_alter();
-    for op_id in op_ids.iter().step_by(COMPARE_OP_IDS_MAX / 16) {
+    for op_id in op_ids.iter().step_by(ANTI_ENTROPY_OP_IDS_MAX / 16) {
         assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(true));
     }
     for lease in &leases {
@@ -267,7 +269,7 @@ fn op_ids_and_leases_of_several_pages_arrive_completely() {
 }
 
 #[test]
-fn a_transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_the_clock() {
+fn transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_the_clock() {
     for ahead_ms in [0, 3_600_000] {
         let mut world = cluster(Mode::Snapshot);
         let stamped = |world: &World, id| OpId {
@@ -279,9 +281,9 @@ fn a_transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_o
         world.run(5_000);
         let issued_ms = stamped(&world, 0).stamp_ms;
         for node in &mut world.nodes {
-            node.core.as_mut().unwrap().stamps_are(issued_ms);
+            node.core.as_mut().unwrap().set_op_id_stamp(issued_ms);
         }
-        world.start_alter(AlterAsk::Promote {
+        world.start_alter(AlterRequest::Promote {
             zone: ZoneId(2),
             force: true,
         });
@@ -300,8 +302,8 @@ fn a_transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_o
 }
 
 #[test]
-fn no_zone_grants_a_held_lease_until_its_ttl_has_passed_after_the_move() {
-    for (from, to) in all_moves() {
+fn no_zone_grants_a_held_lease_until_its_ttl_has_passed_after_the_alter() {
+    for (from, to) in all_mode_changes() {
         let mut world = cluster(from);
         let held = world.acquire(0, "job", 1).unwrap();
         world.alter(to_mode(to));
@@ -320,7 +322,7 @@ fn no_zone_grants_a_held_lease_until_its_ttl_has_passed_after_the_move() {
 }
 
 #[test]
-fn a_holder_keeps_its_lease_and_attached_keys_if_the_scope_is_unchanged() {
+fn holder_keeps_its_lease_and_attached_keys_if_the_scope_is_unchanged() {
     for (from, change) in [
         (Mode::Sync, to_mode(Mode::Snapshot)),
         (Mode::Snapshot, to_mode(Mode::Snapshot)),
@@ -360,7 +362,7 @@ fn holders_cannot_renew_or_release_a_lease_whose_scope_changed() {
 }
 
 #[test]
-fn a_lease_of_a_removed_zone_still_blocks_when_the_zone_is_added_again() {
+fn lease_of_a_removed_zone_still_blocks_when_the_zone_is_added_again() {
     let mut world = cluster(Mode::Async);
     world.acquire(2, "job", 1).unwrap();
     world.alter(to_zones(&[1, 2]));
@@ -369,36 +371,38 @@ fn a_lease_of_a_removed_zone_still_blocks_when_the_zone_is_added_again() {
 }
 
 #[test]
-fn a_sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() {
+fn sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() {
     let mut world = cluster(Mode::Async);
     let released = world.acquire(0, "released", 1).unwrap();
     world.attach(0, &released, KEYS[0]);
-    world.start_alter(AlterAsk::Change(to_zones(&[1, 2])));
+    world.start_alter(AlterRequest::Change(to_zones(&[1, 2])));
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
     // The third zone cannot seal, so the round is abandoned after the first zone has adopted its
     // own leases.
-    world.cut[2] = true;
+    world.isolated[2] = true;
     world.run_until(|world| (0..SHARDS).all(|shard| world.is_sealed(0, world.keyspace(0), shard)));
     assert_eq!(world.renew(0, &released), Err(Error::KeyspaceMoving));
     world.run(10_000);
     assert_eq!(world.values()[0], ["attached"]);
     world.release(0, &released).unwrap();
     let held = world.acquire(0, "held", 1).unwrap();
-    world.cut[2] = false;
+    world.isolated[2] = false;
     world.finish_alter();
     assert_eq!(world.renew(0, &held), Ok(()));
     assert_eq!(world.renew(0, &released), Err(Error::LeaseLost));
 }
 
 #[test]
-fn a_round_that_began_before_the_upgrade_finished_starts_again_with_the_handover() {
+fn sealing_round_started_before_the_upgrade_finished_restarts_with_the_handover() {
     let mut world = World::with_policy(SHARDS, policy(Mode::Async));
     world.acquire(0, "job", 1).unwrap();
-    world.start_alter(AlterAsk::Change(to_mode(Mode::Sync)));
+    world.start_alter(AlterRequest::Change(to_mode(Mode::Sync)));
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
     let (old, round) = (world.keyspace(0), world.alter_state().unwrap().sealing);
     world.announce_release();
-    world.ask_for(0, Request::UpgradeFinish, 1_000).unwrap();
+    world
+        .request_within(0, Request::UpgradeFinish, 1_000)
+        .unwrap();
     assert_ne!(world.alter_state().unwrap().sealing, round);
     world.run_until(|world| world.keyspace(1) != old);
     assert_eq!(world.acquire(1, "job", 2), Err(Error::LeaseHeld));
@@ -406,9 +410,9 @@ fn a_round_that_began_before_the_upgrade_finished_starts_again_with_the_handover
 
 /// Delivers messages one at a time until a node satisfies `predicate`, and returns that node. Ticks
 /// whenever no message is left.
-fn step_until(world: &mut World, find: impl Fn(&World, usize) -> bool) -> usize {
+fn step_until(world: &mut World, predicate: impl Fn(&World, usize) -> bool) -> usize {
     for _ in 0..100_000 {
-        if let Some(node) = (0..ZONES).find(|node| find(world, *node)) {
+        if let Some(node) = (0..ZONES).find(|node| predicate(world, *node)) {
             return node;
         }
         if !world.deliver_one() {
@@ -422,38 +426,38 @@ fn step_until(world: &mut World, find: impl Fn(&World, usize) -> bool) -> usize 
 }
 
 #[test]
-fn a_new_leader_serves_no_read_past_a_seal_that_it_applies_after_the_read_arrived() {
+fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
     let mut world = World::with_policy(1, policy(Mode::Sync));
-    world.rise();
+    world.finish_upgrade();
     let keyspace = world.keyspace(0);
-    world.start_alter(AlterAsk::Change(to_mode(Mode::Async)));
+    world.start_alter(AlterRequest::Change(to_mode(Mode::Async)));
     // The leader has committed the `Seal`, and is partitioned before its followers learn of the
     // commit.
     let leader = step_until(&mut world, |world, node| world.is_sealed(node, keyspace, 0));
-    world.cut[leader] = true;
+    world.isolated[leader] = true;
     world.messages.retain(|(from, _, _)| *from != leader);
     let elected = step_until(&mut world, |world, node| {
         let core = world.nodes[node].core.as_ref().unwrap();
-        let leads =
-            core.leader_of(keyspace, ShardId(0)).map(|id| id.0) == u64::try_from(node + 1).ok();
-        node != leader && leads
+        let is_leader =
+            core.shard_leader(keyspace, ShardId(0)).map(|id| id.0) == u64::try_from(node + 1).ok();
+        node != leader && is_leader
     });
     assert!(!world.is_sealed(elected, keyspace, 0));
     let read = Read {
         keyspace,
         level: ReadLevel::Linearizable,
-        query: Query::Get { key: text("k") },
+        query: Query::Get { key: to_bytes("k") },
         session: None,
     };
-    let id = world.begin(elected, Request::Read(read));
-    assert_eq!(world.answer_to(id), Some(Err(Error::KeyspaceMoving)));
+    let id = world.submit(elected, Request::Read(read));
+    assert_eq!(world.take_response(id), Some(Err(Error::KeyspaceMoving)));
 }
 
 #[test]
-fn a_successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
+fn successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
     let mut world = cluster(Mode::Snapshot);
     world.acquire(0, "lock", 1).unwrap();
-    world.start_alter(AlterAsk::Promote {
+    world.start_alter(AlterRequest::Promote {
         zone: ZoneId(2),
         force: true,
     });
@@ -465,12 +469,12 @@ fn a_successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
         // request.
         let acquire = LeaseAcquire {
             keyspace: successor,
-            name: text("lock"),
+            name: to_bytes("lock"),
             ttl_ms: TTL_MS,
             op_id: world.op_id(2),
             wait: false,
         };
-        let result = world.ask_for(1, Request::LeaseAcquire(acquire), TICK_MS);
+        let result = world.request_within(1, Request::LeaseAcquire(acquire), TICK_MS);
         rejections.push(result.unwrap_err());
         world.run(TICK_MS);
     }

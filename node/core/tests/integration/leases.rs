@@ -10,12 +10,12 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::Notice;
-use meridian_core::api::request::{Answer, Query, Request, Response, Write};
+use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::reads::serve;
-use meridian_core::store::keys::{LeaseKey, Place};
+use meridian_core::store::keys::{LeaseKey, ShardPrefix};
 use meridian_core::{Core, Error, Input, Now, Outputs};
 use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
 
@@ -34,13 +34,13 @@ struct World {
     starts: u8,
     requests: u64,
     messages: VecDeque<(usize, usize, PeerMessage)>,
-    cut: [bool; NODES],
-    answers: BTreeMap<u64, Outcome>,
+    isolated: [bool; NODES],
+    responses: BTreeMap<u64, Outcome>,
     /// The damage that nodes have reported. `None` if the test expects none.
     damage_reports: Option<Vec<String>>,
 }
 
-fn text(text: &str) -> Bytes {
+fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
@@ -48,7 +48,7 @@ fn text(text: &str) -> Bytes {
 fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     LeaseAcquire {
         keyspace: KeyspaceId::DEFAULT,
-        name: text(name),
+        name: to_bytes(name),
         ttl_ms: 1_000,
         op_id: OpId {
             stamp_ms: number,
@@ -67,8 +67,8 @@ impl World {
             starts: 0,
             requests: 0,
             messages: VecDeque::new(),
-            cut: [false; NODES],
-            answers: BTreeMap::new(),
+            isolated: [false; NODES],
+            responses: BTreeMap::new(),
             damage_reports: None,
         };
         (0..NODES).for_each(|node| world.start(node));
@@ -99,11 +99,11 @@ impl World {
             self.engines[node]
                 .write(&turn.batch, turn.durability)
                 .unwrap();
-            core.wrote(now, &mut out);
+            core.on_batch_written(now, &mut out);
         }
         for (to, message) in out.messages.drain(..) {
             let to = cores::index(to);
-            if to == node || !(self.cut[node] || self.cut[to]) {
+            if to == node || !(self.isolated[node] || self.isolated[to]) {
                 self.messages.push_back((node, to, message));
             }
         }
@@ -113,16 +113,17 @@ impl World {
                 reports.expect(detail).push(detail.clone());
             }
         }
-        for (id, answer) in out.replies {
-            self.answers.insert(id.0, answer);
+        for (id, response) in out.replies {
+            self.responses.insert(id.0, response);
         }
         for read in out.reads {
-            let answer = serve(&*self.engines[node], read.keyspace, SHARDS, &read.query);
-            self.answers.insert(read.id.0, answer.map(Response::Read));
+            let response = serve(&*self.engines[node], read.keyspace, SHARDS, &read.query);
+            self.responses
+                .insert(read.id.0, response.map(Response::Read));
         }
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.messages.pop_front() {
             let from = cores::node_id(from);
             self.input(to, Input::Peer { from, message });
@@ -133,7 +134,7 @@ impl World {
         for _ in 0..ms / TICK_MS {
             self.ms += TICK_MS;
             (0..NODES).for_each(|node| self.input(node, Input::Tick));
-            self.settle();
+            self.deliver_all();
         }
     }
 
@@ -141,15 +142,15 @@ impl World {
     /// isolated.
     fn leader(&self, name: &str) -> usize {
         let shard = ShardId(shard_of(name.as_bytes(), SHARDS).0);
-        let free = (0..NODES).filter(|node| !self.cut[*node]);
-        let seen: Vec<NodeId> = free
+        let connected = (0..NODES).filter(|node| !self.isolated[*node]);
+        let leaders: Vec<NodeId> = connected
             .filter_map(|node| self.cores[node].as_ref())
-            .filter_map(|core| core.leader_of(KeyspaceId::DEFAULT, shard))
+            .filter_map(|core| core.shard_leader(KeyspaceId::DEFAULT, shard))
             .collect();
-        usize::try_from(seen.first().unwrap().0).unwrap() - 1
+        usize::try_from(leaders.first().unwrap().0).unwrap() - 1
     }
 
-    fn ask(&mut self, node: usize, request: Request, timeout_ms: u64) -> u64 {
+    fn send(&mut self, node: usize, request: Request, timeout_ms: u64) -> u64 {
         self.requests += 1;
         let input = Input::Request {
             id: RequestId(self.requests),
@@ -157,31 +158,31 @@ impl World {
             request,
         };
         self.input(node, input);
-        self.settle();
+        self.deliver_all();
         self.requests
     }
 
     fn acquire(&mut self, node: usize, name: &str, owner: u128, wait_ms: u64) -> u64 {
         let acquire = attempt(name, owner, 1, wait_ms > 0);
-        self.ask(node, Request::LeaseAcquire(acquire), wait_ms.max(1_000))
+        self.send(node, Request::LeaseAcquire(acquire), wait_ms.max(1_000))
     }
 
-    fn end(&mut self, lease: &LeaseRef) {
+    fn release(&mut self, lease: &LeaseRef) {
         let request = Request::LeaseEnd {
             keyspace: KeyspaceId::DEFAULT,
             lease: lease.clone(),
         };
         let node = self.leader("a");
-        let ended = self.ask(node, request, 1_000);
-        assert_eq!(self.answer(ended), Some(Ok(Response::LeaseEnded)));
+        let ended = self.send(node, request, 1_000);
+        assert_eq!(self.take_response(ended), Some(Ok(Response::LeaseEnded)));
     }
 
     /// Withdraws an acquire attempt, as the node that received it does when its client stops
     /// waiting.
     fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> Outcome {
-        let request = Request::LeaseAcquire(attempt.withdrawn());
-        let id = self.ask(node, request, 1_000);
-        self.answer(id).unwrap()
+        let request = Request::LeaseAcquire(attempt.into_cancellation());
+        let id = self.send(node, request, 1_000);
+        self.take_response(id).unwrap()
     }
 
     fn renew(&mut self, node: usize, lease: &LeaseRef) -> u64 {
@@ -189,32 +190,32 @@ impl World {
             keyspace: KeyspaceId::DEFAULT,
             lease: lease.clone(),
         };
-        self.ask(node, request, 1_000)
+        self.send(node, request, 1_000)
     }
 
-    fn answer(&mut self, id: u64) -> Option<Outcome> {
-        self.answers.remove(&id)
+    fn take_response(&mut self, id: u64) -> Option<Outcome> {
+        self.responses.remove(&id)
     }
 
-    fn granted(&mut self, id: u64) -> LeaseRef {
-        match self.answer(id) {
-            Some(Ok(Response::LeaseHeld(holding))) => holding.lease,
+    fn expect_granted(&mut self, id: u64) -> LeaseRef {
+        match self.take_response(id) {
+            Some(Ok(Response::LeaseHeld(grant))) => grant.lease,
             other => panic!("not granted: {other:?}"),
         }
     }
 
-    fn held(&mut self, name: &str, owner: u128) -> LeaseRef {
+    fn acquire_now(&mut self, name: &str, owner: u128) -> LeaseRef {
         let node = self.leader(name);
         let id = self.acquire(node, name, owner, 0);
-        self.granted(id)
+        self.expect_granted(id)
     }
 
     fn put(&mut self, lease: &LeaseRef, key: &str) -> Outcome {
         let node = self.leader(key);
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
-            key: text(key),
-            content: Content::Value(text("v")),
+            key: to_bytes(key),
+            content: Content::Value(to_bytes("v")),
             intent: WriteIntent::Blind,
             op_id: OpId {
                 stamp_ms: self.now().wall_ms,
@@ -223,202 +224,202 @@ impl World {
             expires_at_ms: None,
         };
         let lease = lease.clone();
-        let id = self.ask(node, Request::LeasedWrite { lease, write }, 1_000);
-        self.answer(id).unwrap()
+        let id = self.send(node, Request::LeasedWrite { lease, write }, 1_000);
+        self.take_response(id).unwrap()
     }
 
     fn is_live(&self, node: usize, key: &str) -> bool {
-        let query = Query::Get { key: text(key) };
-        let answer = serve(&*self.engines[node], KeyspaceId::DEFAULT, SHARDS, &query).unwrap();
-        let Answer::Key(set) = answer else {
-            panic!("another answer: {answer:?}")
+        let query = Query::Get { key: to_bytes(key) };
+        let response = serve(&*self.engines[node], KeyspaceId::DEFAULT, SHARDS, &query).unwrap();
+        let ReadResult::Key(set) = response else {
+            panic!("another answer: {response:?}")
         };
         set.has_live()
     }
 
-    fn cut(&mut self, node: usize) {
-        self.cut[node] = true;
+    fn isolate(&mut self, node: usize) {
+        self.isolated[node] = true;
         self.messages
             .retain(|(from, to, _)| *from != node && *to != node);
     }
 }
 
 #[test]
-fn a_lease_that_is_not_renewed_ends_and_the_next_one_gets_a_greater_token() {
+fn unrenewed_lease_expires_and_the_next_holder_gets_a_greater_token() {
     let mut world = World::new();
-    let first = world.held("a", 1);
+    let first = world.acquire_now("a", 1);
     world.run(900);
     let node = world.leader("a");
-    let refused = world.acquire(node, "a", 2, 0);
-    assert_eq!(world.answer(refused), Some(Err(Error::LeaseHeld)));
+    let rejected = world.acquire(node, "a", 2, 0);
+    assert_eq!(world.take_response(rejected), Some(Err(Error::LeaseHeld)));
     world.run(200);
-    let second = world.held("a", 2);
+    let second = world.acquire_now("a", 2);
     assert!(second.token > first.token);
     let lost = world.renew(node, &first);
-    assert_eq!(world.answer(lost), Some(Err(Error::LeaseLost)));
+    assert_eq!(world.take_response(lost), Some(Err(Error::LeaseLost)));
 }
 
 #[test]
-fn a_lease_that_is_renewed_stays_and_renewing_writes_nothing() {
+fn lease_stays_held_while_it_is_renewed() {
     let mut world = World::new();
-    let lease = world.held("a", 1);
+    let lease = world.acquire_now("a", 1);
     let node = world.leader("a");
     for _ in 0..10 {
         world.run(500);
         let renewed = world.renew(node, &lease);
-        assert_eq!(world.granted(renewed), lease);
+        assert_eq!(world.expect_granted(renewed), lease);
     }
     world.run(1_200);
-    world.held("a", 2);
+    world.acquire_now("a", 2);
 }
 
 #[test]
-fn any_node_takes_a_request_for_a_lease() {
+fn any_node_accepts_lease_requests() {
     let mut world = World::new();
     let other = (world.leader("a") + 1) % NODES;
-    let asked = world.acquire(other, "a", 1, 0);
-    let lease = world.granted(asked);
+    let id = world.acquire(other, "a", 1, 0);
+    let lease = world.expect_granted(id);
     let renewed = world.renew(other, &lease);
-    assert_eq!(world.granted(renewed), lease);
+    assert_eq!(world.expect_granted(renewed), lease);
 }
 
 #[test]
-fn those_that_wait_get_the_lease_one_after_another_in_the_order_they_came() {
+fn waiters_get_the_lease_in_arrival_order() {
     let mut world = World::new();
-    let mut holder = world.held("a", 1);
+    let mut holder = world.acquire_now("a", 1);
     let node = world.leader("a");
     let waiting: Vec<u64> = (2..5)
         .map(|owner| world.acquire(node, "a", owner, 20_000))
         .collect();
     for id in waiting {
-        assert_eq!(world.answer(id), None);
-        world.end(&holder);
-        let next = world.granted(id);
+        assert_eq!(world.take_response(id), None);
+        world.release(&holder);
+        let next = world.expect_granted(id);
         assert!(next.token > holder.token);
         holder = next;
     }
 }
 
 #[test]
-fn one_that_has_waited_too_long_is_told_so_without_effect() {
+fn waiter_that_times_out_is_rejected_without_effect() {
     let mut world = World::new();
-    let lease = world.held("a", 1);
+    let lease = world.acquire_now("a", 1);
     let node = world.leader("a");
     let waiting = world.acquire(node, "a", 2, 1_000);
     world.run(950);
-    assert_eq!(world.answer(waiting), Some(Err(Error::LeaseHeld)));
+    assert_eq!(world.take_response(waiting), Some(Err(Error::LeaseHeld)));
     let renewed = world.renew(node, &lease);
-    assert_eq!(world.granted(renewed), lease);
+    assert_eq!(world.expect_granted(renewed), lease);
 }
 
 #[test]
-fn a_request_whose_client_is_gone_waits_no_longer_and_the_next_one_gets_the_lease() {
+fn withdrawn_request_leaves_the_queue_and_the_next_waiter_gets_the_lease() {
     let mut world = World::new();
-    let holder = world.held("a", 1);
+    let holder = world.acquire_now("a", 1);
     let node = (world.leader("a") + 1) % NODES;
-    let gone = world.acquire(node, "a", 2, 20_000);
+    let abandoned = world.acquire(node, "a", 2, 20_000);
     let next = world.acquire(node, "a", 3, 20_000);
-    let left = world.withdraw(node, attempt("a", 2, 1, true));
-    assert_eq!(left, Err(Error::LeaseLost), "nothing was granted to it");
-    assert_eq!(world.answer(gone), Some(Err(Error::LeaseHeld)));
-    world.end(&holder);
-    assert!(world.granted(next).token > holder.token);
+    let result = world.withdraw(node, attempt("a", 2, 1, true));
+    assert_eq!(result, Err(Error::LeaseLost), "nothing was granted to it");
+    assert_eq!(world.take_response(abandoned), Some(Err(Error::LeaseHeld)));
+    world.release(&holder);
+    assert!(world.expect_granted(next).token > holder.token);
 }
 
 #[test]
-fn a_lease_that_nobody_has_heard_of_ends_at_once() {
+fn withdrawal_releases_a_lease_that_no_client_has_received() {
     let mut world = World::new();
     for node in 0..NODES {
         // The lease is granted, but its client disconnects before the response arrives.
-        let unheard = world.acquire(node, "a", 2, 0);
-        let lease = world.granted(unheard);
+        let undelivered = world.acquire(node, "a", 2, 0);
+        let lease = world.expect_granted(undelivered);
         let next = world.acquire(node, "a", 3, 20_000);
         let ended = world.withdraw(node, attempt("a", 2, 1, false));
         assert_eq!(ended, Ok(Response::LeaseEnded));
-        let next = world.granted(next);
+        let next = world.expect_granted(next);
         assert!(next.token > lease.token);
-        world.end(&next);
+        world.release(&next);
     }
 }
 
 #[test]
-fn a_lease_that_a_later_attempt_has_heard_of_stands() {
+fn withdrawal_keeps_a_lease_that_a_later_attempt_has_received() {
     let mut world = World::new();
     let node = world.leader("a");
-    let unheard = world.acquire(node, "a", 2, 0);
-    let lease = world.granted(unheard);
-    let again = Request::LeaseAcquire(attempt("a", 2, 2, true));
-    let heard = world.ask((node + 1) % NODES, again, 1_000);
-    assert_eq!(world.granted(heard), lease);
+    let undelivered = world.acquire(node, "a", 2, 0);
+    let lease = world.expect_granted(undelivered);
+    let retry = Request::LeaseAcquire(attempt("a", 2, 2, true));
+    let retried = world.send((node + 1) % NODES, retry, 1_000);
+    assert_eq!(world.expect_granted(retried), lease);
     for number in [1, 2] {
-        let left = world.withdraw(node, attempt("a", 2, number, true));
-        assert_eq!(left, Err(Error::LeaseLost), "attempt {number}");
+        let result = world.withdraw(node, attempt("a", 2, number, true));
+        assert_eq!(result, Err(Error::LeaseLost), "attempt {number}");
     }
     let renewed = world.renew(node, &lease);
-    assert_eq!(world.granted(renewed), lease);
+    assert_eq!(world.expect_granted(renewed), lease);
 }
 
 #[test]
-fn a_later_attempt_of_one_that_waits_takes_its_place() {
+fn retry_of_a_waiting_request_takes_over_its_queue_position() {
     let mut world = World::new();
-    let holder = world.held("a", 1);
+    let holder = world.acquire_now("a", 1);
     let node = world.leader("a");
     let first = world.acquire(node, "a", 2, 20_000);
     let other = world.acquire(node, "a", 3, 20_000);
-    let again = Request::LeaseAcquire(attempt("a", 2, 2, true));
-    let second = world.ask(node, again, 20_000);
-    assert_eq!(world.answer(first), Some(Err(Error::LeaseHeld)));
-    world.end(&holder);
-    assert!(world.granted(second).token > holder.token);
-    assert_eq!(world.answer(other), None);
+    let retry = Request::LeaseAcquire(attempt("a", 2, 2, true));
+    let second = world.send(node, retry, 20_000);
+    assert_eq!(world.take_response(first), Some(Err(Error::LeaseHeld)));
+    world.release(&holder);
+    assert!(world.expect_granted(second).token > holder.token);
+    assert_eq!(world.take_response(other), None);
 }
 
 #[test]
-fn a_leader_without_a_majority_renews_nothing_and_a_new_one_gives_every_lease_its_full_time() {
+fn leader_without_a_quorum_cannot_renew_and_a_new_leader_restarts_every_ttl() {
     let mut world = World::new();
-    let lease = world.held("a", 1);
+    let lease = world.acquire_now("a", 1);
     world.run(400);
     let old = world.leader("a");
-    world.cut(old);
-    let unheard = world.renew(old, &lease);
+    world.isolate(old);
+    let renewal = world.renew(old, &lease);
     let mut elected_ms = 0;
     while world.leader("a") == old {
         world.run(TICK_MS);
         elected_ms += TICK_MS;
         assert!(elected_ms < 10_000, "a new leader is elected");
     }
-    assert!(!matches!(world.answer(unheard), Some(Ok(_))));
+    assert!(!matches!(world.take_response(renewal), Some(Ok(_))));
     // The TTL has long passed on the old leader, but the new leader starts it again.
     world.run(800);
     let node = world.leader("a");
-    let refused = world.acquire(node, "a", 2, 0);
-    assert_eq!(world.answer(refused), Some(Err(Error::LeaseHeld)));
+    let rejected = world.acquire(node, "a", 2, 0);
+    assert_eq!(world.take_response(rejected), Some(Err(Error::LeaseHeld)));
     world.run(400);
-    assert!(world.held("a", 2).token > lease.token);
+    assert!(world.acquire_now("a", 2).token > lease.token);
 }
 
 #[test]
-fn those_that_wait_at_a_leader_that_steps_down_are_told_to_go_elsewhere() {
+fn waiters_get_an_error_when_their_leader_steps_down() {
     let mut world = World::new();
-    world.held("a", 1);
+    world.acquire_now("a", 1);
     let old = world.leader("a");
     let waiting = world.acquire(old, "a", 2, 60_000);
-    world.cut(old);
+    world.isolate(old);
     world.run(3_000);
-    let answer = world.answer(waiting);
+    let response = world.take_response(waiting);
     assert!(
         matches!(
-            answer,
+            response,
             Some(Err(Error::NotLeader { .. } | Error::OutcomeUnknown { .. }))
         ),
-        "{answer:?}"
+        "{response:?}"
     );
 }
 
 #[test]
-fn keys_of_every_shard_vanish_with_the_lease_they_are_attached_to() {
+fn attached_keys_in_every_shard_are_deleted_when_their_lease_expires() {
     let mut world = World::new();
-    let lease = world.held("a", 1);
+    let lease = world.acquire_now("a", 1);
     let keys: Vec<String> = (0..20).map(|n| format!("k{n}")).collect();
     for key in &keys {
         assert!(matches!(world.put(&lease, key), Ok(Response::Written(_))));
@@ -427,24 +428,24 @@ fn keys_of_every_shard_vanish_with_the_lease_they_are_attached_to() {
     for _ in 0..6 {
         world.run(500);
         let renewed = world.renew(node, &lease);
-        assert_eq!(world.granted(renewed), lease);
+        assert_eq!(world.expect_granted(renewed), lease);
     }
     assert!(keys.iter().all(|key| world.is_live(0, key)));
     world.run(4_000);
     for node in 0..NODES {
-        let left: Vec<_> = keys.iter().filter(|key| world.is_live(node, key)).collect();
-        assert!(left.is_empty(), "{left:?}");
+        let remaining: Vec<_> = keys.iter().filter(|key| world.is_live(node, key)).collect();
+        assert!(remaining.is_empty(), "{remaining:?}");
     }
 }
 
 #[test]
-fn a_version_past_its_time_is_gone_on_every_node() {
+fn version_with_a_ttl_expires_on_every_node() {
     let mut world = World::new();
     let node = world.leader("k");
     let write = Write {
         keyspace: KeyspaceId::DEFAULT,
-        key: text("k"),
-        content: Content::Value(text("v")),
+        key: to_bytes("k"),
+        content: Content::Value(to_bytes("v")),
         intent: WriteIntent::Blind,
         op_id: OpId {
             stamp_ms: world.now().wall_ms,
@@ -452,9 +453,9 @@ fn a_version_past_its_time_is_gone_on_every_node() {
         },
         expires_at_ms: Some(world.now().wall_ms + 2_000),
     };
-    let written = world.ask(node, Request::Write(write), 1_000);
+    let written = world.send(node, Request::Write(write), 1_000);
     assert!(matches!(
-        world.answer(written),
+        world.take_response(written),
         Some(Ok(Response::Written(_)))
     ));
     world.run(1_900);
@@ -464,7 +465,7 @@ fn a_version_past_its_time_is_gone_on_every_node() {
 }
 
 #[test]
-fn a_request_that_makes_no_sense_is_refused_before_anything_is_begun() {
+fn acquire_with_an_invalid_name_or_ttl_is_rejected_immediately() {
     let mut world = World::new();
     for (name, ttl_ms) in [
         ("a".to_owned(), 1),
@@ -475,39 +476,39 @@ fn a_request_that_makes_no_sense_is_refused_before_anything_is_begun() {
         let node = world.leader(&name);
         let request = Request::LeaseAcquire(LeaseAcquire {
             keyspace: KeyspaceId::DEFAULT,
-            name: text(&name),
+            name: to_bytes(&name),
             ttl_ms,
             op_id: OpId { stamp_ms: 1, id: 1 },
             wait: false,
         });
-        let asked = world.ask(node, request, 1_000);
-        let answer = world.answer(asked);
+        let id = world.send(node, request, 1_000);
+        let response = world.take_response(id);
         assert!(
             matches!(
-                answer,
+                response,
                 Some(Err(Error::InvalidArgument { .. } | Error::TooLarge { .. }))
             ),
-            "{answer:?}"
+            "{response:?}"
         );
     }
 }
 
 #[test]
-fn a_new_leader_reports_a_lease_record_that_it_cannot_read() {
+fn new_leader_reports_an_unreadable_lease_record() {
     let mut world = World::new();
-    world.held("a", 1);
+    world.acquire_now("a", 1);
     world.run(200);
-    let place = Place {
+    let prefix = ShardPrefix {
         keyspace: KeyspaceId::DEFAULT,
         shard: shard_of(b"a", SHARDS),
     };
     for engine in &world.engines {
         let mut batch = Batch::default();
-        batch.put(LeaseKey::encode(place, b"a"), text("not a record"));
+        batch.put(LeaseKey::encode(prefix, b"a"), to_bytes("not a record"));
         engine.write(&batch, Durability::Synced).unwrap();
     }
     world.damage_reports = Some(Vec::new());
-    world.cut(world.leader("a"));
+    world.isolate(world.leader("a"));
     world.run(5_000);
     assert_ne!(world.damage_reports, Some(Vec::new()));
 }

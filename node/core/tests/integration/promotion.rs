@@ -6,11 +6,11 @@ use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{
-    AlterAsk, Answer, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
-use meridian_core::api::returned::Became;
-use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, Returned, shard_of};
-use meridian_core::config::{BugSwitch, PlantedBugs};
+use meridian_core::api::returned::RecoveryOutcome;
+use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, RecoveryStatus, shard_of};
+use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::ShardId;
 use meridian_core::reads::serve;
 
@@ -23,7 +23,7 @@ const OLD: usize = 0;
 const NEW: usize = 1;
 const THIRD: usize = 2;
 
-fn mirrored() -> World {
+fn mirrored_cluster() -> World {
     let policy = Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
@@ -33,21 +33,21 @@ fn mirrored() -> World {
     World::with_policy(SHARDS, policy)
 }
 
-fn ask(world: &mut World, node: usize, ask: AlterAsk) -> Result<Response, Error> {
+fn request_alter(world: &mut World, node: usize, action: AlterRequest) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        ask,
-        near: ZoneId(1),
+        request: action,
+        local_zone: ZoneId(1),
     }));
-    world.ask(node, request).unwrap()
+    world.request(node, request).unwrap()
 }
 
 fn promote(world: &mut World) {
-    let promote = AlterAsk::Promote {
+    let promote = AlterRequest::Promote {
         zone: ZoneId(2),
         force: true,
     };
-    ask(world, NEW, promote).unwrap();
+    request_alter(world, NEW, promote).unwrap();
 }
 
 fn home(world: &World, node: usize) -> Option<ZoneId> {
@@ -64,7 +64,7 @@ fn divergence(world: &World, node: usize) -> Divergence {
     keyspace.divergence.clone().unwrap()
 }
 
-fn until_home(world: &mut World, node: usize, zone: u16) {
+fn run_until_home(world: &mut World, node: usize, zone: u16) {
     for _ in 0..200 {
         if home(world, node) == Some(ZoneId(zone)) {
             return;
@@ -75,9 +75,9 @@ fn until_home(world: &mut World, node: usize, zone: u16) {
     panic!("never home: {:?}", core.catalog().keyspaces);
 }
 
-fn until_whole(world: &mut World) {
+fn run_until_recovered(world: &mut World) {
     for _ in 0..400 {
-        if divergence(world, NEW).returned == Returned::Whole {
+        if divergence(world, NEW).recovery == RecoveryStatus::Complete {
             return;
         }
         world.run(50);
@@ -108,10 +108,10 @@ fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
         },
         session: None,
     });
-    let Some(Ok(Response::Read(answer))) = world.ask(node, read) else {
+    let Some(Ok(Response::Read(result))) = world.request(node, read) else {
         panic!("no answer")
     };
-    let Answer::Key(set) = answer.unwrapped() else {
+    let ReadResult::Key(set) = result.without_mirror_stamp() else {
         panic!("another answer")
     };
     let versions = set.siblings().iter();
@@ -123,16 +123,16 @@ fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
 
 /// Returns the keys that have writes recovered from the old home zone, each with the outcomes of
 /// those writes.
-fn returned(world: &World, node: usize) -> Vec<(String, Vec<Became>)> {
+fn recovered_writes(world: &World, node: usize) -> Vec<(String, Vec<RecoveryOutcome>)> {
     let mut keys = Vec::new();
     for shard in (0..SHARDS).map(ShardId) {
-        let query = Query::Returned {
+        let query = Query::RecoveredWrites {
             shard,
             from: Bytes::new(),
         };
         let engine = &*world.nodes[node].engine;
-        let answer = serve(engine, world.keyspace(node), SHARDS, &query).unwrap();
-        let Answer::Returned { counts, rows, next } = answer else {
+        let result = serve(engine, world.keyspace(node), SHARDS, &query).unwrap();
+        let ReadResult::RecoveredWrites { counts, rows, next } = result else {
             panic!("another answer")
         };
         assert_eq!(
@@ -142,7 +142,7 @@ fn returned(world: &World, node: usize) -> Vec<(String, Vec<Became>)> {
         for row in rows {
             assert_eq!(shard_of(&row.key, SHARDS), shard);
             let key = String::from_utf8(row.key.to_vec()).unwrap();
-            keys.push((key, row.writes.iter().map(|write| write.became).collect()));
+            keys.push((key, row.writes.iter().map(|write| write.outcome).collect()));
         }
     }
     keys.sort();
@@ -150,8 +150,8 @@ fn returned(world: &World, node: usize) -> Vec<(String, Vec<Became>)> {
 }
 
 /// Returns a cluster whose home zone is isolated and has accepted writes since its last cut.
-fn lost_home() -> World {
-    let mut world = mirrored();
+fn cluster_with_lost_home() -> World {
+    let mut world = mirrored_cluster();
     for key in [
         "changed by both",
         "changed by the old",
@@ -161,7 +161,7 @@ fn lost_home() -> World {
         world.write(OLD, key, "cut").unwrap();
     }
     world.run(3_000);
-    world.cut[OLD] = true;
+    world.isolated[OLD] = true;
     world.run(2_000);
     world.write(OLD, "changed by both", "old").unwrap();
     world.write(OLD, "changed by the old", "old").unwrap();
@@ -172,10 +172,10 @@ fn lost_home() -> World {
 }
 
 #[test]
-fn a_promoted_mirror_has_the_last_cut_and_nothing_else() {
-    let mut world = lost_home();
+fn promoted_mirror_contains_exactly_the_last_cut() {
+    let mut world = cluster_with_lost_home();
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
+    run_until_home(&mut world, NEW, 2);
     for key in [
         "changed by both",
         "changed by the old",
@@ -192,54 +192,63 @@ fn a_promoted_mirror_has_the_last_cut_and_nothing_else() {
         ["new"]
     );
     let divergence = divergence(&world, NEW);
-    assert_eq!(divergence.returned, Returned::Awaited);
-    assert!(divergence.shown.heard_ms >= divergence.shown.cut_ms);
-    assert_eq!(world.damage, [""; 0]);
+    assert_eq!(divergence.recovery, RecoveryStatus::Pending);
+    assert!(divergence.point.last_contact_ms >= divergence.point.cut_ms);
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 #[test]
-fn what_the_old_home_wrote_after_the_cut_comes_back_as_siblings_or_newest_and_is_listed() {
-    let mut world = lost_home();
+fn old_home_writes_after_the_cut_are_recovered_as_siblings_or_newest_and_are_listed() {
+    let mut world = cluster_with_lost_home();
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
+    run_until_home(&mut world, NEW, 2);
     world.write(NEW, "changed by both", "new").unwrap();
-    world.cut[OLD] = false;
-    until_whole(&mut world);
+    world.isolated[OLD] = false;
+    run_until_recovered(&mut world);
     assert_eq!(values(&world, NEW, "changed by both"), ["new", "old"]);
     assert_eq!(values(&world, NEW, "changed by the old"), ["old again"]);
     assert_eq!(values(&world, NEW, "new of the old"), ["old"]);
     assert_eq!(values(&world, NEW, "deleted by the old"), [""; 0]);
     assert_eq!(values(&world, NEW, "kept"), ["cut"]);
-    let listed = returned(&world, NEW);
-    let of = |key: &str| {
+    let listed = recovered_writes(&world, NEW);
+    let outcome_of = |key: &str| {
         let row = listed.iter().find(|(listed, _)| listed == key);
         row.and_then(|(_, writes)| writes.last().copied())
     };
-    assert_eq!(of("changed by both"), Some(Became::Sibling));
-    assert_eq!(of("changed by the old"), Some(Became::Newest));
-    assert_eq!(of("new of the old"), Some(Became::Newest));
-    assert_eq!(of("deleted by the old"), Some(Became::Unseen));
-    assert_eq!(of("kept"), None);
+    assert_eq!(
+        outcome_of("changed by both"),
+        Some(RecoveryOutcome::Sibling)
+    );
+    assert_eq!(
+        outcome_of("changed by the old"),
+        Some(RecoveryOutcome::Newest)
+    );
+    assert_eq!(outcome_of("new of the old"), Some(RecoveryOutcome::Newest));
+    assert_eq!(
+        outcome_of("deleted by the old"),
+        Some(RecoveryOutcome::Unseen)
+    );
+    assert_eq!(outcome_of("kept"), None);
     world.run(5_000);
     assert_eq!(
         mirrored_values(&mut world, OLD, "changed by the old"),
         ["old again"]
     );
-    assert_eq!(world.damage, [""; 0]);
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 #[test]
-fn a_returning_home_is_not_home_again_even_after_a_restart() {
-    let mut world = lost_home();
+fn returning_old_home_rejects_writes_even_after_a_restart() {
+    let mut world = cluster_with_lost_home();
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
-    world.cut[OLD] = false;
+    run_until_home(&mut world, NEW, 2);
+    world.isolated[OLD] = false;
     world.run(2_000);
     world.start(OLD);
     world.run(5_000);
-    let refused = world.write(OLD, "kept", "as home").unwrap_err();
-    assert!(matches!(refused, Error::NotHomeZone { .. }), "{refused}");
-    until_whole(&mut world);
+    let rejected = world.write(OLD, "kept", "as home").unwrap_err();
+    assert!(matches!(rejected, Error::NotHomeZone { .. }), "{rejected}");
+    run_until_recovered(&mut world);
     world.write(NEW, "kept", "new").unwrap();
     assert_eq!(values(&world, NEW, "kept"), ["new"]);
 }
@@ -249,31 +258,31 @@ fn a_returning_home_is_not_home_again_even_after_a_restart() {
 ///
 /// Returns the number of those writes that it acknowledges, and how many of them are missing after
 /// a failover to the third zone.
-fn acknowledged_and_lost(planted: PlantedBugs) -> (usize, usize) {
-    let mut world = mirrored();
-    world.planted = planted;
+fn count_acked_and_lost_writes(injected_bugs: InjectedBugs) -> (usize, usize) {
+    let mut world = mirrored_cluster();
+    world.injected_bugs = injected_bugs;
     for node in 0..ZONES {
         world.start(node);
     }
     world.run(5_000);
-    world.cut[OLD] = true;
+    world.isolated[OLD] = true;
     world.run(2_000);
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
-    world.cut[OLD] = false;
-    until_whole(&mut world);
-    world.cut[OLD] = true;
+    run_until_home(&mut world, NEW, 2);
+    world.isolated[OLD] = false;
+    run_until_recovered(&mut world);
+    world.isolated[OLD] = true;
     let keys: Vec<String> = (0..10).map(|number| format!("late {number}")).collect();
     let acknowledged = keys.iter().filter(|key| world.write(OLD, key, key).is_ok());
     let acknowledged: Vec<&String> = acknowledged.collect();
-    let failover = AlterAsk::Change(PolicyChange {
+    let failover = AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(3)),
         ..PolicyChange::default()
     });
     world.run(2_000);
-    ask(&mut world, NEW, failover).unwrap();
-    until_home(&mut world, THIRD, 3);
-    world.cut[OLD] = false;
+    request_alter(&mut world, NEW, failover).unwrap();
+    run_until_home(&mut world, THIRD, 3);
+    world.isolated[OLD] = false;
     world.run(10_000);
     let lost = acknowledged
         .iter()
@@ -282,18 +291,18 @@ fn acknowledged_and_lost(planted: PlantedBugs) -> (usize, usize) {
 }
 
 #[test]
-fn a_returned_home_acknowledges_nothing_that_the_promoted_zone_lacks() {
-    let (_, lost) = acknowledged_and_lost(PlantedBugs::default());
+fn returned_old_home_acknowledges_no_write_that_the_promoted_zone_is_missing() {
+    let (_, lost) = count_acked_and_lost_writes(InjectedBugs::default());
     assert_eq!(lost, 0);
 }
 
 #[test]
-fn without_a_fence_what_a_returned_home_acknowledges_is_lost() {
-    let planted = PlantedBugs {
+fn injected_bug_that_leaves_the_old_home_unfenced_loses_acknowledged_writes() {
+    let injected_bugs = InjectedBugs {
         deposed_home_serves: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     };
-    let (acknowledged, lost) = acknowledged_and_lost(planted);
+    let (acknowledged, lost) = count_acked_and_lost_writes(injected_bugs);
     assert!(
         lost > 0,
         "the planted bug is not found: {acknowledged} acknowledged"
@@ -301,8 +310,8 @@ fn without_a_fence_what_a_returned_home_acknowledges_is_lost() {
 }
 
 #[test]
-fn a_promotion_beside_a_living_home_loses_nothing() {
-    let mut world = mirrored();
+fn promotion_while_the_home_zone_is_running_loses_no_write() {
+    let mut world = mirrored_cluster();
     let mut acknowledged = Vec::new();
     let write = |world: &mut World, acknowledged: &mut Vec<String>| {
         for node in 0..ZONES {
@@ -323,38 +332,38 @@ fn a_promotion_beside_a_living_home_loses_nothing() {
         write(&mut world, &mut acknowledged);
         world.run(50);
     }
-    until_whole(&mut world);
+    run_until_recovered(&mut world);
     for key in &acknowledged {
         assert_eq!(values(&world, NEW, key), [key.as_str()], "{key}");
     }
-    assert_eq!(world.damage, [""; 0]);
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 #[test]
-fn a_promoted_node_that_dies_on_the_way_goes_on() {
-    let mut world = lost_home();
+fn promotion_completes_although_the_promoted_node_keeps_restarting() {
+    let mut world = cluster_with_lost_home();
     promote(&mut world);
     for _ in 0..20 {
         world.run(100);
         world.start(NEW);
     }
-    until_home(&mut world, NEW, 2);
+    run_until_home(&mut world, NEW, 2);
     world.run(1_000);
     assert_eq!(values(&world, NEW, "changed by the old"), ["cut"]);
     assert_eq!(values(&world, NEW, "kept"), ["cut"]);
 }
 
 #[test]
-fn a_lost_home_that_is_given_up_leaves_the_cut_and_can_be_altered() {
-    let mut world = lost_home();
+fn abandoning_recovery_keeps_the_cut_and_discards_later_writes_of_the_old_home() {
+    let mut world = cluster_with_lost_home();
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
-    ask(&mut world, NEW, AlterAsk::GiveUpReturn).unwrap();
-    world.cut[OLD] = false;
+    run_until_home(&mut world, NEW, 2);
+    request_alter(&mut world, NEW, AlterRequest::AbandonRecovery).unwrap();
+    world.isolated[OLD] = false;
     world.run(10_000);
     assert_eq!(values(&world, NEW, "changed by the old"), ["cut"]);
-    assert_eq!(divergence(&world, NEW).returned, Returned::GivenUp);
-    assert_eq!(returned(&world, NEW), []);
+    assert_eq!(divergence(&world, NEW).recovery, RecoveryStatus::Abandoned);
+    assert_eq!(recovered_writes(&world, NEW), []);
     assert_eq!(mirrored_values(&mut world, OLD, "kept"), ["cut"]);
 }
 
@@ -362,27 +371,27 @@ fn a_lost_home_that_is_given_up_leaves_the_cut_and_can_be_altered() {
 /// these keys.
 ///
 /// Returns the number of bytes that it takes to send all the keys to one zone.
-fn with_many_keys(world: &mut World) -> usize {
+fn write_many_keys(world: &mut World) -> usize {
     for number in 0..6_000 {
         world.write(OLD, &format!("key {number}"), "cut").unwrap();
     }
     world.run(3_000);
-    let all = world.crossed_bytes / 2;
-    world.crossed_bytes = 0;
-    all
+    let full_bytes = world.cross_zone_bytes / 2;
+    world.cross_zone_bytes = 0;
+    full_bytes
 }
 
 #[test]
-fn a_planned_failover_ships_only_what_its_mirrors_lack() {
-    let mut world = mirrored();
-    let all = with_many_keys(&mut world);
+fn planned_failover_sends_only_the_data_that_mirrors_are_missing() {
+    let mut world = mirrored_cluster();
+    let full_bytes = write_many_keys(&mut world);
     world.write(OLD, "key 7", "later").unwrap();
-    let failover = AlterAsk::Change(PolicyChange {
+    let failover = AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     });
-    ask(&mut world, NEW, failover).unwrap();
-    until_home(&mut world, NEW, 2);
+    request_alter(&mut world, NEW, failover).unwrap();
+    run_until_home(&mut world, NEW, 2);
     world.run(5_000);
     assert_eq!(values(&world, NEW, "key 7"), ["later"]);
     assert_eq!(values(&world, NEW, "key 8"), ["cut"]);
@@ -390,58 +399,61 @@ fn a_planned_failover_ships_only_what_its_mirrors_lack() {
         assert_eq!(mirrored_values(&mut world, mirror, "key 7"), ["later"]);
         assert_eq!(mirrored_values(&mut world, mirror, "key 8"), ["cut"]);
     }
-    let shipped = world.crossed_bytes;
+    let sent_bytes = world.cross_zone_bytes;
     assert!(
-        shipped < all / 2,
-        "{shipped} bytes of {all}, to three zones"
+        sent_bytes < full_bytes / 2,
+        "{sent_bytes} bytes of {full_bytes}, to three zones"
     );
 }
 
 #[test]
-fn a_home_that_returns_and_takes_over_again_is_shipped_only_differences() {
-    let mut world = mirrored();
-    let all = with_many_keys(&mut world);
-    world.cut[OLD] = true;
+fn failback_to_a_returned_old_home_sends_only_differences() {
+    let mut world = mirrored_cluster();
+    let full_bytes = write_many_keys(&mut world);
+    world.isolated[OLD] = true;
     world.run(1_000);
     world.write(OLD, "key 7", "old").unwrap();
     world.run(1_000);
     promote(&mut world);
-    until_home(&mut world, NEW, 2);
+    run_until_home(&mut world, NEW, 2);
     world.write(NEW, "key 9", "new").unwrap();
-    world.cut[OLD] = false;
-    until_whole(&mut world);
+    world.isolated[OLD] = false;
+    run_until_recovered(&mut world);
     world.run(5_000);
     assert_eq!(mirrored_values(&mut world, OLD, "key 9"), ["new"]);
     assert_eq!(mirrored_values(&mut world, OLD, "key 7"), ["old"]);
-    let failback = AlterAsk::Change(PolicyChange {
+    let failback = AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(1)),
         ..PolicyChange::default()
     });
-    ask(&mut world, NEW, failback).unwrap();
-    until_home(&mut world, OLD, 1);
+    request_alter(&mut world, NEW, failback).unwrap();
+    run_until_home(&mut world, OLD, 1);
     world.run(5_000);
     assert_eq!(values(&world, OLD, "key 9"), ["new"]);
     assert_eq!(values(&world, OLD, "key 8"), ["cut"]);
     assert_eq!(mirrored_values(&mut world, NEW, "key 9"), ["new"]);
-    let shipped = world.crossed_bytes;
-    assert!(shipped < all, "{shipped} bytes of {all}, to five zones");
-    assert_eq!(world.damage, [""; 0]);
+    let sent_bytes = world.cross_zone_bytes;
+    assert!(
+        sent_bytes < full_bytes,
+        "{sent_bytes} bytes of {full_bytes}, to five zones"
+    );
+    assert_eq!(world.damage_reports, [""; 0]);
 }
 
 #[test]
-fn promotion_is_refused_where_there_is_no_mirror_and_without_force() {
+fn promotion_is_rejected_without_a_mirror_or_without_force() {
     let mut world = World::new(SHARDS);
-    let promote = |zone, force| AlterAsk::Promote { zone, force };
-    let refused = ask(&mut world, NEW, promote(ZoneId(2), true)).unwrap_err();
+    let promote = |zone, force| AlterRequest::Promote { zone, force };
+    let rejected = request_alter(&mut world, NEW, promote(ZoneId(2), true)).unwrap_err();
     assert!(
-        matches!(refused, Error::InvalidArgument { .. }),
-        "{refused}"
+        matches!(rejected, Error::InvalidArgument { .. }),
+        "{rejected}"
     );
-    let mut world = mirrored();
-    let refused = ask(&mut world, NEW, promote(ZoneId(2), false)).unwrap_err();
+    let mut world = mirrored_cluster();
+    let rejected = request_alter(&mut world, NEW, promote(ZoneId(2), false)).unwrap_err();
     assert!(
-        matches!(refused, Error::InvalidArgument { .. }),
-        "{refused}"
+        matches!(rejected, Error::InvalidArgument { .. }),
+        "{rejected}"
     );
     assert_eq!(home(&world, NEW), Some(ZoneId(1)));
 }

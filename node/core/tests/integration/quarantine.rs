@@ -10,7 +10,7 @@ use crate::three_zones::{TICK_MS, World};
 
 /// Returns a cluster in which zone 1 is isolated and has restarted from an old copy of its store.
 /// The copy is missing writes that zone 1 had already replicated to the other zones.
-fn restored() -> World {
+fn rolled_back_cluster() -> World {
     let mut world = World::new(1);
     for n in 0..5 {
         world.write(0, &format!("old{n}"), "before").unwrap();
@@ -22,82 +22,82 @@ fn restored() -> World {
     }
     world.write(0, "both", "shipped").unwrap();
     world.run(1_000);
-    world.cut[0] = true;
-    world.restore(0, image);
+    world.isolated[0] = true;
+    world.replace_disk(0, image);
     world.run(200);
     assert_eq!(world.siblings(0, "lost0"), []);
     world
 }
 
 #[test]
-fn nothing_is_lost_that_was_acknowledged_since_or_that_other_zones_have() {
+fn rollback_loses_neither_replicated_writes_nor_writes_acknowledged_afterwards() {
     for writes in [0, 3, 6, 20] {
-        let mut world = restored();
-        let former = world.incarnation(0);
+        let mut world = rolled_back_cluster();
+        let old_incarnation = world.incarnation(0);
         for n in 0..writes {
             world.write(0, &format!("new{n}"), "since").unwrap();
         }
         world.write(0, "both", "since").unwrap();
         world.write(1, "elsewhere", "meanwhile").unwrap();
-        world.cut[0] = false;
+        world.isolated[0] = false;
         world.run(20_000);
-        assert_ne!(world.incarnation(0), former);
+        assert_ne!(world.incarnation(0), old_incarnation);
         for n in 0..5 {
-            assert_eq!(world.everywhere(&format!("old{n}")), ["before"]);
-            assert_eq!(world.everywhere(&format!("lost{n}")), ["shipped"]);
+            assert_eq!(world.converged_values(&format!("old{n}")), ["before"]);
+            assert_eq!(world.converged_values(&format!("lost{n}")), ["shipped"]);
         }
         for n in 0..writes {
-            assert_eq!(world.everywhere(&format!("new{n}")), ["since"]);
+            assert_eq!(world.converged_values(&format!("new{n}")), ["since"]);
         }
-        assert_eq!(world.everywhere("both"), ["shipped", "since"]);
-        assert_eq!(world.everywhere("elsewhere"), ["meanwhile"]);
-        world.same_digests();
+        assert_eq!(world.converged_values("both"), ["shipped", "since"]);
+        assert_eq!(world.converged_values("elsewhere"), ["meanwhile"]);
+        world.assert_equal_digests();
         let receipt = world.write(0, "after", "all").unwrap();
         assert_eq!(receipt.dot.incarnation, world.incarnation(0));
         world.run(1_000);
-        assert_eq!(world.everywhere("after"), ["all"]);
+        assert_eq!(world.converged_values("after"), ["all"]);
     }
 }
 
 /// The copy has all of the zone's own writes, so the group does not need a new incarnation.
 #[test]
-fn a_copy_that_lacks_only_what_others_have_sent_gets_it_again() {
-    for kept in [0, 200] {
+fn old_copy_that_is_missing_only_remote_writes_receives_them_again() {
+    for extra_writes in [0, 200] {
         let mut world = World::new(1);
         world.write(1, "old", "before").unwrap();
         world.run(1_000);
         let image = world.nodes[0].engine.durable_copy();
         // Beyond a certain number of effects, the other zones discard those that every zone has
         // received.
-        for n in 0..5 + kept {
+        for n in 0..5 + extra_writes {
             world.write(1, &format!("sent{n}"), "since").unwrap();
         }
-        world.run(1_000 + 100 * kept);
-        world.restore(0, image);
+        world.run(1_000 + 100 * extra_writes);
+        world.replace_disk(0, image);
         world.run(3_000);
-        assert_eq!(world.everywhere("sent0"), ["since"]);
+        assert_eq!(world.converged_values("sent0"), ["since"]);
         world.write(1, "after", "all").unwrap();
         world.run(1_000);
-        assert_eq!(world.everywhere("after"), ["all"]);
-        world.same_digests();
+        assert_eq!(world.converged_values("after"), ["all"]);
+        world.assert_equal_digests();
     }
 }
 
 #[test]
-fn writes_are_refused_and_reads_go_on_until_the_control_group_has_answered() {
-    let mut world = restored();
+fn quarantine_rejects_writes_but_keeps_data_readable_until_the_control_group_responds() {
+    let mut world = rolled_back_cluster();
     world.write(0, "new", "since").unwrap();
-    world.cut[0] = false;
+    world.isolated[0] = false;
     // The first tick makes the other zones send their messages. The control group cannot commit
     // anything within that tick.
     world.ms += TICK_MS;
     world.input(1, Input::Tick);
-    let heard: Vec<_> = world.messages.drain(..).collect();
-    for (from, to, message) in heard {
+    let messages: Vec<_> = world.messages.drain(..).collect();
+    for (from, to, message) in messages {
         let from = NodeId(u64::try_from(from).unwrap() + 1);
         world.input(to, Input::Peer { from, message });
     }
-    while world.damage.is_empty() {
+    while world.damage_reports.is_empty() {
         world.ms += TICK_MS;
         for (from, to, message) in std::mem::take(&mut world.messages) {
             let from = NodeId(u64::try_from(from).unwrap() + 1);
@@ -105,23 +105,23 @@ fn writes_are_refused_and_reads_go_on_until_the_control_group_has_answered() {
         }
         world.input(1, Input::Tick);
     }
-    let refused = world.write(0, "more", "refused").unwrap_err();
-    assert_eq!(refused, Error::Quarantined);
-    assert!(refused.is_retryable());
+    let rejected = world.write(0, "more", "refused").unwrap_err();
+    assert_eq!(rejected, Error::Quarantined);
+    assert!(rejected.is_retryable());
     assert_eq!(world.siblings(0, "new").len(), 1);
     world.run(20_000);
     world.write(0, "more", "taken").unwrap();
     world.run(1_000);
-    assert_eq!(world.everywhere("more"), ["taken"]);
-    assert_eq!(world.everywhere("new"), ["since"]);
+    assert_eq!(world.converged_values("more"), ["taken"]);
+    assert_eq!(world.converged_values("new"), ["since"]);
 }
 
 #[test]
-fn a_quarantine_outlives_a_restart() {
-    let mut world = restored();
+fn quarantine_survives_a_restart() {
+    let mut world = rolled_back_cluster();
     world.write(0, "new", "since").unwrap();
-    world.cut[0] = false;
-    while world.damage.is_empty() {
+    world.isolated[0] = false;
+    while world.damage_reports.is_empty() {
         world.ms += TICK_MS;
         world.input(1, Input::Tick);
         for (from, to, message) in std::mem::take(&mut world.messages) {
@@ -130,47 +130,47 @@ fn a_quarantine_outlives_a_restart() {
         }
     }
     let image = world.nodes[0].engine.durable_copy();
-    world.cut[0] = true;
-    world.restore(0, image);
+    world.isolated[0] = true;
+    world.replace_disk(0, image);
     world.run(200);
     assert_eq!(world.write(0, "more", "refused"), Err(Error::Quarantined));
-    world.cut[0] = false;
+    world.isolated[0] = false;
     world.run(20_000);
-    assert_eq!(world.everywhere("new"), ["since"]);
-    assert_eq!(world.everywhere("lost0"), ["shipped"]);
-    world.same_digests();
+    assert_eq!(world.converged_values("new"), ["since"]);
+    assert_eq!(world.converged_values("lost0"), ["shipped"]);
+    world.assert_equal_digests();
 }
 
 #[test]
-fn a_store_that_was_merely_restarted_is_not_quarantined() {
+fn ordinary_restart_does_not_cause_a_quarantine() {
     let mut world = World::new(1);
     world.write(0, "k", "1").unwrap();
-    world.cut[0] = true;
+    world.isolated[0] = true;
     world.write(0, "k", "2").unwrap();
     let image = world.nodes[0].engine.durable_copy();
-    world.restore(0, image);
+    world.replace_disk(0, image);
     world.run(200);
     world.write(0, "k", "3").unwrap();
-    let former = world.incarnation(0);
-    world.cut[0] = false;
+    let old_incarnation = world.incarnation(0);
+    world.isolated[0] = false;
     world.run(20_000);
-    assert_eq!(world.damage, Vec::<String>::new());
-    assert_eq!(world.incarnation(0), former);
-    assert_eq!(world.everywhere("k"), ["3"]);
+    assert_eq!(world.damage_reports, Vec::<String>::new());
+    assert_eq!(world.incarnation(0), old_incarnation);
+    assert_eq!(world.converged_values("k"), ["3"]);
 }
 
 #[test]
-fn one_zone_that_is_away_does_not_hold_up_the_others_for_long() {
+fn unreachable_zone_delays_replication_after_a_restart_only_briefly() {
     let mut world = World::new(1);
-    world.cut[2] = true;
+    world.isolated[2] = true;
     let image = world.nodes[0].engine.durable_copy();
-    world.restore(0, image);
+    world.replace_disk(0, image);
     world.run(200);
     world.write(0, "k", "1").unwrap();
     world.run(6_000);
     assert_eq!(world.siblings(1, "k").len(), 1);
-    world.cut[2] = false;
+    world.isolated[2] = false;
     world.run(20_000);
-    assert_eq!(world.everywhere("k"), ["1"]);
-    assert_eq!(world.damage, Vec::<String>::new());
+    assert_eq!(world.converged_values("k"), ["1"]);
+    assert_eq!(world.damage_reports, Vec::<String>::new());
 }

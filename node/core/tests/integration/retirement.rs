@@ -5,9 +5,9 @@ use bytes::Bytes;
 use meridian_causal::{Dot, VersionVector};
 use meridian_core::Error;
 use meridian_core::api::levels::{OnBehind, Session};
-use meridian_core::api::node::NodeAsk;
+use meridian_core::api::node::NodeRequest;
 use meridian_core::api::request::{
-    AlterAsk, Answer, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
 use meridian_core::catalog::PolicyChange;
 use meridian_core::ids::GroupId;
@@ -15,29 +15,31 @@ use meridian_core::ids::GroupId;
 use crate::three_zones::{World, ZONES};
 
 /// The counter that release `9b32469` put into session tokens for a retired zone.
-const MARKER: u64 = 1 << 48;
+const RETIRED_MARKER: u64 = 1 << 48;
 
-fn healthy() -> World {
+fn healthy_cluster() -> World {
     let mut world = World::new(1);
-    world.rise();
+    world.finish_upgrade();
     world
 }
 
 /// Returns the control group's leader, followed by the two other nodes. Each node is a zone of its
 /// own.
-fn roles(world: &mut World) -> [usize; ZONES] {
-    let Some(Ok(Response::Groups(groups))) = world.ask(0, Request::Groups) else {
+fn nodes_leader_first(world: &mut World) -> [usize; ZONES] {
+    let Some(Ok(Response::Groups(groups))) = world.request(0, Request::Groups) else {
         panic!("a node reports its groups")
     };
-    let control = groups.iter().find(|one| one.group == GroupId::CONTROL);
+    let control = groups
+        .iter()
+        .find(|status| status.group == GroupId::CONTROL);
     let leader = usize::try_from(control.unwrap().leader.unwrap().0).unwrap() - 1;
     [0, 1, 2].map(|offset| (leader + offset) % ZONES)
 }
 
 fn retire(world: &mut World, via: usize, zone: usize, force: bool) -> Result<Response, Error> {
     let name = format!("z{}", zone + 1);
-    let request = Request::Nodes(Box::new(NodeAsk::ZoneRetire { name, force }));
-    world.ask_for(via, request, 3_000)
+    let request = Request::Nodes(Box::new(NodeRequest::ZoneRetire { name, force }));
+    world.request_within(via, request, 3_000)
 }
 
 fn assert_rejected(world: &mut World, via: usize, zone: usize) {
@@ -47,35 +49,35 @@ fn assert_rejected(world: &mut World, via: usize, zone: usize) {
 
 #[test]
 fn no_zone_of_a_healthy_cluster_is_retired_without_force() {
-    let mut world = healthy();
+    let mut world = healthy_cluster();
     for (via, zone) in (0..ZONES * ZONES).map(|pair| (pair / ZONES, pair % ZONES)) {
         assert_rejected(&mut world, via, zone);
     }
-    let [leader, _, other] = roles(&mut world);
+    let [leader, _, other] = nodes_leader_first(&mut world);
     retire(&mut world, leader, other, true).unwrap();
 }
 
 #[test]
-fn a_zone_that_only_a_third_one_reaches_is_not_retired() {
-    let mut world = healthy();
-    let [leader, _, zone] = roles(&mut world);
-    world.cut_links = [(leader, zone), (zone, leader)].into();
+fn zone_that_only_a_third_zone_reaches_is_not_retired() {
+    let mut world = healthy_cluster();
+    let [leader, _, zone] = nodes_leader_first(&mut world);
+    world.blocked_links = [(leader, zone), (zone, leader)].into();
     world.run(20_000);
     assert_rejected(&mut world, leader, zone);
 }
 
 #[test]
-fn a_brief_contact_with_any_node_protects_a_zone_for_five_seconds() {
+fn brief_contact_with_any_node_blocks_retirement_for_five_seconds() {
     for contact_is_leader in [true, false] {
-        let mut world = healthy();
-        let [leader, third, zone] = roles(&mut world);
-        let apart = if contact_is_leader { third } else { leader };
-        world.cut_links = [(apart, zone), (zone, apart)].into();
-        world.cut[zone] = true;
+        let mut world = healthy_cluster();
+        let [leader, third, zone] = nodes_leader_first(&mut world);
+        let no_contact = if contact_is_leader { third } else { leader };
+        world.blocked_links = [(no_contact, zone), (zone, no_contact)].into();
+        world.isolated[zone] = true;
         world.run(20_000);
-        world.cut[zone] = false;
+        world.isolated[zone] = false;
         world.run(1_000);
-        world.cut[zone] = true;
+        world.isolated[zone] = true;
         world.run(3_500);
         assert_rejected(&mut world, leader, zone);
         world.run(1_600);
@@ -84,10 +86,10 @@ fn a_brief_contact_with_any_node_protects_a_zone_for_five_seconds() {
 }
 
 #[test]
-fn a_zone_that_fails_can_be_retired_after_five_seconds() {
-    let mut world = healthy();
-    let [leader, _, zone] = roles(&mut world);
-    world.cut[zone] = true;
+fn failed_zone_can_be_retired_after_five_seconds() {
+    let mut world = healthy_cluster();
+    let [leader, _, zone] = nodes_leader_first(&mut world);
+    world.isolated[zone] = true;
     world.run(3_900);
     assert_rejected(&mut world, leader, zone);
     world.run(1_200);
@@ -96,11 +98,11 @@ fn a_zone_that_fails_can_be_retired_after_five_seconds() {
 
 /// Returns a cluster whose third zone is retired, with the dots of that zone's last surviving write
 /// and of a write that was lost with the zone.
-fn retired() -> (World, Dot, Dot) {
-    let mut world = healthy();
+fn cluster_with_retired_zone() -> (World, Dot, Dot) {
+    let mut world = healthy_cluster();
     let kept = world.write(2, "kept", "1").unwrap().dot;
     world.run(1_000);
-    world.cut[2] = true;
+    world.isolated[2] = true;
     let lost = world.write(2, "lost", "1").unwrap().dot;
     world.run(10_000);
     retire(&mut world, 0, 2, false).unwrap();
@@ -112,7 +114,7 @@ fn retired() -> (World, Dot, Dot) {
 
 /// Reads an absent key in a session that has seen `after`, and returns the version vector that the
 /// read adds to the session token.
-fn read_after(
+fn session_read(
     world: &mut World,
     node: usize,
     after: VersionVector,
@@ -124,43 +126,46 @@ fn read_after(
         query: Query::Get {
             key: Bytes::from_static(b"absent"),
         },
-        session: Some(Box::new(Session { after, behind })),
+        session: Some(Box::new(Session {
+            after,
+            on_behind: behind,
+        })),
     };
-    let response = world.ask_for(node, Request::Read(read), 1_000)?;
-    let Response::Read(Answer::Shown(shown)) = response else {
+    let response = world.request_within(node, Request::Read(read), 1_000)?;
+    let Response::Read(ReadResult::Annotated(annotated)) = response else {
         panic!("unexpected response: {response:?}")
     };
-    Ok(shown.seen)
+    Ok(annotated.seen)
 }
 
-fn through(dot: Dot) -> VersionVector {
+fn vector_up_to(dot: Dot) -> VersionVector {
     [(dot.incarnation, dot.counter)].into_iter().collect()
 }
 
 #[test]
-fn a_session_that_begins_after_a_retirement_continues_in_every_zone() {
-    let (mut world, kept, _) = retired();
-    let token = read_after(&mut world, 0, VersionVector::new()).unwrap();
-    assert_eq!(token, through(kept));
+fn session_started_after_a_retirement_continues_in_every_zone() {
+    let (mut world, kept, _) = cluster_with_retired_zone();
+    let token = session_read(&mut world, 0, VersionVector::new()).unwrap();
+    assert_eq!(token, vector_up_to(kept));
     for node in [0, 1] {
-        read_after(&mut world, node, token.clone()).unwrap();
+        session_read(&mut world, node, token.clone()).unwrap();
     }
 }
 
 #[test]
-fn a_token_with_the_marker_is_accepted_and_one_with_a_lost_write_is_not() {
-    let (mut world, kept, lost) = retired();
+fn token_with_the_retired_marker_is_accepted_and_one_with_a_lost_write_is_rejected() {
+    let (mut world, kept, lost) = cluster_with_retired_zone();
     for node in [0, 1] {
-        let marker = through(Dot::new(kept.incarnation, MARKER));
-        read_after(&mut world, node, marker).unwrap();
-        let result = read_after(&mut world, node, through(lost));
+        let marker = vector_up_to(Dot::new(kept.incarnation, RETIRED_MARKER));
+        session_read(&mut world, node, marker).unwrap();
+        let result = session_read(&mut world, node, vector_up_to(lost));
         assert_eq!(result, Err(Error::SessionLost));
     }
 }
 
 #[test]
 fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
-    let (mut world, kept, _) = retired();
+    let (mut world, kept, _) = cluster_with_retired_zone();
     let near = world.group(0).zone;
     let change = PolicyChange {
         mode: Some(meridian_core::catalog::Mode::Snapshot),
@@ -168,14 +173,14 @@ fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
     };
     let alter = KeyspaceAlter {
         name: "default".to_owned(),
-        ask: AlterAsk::Change(change),
-        near,
+        request: AlterRequest::Change(change),
+        local_zone: near,
     };
     let before = world.keyspace(0);
     let request = Request::KeyspaceAlter(Box::new(alter));
-    world.ask_for(0, request, 3_000).unwrap();
+    world.request_within(0, request, 3_000).unwrap();
     world.run(20_000);
     assert_ne!(world.keyspace(0), before);
-    let token = read_after(&mut world, 0, through(kept)).unwrap();
-    read_after(&mut world, 0, token).unwrap();
+    let token = session_read(&mut world, 0, vector_up_to(kept)).unwrap();
+    session_read(&mut world, 0, token).unwrap();
 }

@@ -8,7 +8,7 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::message::{PeerMessage, Replication};
 use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::limits::REPLICATION_EVERY_MS;
+use meridian_core::limits::REPLICATION_INTERVAL_MS;
 
 use crate::three_zones::World;
 
@@ -16,17 +16,17 @@ const SHARDS: u16 = 4;
 
 /// Returns an idle cluster in which zone 1 has just written a key and replicated it to the other
 /// zones.
-fn told(shards: u16) -> World {
+fn cluster_after_one_write(shards: u16) -> World {
     let mut world = World::new(shards);
     world.write(0, "first", "v").unwrap();
-    assert_eq!(world.everywhere("first"), ["v"]);
+    assert_eq!(world.converged_values("first"), ["v"]);
     world
 }
 
 /// Runs zone 1's pending turns without an input. Returns the number of queued messages that carry
 /// effects, and the number of effects in them.
-fn said(world: &mut World) -> (usize, usize) {
-    world.turn(0, None);
+fn count_sent(world: &mut World) -> (usize, usize) {
+    world.run_turns(0, None);
     let mut counts = (0, 0);
     for (_, _, message) in &world.messages {
         if let PeerMessage::Replication { body, .. } = message
@@ -39,28 +39,28 @@ fn said(world: &mut World) -> (usize, usize) {
 }
 
 #[test]
-fn writes_of_all_shards_close_together_leave_together_and_a_little_later() {
-    let mut world = told(SHARDS);
+fn writes_in_quick_succession_are_batched_across_shards_and_sent_after_the_interval() {
+    let mut world = cluster_after_one_write(SHARDS);
     for n in 0..40 {
         world.write(0, &format!("key{n}"), "v").unwrap();
     }
-    assert_eq!(said(&mut world), (0, 0));
-    let wakes_at_ns = world.nodes[0].core.as_ref().unwrap().wakes_at_ns();
+    assert_eq!(count_sent(&mut world), (0, 0));
+    let wakes_at_ns = world.nodes[0].core.as_ref().unwrap().next_wakeup_ns();
     assert_eq!(
         wakes_at_ns,
-        Some(world.now().after_ms(REPLICATION_EVERY_MS))
+        Some(world.now().after_ms(REPLICATION_INTERVAL_MS))
     );
-    world.ms += REPLICATION_EVERY_MS - 1;
-    assert_eq!(said(&mut world), (0, 0));
+    world.ms += REPLICATION_INTERVAL_MS - 1;
+    assert_eq!(count_sent(&mut world), (0, 0));
     world.ms += 1;
-    assert_eq!(said(&mut world), (2 * usize::from(SHARDS), 2 * 40));
-    let wakes_at_ns = world.nodes[0].core.as_ref().unwrap().wakes_at_ns();
+    assert_eq!(count_sent(&mut world), (2 * usize::from(SHARDS), 2 * 40));
+    let wakes_at_ns = world.nodes[0].core.as_ref().unwrap().next_wakeup_ns();
     assert_eq!(wakes_at_ns, None, "nothing is left to say");
 }
 
 #[test]
-fn a_write_that_other_zones_are_to_have_first_leaves_at_once() {
-    let mut world = told(SHARDS);
+fn write_that_waits_for_other_zones_is_sent_immediately() {
+    let mut world = cluster_after_one_write(SHARDS);
     let write = Write {
         keyspace: world.keyspace(0),
         key: Bytes::from_static(b"second"),
@@ -72,16 +72,16 @@ fn a_write_that_other_zones_are_to_have_first_leaves_at_once() {
         },
         expires_at_ms: None,
     };
-    world.ask(0, Request::WriteAt { write, zones: 2 });
+    world.request(0, Request::WriteAt { write, zones: 2 });
     // The write has arrived in the other zones, where it waits for the next round of merges.
-    world.ms += REPLICATION_EVERY_MS;
-    (1..3).for_each(|node| world.turn(node, None));
-    assert_eq!(world.everywhere("second"), ["v"]);
+    world.ms += REPLICATION_INTERVAL_MS;
+    (1..3).for_each(|node| world.run_turns(node, None));
+    assert_eq!(world.converged_values("second"), ["v"]);
 }
 
 #[test]
-fn effects_that_go_both_ways_need_no_other_acknowledgement() {
-    let mut world = told(1);
+fn effects_in_both_directions_need_no_separate_acknowledgements() {
+    let mut world = cluster_after_one_write(1);
     for round in 0..20 {
         // The first round still sends acknowledgements for earlier effects, so counting starts
         // later.
@@ -91,42 +91,42 @@ fn effects_that_go_both_ways_need_no_other_acknowledgement() {
         for zone in 0..3 {
             world.write(zone, &format!("key{zone}"), "v").unwrap();
         }
-        world.ms += REPLICATION_EVERY_MS;
+        world.ms += REPLICATION_INTERVAL_MS;
         for zone in 0..3 {
-            world.turn(zone, None);
+            world.run_turns(zone, None);
         }
-        world.settle();
+        world.deliver_all();
     }
     assert_eq!(world.subscriptions, 0);
 }
 
 #[test]
-fn shards_that_nobody_uses_tell_one_another_once_a_second_and_a_write_leaves_at_once() {
-    let mut world = told(SHARDS);
+fn idle_shards_resubscribe_once_a_second_and_send_a_new_write_immediately() {
+    let mut world = cluster_after_one_write(SHARDS);
     world.run(5_000);
     world.subscriptions = 0;
     world.run(10_000);
     let once_a_second = 3 * 2 * usize::from(SHARDS) * 10;
-    let told = world.subscriptions;
-    assert!(told <= once_a_second * 5 / 4, "{told} in 10 s");
+    let sent = world.subscriptions;
+    assert!(sent <= once_a_second * 5 / 4, "{sent} in 10 s");
     assert!(
-        told >= once_a_second / 2,
-        "{told}: senders forget who is silent"
+        sent >= once_a_second / 2,
+        "{sent}: senders forget who is silent"
     );
     world.write(0, "later", "v").unwrap();
-    assert_eq!(world.everywhere("later"), ["v"]);
+    assert_eq!(world.converged_values("later"), ["v"]);
 }
 
 #[test]
-fn shards_that_rested_while_a_zone_was_cut_off_catch_up_within_a_second() {
-    let mut world = told(SHARDS);
-    world.cut[2] = true;
+fn shards_that_were_idle_during_a_partition_catch_up_within_a_second() {
+    let mut world = cluster_after_one_write(SHARDS);
+    world.isolated[2] = true;
     world.run(20_000);
     world.write(0, "there", "v").unwrap();
     world.write(2, "here", "v").unwrap();
     world.run(20_000);
-    world.cut[2] = false;
+    world.isolated[2] = false;
     world.run(1_000);
-    assert_eq!(world.everywhere("there"), ["v"]);
-    assert_eq!(world.everywhere("here"), ["v"]);
+    assert_eq!(world.converged_values("there"), ["v"]);
+    assert_eq!(world.converged_values("here"), ["v"]);
 }

@@ -9,7 +9,7 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::address;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::message::PeerMessage;
-use meridian_core::api::request::{Answer, Query, Request, Response, Write};
+use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::config::CoreConfig;
@@ -29,7 +29,7 @@ struct Node {
     cores: Vec<Core>,
     ms: u64,
     messages: VecDeque<PeerMessage>,
-    answers: Vec<Response>,
+    responses: Vec<Response>,
 }
 
 impl Node {
@@ -37,7 +37,7 @@ impl Node {
         let engine = Arc::new(MemoryEngine::new());
         let open = |index: usize| {
             let config = CoreConfig {
-                joins: false,
+                is_joining: false,
                 core_index: u32::try_from(index).unwrap(),
                 core_count: u32::try_from(CORES).unwrap(),
                 ..cores::config(0, 1, 1, 1, SHARDS, &Policy::default())
@@ -49,7 +49,7 @@ impl Node {
             engine,
             ms: 1_000,
             messages: VecDeque::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         node.run(5_000);
         node
@@ -62,22 +62,22 @@ impl Node {
         core.step(now, input, &mut out);
         while let Some(turn) = core.turn(now, &mut out) {
             self.engine.write(&turn.batch, turn.durability).unwrap();
-            core.wrote(now, &mut out);
+            core.on_batch_written(now, &mut out);
         }
         let from = u64::try_from(index).unwrap();
         for (to, message) in out.messages {
             assert_eq!(cores::index(to), 0, "no other node");
             self.messages.push_back(address::outgoing(message, from));
         }
-        let answers = out.replies.into_iter();
-        self.answers
-            .extend(answers.map(|(_, answer)| answer.unwrap()));
+        let replies = out.replies.into_iter();
+        self.responses
+            .extend(replies.map(|(_, result)| result.unwrap()));
         if let Some(catalog) = out.catalog {
             (1..CORES).for_each(|other| self.input(other, Input::Catalog(Arc::clone(&catalog))));
         }
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some(message) = self.messages.pop_front() {
             let (index, message) = address::incoming(message, &self.cores[0].catalog(), CORES);
             let from = cores::node_id(0);
@@ -89,12 +89,12 @@ impl Node {
         for _ in 0..ms / TICK_MS {
             self.ms += TICK_MS;
             (0..CORES).for_each(|index| self.input(index, Input::Tick));
-            self.settle();
+            self.deliver_all();
         }
     }
 
     /// Sends `request` to the core that owns the shard of `name`, and returns the response.
-    fn ask(&mut self, name: &str, request: Request) -> Response {
+    fn request(&mut self, name: &str, request: Request) -> Response {
         let index = usize::from(shard_of(name.as_bytes(), SHARDS).0) % CORES;
         let input = Input::Request {
             id: RequestId(1),
@@ -102,8 +102,8 @@ impl Node {
             request,
         };
         self.input(index, input);
-        self.settle();
-        self.answers.pop().unwrap()
+        self.deliver_all();
+        self.responses.pop().unwrap()
     }
 
     fn acquire(&mut self, name: &str) -> LeaseRef {
@@ -114,10 +114,10 @@ impl Node {
             op_id: OpId { stamp_ms: 1, id: 1 },
             wait: false,
         };
-        let Response::LeaseHeld(holding) = self.ask(name, Request::LeaseAcquire(acquire)) else {
+        let Response::LeaseHeld(grant) = self.request(name, Request::LeaseAcquire(acquire)) else {
             panic!("{name} is not granted")
         };
-        holding.lease
+        grant.lease
     }
 
     fn put(&mut self, lease: &LeaseRef, key: &str, id: u128) {
@@ -133,19 +133,19 @@ impl Node {
             expires_at_ms: None,
         };
         let lease = lease.clone();
-        let answer = self.ask(key, Request::LeasedWrite { lease, write });
-        assert!(matches!(answer, Response::Written(_)), "{answer:?}");
+        let response = self.request(key, Request::LeasedWrite { lease, write });
+        assert!(matches!(response, Response::Written(_)), "{response:?}");
     }
 
     fn is_live(&self, key: &str) -> bool {
         let key = key.to_owned().into();
-        let answer = serve(
+        let result = serve(
             &*self.engine,
             KeyspaceId::DEFAULT,
             SHARDS,
             &Query::Get { key },
         );
-        let Answer::Key(set) = answer.unwrap() else {
+        let ReadResult::Key(set) = result.unwrap() else {
             panic!("another answer")
         };
         set.has_live()
@@ -153,7 +153,7 @@ impl Node {
 }
 
 #[test]
-fn keys_vanish_with_a_lease_that_the_other_core_keeps() {
+fn attached_keys_are_deleted_when_a_lease_on_the_other_core_expires() {
     let mut node = Node::start();
     let lease = node.acquire("a");
     let keys: Vec<String> = (0..16).map(|n| format!("k{n}")).collect();
@@ -162,6 +162,6 @@ fn keys_vanish_with_a_lease_that_the_other_core_keeps() {
     }
     assert!(keys.iter().all(|key| node.is_live(key)));
     node.run(4_000);
-    let left: Vec<_> = keys.iter().filter(|key| node.is_live(key)).collect();
-    assert!(left.is_empty(), "{left:?}");
+    let remaining: Vec<_> = keys.iter().filter(|key| node.is_live(key)).collect();
+    assert!(remaining.is_empty(), "{remaining:?}");
 }

@@ -13,26 +13,26 @@ use meridian_storage::{Durability, Engine, Op, Read};
 use crate::three_zones::World;
 
 /// Returns the number of Raft log entries that a node stores for its zone's group.
-fn logged(world: &World, node: usize) -> usize {
+fn log_entry_count(world: &World, node: usize) -> usize {
     let (from, to) = RaftEntryKey::all(world.group(node));
-    let mut found = 0;
+    let mut count = 0;
     let engine = &world.nodes[node].engine;
     engine
         .scan(&from, &to, &mut |_, _| {
-            found += 1;
+            count += 1;
             ControlFlow::Continue(())
         })
         .unwrap();
-    found
+    count
 }
 
 #[test]
-fn a_write_is_one_synced_turn_and_leaves_no_log() {
+fn write_takes_one_synced_turn_and_stores_no_log_entry() {
     let mut world = World::new(1);
     for n in 0..50 {
         world.write(0, &format!("k{n}"), "v").unwrap();
     }
-    assert_eq!(logged(&world, 0), 0);
+    assert_eq!(log_entry_count(&world, 0), 0);
     let turn = world.begin_write(0, "k", "v");
     assert_eq!(turn.durability, Durability::Synced);
     let state = RaftStateKey::encode(world.group(0));
@@ -43,28 +43,32 @@ fn a_write_is_one_synced_turn_and_leaves_no_log() {
     node.engine.write(&turn.batch, turn.durability).unwrap();
     let core = node.core.as_mut().unwrap();
     let mut out = Outputs::default();
-    core.wrote(now, &mut out);
+    core.on_batch_written(now, &mut out);
     assert_eq!(out.replies.len(), 1);
     assert!(core.turn(now, &mut out).is_none());
 }
 
 #[test]
-fn what_a_crash_undoes_never_was() {
+fn write_that_is_not_persisted_before_a_crash_leaves_no_trace() {
     let mut world = World::new(1);
     let before = world.write(0, "k", "first").unwrap().dot;
     world.begin_write(0, "k", "lost");
     world.restart(0);
     world.run(10_000);
-    assert_eq!(world.everywhere("k"), ["first"]);
+    assert_eq!(world.converged_values("k"), ["first"]);
     let after = world.write(0, "k", "second").unwrap().dot;
     assert_eq!(after.counter, before.counter + 1);
     world.run(10_000);
-    assert_eq!(world.everywhere("k"), ["second"]);
-    assert!(world.damage.is_empty(), "{:?}", world.damage);
+    assert_eq!(world.converged_values("k"), ["second"]);
+    assert!(
+        world.damage_reports.is_empty(),
+        "{:?}",
+        world.damage_reports
+    );
 }
 
 #[test]
-fn what_is_on_the_disk_was_even_if_nobody_was_told() {
+fn persisted_write_survives_a_crash_even_if_it_was_not_acknowledged() {
     let mut world = World::new(1);
     let before = world.write(0, "k", "first").unwrap().dot;
     let turn = world.begin_write(0, "k", "untold");
@@ -72,16 +76,20 @@ fn what_is_on_the_disk_was_even_if_nobody_was_told() {
     engine.write(&turn.batch, turn.durability).unwrap();
     world.restart(0);
     world.run(10_000);
-    assert_eq!(world.everywhere("k"), ["untold"]);
+    assert_eq!(world.converged_values("k"), ["untold"]);
     let after = world.write(0, "k", "second").unwrap().dot;
     assert_eq!(after.counter, before.counter + 2);
     world.run(10_000);
-    assert_eq!(world.everywhere("k"), ["second"]);
-    assert!(world.damage.is_empty(), "{:?}", world.damage);
+    assert_eq!(world.converged_values("k"), ["second"]);
+    assert!(
+        world.damage_reports.is_empty(),
+        "{:?}",
+        world.damage_reports
+    );
 }
 
 #[test]
-fn a_group_goes_on_where_it_stood_through_many_starts() {
+fn group_continues_its_dot_counter_across_many_restarts() {
     let mut world = World::new(1);
     let mut last = 0;
     for n in 0..5 {
@@ -93,21 +101,21 @@ fn a_group_goes_on_where_it_stood_through_many_starts() {
         world.restart(1);
         world.run(10_000);
     }
-    assert_eq!(logged(&world, 1), 0);
-    assert_eq!(world.everywhere("k"), ["4"]);
+    assert_eq!(log_entry_count(&world, 1), 0);
+    assert_eq!(world.converged_values("k"), ["4"]);
 }
 
 #[test]
-fn a_write_that_fails_tells_nobody_that_it_was_applied() {
+fn failed_disk_write_is_neither_acknowledged_nor_replicated() {
     let mut world = World::new(1);
     world.begin_write(0, "k", "failed");
     let now = world.now();
     let core = world.nodes[0].core.as_mut().unwrap();
     let mut out = Outputs::default();
-    core.failed(now, &mut out);
+    core.on_write_failed(now, &mut out);
     assert!(out.replies.iter().all(|(_, result)| result.is_err()));
     core.step(now, Input::Tick, &mut out);
     assert!(out.messages.is_empty());
-    let damaged = |notice: &Notice| matches!(notice, Notice::Damaged { .. });
-    assert!(!out.notices.iter().any(damaged));
+    let is_damaged = |notice: &Notice| matches!(notice, Notice::Damaged { .. });
+    assert!(!out.notices.iter().any(is_damaged));
 }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use meridian_causal::Dot;
 use meridian_core::api::request::ReadLevel;
-use meridian_core::api::transaction::{ActionResult, Transacted};
-use meridian_core::error::EffectOf;
+use meridian_core::api::transaction::{ActionResult, TransactionResult};
+use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 
-use super::super::answers::Served;
-use super::super::failure::{Failure, op_id_to_wire};
+use super::super::answers::ResponseMeta;
+use super::super::failure::{ApiError, op_id_to_wire};
 use crate::convert::scope::{ActionKeys, Scope};
 
 impl Scope<'_> {
@@ -18,10 +18,10 @@ impl Scope<'_> {
     /// were too large to send.
     pub(crate) fn transact_response(
         &self,
-        transacted: &Transacted,
+        transacted: &TransactionResult,
         keys: &ActionKeys,
-        served: Served,
-    ) -> Result<kv::TransactResponse, Failure> {
+        meta: ResponseMeta,
+    ) -> Result<kv::TransactResponse, ApiError> {
         let keys = if transacted.succeeded {
             &keys.then
         } else {
@@ -30,11 +30,11 @@ impl Scope<'_> {
         if transacted.results.len() < keys.len() && !transacted.repeated {
             let wrote = !transacted.results.is_empty();
             let effect = if wrote {
-                EffectOf::Applied
+                EffectStatus::Applied
             } else {
-                EffectOf::None
+                EffectStatus::None
             };
-            return Err(Failure::results_too_large(effect).of_operation(Some(transacted.op_id)));
+            return Err(ApiError::results_too_large(effect).with_op_id(Some(transacted.op_id)));
         }
         let results = keys.iter().zip(&transacted.results);
         Ok(kv::TransactResponse {
@@ -48,8 +48,8 @@ impl Scope<'_> {
             degraded: transacted.degraded,
             op_id: Some(op_id_to_wire(transacted.op_id)),
             repeated: transacted.repeated,
-            served_by: served.by,
-            stamp_ms: served.stamp_ms,
+            served_by: meta.served_by,
+            stamp_ms: meta.stamp_ms,
         })
     }
 
@@ -57,17 +57,17 @@ impl Scope<'_> {
         &self,
         key: &Bytes,
         result: &ActionResult,
-        transacted: &Transacted,
+        transacted: &TransactionResult,
     ) -> kv::ActionResult {
         use kv::action_result::Result as Wire;
         let result = match result {
-            ActionResult::Got(set) => {
+            ActionResult::Read(set) => {
                 let level = ReadLevel::Linearizable;
-                Wire::Get(self.get_response(key, set, level, Served::default()))
+                Wire::Get(self.get_response(key, set, level, ResponseMeta::default()))
             }
             ActionResult::Written(written) => {
                 let dot = written.as_ref().map(|(dot, _)| *dot);
-                Wire::Write(self.part_receipt(dot, transacted))
+                Wire::Write(self.action_receipt(dot, transacted))
             }
         };
         kv::ActionResult {
@@ -76,7 +76,7 @@ impl Scope<'_> {
         }
     }
 
-    fn part_receipt(&self, dot: Option<Dot>, transacted: &Transacted) -> kv::Receipt {
+    fn action_receipt(&self, dot: Option<Dot>, transacted: &TransactionResult) -> kv::Receipt {
         let zones = self.zone_names(&transacted.zones);
         kv::Receipt {
             degraded: transacted.degraded,

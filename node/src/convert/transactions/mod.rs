@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
 use meridian_core::api::transaction::{Action, Compare, Transaction};
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::Failure;
+use super::failure::ApiError;
 use super::scope::{ActionKeys, Prepared, Scope};
-use crate::access::What;
+use crate::access::Resource;
 
 /// The comparisons of a validation that belong to one shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,58 +40,61 @@ pub(crate) struct ShardCompare {
 impl Scope<'_> {
     /// Validates and authorizes a transaction. `new_id` generates the op id if the client sent
     /// none.
-    pub(crate) fn transact(
+    pub(crate) fn prepare_transaction(
         &self,
         transact: kv::Transact,
-        fresh: impl FnOnce() -> u128,
-    ) -> Result<Prepared, Failure> {
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<Prepared, ApiError> {
         let operations = transact.compare.len() + transact.then.len() + transact.otherwise.len();
         if operations == 0 {
             let message = "a transaction must contain at least one comparison or action";
-            return Err(Failure::invalid("INVALID_ARGUMENT", message));
+            return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
-        check_size(operations, parts::bytes_of_transact(&transact))?;
-        let op_id = self.op_id(transact.op_id, fresh)?;
+        check_size(operations, parts::transaction_size(&transact))?;
+        let op_id = self.resolve_op_id(transact.op_id, new_id)?;
         let transaction = Transaction {
             keyspace: self.keyspace.id,
             op_id,
-            compare: self.comparisons(transact.compare)?,
-            then: self.actions(transact.then)?,
-            otherwise: self.actions(transact.otherwise)?,
+            compare: self.comparisons_from_wire(transact.compare)?,
+            then: self.actions_from_wire(transact.then)?,
+            otherwise: self.actions_from_wire(transact.otherwise)?,
         };
         let actions = transaction.then.iter().chain(&transaction.otherwise);
-        let parts = self.compared(&transaction.compare);
-        let parts = parts.chain(actions.flat_map(|action| self.acted(action)));
-        let verdict = self.rights.judge_all(parts)?;
+        let accesses = self.compare_accesses(&transaction.compare);
+        let accesses = accesses.chain(actions.flat_map(|action| self.action_accesses(action)));
+        let authorized = self.permissions.authorize_all(accesses)?;
         Ok(Prepared {
-            verdict,
+            authorized,
             shard: transaction.anchor(|key| self.keyspace.shard_of(key)),
-            action_keys: Some(Box::new(keys_of(&transaction))),
+            action_keys: Some(Box::new(action_keys(&transaction))),
             request: Request::Transact(Box::new(transaction)),
             key: Bytes::new(),
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
-            every_version: false,
+            all_versions: false,
             op_id: Some(op_id),
         })
     }
 
     /// Converts the comparisons of a validation request and groups them by shard.
-    pub(crate) fn validate(&self, validate: kv::Validate) -> Result<Vec<ShardCompare>, Failure> {
-        let bytes = parts::bytes_of_compare(&validate.compare);
+    pub(crate) fn split_validation(
+        &self,
+        validate: kv::Validate,
+    ) -> Result<Vec<ShardCompare>, ApiError> {
+        let bytes = parts::comparisons_size(&validate.compare);
         check_size(validate.compare.len(), bytes)?;
         let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
-        for compare in self.comparisons(validate.compare)? {
-            let shard = self.shard_of(&compare);
+        for compare in self.comparisons_from_wire(validate.compare)? {
+            let shard = self.shard_for_compare(&compare);
             by_shard.entry(shard).or_default().push(compare);
         }
-        let parts = by_shard.into_iter();
-        Ok(parts
+        let shards = by_shard.into_iter();
+        Ok(shards
             .map(|(shard, compare)| ShardCompare { shard, compare })
             .collect())
     }
 
-    fn shard_of(&self, compare: &Compare) -> ShardId {
+    fn shard_for_compare(&self, compare: &Compare) -> ShardId {
         match compare {
             Compare::RangeUnchanged { shard, .. } => *shard,
             Compare::Unchanged { key, .. }
@@ -104,44 +107,51 @@ impl Scope<'_> {
 
     /// Returns the read permissions that the comparisons need, because their outcomes reveal the
     /// state of their keys and ranges.
-    fn compared<'b>(
+    fn compare_accesses<'b>(
         &'b self,
         compare: &'b [Compare],
-    ) -> impl Iterator<Item = (Right, What<'b>)> + 'b {
-        let what = |one: &'b Compare| match one {
+    ) -> impl Iterator<Item = (Permission, Resource<'b>)> + 'b {
+        let resource = |comparison: &'b Compare| match comparison {
             Compare::RangeUnchanged { from, to, .. } => {
                 let to = Some(&to[..]).filter(|to| !to.is_empty());
-                What::Range(self.keyspace, (from, to))
+                Resource::Range(self.keyspace, (from, to))
             }
             Compare::Unchanged { key, .. }
             | Compare::Absent { key }
             | Compare::Exists { key }
             | Compare::Value { key, .. }
-            | Compare::Context { key, .. } => What::Key(self.keyspace, key),
+            | Compare::Context { key, .. } => Resource::Key(self.keyspace, key),
         };
-        compare.iter().map(move |one| (Right::Read, what(one)))
+        compare
+            .iter()
+            .map(move |comparison| (Permission::Read, resource(comparison)))
     }
 
     /// Returns the permissions that an action needs. A write that is conditional or depends on the
     /// current value reveals that value, so it also needs the read permission.
-    fn acted<'b>(&'b self, action: &'b Action) -> impl Iterator<Item = (Right, What<'b>)> + 'b {
-        let (writes, tells) = match action {
+    fn action_accesses<'b>(
+        &'b self,
+        action: &'b Action,
+    ) -> impl Iterator<Item = (Permission, Resource<'b>)> + 'b {
+        let (writes, reads) = match action {
             Action::Get { .. } => (false, true),
             Action::Write {
                 intent, content, ..
-            } => (true, intent.tells() || content.goes_on()),
+            } => (true, intent.is_conditional() || content.is_update()),
         };
-        let what = What::Key(self.keyspace, action.key());
-        let rights = [(Right::Write, writes), (Right::Read, tells)].into_iter();
-        rights.filter_map(move |(right, needed)| needed.then_some((right, what)))
+        let resource = Resource::Key(self.keyspace, action.key());
+        let permissions = [(Permission::Write, writes), (Permission::Read, reads)].into_iter();
+        permissions.filter_map(move |(permission, needed)| needed.then_some((permission, resource)))
     }
 
     /// Authorizes and builds the read that checks whether one shard's comparisons hold.
-    pub(crate) fn validation(&self, part: ShardCompare) -> Result<Prepared, Failure> {
+    pub(crate) fn prepare_validation(&self, part: ShardCompare) -> Result<Prepared, ApiError> {
         let ShardCompare { shard, compare } = part;
-        let verdict = self.rights.judge_all(self.compared(&compare))?;
+        let authorized = self
+            .permissions
+            .authorize_all(self.compare_accesses(&compare))?;
         Ok(Prepared {
-            verdict,
+            authorized,
             shard,
             request: Request::Read(Read {
                 keyspace: self.keyspace.id,
@@ -152,25 +162,25 @@ impl Scope<'_> {
             key: Bytes::new(),
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
-            every_version: false,
+            all_versions: false,
             op_id: None,
             action_keys: None,
         })
     }
 }
 
-fn check_size(operations: usize, bytes: usize) -> Result<(), Failure> {
+fn check_size(operations: usize, bytes: usize) -> Result<(), ApiError> {
     let reason = "TRANSACTION_TOO_LARGE";
     if operations > TRANSACTION_OPERATIONS_MAX {
         let message = format!(
             "the transaction has {operations} comparisons and actions, which exceeds the limit of {TRANSACTION_OPERATIONS_MAX}"
         );
-        return Err(Failure::invalid(reason, message)
+        return Err(ApiError::invalid(reason, message)
             .with("found", operations)
             .with("limit", TRANSACTION_OPERATIONS_MAX));
     }
     if bytes > TRANSACTION_BYTES_MAX {
-        return Err(Failure::too_large(
+        return Err(ApiError::too_large(
             reason,
             "transaction",
             bytes,
@@ -180,7 +190,7 @@ fn check_size(operations: usize, bytes: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-fn keys_of(transaction: &Transaction) -> ActionKeys {
+fn action_keys(transaction: &Transaction) -> ActionKeys {
     let keys = |actions: &[Action]| actions.iter().map(|action| action.key().clone()).collect();
     ActionKeys {
         then: keys(&transaction.then),
@@ -198,7 +208,7 @@ pub(crate) fn size_bytes(transaction: &Transaction) -> usize {
 /// Returns the size of the keys and values in comparisons, in bytes. The estimate is accurate
 /// enough for bounding queues.
 pub(crate) fn compare_bytes(compare: &[Compare]) -> usize {
-    let bytes_of = |one: &Compare| match one {
+    let size = |comparison: &Compare| match comparison {
         Compare::Unchanged { key, .. }
         | Compare::Absent { key }
         | Compare::Exists { key }
@@ -206,7 +216,7 @@ pub(crate) fn compare_bytes(compare: &[Compare]) -> usize {
         Compare::RangeUnchanged { from, to, .. } => from.len() + to.len(),
         Compare::Value { key, value } => key.len() + value.len(),
     };
-    compare.iter().map(bytes_of).sum()
+    compare.iter().map(size).sum()
 }
 
 fn action_bytes(action: &Action) -> usize {

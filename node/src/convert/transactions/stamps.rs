@@ -15,7 +15,7 @@ use meridian_core::api::transaction::Stamp;
 use meridian_core::ids::ShardId;
 use meridian_proto::kv::v1 as kv;
 
-use super::super::failure::Failure;
+use super::super::failure::ApiError;
 use crate::convert::scope::Scope;
 
 const ABSENT: u8 = 0;
@@ -60,7 +60,7 @@ pub(crate) fn range_to_wire(stamp: u128, log: Incarnation) -> Bytes {
 
 /// Decodes the stamp of a key. The result is the original stamp only if the group with the
 /// incarnation `log` issued it.
-pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, Failure> {
+pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, ApiError> {
     match bytes.split_first() {
         Some((&ABSENT, [])) => Ok(None),
         Some((&PRESENT, index)) => match <[u8; 8]>::try_from(index) {
@@ -73,18 +73,18 @@ pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, Fai
 
 /// Decodes the stamp of a range. The result is the original stamp only if the group with the
 /// incarnation `log` issued it.
-pub(super) fn range_from_wire(bytes: &[u8], log: Incarnation) -> Result<u128, Failure> {
+pub(super) fn range_from_wire(bytes: &[u8], log: Incarnation) -> Result<u128, ApiError> {
     match <[u8; 16]>::try_from(bytes) {
         Ok(masked) => Ok(u128::from_be_bytes(masked) ^ u128::from(log.raw())),
         Err(_size) => Err(bad_stamp("range")),
     }
 }
 
-fn bad_stamp(what: &str) -> Failure {
-    Failure::invalid(
+fn bad_stamp(kind: &str) -> ApiError {
+    ApiError::invalid(
         "BAD_TOKEN",
         format!(
-            "a comparison in the transaction has an invalid {what} stamp. A stamp identifies the version that was read: to get one, \
+            "a comparison in the transaction has an invalid {kind} stamp. A stamp identifies the version that was read: to get one, \
              read with the `stamped` option, then pass it unchanged"
         ),
     )
@@ -92,17 +92,17 @@ fn bad_stamp(what: &str) -> Failure {
 impl Scope<'_> {
     /// Adds the key's stamp to a read response, together with the range of the log during which the
     /// key was unchanged.
-    pub(crate) fn stamped(
+    pub(crate) fn add_stamp(
         &self,
         get: kv::GetResponse,
         shard: ShardId,
         stamp: Stamp,
-        held_through: u64,
+        unchanged_through: u64,
     ) -> kv::GetResponse {
-        let log = self.log_of(shard);
+        let log = self.log_incarnation(shard);
         kv::GetResponse {
             stamp: key_to_wire(stamp, log),
-            span: span_to_wire(shard, log, stamp, held_through),
+            span: span_to_wire(shard, log, stamp, unchanged_through),
             ..get
         }
     }

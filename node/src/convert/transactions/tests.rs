@@ -1,13 +1,13 @@
 use meridian_causal::{CausalContext, Content, Dot, Incarnation, OpId, SiblingSet, ZoneId, token};
-use meridian_core::api::transaction::{ActionResult, Compare, Stamp, Transacted};
+use meridian_core::api::transaction::{ActionResult, Compare, Stamp, TransactionResult};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Catalog, GroupRecord, Keyspace, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 
-use super::super::answers::Served;
+use super::super::answers::ResponseMeta;
 use super::*;
-use crate::access::Rights;
+use crate::access::Permissions;
 
 const OP_ID: OpId = OpId { stamp_ms: 5, id: 6 };
 
@@ -21,12 +21,12 @@ fn catalog() -> Catalog {
     }
 }
 
-fn scoped<T>(check: impl FnOnce(Scope<'_>) -> T) -> T {
+fn with_scope<T>(check: impl FnOnce(Scope<'_>) -> T) -> T {
     let catalog = catalog();
     check(
         Scope::find(&catalog, "", ZoneId(1), 0)
             .unwrap()
-            .by(Rights::all()),
+            .with_permissions(Permissions::all()),
     )
 }
 
@@ -40,9 +40,9 @@ fn compare(compare: kv::compare::Compare) -> kv::Compare {
     }
 }
 
-fn unchanged(of: &str, stamp: &'static [u8]) -> kv::Compare {
+fn unchanged(name: &str, stamp: &'static [u8]) -> kv::Compare {
     compare(kv::compare::Compare::Unchanged(kv::Unchanged {
-        key: key(of),
+        key: key(name),
         stamp: stamp.into(),
     }))
 }
@@ -56,9 +56,9 @@ fn range(shard: u32, stamp: &'static [u8]) -> kv::Compare {
     }))
 }
 
-fn put(of: &str) -> kv::Put {
+fn put(name: &str) -> kv::Put {
     kv::Put {
-        key: key(of),
+        key: key(name),
         value: key("v"),
         ..kv::Put::default()
     }
@@ -70,10 +70,10 @@ fn action(put: kv::Put) -> kv::Action {
     }
 }
 
-fn get(of: &str) -> kv::Action {
+fn get(name: &str) -> kv::Action {
     kv::Action {
         action: Some(kv::action::Action::Get(kv::Get {
-            key: key(of),
+            key: key(name),
             ..kv::Get::default()
         })),
     }
@@ -86,27 +86,27 @@ fn then(actions: Vec<kv::Action>) -> kv::Transact {
     }
 }
 
-fn transaction(wire: kv::Transact) -> Result<Transaction, Failure> {
-    let prepared = scoped(|scope| scope.transact(wire, || 6))?;
+fn transaction(wire: kv::Transact) -> Result<Transaction, ApiError> {
+    let prepared = with_scope(|scope| scope.prepare_transaction(wire, || 6))?;
     let Request::Transact(transaction) = prepared.request else {
         panic!("another request")
     };
     Ok(*transaction)
 }
 
-fn refusal(wire: kv::Transact) -> &'static str {
+fn rejection_reason(wire: kv::Transact) -> &'static str {
     transaction(wire).unwrap_err().reason()
 }
 
-fn refused_compare(of: kv::Compare) -> &'static str {
-    refusal(kv::Transact {
-        compare: vec![of],
+fn compare_rejection_reason(comparison: kv::Compare) -> &'static str {
+    rejection_reason(kv::Transact {
+        compare: vec![comparison],
         ..kv::Transact::default()
     })
 }
 
 #[test]
-fn a_transaction_is_understood_as_it_was_meant() {
+fn transaction_converts_with_all_comparisons_and_actions() {
     let delete = kv::Delete {
         key: key("c"),
         intent: kv::Intent::IfValue.into(),
@@ -126,10 +126,10 @@ fn a_transaction_is_understood_as_it_was_meant() {
         }],
         op_id: None,
     };
-    let understood = transaction(wire).unwrap();
-    assert_eq!(understood.op_id, OpId { stamp_ms: 0, id: 6 });
+    let converted = transaction(wire).unwrap();
+    assert_eq!(converted.op_id, OpId { stamp_ms: 0, id: 6 });
     assert_eq!(
-        understood.compare,
+        converted.compare,
         [
             Compare::Unchanged {
                 key: key("a"),
@@ -148,30 +148,30 @@ fn a_transaction_is_understood_as_it_was_meant() {
             Compare::Absent { key: key("d") },
         ]
     );
-    let write = |of: &str, content, intent| Action::Write {
-        key: key(of),
+    let write = |name: &str, content, intent| Action::Write {
+        key: key(name),
         content,
         intent,
         expires_at_ms: None,
     };
     let put = write("b", Content::Value(key("v")), WriteIntent::Blind);
-    assert_eq!(understood.then, [Action::Get { key: key("a") }, put]);
+    assert_eq!(converted.then, [Action::Get { key: key("a") }, put]);
     let delete = write("c", Content::Tombstone, WriteIntent::IfValue(key("old")));
-    assert_eq!(understood.otherwise, [delete]);
+    assert_eq!(converted.otherwise, [delete]);
 }
 
 #[test]
-fn the_shard_of_the_first_write_decides() {
-    let anchor = |wire| scoped(|scope| scope.transact(wire, || 6).unwrap().shard);
-    let of = |text: &str| scoped(|scope| scope.keyspace.shard_of(text.as_bytes()));
+fn shard_of_the_first_write_is_the_anchor() {
+    let anchor = |wire| with_scope(|scope| scope.prepare_transaction(wire, || 6).unwrap().shard);
+    let shard_for = |text: &str| with_scope(|scope| scope.keyspace.shard_of(text.as_bytes()));
     for name in ["a", "b", "c", "d", "e"] {
         let wire = then(vec![get("elsewhere"), action(put(name)), action(put("z"))]);
-        assert_eq!(anchor(wire), of(name));
+        assert_eq!(anchor(wire), shard_for(name));
     }
 }
 
 #[test]
-fn stamps_survive_the_wire_and_bad_ones_are_refused() {
+fn stamps_round_trip_and_malformed_stamps_are_rejected() {
     let log = Incarnation::new(ZoneId(1), 7);
     for stamp in [None, Some(0), Some(u64::MAX)] {
         let wire = stamps::key_to_wire(stamp, log);
@@ -181,7 +181,7 @@ fn stamps_survive_the_wire_and_bad_ones_are_refused() {
     assert_eq!(stamps::range_from_wire(&wire, log).unwrap(), 77);
     let bad: [&'static [u8]; 5] = [&[], &[0, 0], &[1], &[2, 0, 0, 0, 0, 0, 0, 0, 9], &[1; 10]];
     for stamp in bad {
-        assert_eq!(refused_compare(unchanged("a", stamp)), "BAD_TOKEN");
+        assert_eq!(compare_rejection_reason(unchanged("a", stamp)), "BAD_TOKEN");
     }
     for stamp in [&[][..], &[0; 15], &[0; 17]] {
         assert!(stamps::range_from_wire(stamp, log).is_err());
@@ -189,7 +189,7 @@ fn stamps_survive_the_wire_and_bad_ones_are_refused() {
 }
 
 /// Returns a catalog with one group per shard in the zone, whose incarnations have the given nonce.
-fn catalog_of_incarnations(nonce: u64) -> Catalog {
+fn catalog_with_nonce(nonce: u64) -> Catalog {
     let mut catalog = catalog();
     for keyspace in catalog.keyspaces.values_mut() {
         let group = |shard| GroupRecord {
@@ -200,7 +200,7 @@ fn catalog_of_incarnations(nonce: u64) -> Catalog {
                 epoch: 0,
             },
             incarnation: Incarnation::new(ZoneId(1), nonce),
-            founders: Vec::new(),
+            initial_voters: Vec::new(),
             voters: Vec::new(),
             disk_lost: false,
         };
@@ -211,14 +211,14 @@ fn catalog_of_incarnations(nonce: u64) -> Catalog {
 
 /// Encodes a key stamp (index 40) and a range stamp (77) under the incarnations in `issuer`, and
 /// returns the values that they decode to under those in `receiver`.
-fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
+fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (Stamp, u128) {
     let scope = |catalog| {
         Scope::find(catalog, "", ZoneId(1), 0)
             .unwrap()
-            .by(Rights::all())
+            .with_permissions(Permissions::all())
     };
-    let shard = scope(here).keyspace.shard_of(b"a");
-    let log = scope(given_by).log_of(shard);
+    let shard = scope(receiver).keyspace.shard_of(b"a");
+    let log = scope(issuer).log_incarnation(shard);
     let wire = [
         kv::compare::Compare::Unchanged(kv::Unchanged {
             key: key("a"),
@@ -230,7 +230,9 @@ fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
             ..kv::RangeStamp::default()
         }),
     ];
-    let compares = scope(here).comparisons(wire.map(compare).into()).unwrap();
+    let compares = scope(receiver)
+        .comparisons_from_wire(wire.map(compare).into())
+        .unwrap();
     let [
         Compare::Unchanged { stamp, .. },
         Compare::RangeUnchanged { stamp: range, .. },
@@ -243,25 +245,28 @@ fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
 
 /// The same index in another log refers to a different change.
 #[test]
-fn a_stamp_is_of_one_incarnation_of_a_shard() {
-    let [one, other] = [7, 8].map(catalog_of_incarnations);
-    assert_eq!(understood(&one, &one), (Some(40), 77));
-    let (stamp, range) = understood(&one, &other);
+fn stamp_matches_only_in_the_incarnation_that_issued_it() {
+    let [one, other] = [7, 8].map(catalog_with_nonce);
+    assert_eq!(decode_stamps(&one, &one), (Some(40), 77));
+    let (stamp, range) = decode_stamps(&one, &other);
     assert_ne!(stamp, Some(40));
     assert_ne!(range, 77);
 }
 
 #[test]
-fn ranges_of_shards_that_do_not_exist_are_refused() {
+fn range_in_a_nonexistent_shard_is_rejected() {
     for shard in [4, u32::from(u16::MAX) + 1, u32::MAX] {
-        assert_eq!(refused_compare(range(shard, &[7; 16])), "INVALID_ARGUMENT");
+        assert_eq!(
+            compare_rejection_reason(range(shard, &[7; 16])),
+            "INVALID_ARGUMENT"
+        );
     }
 }
 
 #[test]
-fn a_key_is_written_at_most_once_in_a_list() {
+fn key_may_be_written_at_most_once_per_action_list() {
     let twice = then(vec![action(put("a")), action(put("b")), action(put("a"))]);
-    assert_eq!(refusal(twice), "INVALID_ARGUMENT");
+    assert_eq!(rejection_reason(twice), "INVALID_ARGUMENT");
     let once_in_each = kv::Transact {
         otherwise: vec![action(put("a"))],
         ..then(vec![get("a"), action(put("a"))])
@@ -270,11 +275,11 @@ fn a_key_is_written_at_most_once_in_a_list() {
 }
 
 #[test]
-fn what_a_single_operation_would_be_refused_for_a_transaction_is_too() {
+fn actions_are_validated_like_single_operations() {
     let with = |change: fn(&mut kv::Put)| {
         let mut put = put("a");
         change(&mut put);
-        refusal(then(vec![action(put)]))
+        rejection_reason(then(vec![action(put)]))
     };
     assert_eq!(with(|put| put.key = Bytes::new()), "KEY_EMPTY");
     assert_eq!(
@@ -307,26 +312,32 @@ fn what_a_single_operation_would_be_refused_for_a_transaction_is_too() {
 }
 
 #[test]
-fn parts_without_content_are_refused() {
-    assert_eq!(refusal(kv::Transact::default()), "INVALID_ARGUMENT");
+fn empty_transaction_action_or_comparison_is_rejected() {
     assert_eq!(
-        refusal(then(vec![kv::Action::default()])),
+        rejection_reason(kv::Transact::default()),
         "INVALID_ARGUMENT"
     );
-    assert_eq!(refused_compare(kv::Compare::default()), "INVALID_ARGUMENT");
+    assert_eq!(
+        rejection_reason(then(vec![kv::Action::default()])),
+        "INVALID_ARGUMENT"
+    );
+    assert_eq!(
+        compare_rejection_reason(kv::Compare::default()),
+        "INVALID_ARGUMENT"
+    );
 }
 
 #[test]
-fn a_transaction_of_the_largest_size_is_taken_and_a_larger_one_refused() {
-    let of = |count: usize| {
+fn transaction_at_the_size_limit_is_accepted_and_a_larger_one_is_rejected() {
+    let with_puts = |count: usize| {
         let actions = (0..count).map(|n| action(put(&format!("key {n}"))));
         transaction(then(actions.collect()))
     };
-    assert!(of(TRANSACTION_OPERATIONS_MAX).is_ok());
-    let refused = of(TRANSACTION_OPERATIONS_MAX + 1).unwrap_err();
-    assert_eq!(refused.reason(), "TRANSACTION_TOO_LARGE");
+    assert!(with_puts(TRANSACTION_OPERATIONS_MAX).is_ok());
+    let error = with_puts(TRANSACTION_OPERATIONS_MAX + 1).unwrap_err();
+    assert_eq!(error.reason(), "TRANSACTION_TOO_LARGE");
 
-    let heavy = |last: usize| {
+    let with_last_value = |last: usize| {
         let value = |bytes: usize| vec![0; bytes].into();
         let mut puts = [put("a"), put("b"), put("c")];
         puts[0].value = value(VALUE_SIZE_BYTES_MAX);
@@ -334,21 +345,24 @@ fn a_transaction_of_the_largest_size_is_taken_and_a_larger_one_refused() {
         puts[2].value = value(last);
         transaction(then(puts.map(action).into()))
     };
-    assert!(heavy(0).is_ok());
-    assert_eq!(heavy(1).unwrap_err().reason(), "TRANSACTION_TOO_LARGE");
+    assert!(with_last_value(0).is_ok());
+    assert_eq!(
+        with_last_value(1).unwrap_err().reason(),
+        "TRANSACTION_TOO_LARGE"
+    );
 }
 
 #[test]
-fn contexts_are_opened_for_their_own_key_only() {
+fn context_token_is_valid_only_for_its_own_key() {
     let mut context = CausalContext::new();
     context.insert(Dot::new(Incarnation::new(ZoneId(1), 9), 4));
-    let sealed = scoped(|scope| {
+    let sealed = with_scope(|scope| {
         let token_key = scope.token_key();
         token::seal(&token_key, scope.token_scope(), b"a", &context)
     });
-    let covers = |of: &str| {
+    let covers = |name: &str| {
         compare(kv::compare::Compare::Context(kv::ContextIs {
-            key: key(of),
+            key: key(name),
             context: sealed.clone(),
         }))
     };
@@ -361,38 +375,41 @@ fn contexts_are_opened_for_their_own_key_only() {
         transaction(good).unwrap().compare,
         [Compare::Context { key, context }]
     );
-    assert_eq!(refused_compare(covers("b")), "BAD_TOKEN");
+    assert_eq!(compare_rejection_reason(covers("b")), "BAD_TOKEN");
 }
 
 #[test]
-fn a_validation_is_split_by_shard() {
+fn validation_is_split_by_shard() {
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let validate = kv::Validate {
         compare: keys.map(|name| unchanged(name, &[0])).into(),
     };
-    let parts = scoped(|scope| scope.validate(validate)).unwrap();
-    let shard_of = |key: &Bytes| scoped(|scope| scope.keyspace.shard_of(key));
+    let parts = with_scope(|scope| scope.split_validation(validate)).unwrap();
+    let shard_of = |key: &Bytes| with_scope(|scope| scope.keyspace.shard_of(key));
     let mut seen = 0;
     for part in &parts {
         seen += part.compare.len();
-        let at_home = |one: &Compare| one.key().is_some_and(|key| shard_of(key) == part.shard);
-        assert!(part.compare.iter().all(at_home));
+        let is_in_shard = |one: &Compare| one.key().is_some_and(|key| shard_of(key) == part.shard);
+        assert!(part.compare.iter().all(is_in_shard));
     }
     assert_eq!(seen, keys.len());
     let nothing = kv::Validate::default();
-    assert_eq!(scoped(|scope| scope.validate(nothing)).unwrap(), []);
+    assert_eq!(
+        with_scope(|scope| scope.split_validation(nothing)).unwrap(),
+        []
+    );
 }
 
-fn answered(transacted: &Transacted) -> kv::TransactResponse {
+fn response_for(transacted: &TransactionResult) -> kv::TransactResponse {
     let keys = ActionKeys {
         then: vec![key("a"), key("b"), key("c")],
         otherwise: vec![key("d")],
     };
-    scoped(|scope| scope.transact_response(transacted, &keys, Served::default())).unwrap()
+    with_scope(|scope| scope.transact_response(transacted, &keys, ResponseMeta::default())).unwrap()
 }
 
-fn transacted(succeeded: bool, results: Vec<ActionResult>) -> Transacted {
-    Transacted {
+fn transacted(succeeded: bool, results: Vec<ActionResult>) -> TransactionResult {
+    TransactionResult {
         succeeded,
         results,
         parts: 2,
@@ -404,20 +421,20 @@ fn transacted(succeeded: bool, results: Vec<ActionResult>) -> Transacted {
 }
 
 #[test]
-fn each_action_of_the_list_that_was_done_gets_its_result() {
+fn each_action_of_the_executed_list_gets_its_result() {
     let dot = Dot::new(Incarnation::new(ZoneId(1), 9), 4);
     let written = ActionResult::Written(Some((dot, CausalContext::new())));
     let results = vec![
-        ActionResult::Got(SiblingSet::new()),
+        ActionResult::Read(SiblingSet::new()),
         written,
         ActionResult::Written(None),
     ];
-    let answer = answered(&transacted(true, results));
-    assert_eq!((answer.parts, answer.zones), (2, vec!["us".to_owned()]));
-    let [got, here, elsewhere] = answer.results.as_slice() else {
-        panic!("{} results", answer.results.len())
+    let response = response_for(&transacted(true, results));
+    assert_eq!((response.parts, response.zones), (2, vec!["us".to_owned()]));
+    let [got, local, remote] = response.results.as_slice() else {
+        panic!("{} results", response.results.len())
     };
-    let dot_of = |result: &kv::ActionResult| match &result.result {
+    let has_dot = |result: &kv::ActionResult| match &result.result {
         Some(kv::action_result::Result::Write(receipt)) => receipt.dot.is_some(),
         other => panic!("{other:?}"),
     };
@@ -426,15 +443,15 @@ fn each_action_of_the_list_that_was_done_gets_its_result() {
         got.result,
         Some(kv::action_result::Result::Get(_))
     ));
-    assert!(dot_of(here) && !dot_of(elsewhere));
+    assert!(has_dot(local) && !has_dot(remote));
 
-    let failed = answered(&transacted(false, vec![ActionResult::Written(None)]));
+    let failed = response_for(&transacted(false, vec![ActionResult::Written(None)]));
     assert!(!failed.succeeded);
     assert_eq!(failed.results.first().unwrap().key, "d");
 }
 
 #[test]
-fn a_transaction_whose_reads_were_left_out_on_the_way_fails_and_says_whether_it_wrote() {
+fn transaction_with_omitted_read_results_fails_and_reports_whether_it_wrote() {
     let keys = ActionKeys {
         then: vec![key("a"), key("b")],
         otherwise: Vec::new(),
@@ -444,22 +461,23 @@ fn a_transaction_whose_reads_were_left_out_on_the_way_fails_and_says_whether_it_
         (Vec::new(), kv::Effect::None),
     ];
     for (results, effect) in cases {
-        let done = transacted(true, results);
-        let told = scoped(|scope| scope.transact_response(&done, &keys, Served::default()));
-        let failure = told.unwrap_err().into_wire();
+        let outcome = transacted(true, results);
+        let result =
+            with_scope(|scope| scope.transact_response(&outcome, &keys, ResponseMeta::default()));
+        let error = result.unwrap_err().into_wire();
         assert_eq!(
-            (failure.reason.as_str(), failure.effect()),
+            (error.reason.as_str(), error.effect()),
             ("ANSWER_TOO_LARGE", effect)
         );
-        assert!(failure.op_id.is_some());
+        assert!(error.op_id.is_some());
     }
 }
 
 #[test]
-fn a_repeated_transaction_has_no_results() {
-    let answer = answered(&Transacted {
+fn repeated_transaction_has_no_results() {
+    let response = response_for(&TransactionResult {
         repeated: true,
         ..transacted(true, Vec::new())
     });
-    assert!(answer.repeated && answer.results.is_empty());
+    assert!(response.repeated && response.results.is_empty());
 }

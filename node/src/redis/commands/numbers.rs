@@ -1,28 +1,28 @@
 //! Commands that increment or decrement an integer value.
 
-use super::words::Words;
-use crate::redis::arguments::number;
+use super::words::CommandArgs;
+use crate::redis::arguments::parse_integer;
 use crate::redis::reply::Reply;
-use crate::redis::view::View;
+use crate::redis::view::TxnOverlay;
 
-pub(super) fn incr(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    add(view, words, 1)
+pub(super) fn incr(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    add(overlay, args, 1)
 }
 
-pub(super) fn decr(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    add(view, words, -1)
+pub(super) fn decr(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    add(overlay, args, -1)
 }
 
-pub(super) fn incrby(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    add(view, words, number(words.at(2))?)
+pub(super) fn incrby(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    add(overlay, args, parse_integer(args.at(2))?)
 }
 
-pub(super) fn decrby(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let by = number(words.at(2))?.checked_neg();
+pub(super) fn decrby(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let by = parse_integer(args.at(2))?.checked_neg();
     let by = by.ok_or_else(|| Reply::error("ERR decrement would overflow"))?;
-    add(view, words, by)
+    add(overlay, args, by)
 }
 
-fn add(view: &mut View, words: Words<'_>, by: i64) -> Result<Reply, Reply> {
-    view.add(words.key(), by).map(Reply::Number)
+fn add(overlay: &mut TxnOverlay, args: CommandArgs<'_>, by: i64) -> Result<Reply, Reply> {
+    overlay.add(args.key(), by).map(Reply::Number)
 }

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::words::Words;
-use crate::redis::arguments::{Unit, is};
+use super::words::CommandArgs;
+use crate::redis::arguments::{ExpiryUnit, is_keyword};
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::redis::view::{Value, View};
+use crate::redis::view::{TxnOverlay, Value};
 
 /// The condition under which `SET` writes its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,84 +22,88 @@ pub(in crate::redis) enum Condition {
 
 /// The parsed options of a `SET` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Setting {
+pub(in crate::redis) struct SetOptions {
     pub(in crate::redis) condition: Condition,
     /// The expiry time, which may be in the past.
     pub(in crate::redis) expires_at_ms: Option<u64>,
-    pub(in crate::redis) keeps_time: bool,
+    pub(in crate::redis) keeps_ttl: bool,
     /// Whether the reply is the previous value (the `GET` option).
-    pub(in crate::redis) tells: bool,
+    pub(in crate::redis) returns_old: bool,
 }
 
-impl Setting {
-    const PLAIN: Self = Self {
+impl SetOptions {
+    const DEFAULT: Self = Self {
         condition: Condition::Always,
         expires_at_ms: None,
-        keeps_time: false,
-        tells: false,
+        keeps_ttl: false,
+        returns_old: false,
     };
 
     /// Parses `SET`, `SETNX`, `SETEX` or `PSETEX`, and returns the options and the value. The value
     /// follows the key in `SET`, and is the last argument of the other commands.
-    pub(in crate::redis) fn read(words: Words<'_>, now_ms: u64) -> Result<(Self, &Bytes), Reply> {
-        let name = words.at(0);
-        let timed = |unit, command| {
-            let at_ms = time(unit, words.at(2), command, now_ms)?;
-            let setting = Self {
+    pub(in crate::redis) fn parse(
+        args: CommandArgs<'_>,
+        now_ms: u64,
+    ) -> Result<(Self, &Bytes), Reply> {
+        let name = args.at(0);
+        let with_ttl = |unit, command| {
+            let at_ms = parse_expiry(unit, args.at(2), command, now_ms)?;
+            let parsed = Self {
                 expires_at_ms: Some(at_ms),
-                ..Self::PLAIN
+                ..Self::DEFAULT
             };
-            Ok((setting, words.at(3)))
+            Ok((parsed, args.at(3)))
         };
-        if is(name, "setex") {
-            return timed(Unit::SECONDS, "setex");
+        if is_keyword(name, "setex") {
+            return with_ttl(ExpiryUnit::SECONDS, "setex");
         }
-        if is(name, "psetex") {
-            return timed(Unit::MILLISECONDS, "psetex");
+        if is_keyword(name, "psetex") {
+            return with_ttl(ExpiryUnit::MILLISECONDS, "psetex");
         }
-        if is(name, "setnx") {
-            let setting = Self {
+        if is_keyword(name, "setnx") {
+            let parsed = Self {
                 condition: Condition::IfAbsent,
-                ..Self::PLAIN
+                ..Self::DEFAULT
             };
-            return Ok((setting, words.at(2)));
+            return Ok((parsed, args.at(2)));
         }
-        Ok((Self::options(words.from(3), now_ms)?, words.at(2)))
+        Ok((Self::parse_options(args.tail(3), now_ms)?, args.at(2)))
     }
 
-    fn options(options: &[Bytes], now_ms: u64) -> Result<Self, Reply> {
-        let mut setting = Self::PLAIN;
-        let mut timed = None;
+    fn parse_options(options: &[Bytes], now_ms: u64) -> Result<Self, Reply> {
+        let mut parsed = Self::DEFAULT;
+        let mut expiry = None;
         let mut options = options.iter();
         while let Some(option) = options.next() {
-            if is(option, "GET") {
-                setting.tells = true;
-            } else if is(option, "KEEPTTL") {
-                setting.keeps_time = true;
-            } else if let Some(unit) = Unit::named(option) {
-                let is_other = timed.is_some_and(|(before, _)| before != unit);
-                let given = options.next().filter(|_| !is_other);
-                timed = Some((unit, given.ok_or_else(refusals::syntax)?));
+            if is_keyword(option, "GET") {
+                parsed.returns_old = true;
+            } else if is_keyword(option, "KEEPTTL") {
+                parsed.keeps_ttl = true;
+            } else if let Some(unit) = ExpiryUnit::from_option(option) {
+                let conflicts = expiry.is_some_and(|(previous, _)| previous != unit);
+                let argument = options.next().filter(|_| !conflicts);
+                expiry = Some((unit, argument.ok_or_else(refusals::syntax)?));
             } else {
-                let condition = condition(option, &mut options).ok_or_else(refusals::syntax)?;
-                let is_other =
-                    setting.condition != Condition::Always && setting.condition != condition;
-                if is_other {
+                let condition =
+                    parse_condition(option, &mut options).ok_or_else(refusals::syntax)?;
+                let conflicts =
+                    parsed.condition != Condition::Always && parsed.condition != condition;
+                if conflicts {
                     return Err(refusals::syntax());
                 }
-                setting.condition = condition;
+                parsed.condition = condition;
             }
         }
-        if let Some((unit, given)) = timed {
-            if setting.keeps_time {
+        if let Some((unit, argument)) = expiry {
+            if parsed.keeps_ttl {
                 return Err(refusals::syntax());
             }
-            setting.expires_at_ms = Some(time(unit, given, "set", now_ms)?);
+            parsed.expires_at_ms = Some(parse_expiry(unit, argument, "set", now_ms)?);
         }
-        Ok(setting)
+        Ok(parsed)
     }
 
-    fn holds(&self, found: Option<&Value>) -> bool {
+    fn is_condition_met(&self, found: Option<&Value>) -> bool {
         let is_value = |value: &Bytes| found.is_some_and(|found| found.bytes == *value);
         match &self.condition {
             Condition::Always => true,
@@ -112,17 +116,17 @@ impl Setting {
 }
 
 /// Parses a condition option. For `IFEQ` and `IFNE`, takes the value to compare from `rest`.
-pub(super) fn condition<'a>(
+pub(super) fn parse_condition<'a>(
     option: &Bytes,
     rest: &mut impl Iterator<Item = &'a Bytes>,
 ) -> Option<Condition> {
-    if is(option, "NX") {
+    if is_keyword(option, "NX") {
         Some(Condition::IfAbsent)
-    } else if is(option, "XX") {
+    } else if is_keyword(option, "XX") {
         Some(Condition::IfPresent)
-    } else if is(option, "IFEQ") {
+    } else if is_keyword(option, "IFEQ") {
         rest.next().cloned().map(Condition::IfEqual)
-    } else if is(option, "IFNE") {
+    } else if is_keyword(option, "IFNE") {
         rest.next().cloned().map(Condition::IfNotEqual)
     } else {
         None
@@ -131,49 +135,55 @@ pub(super) fn condition<'a>(
 
 /// Parses the expiry argument of `SET` or `GETEX`, which must be positive. Returns a Unix time in
 /// milliseconds, which may be in the past.
-pub(super) fn time(unit: Unit, argument: &[u8], command: &str, now_ms: u64) -> Result<u64, Reply> {
-    let refused = || refusals::expire_time(command);
-    if crate::redis::arguments::number(argument)? <= 0 {
-        return Err(refused());
+pub(super) fn parse_expiry(
+    unit: ExpiryUnit,
+    argument: &[u8],
+    command: &str,
+    now_ms: u64,
+) -> Result<u64, Reply> {
+    let invalid = || refusals::invalid_expire_time(command);
+    if crate::redis::arguments::parse_integer(argument)? <= 0 {
+        return Err(invalid());
     }
-    let at_ms = unit.at_ms(argument, now_ms)?;
+    let at_ms = unit.to_unix_ms(argument, now_ms)?;
     let at_ms = at_ms.and_then(|at_ms| u64::try_from(at_ms).ok());
-    at_ms.ok_or_else(refused)
+    at_ms.ok_or_else(invalid)
 }
 
-pub(super) fn set(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let (setting, value) = Setting::read(words, view.now_ms)?;
-    let key = words.key();
-    let looks = setting.condition != Condition::Always || setting.tells || setting.keeps_time;
-    if !looks {
-        view.put(key, value.clone(), setting.expires_at_ms);
+pub(super) fn set(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let (parsed, value) = SetOptions::parse(args, overlay.now_ms)?;
+    let key = args.key();
+    let needs_read =
+        parsed.condition != Condition::Always || parsed.returns_old || parsed.keeps_ttl;
+    if !needs_read {
+        overlay.put(key, value.clone(), parsed.expires_at_ms);
         return Ok(Reply::OK);
     }
     let compares = matches!(
-        setting.condition,
+        parsed.condition,
         Condition::IfEqual(_) | Condition::IfNotEqual(_)
     );
-    let found = if setting.tells || compares {
-        view.value(key)?
+    let found = if parsed.returns_old || compares {
+        overlay.string_value(key)?
     } else {
-        view.metadata(key)?
+        overlay.metadata(key)?
     };
-    let holds = setting.holds(found.as_ref());
-    let (before, expires_at_ms) = match found {
+    let is_met = parsed.is_condition_met(found.as_ref());
+    let (previous, expires_at_ms) = match found {
         Some(found) => (Reply::Bulk(found.bytes), found.expires_at_ms),
-        None => (Reply::Nothing, None),
+        None => (Reply::Null, None),
     };
-    if holds {
-        let kept = expires_at_ms.filter(|_| setting.keeps_time);
-        view.put(key, value.clone(), setting.expires_at_ms.or(kept));
+    if is_met {
+        let kept = expires_at_ms.filter(|_| parsed.keeps_ttl);
+        overlay.put(key, value.clone(), parsed.expires_at_ms.or(kept));
     }
-    Ok(match (setting.tells, holds) {
-        (true, _) => before,
+    Ok(match (parsed.returns_old, is_met) {
+        (true, _) => previous,
         (false, true) => Reply::OK,
-        (false, false) => Reply::Nothing,
+        (false, false) => Reply::Null,
     })
 }
 
-pub(super) fn setnx(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    set(view, words).map(|reply| Reply::flag(reply == Reply::OK))
+pub(super) fn setnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    set(overlay, args).map(|reply| Reply::flag(reply == Reply::OK))
 }

@@ -6,99 +6,105 @@ use bytes::{Bytes, BytesMut};
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
 use super::set;
-use super::words::{Keys, Words};
-use crate::redis::arguments::{Unit, is, number};
+use super::words::{CommandArgs, KeySpec};
+use crate::redis::arguments::{ExpiryUnit, is_keyword, parse_integer};
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::redis::view::{Value, View};
+use crate::redis::view::{TxnOverlay, Value};
 
-fn told(found: Option<Value>) -> Reply {
-    found.map_or(Reply::Nothing, |found| Reply::Bulk(found.bytes))
+fn bulk_or_null(found: Option<Value>) -> Reply {
+    found.map_or(Reply::Null, |found| Reply::Bulk(found.bytes))
 }
 
-fn length(bytes: &[u8]) -> Reply {
+fn length_reply(bytes: &[u8]) -> Reply {
     Reply::Number(i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
-pub(super) fn get(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    view.value(words.key()).map(told)
+pub(super) fn get(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    overlay.string_value(args.key()).map(bulk_or_null)
 }
 
-pub(super) fn getdel(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let found = view.value(words.key())?;
-    view.delete(words.key());
-    Ok(told(found))
+pub(super) fn getdel(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let found = overlay.string_value(args.key())?;
+    overlay.delete(args.key());
+    Ok(bulk_or_null(found))
 }
 
-pub(super) fn getset(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let found = view.value(words.key())?;
-    view.put(words.key(), words.at(2).clone(), None);
-    Ok(told(found))
+pub(super) fn getset(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let found = overlay.string_value(args.key())?;
+    overlay.put(args.key(), args.at(2).clone(), None);
+    Ok(bulk_or_null(found))
 }
 
 /// Handles `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`.
-pub(super) fn getex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let timed = match words.from(2) {
+pub(super) fn getex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let expiry = match args.tail(2) {
         [] => None,
-        [option] if is(option, "PERSIST") => Some(None),
-        [option, given] => {
-            let unit = Unit::named(option).ok_or_else(refusals::syntax)?;
-            Some(Some((unit, given)))
+        [option] if is_keyword(option, "PERSIST") => Some(None),
+        [option, argument] => {
+            let unit = ExpiryUnit::from_option(option).ok_or_else(refusals::syntax)?;
+            Some(Some((unit, argument)))
         }
         _ => return Err(refusals::syntax()),
     };
-    let Some(found) = view.value(words.key())? else {
-        return Ok(Reply::Nothing);
+    let Some(found) = overlay.string_value(args.key())? else {
+        return Ok(Reply::Null);
     };
-    if let Some(timed) = timed {
-        let time = |(unit, given): (Unit, &Bytes)| set::time(unit, given, "getex", view.now_ms);
-        let at_ms = timed.map(time).transpose()?;
+    if let Some(expiry) = expiry {
+        let parse = |(unit, argument): (ExpiryUnit, &Bytes)| {
+            set::parse_expiry(unit, argument, "getex", overlay.now_ms)
+        };
+        let at_ms = expiry.map(parse).transpose()?;
         if found.expires_at_ms != at_ms {
-            view.expire(words.key(), found.clone(), at_ms);
+            overlay.expire(args.key(), found.clone(), at_ms);
         }
     }
     Ok(Reply::Bulk(found.bytes))
 }
 
-pub(super) fn mget(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let text = |found: Option<Value>| told(found.filter(|found| found.fields.is_none()));
-    let values = Keys::All.of(words.0).map(|key| view.any(key).map(text));
+pub(super) fn mget(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let text = |found: Option<Value>| bulk_or_null(found.filter(|found| found.fields.is_none()));
+    let values = KeySpec::All
+        .extract(args.0)
+        .map(|key| overlay.any_value(key).map(text));
     values.collect::<Result<_, _>>().map(Reply::List)
 }
 
-fn put_all(view: &mut View, words: Words<'_>) {
-    for pair in words.from(1).chunks_exact(2) {
+fn put_all(overlay: &mut TxnOverlay, args: CommandArgs<'_>) {
+    for pair in args.tail(1).chunks_exact(2) {
         if let [key, value] = pair {
-            view.put(key, value.clone(), None);
+            overlay.put(key, value.clone(), None);
         }
     }
 }
 
-fn check_pairs(words: Words<'_>, command: &str) -> Result<(), Reply> {
-    if words.from(1).len().is_multiple_of(2) {
+fn check_pairs(args: CommandArgs<'_>, command: &str) -> Result<(), Reply> {
+    if args.tail(1).len().is_multiple_of(2) {
         Ok(())
     } else {
         Err(refusals::arity(command))
     }
 }
 
-pub(super) fn mset(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    check_pairs(words, "mset")?;
-    put_all(view, words);
+pub(super) fn mset(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    check_pairs(args, "mset")?;
+    put_all(overlay, args);
     Ok(Reply::OK)
 }
 
-pub(super) fn msetnx(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    check_pairs(words, "msetnx")?;
-    let is_free = !Keys::Pairs.of(words.0).any(|key| view.exists(key));
-    if is_free {
-        put_all(view, words);
+pub(super) fn msetnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    check_pairs(args, "msetnx")?;
+    let are_absent = !KeySpec::Pairs
+        .extract(args.0)
+        .any(|key| overlay.exists(key));
+    if are_absent {
+        put_all(overlay, args);
     }
-    Ok(Reply::flag(is_free))
+    Ok(Reply::flag(are_absent))
 }
 
-pub(super) fn strlen(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    match view.metadata(words.key())? {
+pub(super) fn strlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    match overlay.metadata(args.key())? {
         None => Ok(Reply::Number(0)),
         Some(found) if found.fields.is_some() => Err(refusals::wrong_type()),
         Some(found) => Ok(Reply::count(
@@ -109,15 +115,19 @@ pub(super) fn strlen(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> 
 
 /// Writes `text` into the key's string at `offset`, and returns the new length. The key keeps its
 /// TTL.
-fn write_at(view: &mut View, key: &Bytes, (from, text): (usize, &Bytes)) -> Result<Reply, Reply> {
-    let found = view.value(key)?;
+fn write_at(
+    overlay: &mut TxnOverlay,
+    key: &Bytes,
+    (offset, text): (usize, &Bytes),
+) -> Result<Reply, Reply> {
+    let found = overlay.string_value(key)?;
     let (before, expires_at_ms) = found.map_or((Bytes::new(), None), |found| {
         (found.bytes, found.expires_at_ms)
     });
     if text.is_empty() {
-        return Ok(length(&before));
+        return Ok(length_reply(&before));
     }
-    let end = from.saturating_add(text.len());
+    let end = offset.saturating_add(text.len());
     if end > VALUE_SIZE_BYTES_MAX {
         return Err(Reply::error(
             "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
@@ -125,35 +135,35 @@ fn write_at(view: &mut View, key: &Bytes, (from, text): (usize, &Bytes)) -> Resu
     }
     let mut after = BytesMut::from(&before[..]);
     after.resize(end.max(before.len()), 0);
-    if let Some(place) = after.get_mut(from..end) {
-        place.copy_from_slice(text);
+    if let Some(target) = after.get_mut(offset..end) {
+        target.copy_from_slice(text);
     }
     let after = after.freeze();
-    view.put(key, after.clone(), expires_at_ms);
-    Ok(length(&after))
+    overlay.put(key, after.clone(), expires_at_ms);
+    Ok(length_reply(&after))
 }
 
-pub(super) fn append(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let found = view.value(words.key())?;
+pub(super) fn append(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let found = overlay.string_value(args.key())?;
     let end = found.as_ref().map_or(0, |found| found.bytes.len());
     if found.is_none() {
-        view.put(words.key(), words.at(2).clone(), None);
-        return Ok(length(words.at(2)));
+        overlay.put(args.key(), args.at(2).clone(), None);
+        return Ok(length_reply(args.at(2)));
     }
-    write_at(view, words.key(), (end, words.at(2)))
+    write_at(overlay, args.key(), (end, args.at(2)))
 }
 
-pub(super) fn setrange(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let from = usize::try_from(number(words.at(2))?);
-    let from = from.map_err(|_negative| Reply::error("ERR offset is out of range"))?;
-    write_at(view, words.key(), (from, words.at(3)))
+pub(super) fn setrange(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let offset = usize::try_from(parse_integer(args.at(2))?);
+    let offset = offset.map_err(|_negative| Reply::error("ERR offset is out of range"))?;
+    write_at(overlay, args.key(), (offset, args.at(3)))
 }
 
-pub(super) fn getrange(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let ends = (number(words.at(2))?, number(words.at(3))?);
-    let found = view.value(words.key())?;
+pub(super) fn getrange(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let offsets = (parse_integer(args.at(2))?, parse_integer(args.at(3))?);
+    let found = overlay.string_value(args.key())?;
     let bytes = found.map(|found| found.bytes).unwrap_or_default();
-    Ok(Reply::Bulk(match range(ends, bytes.len()) {
+    Ok(Reply::Bulk(match byte_range(offsets, bytes.len()) {
         Some(range) => bytes.slice(range),
         None => Bytes::new(),
     }))
@@ -161,12 +171,12 @@ pub(super) fn getrange(view: &mut View, words: Words<'_>) -> Result<Reply, Reply
 
 /// Converts the inclusive offsets `first` and `last` into a byte range, or `None` if the range is
 /// empty. Negative offsets count from the end.
-fn range((first, last): (i64, i64), length: usize) -> Option<Range<usize>> {
+fn byte_range((first, last): (i64, i64), length: usize) -> Option<Range<usize>> {
     if first < 0 && last < 0 && first > last {
         return None;
     }
     let length_signed = i64::try_from(length).ok()?;
-    let place = |at: i64| {
+    let resolve = |at: i64| {
         let at = if at < 0 {
             at.saturating_add(length_signed)
         } else {
@@ -174,6 +184,9 @@ fn range((first, last): (i64, i64), length: usize) -> Option<Range<usize>> {
         };
         usize::try_from(at.max(0)).ok()
     };
-    let (first, end) = (place(first)?, place(last)?.saturating_add(1).min(length));
+    let (first, end) = (
+        resolve(first)?,
+        resolve(last)?.saturating_add(1).min(length),
+    );
     (first < end).then_some(first..end)
 }

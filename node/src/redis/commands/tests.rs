@@ -5,44 +5,49 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::words::Words;
-use super::{ALL, Does, named};
+use super::words::CommandArgs;
+use super::{ALL, Handler, lookup};
 use crate::redis::inline;
 use crate::redis::reply::Reply;
-use crate::redis::view::{Held, Value, View};
+use crate::redis::view::{StoredValue, TxnOverlay, Value};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
 /// Runs a sequence of commands on one overlay, starting from given key values.
-struct Played {
-    held: BTreeMap<Bytes, Held>,
-    view: View,
+struct Fixture {
+    stored: BTreeMap<Bytes, StoredValue>,
+    overlay: TxnOverlay,
 }
 
-impl Played {
-    fn on(values: &[(&'static str, &'static str)]) -> Self {
-        let held = values.iter().map(|(key, value)| {
-            let value = Value::text(Bytes::from_static(value.as_bytes()), None);
-            (Bytes::from_static(key.as_bytes()), Held::One(value))
+impl Fixture {
+    fn new(values: &[(&'static str, &'static str)]) -> Self {
+        let stored = values.iter().map(|(key, value)| {
+            let value = Value::string(Bytes::from_static(value.as_bytes()), None);
+            (
+                Bytes::from_static(key.as_bytes()),
+                StoredValue::Present(value),
+            )
         });
-        let held: BTreeMap<Bytes, Held> = held.collect();
+        let stored: BTreeMap<Bytes, StoredValue> = stored.collect();
         Self {
-            view: View::new(NOW_MS, held.clone()),
-            held,
+            overlay: TxnOverlay::new(NOW_MS, stored.clone()),
+            stored,
         }
     }
 
     fn run(&mut self, line: &str) -> Reply {
-        let words = inline::words(line.as_bytes()).unwrap();
-        let spec = named(&words[0]).unwrap();
-        assert!(spec.takes(words.len()), "{line}");
-        match spec.does {
-            Does::Data(_, run) => run(&mut self.view, Words(&words)).unwrap_or_else(|error| error),
-            Does::Listens(..)
-            | Does::Tells(_)
-            | Does::Gathers(_)
-            | Does::Scripts(_)
-            | Does::Alone(_) => {
+        let args = inline::split_args(line.as_bytes()).unwrap();
+        let spec = lookup(&args[0]).unwrap();
+        assert!(spec.accepts_arg_count(args.len()), "{line}");
+        match spec.handler {
+            Handler::Data(_, run) => {
+                run(&mut self.overlay, CommandArgs(&args)).unwrap_or_else(|error| error)
+            }
+            Handler::Subscribe(..)
+            | Handler::Local(_)
+            | Handler::Multi(_)
+            | Handler::Script(_)
+            | Handler::Standalone(_) => {
                 panic!("{line} is not about data")
             }
         }
@@ -61,28 +66,28 @@ fn text(text: &str) -> Reply {
 }
 
 #[test]
-fn names_are_in_order_and_found_in_any_case() {
+fn command_table_is_sorted_and_lookup_ignores_case() {
     assert!(ALL.is_sorted_by(|one, other| one.name < other.name));
-    assert_eq!(named(b"GeTeX").map(|spec| spec.name), Some("getex"));
-    assert!(named(b"zadd").is_none() && named(&[b'a'; 99]).is_none() && named(b"").is_none());
+    assert_eq!(lookup(b"GeTeX").map(|spec| spec.name), Some("getex"));
+    assert!(lookup(b"zadd").is_none() && lookup(&[b'a'; 99]).is_none() && lookup(b"").is_none());
 }
 
 #[test]
-fn set_heeds_its_options() {
+fn set_applies_its_options() {
     let ok = || Reply::OK;
-    Played::on(&[("a", "1")]).expect(&[
-        ("set a 2 nx", Reply::Nothing),
-        ("set b 2 xx", Reply::Nothing),
+    Fixture::new(&[("a", "1")]).expect(&[
+        ("set a 2 nx", Reply::Null),
+        ("set b 2 xx", Reply::Null),
         ("set b 2 nx ex 10", ok()),
         ("ttl b", Reply::Number(10)),
         ("set b 3 keepttl", ok()),
         ("pttl b", Reply::Number(10_000)),
         ("set b 4 get", text("3")),
         ("ttl b", Reply::Number(-1)),
-        ("set b 5 ifeq 3", Reply::Nothing),
+        ("set b 5 ifeq 3", Reply::Null),
         ("set b 5 ifeq 4", ok()),
         ("set c 1 ifne 1", ok()),
-        ("set c 1 ifne 1", Reply::Nothing),
+        ("set c 1 ifne 1", Reply::Null),
         ("setnx c 2", Reply::Number(0)),
         ("setnx d 2", Reply::Number(1)),
         ("set d 1 exat 5", ok()),
@@ -91,7 +96,7 @@ fn set_heeds_its_options() {
 }
 
 #[test]
-fn set_refuses_options_that_make_no_sense_together() {
+fn set_rejects_invalid_option_combinations() {
     for options in [
         "nx xx",
         "ex 1 px 1",
@@ -101,42 +106,45 @@ fn set_refuses_options_that_make_no_sense_together() {
         "nx ifeq 1",
         "what",
     ] {
-        let reply = Played::on(&[]).run(&format!("set a 1 {options}"));
+        let reply = Fixture::new(&[]).run(&format!("set a 1 {options}"));
         assert_eq!(reply, Reply::error("ERR syntax error"), "{options}");
     }
     let invalid = Reply::error("ERR invalid expire time in 'set' command");
     for time in ["0", "-1", "9223372036854775807"] {
-        assert_eq!(Played::on(&[]).run(&format!("set a 1 ex {time}")), invalid);
+        assert_eq!(
+            Fixture::new(&[]).run(&format!("set a 1 ex {time}")),
+            invalid
+        );
     }
 }
 
 #[test]
-fn numbers_are_added_to_and_texts_are_not() {
+fn only_integer_values_can_be_incremented() {
     let limit = i64::MAX.to_string();
-    let no_number = || Reply::error("ERR value is not an integer or out of range");
-    let too_far = || Reply::error("ERR increment or decrement would overflow");
-    let mut played = Played::on(&[("a", "10"), ("text", "ten"), ("spaced", " 1")]);
-    played.expect(&[
+    let not_a_number = || Reply::error("ERR value is not an integer or out of range");
+    let overflow = || Reply::error("ERR increment or decrement would overflow");
+    let mut fixture = Fixture::new(&[("a", "10"), ("text", "ten"), ("spaced", " 1")]);
+    fixture.expect(&[
         ("incr a", Reply::Number(11)),
         ("decrby a 5", Reply::Number(6)),
         ("incrby new -3", Reply::Number(-3)),
-        ("incr text", no_number()),
-        ("incr spaced", no_number()),
-        ("incrby a 1.5", no_number()),
-        (&format!("incrby a {limit}"), too_far()),
+        ("incr text", not_a_number()),
+        ("incr spaced", not_a_number()),
+        ("incrby a 1.5", not_a_number()),
+        (&format!("incrby a {limit}"), overflow()),
         ("get a", text("6")),
     ]);
 }
 
 #[test]
-fn a_number_and_its_time_to_live_are_one_change() {
-    let mut played = Played::on(&[("hits", "4")]);
-    played.expect(&[
+fn increments_and_ttl_are_committed_as_one_action() {
+    let mut fixture = Fixture::new(&[("hits", "4")]);
+    fixture.expect(&[
         ("incr hits", Reply::Number(5)),
         ("expire hits 60", Reply::Number(1)),
         ("incr hits", Reply::Number(6)),
     ]);
-    let actions = played.view.actions(true);
+    let actions = fixture.overlay.actions(true);
     let [one] = &actions[..] else {
         panic!("{actions:?}")
     };
@@ -150,8 +158,8 @@ fn a_number_and_its_time_to_live_are_one_change() {
 }
 
 #[test]
-fn texts_are_read_and_written_in_part() {
-    Played::on(&[("a", "Hello")]).expect(&[
+fn string_ranges_can_be_read_and_written() {
+    Fixture::new(&[("a", "Hello")]).expect(&[
         ("getrange a 1 3", text("ell")),
         ("getrange a -3 -1", text("llo")),
         ("getrange a 0 99", text("Hello")),
@@ -181,7 +189,7 @@ fn several_keys_are_set_together_or_not_at_all() {
             "ERR wrong number of arguments for '{name}' command"
         ))
     };
-    Played::on(&[("a", "1")]).expect(&[
+    Fixture::new(&[("a", "1")]).expect(&[
         ("msetnx b 1 a 2", Reply::Number(0)),
         ("exists a b a", Reply::Number(2)),
         ("msetnx b 1 c 2", Reply::Number(1)),
@@ -189,7 +197,7 @@ fn several_keys_are_set_together_or_not_at_all() {
         ("mset a 5 b", arity("mset")),
         (
             "mget a none b",
-            Reply::List(vec![text("5"), Reply::Nothing, text("6")]),
+            Reply::List(vec![text("5"), Reply::Null, text("6")]),
         ),
         ("del a a none b", Reply::Number(2)),
         ("type a", Reply::Status("none")),
@@ -198,9 +206,9 @@ fn several_keys_are_set_together_or_not_at_all() {
 }
 
 #[test]
-fn times_to_live_are_given_under_conditions() {
-    let mut played = Played::on(&[("a", "1")]);
-    played.expect(&[
+fn expire_applies_its_conditions() {
+    let mut fixture = Fixture::new(&[("a", "1")]);
+    fixture.expect(&[
         ("ttl a", Reply::Number(-1)),
         ("ttl none", Reply::Number(-2)),
         ("expire none 5", Reply::Number(0)),
@@ -216,7 +224,7 @@ fn times_to_live_are_given_under_conditions() {
         ("expire a -1", Reply::Number(1)),
         ("exists a", Reply::Number(0)),
     ]);
-    let refused = [
+    let rejected = [
         (
             "expire a 1 nx xx",
             "ERR NX and XX, GT or LT options at the same time are not compatible",
@@ -231,14 +239,14 @@ fn times_to_live_are_given_under_conditions() {
             "ERR invalid expire time in 'expire' command",
         ),
     ];
-    for (line, why) in refused {
-        assert_eq!(played.run(line), Reply::error(why));
+    for (line, message) in rejected {
+        assert_eq!(fixture.run(line), Reply::error(message));
     }
 }
 
 #[test]
-fn a_key_is_renamed_with_its_time_and_over_another() {
-    Played::on(&[("a", "1"), ("b", "2")]).expect(&[
+fn rename_keeps_the_ttl_and_overwrites_the_target() {
+    Fixture::new(&[("a", "1"), ("b", "2")]).expect(&[
         ("expire a 100", Reply::Number(1)),
         ("renamenx a b", Reply::Number(0)),
         ("rename a b", Reply::OK),
@@ -253,19 +261,19 @@ fn a_key_is_renamed_with_its_time_and_over_another() {
 }
 
 #[test]
-fn a_conflict_is_told_to_whoever_wants_the_value_and_ends_with_the_next_write() {
-    let mut played = Played::on(&[]);
-    played
-        .held
-        .insert(Bytes::from_static(b"a"), Held::Several(2));
-    played.view = View::new(NOW_MS, played.held.clone());
+fn reading_a_conflicted_key_fails_until_it_is_overwritten() {
+    let mut fixture = Fixture::new(&[]);
+    fixture
+        .stored
+        .insert(Bytes::from_static(b"a"), StoredValue::Conflict(2));
+    fixture.overlay = TxnOverlay::new(NOW_MS, fixture.stored.clone());
     for line in ["get a", "incr a", "ttl a", "set a 1 get", "append a x"] {
-        let Reply::Error(message) = played.run(line) else {
+        let Reply::Error(message) = fixture.run(line) else {
             panic!("{line}")
         };
         assert!(message.starts_with("CONFLICT "), "{line}: {message}");
     }
-    played.expect(&[
+    fixture.expect(&[
         ("exists a", Reply::Number(1)),
         ("set a 1", Reply::OK),
         ("get a", text("1")),
@@ -273,51 +281,56 @@ fn a_conflict_is_told_to_whoever_wants_the_value_and_ends_with_the_next_write() 
 }
 
 #[test]
-fn what_decided_something_is_compared_and_what_did_not_is_not() {
-    let mut played = Played::on(&[("a", "1")]);
-    played.run("mset x 1 y 2");
-    played.run("get x");
-    assert!(played.view.looked_at().is_empty());
-    played.run("append a 2");
-    played.run("exists none");
-    let looked_at: Vec<&[u8]> = played.view.looked_at().iter().map(|key| &key[..]).collect();
-    assert_eq!(looked_at, [&b"a"[..], b"none"]);
+fn only_keys_that_affect_the_outcome_become_dependencies() {
+    let mut fixture = Fixture::new(&[("a", "1")]);
+    fixture.run("mset x 1 y 2");
+    fixture.run("get x");
+    assert!(fixture.overlay.dependencies().is_empty());
+    fixture.run("append a 2");
+    fixture.run("exists none");
+    let dependencies: Vec<&[u8]> = fixture
+        .overlay
+        .dependencies()
+        .iter()
+        .map(|key| &key[..])
+        .collect();
+    assert_eq!(dependencies, [&b"a"[..], b"none"]);
 }
 
 #[test]
-fn a_number_that_is_only_added_to_decides_nothing() {
-    let mut played = Played::on(&[]);
-    played.view.adds_unseen = true;
-    played.expect(&[
+fn blind_increment_creates_no_dependency() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.overlay.allows_blind_adds = true;
+    fixture.expect(&[
         ("incr hits", Reply::Number(1)),
         ("incrby hits 2", Reply::Number(3)),
         ("expire hits 60", Reply::Number(1)),
     ]);
-    assert!(played.view.looked_at().is_empty());
+    assert!(fixture.overlay.dependencies().is_empty());
     assert_eq!(
-        played.view.take_unseen_sum(),
+        fixture.overlay.take_last_blind_key(),
         Some(Bytes::from_static(b"hits"))
     );
     for line in ["get hits", "expire hits 5 gt", "del hits", "incr hits"] {
-        let mut played = Played::on(&[]);
-        played.view.adds_unseen = line != "incr hits";
-        played.run("incr hits");
-        played.run(line);
-        assert_eq!(played.view.looked_at().len(), 1, "{line}");
+        let mut fixture = Fixture::new(&[]);
+        fixture.overlay.allows_blind_adds = line != "incr hits";
+        fixture.run("incr hits");
+        fixture.run(line);
+        assert_eq!(fixture.overlay.dependencies().len(), 1, "{line}");
     }
 }
 
 #[test]
-fn fields_come_and_go_and_the_last_takes_the_key_with_it() {
+fn hash_fields_can_be_changed_and_deleting_the_last_deletes_the_key() {
     let number = Reply::Number;
     let all = Reply::Fields(vec![("a".into(), "3".into()), ("n".into(), "-2".into())]);
-    Played::on(&[]).expect(&[
+    Fixture::new(&[]).expect(&[
         ("HSET h a 1 b 2 a 3", number(2)),
         ("HSETNX h b 9", number(0)),
         ("HINCRBY h n -2", number(-2)),
         ("HDEL h b b none", number(1)),
         ("HGETALL h", all),
-        ("HMGET h a b", Reply::List(vec![text("3"), Reply::Nothing])),
+        ("HMGET h a b", Reply::List(vec![text("3"), Reply::Null])),
         (
             "HSCAN h 0 MATCH n* NOVALUES",
             Reply::List(vec![text("0"), Reply::List(vec![text("n")])]),
@@ -334,45 +347,45 @@ fn fields_come_and_go_and_the_last_takes_the_key_with_it() {
 }
 
 #[test]
-fn a_hash_is_no_text_and_a_text_no_hash() {
-    let wrong = crate::redis::refusals::wrong_type;
-    Played::on(&[("text", "1")]).expect(&[
+fn hash_and_string_commands_reject_the_other_type() {
+    let wrong_type = crate::redis::refusals::wrong_type;
+    Fixture::new(&[("text", "1")]).expect(&[
         ("HSET h a x", Reply::Number(1)),
         ("HSET h a 1 b", crate::redis::refusals::arity("hset")),
         (
             "HINCRBY h a 1",
             Reply::error("ERR hash value is not an integer"),
         ),
-        ("HGET text a", wrong()),
-        ("HSET text a 1", wrong()),
-        ("GET h", wrong()),
-        ("INCR h", wrong()),
-        ("APPEND h x", wrong()),
-        ("MGET h text", Reply::List(vec![Reply::Nothing, text("1")])),
-        ("SET h 1 NX", Reply::Nothing),
+        ("HGET text a", wrong_type()),
+        ("HSET text a 1", wrong_type()),
+        ("GET h", wrong_type()),
+        ("INCR h", wrong_type()),
+        ("APPEND h x", wrong_type()),
+        ("MGET h text", Reply::List(vec![Reply::Null, text("1")])),
+        ("SET h 1 NX", Reply::Null),
         ("SET h 1 XX", Reply::OK),
         ("TYPE h", Reply::Status("string")),
     ]);
 }
 
 #[test]
-fn only_fields_that_changed_are_written_and_an_add_stays_an_add() {
-    use crate::redis::view::{FieldChange, change_of_fields};
+fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
+    use crate::redis::view::{FieldChange, change_fields_op};
     use meridian_proto::kv::v1 as kv;
     let fields = [("kept", "1"), ("n", "5")].map(|(name, value)| (name.into(), value.into()));
     let hash = Value {
         fields: Some(std::sync::Arc::new(fields.into())),
-        ..Value::text(Bytes::new(), None)
+        ..Value::string(Bytes::new(), None)
     };
-    let mut played = Played::on(&[]);
-    played.view = View::new(NOW_MS, [("h".into(), Held::One(hash))].into());
+    let mut fixture = Fixture::new(&[]);
+    fixture.overlay = TxnOverlay::new(NOW_MS, [("h".into(), StoredValue::Present(hash))].into());
     for line in [
         "HINCRBY h n 1",
         "HSET h a 1",
         "HINCRBY h n 2",
         "PEXPIRE h 700",
     ] {
-        played.run(line);
+        fixture.run(line);
     }
     let changes = [
         ("a".into(), FieldChange::Put("1".into())),
@@ -381,21 +394,21 @@ fn only_fields_that_changed_are_written_and_an_add_stays_an_add() {
     let change = kv::ChangeFields {
         expires_at_ms: NOW_MS + 700,
         renews: true,
-        ..change_of_fields("h".into(), changes)
+        ..change_fields_op("h".into(), changes)
     };
     let action = Some(kv::action::Action::ChangeFields(change));
-    assert_eq!(played.view.actions(true), [kv::Action { action }]);
+    assert_eq!(fixture.overlay.actions(true), [kv::Action { action }]);
 }
 
 /// Runs `lines` on an empty database, and returns a description of each action that would commit
 /// them.
-fn committed(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
+fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
     use meridian_proto::kv::v1::action::Action;
-    let mut played = Played::on(&[]);
+    let mut fixture = Fixture::new(&[]);
     for line in lines {
-        assert!(!matches!(played.run(line), Reply::Error(_)), "{line}");
+        assert!(!matches!(fixture.run(line), Reply::Error(_)), "{line}");
     }
-    let actions = played.view.actions(may_put_then_add).into_iter();
+    let actions = fixture.overlay.actions(may_put_then_add).into_iter();
     let describe = |action| match action {
         Action::Put(put) => format!("put {}", put.value.escape_ascii()),
         Action::Add(add) => format!("add {}", add.by),
@@ -415,7 +428,7 @@ fn committed(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
 }
 
 #[test]
-fn an_increment_after_a_put_stays_an_add() {
+fn increment_after_a_put_is_committed_as_an_add() {
     for (lines, expected) in [
         (
             &["set c 0 nx ex 600", "incrby c 10"][..],
@@ -436,18 +449,18 @@ fn an_increment_after_a_put_stays_an_add() {
         ),
         (&["hincrby h n 2", "hincrby h n 2"], &["[Add(4)]"]),
     ] {
-        assert_eq!(committed(lines, true), expected, "{lines:?}");
+        assert_eq!(commit_actions(lines, true), expected, "{lines:?}");
     }
 }
 
 #[test]
-fn an_increment_that_is_overwritten_or_too_large_is_a_put() {
-    let most = "incrby c 9223372036854775807";
+fn overwritten_or_too_large_increment_is_committed_as_a_put() {
+    let add_max = "incrby c 9223372036854775807";
     for (lines, expected) in [
         (&["set c 0", "incr c", "set c 7"][..], "put 7"),
         (&["set c 0", "incr c", "append c 1"], "put 11"),
         (
-            &["set c -9223372036854775807", most, most],
+            &["set c -9223372036854775807", add_max, add_max],
             "put 9223372036854775807",
         ),
         (
@@ -455,19 +468,20 @@ fn an_increment_that_is_overwritten_or_too_large_is_a_put() {
             r#"[Put(b"7")]"#,
         ),
     ] {
-        assert_eq!(committed(lines, true), [expected], "{lines:?}");
+        assert_eq!(commit_actions(lines, true), [expected], "{lines:?}");
     }
-    assert_eq!(committed(&["set c 0", "incr c"], false), ["put 1"]);
+    assert_eq!(commit_actions(&["set c 0", "incr c"], false), ["put 1"]);
 }
 
 #[test]
 fn only_commands_that_use_a_value_request_it() {
     let requests_value = |line: &str| {
-        let held = Held::One(Value::text("text".into(), None)).omit(|_| Some(1 << 20));
-        let mut played = Played::on(&[]);
-        played.view = View::new(NOW_MS, BTreeMap::from([("k".into(), held)]));
-        played.run(line);
-        !played.view.missing_values().is_empty()
+        let stored = StoredValue::Present(Value::string("text".into(), None))
+            .omit_content(|_| Some(1 << 20));
+        let mut fixture = Fixture::new(&[]);
+        fixture.overlay = TxnOverlay::new(NOW_MS, BTreeMap::from([("k".into(), stored)]));
+        fixture.run(line);
+        !fixture.overlay.missing_values().is_empty()
     };
     for line in [
         "exists k",

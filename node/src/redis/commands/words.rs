@@ -5,14 +5,14 @@ use bytes::Bytes;
 /// The arguments of a command, with the command name at index 0. Their number has already been
 /// checked against the command's arity.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Words<'a>(pub(in crate::redis) &'a [Bytes]);
+pub(in crate::redis) struct CommandArgs<'a>(pub(in crate::redis) &'a [Bytes]);
 
-impl<'a> Words<'a> {
+impl<'a> CommandArgs<'a> {
     /// Returns the argument at `index`, which the arity should guarantee to exist. Returns an empty
     /// string if the index is out of range.
-    pub(in crate::redis) fn at(self, at: usize) -> &'a Bytes {
-        static NONE: Bytes = Bytes::new();
-        self.0.get(at).unwrap_or(&NONE)
+    pub(in crate::redis) fn at(self, index: usize) -> &'a Bytes {
+        static EMPTY: Bytes = Bytes::new();
+        self.0.get(index).unwrap_or(&EMPTY)
     }
 
     pub(in crate::redis) fn key(self) -> &'a Bytes {
@@ -20,14 +20,14 @@ impl<'a> Words<'a> {
     }
 
     /// Returns the arguments from `index` onwards.
-    pub(in crate::redis) fn from(self, at: usize) -> &'a [Bytes] {
-        self.0.get(at..).unwrap_or_default()
+    pub(in crate::redis) fn tail(self, index: usize) -> &'a [Bytes] {
+        self.0.get(index..).unwrap_or_default()
     }
 }
 
 /// Specifies which of the arguments after the command name are keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Keys {
+pub(in crate::redis) enum KeySpec {
     None,
     First,
     FirstTwo,
@@ -36,8 +36,8 @@ pub(in crate::redis) enum Keys {
     Pairs,
 }
 
-impl Keys {
-    pub(in crate::redis) fn of(self, words: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+impl KeySpec {
+    pub(in crate::redis) fn extract(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> {
         let (count, step) = match self {
             Self::None => (0, 1),
             Self::First => (1, 1),
@@ -45,6 +45,6 @@ impl Keys {
             Self::All => (usize::MAX, 1),
             Self::Pairs => (usize::MAX, 2),
         };
-        words.iter().skip(1).step_by(step).take(count)
+        args.iter().skip(1).step_by(step).take(count)
     }
 }

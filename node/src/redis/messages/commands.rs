@@ -5,16 +5,18 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::SubscribedRequest;
 
 use super::rights;
-use super::subscribed::{Listener, Subscribed};
-use crate::channels::Topic;
+use super::subscribed::{Listener, SessionSubscriptions};
+use crate::channels::TopicKind;
 use crate::limits::{BATCH_OPERATIONS_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::redis::about;
-use crate::redis::arguments::is;
-use crate::redis::commands::{Alone, Does, Listens, Spec, Tells, Words};
+use crate::redis::arguments::is_keyword;
+use crate::redis::commands::{
+    CommandArgs, CommandSpec, Handler, LocalCommand, StandaloneCommand, SubscribeCommand,
+};
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::session::Session;
 
@@ -22,16 +24,18 @@ impl Session {
     /// Returns whether the connection is restricted to subscription commands. This applies to a
     /// RESP2 connection with subscriptions, because its client could not distinguish replies from
     /// messages.
-    pub(in crate::redis) fn only_listens(&self) -> bool {
-        self.subscribed.is_some() && self.protocol == Protocol::Resp2
+    pub(in crate::redis) fn is_in_subscriber_mode(&self) -> bool {
+        self.subscriptions.is_some() && self.protocol == Protocol::Resp2
     }
 
-    pub(in crate::redis) fn check_mode(&self, spec: &Spec) -> Result<(), Reply> {
-        let is_for_listeners = matches!(
-            spec.does,
-            Does::Listens(..) | Does::Tells(Tells::Ping) | Does::Alone(Alone::Quit | Alone::Reset)
+    pub(in crate::redis) fn check_subscriber_mode(&self, spec: &CommandSpec) -> Result<(), Reply> {
+        let is_always_allowed = matches!(
+            spec.handler,
+            Handler::Subscribe(..)
+                | Handler::Local(LocalCommand::Ping)
+                | Handler::Standalone(StandaloneCommand::Quit | StandaloneCommand::Reset)
         );
-        if is_for_listeners || !self.only_listens() {
+        if is_always_allowed || !self.is_in_subscriber_mode() {
             return Ok(());
         }
         Err(Reply::error(format!(
@@ -42,43 +46,46 @@ impl Session {
 
     /// Subscribes to or unsubscribes from the names in `args`. Sends one confirmation per name, or
     /// rejects the entire command.
-    pub(in crate::redis) fn listen(
+    pub(in crate::redis) fn change_subscriptions(
         &mut self,
-        listens: Listens,
-        topic: Topic,
-        words: &[Bytes],
+        command: SubscribeCommand,
+        topic: TopicKind,
+        args: &[Bytes],
     ) -> Result<(), Reply> {
-        let mut own = self
-            .subscribed
+        let mut subscriptions = self
+            .subscriptions
             .take()
-            .unwrap_or_else(|| self.without_subscriptions());
+            .unwrap_or_else(|| self.empty_subscriptions());
         let (kind, names) = (
-            Bytes::from(Words(words).at(0).to_ascii_lowercase()),
-            Words(words).from(1),
+            Bytes::from(CommandArgs(args).at(0).to_ascii_lowercase()),
+            CommandArgs(args).tail(1),
         );
         let confirm = |name, count: usize| {
-            self.say(&Reply::Push(vec![
+            self.send_reply(&Reply::Push(vec![
                 Reply::Bulk(kind.clone()),
                 name,
                 Reply::count(count),
             ]));
         };
-        let mut done = Ok(());
-        match listens {
-            Listens::Begin => done = self.subscribe(&mut own, topic, names, confirm),
-            Listens::End => unsubscribe(&mut own, topic, names, confirm),
+        let mut result = Ok(());
+        match command {
+            SubscribeCommand::Add => {
+                result = self.subscribe(&mut subscriptions, topic, names, confirm)
+            }
+            SubscribeCommand::Remove => unsubscribe(&mut subscriptions, topic, names, confirm),
         }
-        self.subscribed = Some(own).filter(|own| !own.names.is_empty());
-        done
+        self.subscriptions =
+            Some(subscriptions).filter(|subscriptions| !subscriptions.names.is_empty());
+        result
     }
 
-    fn without_subscriptions(&self) -> Subscribed {
+    fn empty_subscriptions(&self) -> SessionSubscriptions {
         let listener = Listener {
-            shared: Arc::clone(&self.door.service.calls.shared),
-            out: Arc::clone(&self.out),
-            login: Mutex::new((self.bearer.clone(), self.protocol)),
+            node: Arc::clone(&self.frontend.service.calls.shared),
+            replies: Arc::clone(&self.replies),
+            login: Mutex::new((self.principal.clone(), self.protocol)),
         };
-        Subscribed {
+        SessionSubscriptions {
             id: self.id,
             names: BTreeMap::new(),
             listener: Arc::new(listener),
@@ -87,41 +94,53 @@ impl Session {
 
     fn subscribe(
         &self,
-        own: &mut Subscribed,
-        topic: Topic,
+        subscriptions: &mut SessionSubscriptions,
+        topic: TopicKind,
         names: &[Bytes],
         confirm: impl Fn(Reply, usize),
     ) -> Result<(), Reply> {
-        self.may_listen_to_all(topic, names)?;
-        let mut all = own.listener.shared.channels.subscriptions_mut();
-        if !all.has_room(topic, names) {
+        self.authorize_subscriptions(topic, names)?;
+        let mut registry = subscriptions.listener.node.pubsub.subscriptions_mut();
+        if !registry.has_capacity(topic, names) {
             return Err(Reply::error(format!(
                 "ERR this would exceed the node's limit of {SUBSCRIPTIONS_MAX} subscriptions or {PATTERNS_MAX} patterns; no \
                  subscription was added"
             )));
         }
         for name in names.iter().map(|name| Bytes::copy_from_slice(name)) {
-            all.add(topic, name.clone(), own.id, own.listener.clone());
-            own.names.insert((topic, name.clone()), self.database);
-            confirm(Reply::Bulk(name), own.names.len());
+            registry.add(
+                topic,
+                name.clone(),
+                subscriptions.id,
+                subscriptions.listener.clone(),
+            );
+            subscriptions
+                .names
+                .insert((topic, name.clone()), self.database);
+            confirm(Reply::Bulk(name), subscriptions.names.len());
         }
         Ok(())
     }
 
-    fn may_listen_to_all(&self, topic: Topic, names: &[Bytes]) -> Result<(), Reply> {
-        rights::check_offered(&self.door.service)?;
+    fn authorize_subscriptions(&self, topic: TopicKind, names: &[Bytes]) -> Result<(), Reply> {
+        rights::check_available(&self.frontend.service)?;
         names
             .iter()
-            .try_for_each(|name| self.may_listen(self.database, topic, name))
+            .try_for_each(|name| self.authorize_subscription(self.database, topic, name))
     }
 
-    fn may_listen(&self, database: usize, topic: Topic, name: &[u8]) -> Result<(), Reply> {
-        let keyspace = self.door.keyspace(database).unwrap_or_default();
-        rights::judge(
-            &self.door.service,
+    fn authorize_subscription(
+        &self,
+        database: usize,
+        topic: TopicKind,
+        name: &[u8],
+    ) -> Result<(), Reply> {
+        let keyspace = self.frontend.keyspace(database).unwrap_or_default();
+        rights::authorize(
+            &self.frontend.service,
             keyspace,
-            &self.bearer.rights(),
-            Right::Read,
+            &self.principal.permissions(),
+            Permission::Read,
             topic,
             name,
         )
@@ -130,14 +149,18 @@ impl Session {
     /// Closes the connection with an error if the subscriber has lost its permission, or the node
     /// has left the cluster. Otherwise the client could not distinguish that from a channel without
     /// messages.
-    pub(in crate::redis) fn judge_subscriptions(&self) -> ControlFlow<()> {
-        if let Some(reason) = self.door.service.calls.shared.withheld() {
-            self.say(&Reply::error(format!("UNAVAILABLE {reason}")));
+    pub(in crate::redis) fn recheck_subscriptions(&self) -> ControlFlow<()> {
+        if let Some(reason) = self.frontend.service.calls.shared.invalid_store_reason() {
+            self.send_reply(&Reply::error(format!("UNAVAILABLE {reason}")));
             return ControlFlow::Break(());
         }
-        for ((topic, name), database) in self.subscribed.iter().flat_map(|own| &own.names) {
-            if let Err(refusal) = self.may_listen(*database, *topic, name) {
-                self.say(&refusal);
+        for ((topic, name), database) in self
+            .subscriptions
+            .iter()
+            .flat_map(|subscriptions| &subscriptions.names)
+        {
+            if let Err(error) = self.authorize_subscription(*database, *topic, name) {
+                self.send_reply(&error);
                 return ControlFlow::Break(());
             }
         }
@@ -146,81 +169,91 @@ impl Session {
 
     /// Passes the session's current user and protocol version to its listener, which uses them to
     /// authorize and encode messages.
-    pub(in crate::redis) fn follow_login(&self) {
-        if let Some(own) = &self.subscribed {
-            *own.listener.login() = (self.bearer.clone(), self.protocol);
+    pub(in crate::redis) fn update_listener_login(&self) {
+        if let Some(subscriptions) = &self.subscriptions {
+            *subscriptions.listener.login() = (self.principal.clone(), self.protocol);
         }
     }
 
     /// Handles `PUBSUB CHANNELS [pattern] | NUMSUB [channel …] | NUMPAT`.
-    pub(in crate::redis) async fn pubsub(&self, words: &[Bytes]) -> Result<Reply, Reply> {
-        let (part, all) = (Words(words).at(1), Bytes::from_static(b"*"));
-        match Words(words).from(2) {
-            [] if is(part, "NUMPAT") => {
-                Ok(Reply::count(self.names(Topic::Pattern, all).await?.len()))
+    pub(in crate::redis) async fn pubsub(&self, args: &[Bytes]) -> Result<Reply, Reply> {
+        let (subcommand, all) = (CommandArgs(args).at(1), Bytes::from_static(b"*"));
+        match CommandArgs(args).tail(2) {
+            [] if is_keyword(subcommand, "NUMPAT") => Ok(Reply::count(
+                self.subscribed_names(TopicKind::Pattern, all).await?.len(),
+            )),
+            pattern @ ([] | [_]) if is_keyword(subcommand, "CHANNELS") => {
+                let matching = pattern.first().cloned().unwrap_or(all);
+                self.subscribed_names(TopicKind::Channel, matching)
+                    .await
+                    .map(Reply::List)
             }
-            given @ ([] | [_]) if is(part, "CHANNELS") => {
-                let matching = given.first().cloned().unwrap_or(all);
-                self.names(Topic::Channel, matching).await.map(Reply::List)
-            }
-            names if is(part, "NUMSUB") => self.subscribers(names).await,
-            _ => Err(about::no_such_part("pubsub", part, &["channels", "numpat"])),
+            names if is_keyword(subcommand, "NUMSUB") => self.count_subscribers(names).await,
+            _ => Err(about::subcommand_error(
+                "pubsub",
+                subcommand,
+                &["channels", "numpat"],
+            )),
         }
     }
 
-    async fn names(&self, topic: Topic, matching: Bytes) -> Result<Vec<Reply>, Reply> {
-        self.may_listen_to_all(Topic::Pattern, std::slice::from_ref(&matching))?;
-        let asked = SubscribedRequest {
-            patterns: topic == Topic::Pattern,
+    async fn subscribed_names(
+        &self,
+        topic: TopicKind,
+        matching: Bytes,
+    ) -> Result<Vec<Reply>, Reply> {
+        self.authorize_subscriptions(TopicKind::Pattern, std::slice::from_ref(&matching))?;
+        let request = SubscribedRequest {
+            patterns: topic == TopicKind::Pattern,
             names: Vec::new(),
             matching,
         };
         Ok(self
-            .of_all_nodes(asked)
+            .query_all_nodes(request)
             .await
             .into_keys()
             .map(Reply::Bulk)
             .collect())
     }
 
-    async fn subscribers(&self, names: &[Bytes]) -> Result<Reply, Reply> {
+    async fn count_subscribers(&self, names: &[Bytes]) -> Result<Reply, Reply> {
         if names.len() > BATCH_OPERATIONS_MAX {
             return Err(Reply::error(format!(
                 "ERR cannot count the subscribers of more than {BATCH_OPERATIONS_MAX} channels in one command"
             )));
         }
-        self.may_listen_to_all(Topic::Channel, names)?;
-        let once: BTreeSet<Bytes> = names.iter().cloned().collect();
-        let asked = SubscribedRequest {
-            names: once.into_iter().collect(),
+        self.authorize_subscriptions(TopicKind::Channel, names)?;
+        let distinct: BTreeSet<Bytes> = names.iter().cloned().collect();
+        let request = SubscribedRequest {
+            names: distinct.into_iter().collect(),
             ..SubscribedRequest::default()
         };
-        let counts = self.of_all_nodes(asked).await;
-        let told = |name: &Bytes| {
+        let counts = self.query_all_nodes(request).await;
+        let to_pair = |name: &Bytes| {
             [
                 Reply::Bulk(name.clone()),
                 Reply::count(counts.get(name).copied().unwrap_or(0)),
             ]
         };
-        Ok(Reply::List(names.iter().flat_map(told).collect()))
+        Ok(Reply::List(names.iter().flat_map(to_pair).collect()))
     }
 
     /// Returns the number of subscribers per channel or pattern, summed over all nodes that a
     /// message would currently reach.
-    async fn of_all_nodes(&self, asked: SubscribedRequest) -> BTreeMap<Bytes, u64> {
-        let (calls, asked) = (&self.door.service.calls, &asked);
-        let others = calls
+    async fn query_all_nodes(&self, request: SubscribedRequest) -> BTreeMap<Bytes, u64> {
+        let (calls, request) = (&self.frontend.service.calls, &request);
+        let remote = calls
             .links
-            .ask_all(self.door.patience, |mut peer| async move {
-                peer.subscribed(asked.clone()).await
+            .call_all_peers(self.frontend.command_timeout, |mut peer| async move {
+                peer.subscribed(request.clone()).await
             });
-        let others = others
+        let remote = remote
             .await
             .into_values()
-            .flat_map(|told| told.subscriptions);
+            .flat_map(|response| response.subscriptions);
         let mut counts = BTreeMap::new();
-        for one in others.chain(calls.shared.channels.subscriptions().list(asked)) {
-            *counts.entry(one.name).or_default() += one.subscribers;
+        for entry in remote.chain(calls.shared.pubsub.subscriptions().list(request)) {
+            *counts.entry(entry.name).or_default() += entry.subscribers;
         }
         counts
     }
@@ -229,25 +262,32 @@ impl Session {
 /// Removes the subscriptions to `names`, or all subscriptions of the kind `topic` if `names` is
 /// empty.
 fn unsubscribe(
-    own: &mut Subscribed,
-    topic: Topic,
+    subscriptions: &mut SessionSubscriptions,
+    topic: TopicKind,
     names: &[Bytes],
     confirm: impl Fn(Reply, usize),
 ) {
-    let mut ending: Vec<_> = names.iter().map(|name| (topic, name.clone())).collect();
+    let mut removed: Vec<_> = names.iter().map(|name| (topic, name.clone())).collect();
     if names.is_empty() {
-        ending.extend(own.names.keys().filter(|(of, _)| *of == topic).cloned());
+        removed.extend(
+            subscriptions
+                .names
+                .keys()
+                .filter(|(kind, _)| *kind == topic)
+                .cloned(),
+        );
     }
-    if ending.is_empty() {
-        confirm(Reply::Nothing, own.names.len());
+    if removed.is_empty() {
+        confirm(Reply::Null, subscriptions.names.len());
     }
-    for name in ending {
-        own.listener
-            .shared
-            .channels
+    for name in removed {
+        subscriptions
+            .listener
+            .node
+            .pubsub
             .subscriptions_mut()
-            .remove(&name, own.id);
-        own.names.remove(&name);
-        confirm(Reply::Bulk(name.1), own.names.len());
+            .remove(&name, subscriptions.id);
+        subscriptions.names.remove(&name);
+        confirm(Reply::Bulk(name.1), subscriptions.names.len());
     }
 }

@@ -17,4 +17,4 @@ mod rights;
 mod subscribed;
 
 pub(super) use publisher::Publisher;
-pub(super) use subscribed::Subscribed;
+pub(super) use subscribed::SessionSubscriptions;

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::Published;
 use tokio::time::{Instant, sleep};
 
 use super::rights;
-use crate::access::Rights;
-use crate::channels::{Topic, size_bytes};
-use crate::redis::asking::Asker;
+use crate::access::Permissions;
+use crate::channels::{TopicKind, size_bytes};
+use crate::redis::asking::Backend;
 use crate::redis::reply::Reply;
 use crate::service::KvService;
 
 /// The interval at which a publisher checks whether the links are still congested.
-const PAUSE: Duration = Duration::from_millis(2);
+const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The messages that a transaction attempt has published, and the permissions under which it may
 /// publish.
@@ -27,18 +27,18 @@ const PAUSE: Duration = Duration::from_millis(2);
 pub(in crate::redis) struct Publisher {
     service: KvService,
     keyspace: String,
-    rights: Arc<Rights>,
-    kept: Vec<Published>,
+    permissions: Arc<Permissions>,
+    messages: Vec<Published>,
     bytes: usize,
 }
 
 impl Publisher {
-    pub(in crate::redis) fn new(asker: &Asker<'_>) -> Self {
+    pub(in crate::redis) fn new(backend: &Backend<'_>) -> Self {
         Self {
-            service: asker.service.clone(),
-            keyspace: asker.keyspace.to_owned(),
-            rights: Arc::clone(&asker.rights),
-            kept: Vec::new(),
+            service: backend.service.clone(),
+            keyspace: backend.keyspace.to_owned(),
+            permissions: Arc::clone(&backend.permissions),
+            messages: Vec::new(),
             bytes: 0,
         }
     }
@@ -47,18 +47,18 @@ impl Publisher {
     ///
     /// As on a node of a Redis Cluster, the reply counts only this node's subscriptions, so the
     /// command does not wait for other zones.
-    pub(in crate::redis) fn keep(
+    pub(in crate::redis) fn enqueue(
         &mut self,
         channel: &Bytes,
         payload: &Bytes,
     ) -> Result<Reply, Reply> {
-        rights::check_offered(&self.service)?;
-        rights::judge(
+        rights::check_available(&self.service)?;
+        rights::authorize(
             &self.service,
             &self.keyspace,
-            &self.rights,
-            Right::Write,
-            Topic::Channel,
+            &self.permissions,
+            Permission::Write,
+            TopicKind::Channel,
             channel,
         )?;
         // Copy the arguments. Otherwise a small queued message would keep the entire read buffer
@@ -69,25 +69,27 @@ impl Publisher {
             payload: Bytes::copy_from_slice(payload),
         };
         self.bytes += size_bytes(&message);
-        self.kept.push(message);
-        let channels = &self.service.calls.shared.channels;
-        Ok(Reply::count(channels.subscriptions().audience(channel)))
+        self.messages.push(message);
+        let channels = &self.service.calls.shared.pubsub;
+        Ok(Reply::count(
+            channels.subscriptions().count_matching(channel),
+        ))
     }
 
-    pub(in crate::redis) const fn bytes(&self) -> usize {
+    pub(in crate::redis) const fn size_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Sends the buffered messages to the peers and to the local subscribers. Waits at most
     /// `timeout` in total for congested links.
     pub(in crate::redis) async fn send(self, timeout: Duration) {
-        let (calls, until) = (&self.service.calls, Instant::now() + timeout);
-        for message in &self.kept {
-            while calls.links.is_crowded() && Instant::now() < until {
-                sleep(PAUSE).await;
+        let (calls, deadline) = (&self.service.calls, Instant::now() + timeout);
+        for message in &self.messages {
+            while calls.links.is_pubsub_congested() && Instant::now() < deadline {
+                sleep(CONGESTION_POLL_INTERVAL).await;
             }
             calls.links.publish(message);
-            calls.shared.channels.subscriptions().deliver(message);
+            calls.shared.pubsub.subscriptions().deliver(message);
             tokio::task::consume_budget().await;
         }
     }

@@ -3,54 +3,54 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 
-use super::Call;
+use super::ScriptCall;
 use super::known::SentBy;
 use super::text::Script;
-use crate::redis::arguments::{is, number};
-use crate::redis::commands::Scripts;
+use crate::redis::arguments::{is_keyword, parse_integer};
+use crate::redis::commands::ScriptCommand;
 use crate::redis::reply::Reply;
 use crate::redis::session::Session;
 use crate::redis::steps::Step;
 use crate::redis::{about, refusals};
-use crate::script_files::{is_name, name_of};
+use crate::script_files::{is_script_name, script_name};
 
 fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
 }
 
 impl Session {
-    pub(in crate::redis) async fn script(
+    pub(in crate::redis) async fn script_step(
         &self,
-        scripts: Scripts,
-        words: &[Bytes],
+        command: ScriptCommand,
+        args: &[Bytes],
     ) -> Result<Step, Reply> {
-        match scripts {
+        match command {
             // An error becomes a step too. Inside `MULTI` it is then queued, and returned at its
             // position in the reply to `EXEC`.
-            Scripts::Run {
+            ScriptCommand::Eval {
                 is_named,
                 may_write,
             } => {
-                let step = self.call(words, (is_named, may_write)).await;
-                Ok(step.unwrap_or_else(Step::Said))
+                let step = self.eval_step(args, (is_named, may_write)).await;
+                Ok(step.unwrap_or_else(Step::Precomputed))
             }
-            Scripts::Keep => self.keep(words).await.map(Step::Said),
+            ScriptCommand::Manage => self.manage_scripts(args).await.map(Step::Precomputed),
         }
     }
 
     /// Converts `EVAL script numkeys [key …] [argument …]`, or one of its variants, into a
     /// transaction step.
-    async fn call(
+    async fn eval_step(
         &self,
-        words: &[Bytes],
+        args: &[Bytes],
         (is_named, may_write): (bool, bool),
     ) -> Result<Step, Reply> {
-        let [_, text, count, rest @ ..] = words else {
+        let [_, text, count, rest @ ..] = args else {
             return Err(refusals::arity("eval"));
         };
-        let count = usize::try_from(number(count)?);
+        let count = usize::try_from(parse_integer(count)?);
         let count =
             count.map_err(|_negative| Reply::error("ERR Number of keys can't be negative"))?;
         let Some((keys, arguments)) = rest.split_at_checked(count) else {
@@ -58,14 +58,14 @@ impl Session {
             return Err(Reply::error(message));
         };
         let script = if is_named {
-            match self.named(text).await? {
+            match self.script_by_name(text).await? {
                 Some(script) => script,
-                None => return Ok(Step::Said(no_script())),
+                None => return Ok(Step::Precomputed(no_script())),
             }
         } else {
-            self.sent(text, SentBy::Eval).await?
+            self.script_by_source(text, SentBy::Eval).await?
         };
-        Ok(Step::Script(Arc::new(Call {
+        Ok(Step::Script(Arc::new(ScriptCall {
             script,
             keys: keys.to_vec(),
             arguments: arguments.to_vec(),
@@ -75,86 +75,93 @@ impl Session {
     }
 
     /// Returns the script with this name, if any reachable node has it.
-    async fn named(&self, name: &Bytes) -> Result<Option<Arc<Script>>, Reply> {
+    async fn script_by_name(&self, name: &Bytes) -> Result<Option<Arc<Script>>, Reply> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        let cached = self.cached(&name);
-        if cached.is_some() || !is_name(&name) {
+        let cached = self.cached_script(&name);
+        if cached.is_some() || !is_script_name(&name) {
             return Ok(cached);
         }
-        match Box::pin(self.door.find_script(&name)).await {
-            Some(text) => self.made(text).await.map(Some),
+        match Box::pin(self.frontend.find_script(&name)).await {
+            Some(text) => self.compile_script(text).await.map(Some),
             None => Ok(None),
         }
     }
 
     /// Returns the compiled script for the source `text`, and shares it with the other nodes if it
     /// is new.
-    async fn sent(&self, text: &Bytes, sent_by: SentBy) -> Result<Arc<Script>, Reply> {
-        let script = match self.cached(&name_of(text)) {
+    async fn script_by_source(&self, text: &Bytes, sent_by: SentBy) -> Result<Arc<Script>, Reply> {
+        let script = match self.cached_script(&script_name(text)) {
             Some(script) => script,
-            None => self.made(text.clone()).await?,
+            None => self.compile_script(text.clone()).await?,
         };
-        if self.door.scripts.known.begin_sharing(&script.name, sent_by) {
-            Box::pin(self.door.share_script(&script.text)).await;
+        if self
+            .frontend
+            .scripts
+            .cache
+            .begin_sharing(&script.name, sent_by)
+        {
+            Box::pin(self.frontend.share_script(&script.text)).await;
         }
         Ok(script)
     }
 
-    fn cached(&self, name: &str) -> Option<Arc<Script>> {
-        let flushes = self.door.service.calls.shared.script_files.flushes();
-        self.door.scripts.known.find(name, flushes)
+    fn cached_script(&self, name: &str) -> Option<Arc<Script>> {
+        let flushes = self.frontend.service.calls.shared.script_files.flushes();
+        self.frontend.scripts.cache.find(name, flushes)
     }
 
-    fn may_write(&self) -> bool {
-        let rights = self.bearer.rights();
-        let mut held = rights.held().iter();
-        held.any(|held| held.rights.contains(&Right::Write))
+    fn can_write(&self) -> bool {
+        let permissions = self.principal.permissions();
+        let mut roles = permissions.grants().iter();
+        roles.any(|roles| roles.permissions.contains(&Permission::Write))
     }
 
-    async fn made(&self, text: Bytes) -> Result<Arc<Script>, Reply> {
+    async fn compile_script(&self, text: Bytes) -> Result<Arc<Script>, Reply> {
         // Copy the source, so that it does not keep the large read buffer alive.
         let text = Bytes::copy_from_slice(&text);
-        let (pool, patience) = (&self.door.scripts.pool, self.door.patience);
-        let script = pool.run(patience, move |_| Script::new(text)).await??;
+        let (pool, timeout) = (&self.frontend.scripts.pool, self.frontend.command_timeout);
+        let script = pool.run(timeout, move |_| Script::new(text)).await??;
         let script = Arc::new(script);
-        self.door.scripts.known.keep(&script);
+        self.frontend.scripts.cache.add(&script);
         Ok(script)
     }
 
     /// Handles `SCRIPT LOAD text | EXISTS name … | FLUSH [ASYNC | SYNC] | KILL`.
-    async fn keep(&self, words: &[Bytes]) -> Result<Reply, Reply> {
-        match words {
-            [_, part, text] if is(part, "LOAD") => {
-                let script = self.sent(text, SentBy::Load).await?;
+    async fn manage_scripts(&self, args: &[Bytes]) -> Result<Reply, Reply> {
+        match args {
+            [_, subcommand, text] if is_keyword(subcommand, "LOAD") => {
+                let script = self.script_by_source(text, SentBy::Load).await?;
                 Ok(Reply::text(&script.name))
             }
-            [_, part, names @ ..] if is(part, "EXISTS") && !names.is_empty() => {
+            [_, subcommand, names @ ..]
+                if is_keyword(subcommand, "EXISTS") && !names.is_empty() =>
+            {
                 let mut found = Vec::with_capacity(names.len());
                 for name in names {
-                    found.push(Reply::flag(self.named(name).await?.is_some()));
+                    found.push(Reply::flag(self.script_by_name(name).await?.is_some()));
                 }
                 Ok(Reply::List(found))
             }
-            [_, part, how @ ..] if is(part, "FLUSH") && how.len() < 2 => {
-                let is_known = |how: &Bytes| is(how, "SYNC") || is(how, "ASYNC");
-                if !how.iter().all(is_known) {
+            [_, subcommand, mode @ ..] if is_keyword(subcommand, "FLUSH") && mode.len() < 2 => {
+                let is_valid = |mode: &Bytes| is_keyword(mode, "SYNC") || is_keyword(mode, "ASYNC");
+                if !mode.iter().all(is_valid) {
                     let message = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
                     return Err(Reply::error(message));
                 }
-                if !self.may_write() {
+                if !self.can_write() {
                     let message = "NOPERM SCRIPT FLUSH requires write permission";
                     return Err(Reply::error(message));
                 }
-                self.door.flush_scripts().await?;
+                self.frontend.flush_scripts().await?;
                 Ok(Reply::OK)
             }
             // Scripts stop at their own limits, so they never need to be killed.
-            [_, part] if is(part, "KILL") => {
+            [_, subcommand] if is_keyword(subcommand, "KILL") => {
                 Err(Reply::error("NOTBUSY No scripts in execution right now."))
             }
-            [_, part, ..] => {
+            [_, subcommand, ..] => {
                 let known = ["exists", "flush", "kill", "load"];
-                Err(about::no_such_part("script", part, &known))
+                Err(about::subcommand_error("script", subcommand, &known))
             }
             _ => Err(refusals::arity("script")),
         }

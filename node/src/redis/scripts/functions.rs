@@ -11,15 +11,15 @@ use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::progress::Run;
+use super::progress::ScriptRun;
 use super::random::Random;
 use super::{bits, json, msgpack, packed, patterns, values};
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 use crate::redis::about::{self, REDIS_VERSION};
-use crate::redis::commands::{self, Alone, Does, Tells, Words};
+use crate::redis::commands::{self, CommandArgs, Handler, LocalCommand, StandaloneCommand};
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::script_files::name_of;
+use crate::script_files::script_name;
 
 /// The maximum length of a line that a script logs with `redis.log`.
 const LOG_BYTES_MAX: usize = 1024;
@@ -27,43 +27,44 @@ const LOG_BYTES_MAX: usize = 1024;
 /// The maximum number of bytes of an unknown command's name that are included in the error.
 const NAME_BYTES_MAX: usize = 128;
 
-fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+fn redis_table(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    let asked = Rc::clone(run);
-    let ask = move |lua: &Lua, arguments: MultiValue| {
-        asked.reserve(lua, arguments.iter().map(values::string_bytes).sum())?;
-        let reply = words(&asked, &arguments).and_then(|words| asked.ask(&words));
-        let reply = reply.unwrap_or_else(|refusal| refusal);
-        asked.heed();
-        asked.limit_heap(lua)?;
+    let call_run = Rc::clone(run);
+    let call = move |lua: &Lua, arguments: MultiValue| {
+        call_run.reserve(lua, arguments.iter().map(values::string_bytes).sum())?;
+        let reply = copy_arguments(&call_run, &arguments)
+            .and_then(|words| call_run.execute_command(&words));
+        let reply = reply.unwrap_or_else(|error| error);
+        call_run.check_after_command();
+        call_run.limit_heap(lua)?;
         let has_failed = matches!(reply, Reply::Error(_));
-        Ok((has_failed, values::value(lua, &asked, reply)?))
+        Ok((has_failed, values::reply_to_lua(lua, &call_run, reply)?))
     };
-    redis.raw_set("ask", lua.create_function(ask)?)?;
-    let resp = Rc::clone(run);
+    redis.raw_set("ask", lua.create_function(call)?)?;
+    let resp_run = Rc::clone(run);
     let set_resp = move |_: &Lua, version: i64| match version {
         2 | 3 => {
-            resp.is_resp3.set(version == 3);
+            resp_run.is_resp3.set(version == 3);
             Ok(())
         }
         _ => Err(mlua::Error::runtime("RESP version must be 2 or 3.")),
     };
     redis.raw_set("setresp", lua.create_function(set_resp)?)?;
-    add_plain(lua, &redis)?;
+    add_stateless_members(lua, &redis)?;
     Ok(redis)
 }
 
 /// Adds the functions and constants of the `redis` table that do not depend on the state of the
 /// run.
-fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
+fn add_stateless_members(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.raw_set("status_reply", lua.create_function(status)?)?;
     let error = |lua: &Lua, text: LuaString| {
-        let text = values::error_text(&values::message(&text));
+        let text = values::with_error_code(&values::copy_message(&text));
         lua.create_table_from([("err", text)])
     };
     redis.raw_set("error_reply", lua.create_function(error)?)?;
-    let sha1hex = |_: &Lua, text: LuaString| Ok(name_of(&text.as_bytes()));
+    let sha1hex = |_: &Lua, text: LuaString| Ok(script_name(&text.as_bytes()));
     redis.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
     redis.raw_set("log", lua.create_function(log)?)?;
     // These two functions do nothing, because a transaction is always replicated as its effects.
@@ -92,8 +93,8 @@ fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
 fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> {
     let mut line = Vec::new();
     for text in texts.iter() {
-        let room = LOG_BYTES_MAX.saturating_sub(line.len());
-        line.extend(text.as_bytes().iter().chain(b" ").take(room));
+        let remaining = LOG_BYTES_MAX.saturating_sub(line.len());
+        line.extend(text.as_bytes().iter().chain(b" ").take(remaining));
     }
     let text = String::from_utf8_lossy(line.trim_ascii_end());
     tracing::debug!(level, %text, "Lua script log message");
@@ -101,18 +102,18 @@ fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> 
 }
 
 /// Returns a table of all libraries, by name.
-pub(super) fn libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     lua.create_table_from([
         ("bit", bits::library(lua)?),
         ("cjson", json::library(lua, run)?),
         ("cmsgpack", msgpack::library(lua, run)?),
-        ("redis", redis(lua, run)?),
+        ("redis", redis_table(lua, run)?),
         ("struct", packed::library(lua, run)?),
     ])
 }
 
 /// Returns the functions and limits that are visible only to `prelude.lua`.
-pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Table> {
+pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Result<Table> {
     let internals = lua.create_table()?;
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
     internals.raw_set("check_pattern", lua.create_function(patterns::check)?)?;
@@ -121,19 +122,20 @@ pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Tab
         let Value::Error(error) = error else {
             return Ok(error);
         };
-        if values::is_memory(&error) {
-            run.end(refusals::script_memory);
+        if values::is_memory_error(&error) {
+            run.abort(refusals::script_memory);
         }
-        lua.create_string(values::said(&error)).map(Value::String)
+        lua.create_string(values::describe_error(&error))
+            .map(Value::String)
     };
     internals.raw_set("describe", lua.create_function(describe)?)?;
     let random = Rc::new(Random::default());
     random.seed(seed.into());
-    let drawn = Rc::clone(&random);
-    let draw = move |_: &Lua, bounds: Variadic<f64>| drawn.draw(&bounds);
+    let generator = Rc::clone(&random);
+    let draw = move |_: &Lua, bounds: Variadic<f64>| generator.draw(&bounds);
     internals.raw_set("random", lua.create_function(draw)?)?;
     let reseed = move |_: &Lua, seed: f64| {
-        random.seed(values::whole(seed));
+        random.seed(values::truncate_to_i64(seed));
         Ok(())
     };
     internals.raw_set("randomseed", lua.create_function(reseed)?)?;
@@ -141,69 +143,72 @@ pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Tab
 }
 
 /// Copies the arguments of `redis.call` from Lua values into command arguments.
-fn words(run: &Run, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
-    let word = |value: &Value| match value {
+fn copy_arguments(run: &ScriptRun, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
+    let to_arg = |value: &Value| match value {
         Value::String(text) => match &*text.as_bytes() {
             long if long.len() > VALUE_SIZE_BYTES_MAX => Err(long.len()),
             bytes => Ok(Some(Bytes::copy_from_slice(bytes))),
         },
         Value::Integer(number) => Ok(Some(number.to_string().into())),
-        Value::Number(number) => Ok(Some(values::text_of(*number).into())),
+        Value::Number(number) => Ok(Some(values::format_argument(*number).into())),
         _ => Ok(None),
     };
-    let words: Result<Option<Vec<Bytes>>, usize> = arguments.iter().map(word).collect();
-    let words = words.map_err(|bytes| {
+    let args: Result<Option<Vec<Bytes>>, usize> = arguments.iter().map(to_arg).collect();
+    let args = args.map_err(|bytes| {
         // Abort the entire script without effect, as for any write that the store rejects.
-        run.end(|| {
+        run.abort(|| {
             format!("an argument of {bytes} bytes exceeds the limit of {VALUE_SIZE_BYTES_MAX}")
         });
         refusals::too_long(bytes, VALUE_SIZE_BYTES_MAX)
     })?;
-    words.ok_or_else(|| {
+    args.ok_or_else(|| {
         Reply::error("ERR Lua redis lib command arguments must be strings or integers")
     })
 }
 
-impl Run {
+impl ScriptRun {
     /// Executes one command of a script on the overlay.
-    fn ask(&self, words: &[Bytes]) -> Result<Reply, Reply> {
+    fn execute_command(&self, args: &[Bytes]) -> Result<Reply, Reply> {
         let missing = "ERR Please specify at least one argument for this redis.call() call";
-        let name = words.first().ok_or_else(|| Reply::error(missing))?;
-        let shown = name.get(..NAME_BYTES_MAX).unwrap_or(name).escape_ascii();
-        let refused = |why: &str| Reply::error(format!("ERR {why}: '{shown}'"));
-        let unsupported = |why: &str| {
-            self.unsupported.replace(Some(format!("{why}: '{shown}'")));
-            refused(why)
+        let name = args.first().ok_or_else(|| Reply::error(missing))?;
+        let printable = name.get(..NAME_BYTES_MAX).unwrap_or(name).escape_ascii();
+        let error = |reason: &str| Reply::error(format!("ERR {reason}: '{printable}'"));
+        let unsupported = |reason: &str| {
+            self.unsupported
+                .replace(Some(format!("{reason}: '{printable}'")));
+            error(reason)
         };
-        let spec = commands::named(name);
+        let spec = commands::lookup(name);
         let spec = spec.ok_or_else(|| unsupported("Unknown Redis command called from script"))?;
-        if !spec.takes(words.len()) {
-            return Err(refused(
+        if !spec.accepts_arg_count(args.len()) {
+            return Err(error(
                 "Wrong number of args calling Redis command from script",
             ));
         }
-        let mut view = self.view.borrow_mut();
-        match spec.does {
-            Does::Data(_, run) => {
-                if self.reads_only && !commands::reads_only(spec.name.as_bytes()) {
-                    return Err(refused(
+        let mut overlay = self.overlay.borrow_mut();
+        match spec.handler {
+            Handler::Data(_, run) => {
+                if self.is_read_only && !commands::is_read_only(spec.name.as_bytes()) {
+                    return Err(error(
                         "Write commands are not allowed from read-only scripts",
                     ));
                 }
-                run(&mut view, Words(words))
+                run(&mut overlay, CommandArgs(args))
             }
-            Does::Alone(Alone::Keys) => view.keys(Words(words)),
-            Does::Alone(Alone::Scan) => view.scan(Words(words)),
-            Does::Tells(Tells::Time) => Ok(about::time(view.time_us)),
-            Does::Tells(Tells::Ping | Tells::Echo) => Ok(match words.get(1) {
+            Handler::Standalone(StandaloneCommand::Keys) => overlay.keys(CommandArgs(args)),
+            Handler::Standalone(StandaloneCommand::Scan) => overlay.scan(CommandArgs(args)),
+            Handler::Local(LocalCommand::Time) => Ok(about::time(overlay.time_us)),
+            Handler::Local(LocalCommand::Ping | LocalCommand::Echo) => Ok(match args.get(1) {
                 Some(text) => Reply::Bulk(text.clone()),
                 None => Reply::Status("PONG"),
             }),
-            Does::Listens(..)
-            | Does::Tells(_)
-            | Does::Gathers(_)
-            | Does::Scripts(_)
-            | Does::Alone(_) => Err(unsupported("This Redis command is not allowed from script")),
+            Handler::Subscribe(..)
+            | Handler::Local(_)
+            | Handler::Multi(_)
+            | Handler::Script(_)
+            | Handler::Standalone(_) => {
+                Err(unsupported("This Redis command is not allowed from script"))
+            }
         }
     }
 }

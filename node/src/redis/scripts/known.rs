@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::text::Script;
-use crate::limits::{REDIS_SCRIPTS_KNOWN_BYTES_MAX, REDIS_SCRIPTS_TOLD_MAX};
+use crate::limits::{REDIS_SCRIPT_CACHE_BYTES_MAX, REDIS_SCRIPTS_SHARED_MAX};
 
 /// The interval after which a script that is still in use is shared again, which marks its files as
 /// recently used.
-const SHARED_FOR: Duration = Duration::from_hours(12);
+const RESHARE_INTERVAL: Duration = Duration::from_hours(12);
 
 /// The period to which the quota for sharing `EVAL` scripts applies.
 const QUOTA_PERIOD: Duration = Duration::from_hours(1);
@@ -25,22 +25,22 @@ pub(super) enum SentBy {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedScript {
     script: Arc<Script>,
     /// The value of the cache's use counter when this script was last used.
-    used: u64,
+    last_used: u64,
     shared_at: Option<Instant>,
 }
 
-impl Kept {
-    fn bytes(&self) -> usize {
-        self.script.text.len() + self.script.code.len()
+impl CachedScript {
+    fn size_bytes(&self) -> usize {
+        self.script.text.len() + self.script.bytecode.len()
     }
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    scripts: BTreeMap<String, Kept>,
+struct CacheState {
+    scripts: BTreeMap<String, CachedScript>,
     bytes: usize,
     uses: u64,
     /// The start of the current quota period, and the number of `EVAL` scripts that were shared in
@@ -52,71 +52,74 @@ struct Table {
 
 /// The cache of compiled scripts, by name.
 #[derive(Debug, Default)]
-pub(super) struct Known(Mutex<Table>);
+pub(super) struct ScriptCache(Mutex<CacheState>);
 
-impl Known {
-    fn table(&self) -> MutexGuard<'_, Table> {
+impl ScriptCache {
+    fn lock(&self) -> MutexGuard<'_, CacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the script `name`, if it is cached. First clears the cache if `flushes`, the flush
     /// count of the script files, has increased.
     pub(super) fn find(&self, name: &str, flushes: u64) -> Option<Arc<Script>> {
-        let mut table = self.table();
-        if flushes > table.flushes {
-            *table = Table {
+        let mut state = self.lock();
+        if flushes > state.flushes {
+            *state = CacheState {
                 flushes,
-                ..Table::default()
+                ..CacheState::default()
             };
         }
-        table.uses += 1;
-        let uses = table.uses;
-        let kept = table.scripts.get_mut(name)?;
-        kept.used = uses;
-        Some(Arc::clone(&kept.script))
+        state.uses += 1;
+        let uses = state.uses;
+        let entry = state.scripts.get_mut(name)?;
+        entry.last_used = uses;
+        Some(Arc::clone(&entry.script))
     }
 
     /// Adds a script, and evicts the least recently used scripts while the cache exceeds its size
     /// limit.
-    pub(super) fn keep(&self, script: &Arc<Script>) {
-        let mut table = self.table();
-        table.uses += 1;
-        let kept = Kept {
+    pub(super) fn add(&self, script: &Arc<Script>) {
+        let mut state = self.lock();
+        state.uses += 1;
+        let entry = CachedScript {
             script: Arc::clone(script),
-            used: table.uses,
+            last_used: state.uses,
             shared_at: None,
         };
-        table.bytes += kept.bytes();
-        let before = table.scripts.insert(script.name.clone(), kept);
-        table.bytes -= before.map_or(0, |before| before.bytes());
-        while table.bytes > REDIS_SCRIPTS_KNOWN_BYTES_MAX && table.scripts.len() > 1 {
-            let oldest = table.scripts.iter().min_by_key(|(_, kept)| kept.used);
+        state.bytes += entry.size_bytes();
+        let replaced = state.scripts.insert(script.name.clone(), entry);
+        state.bytes -= replaced.map_or(0, |replaced| replaced.size_bytes());
+        while state.bytes > REDIS_SCRIPT_CACHE_BYTES_MAX && state.scripts.len() > 1 {
+            let oldest = state
+                .scripts
+                .iter()
+                .min_by_key(|(_, entry)| entry.last_used);
             let Some(oldest) = oldest.map(|(name, _)| name.clone()) else {
                 break;
             };
-            let gone = table.scripts.remove(&oldest);
-            table.bytes -= gone.map_or(0, |gone| gone.bytes());
+            let evicted = state.scripts.remove(&oldest);
+            state.bytes -= evicted.map_or(0, |evicted| evicted.size_bytes());
         }
     }
 
     /// Returns whether a script should be stored and sent to peers now. If so, records that it has
     /// been shared.
     pub(super) fn begin_sharing(&self, name: &str, sent_by: SentBy) -> bool {
-        let (mut table, now) = (self.table(), Instant::now());
-        let shared_at = table.scripts.get(name).and_then(|kept| kept.shared_at);
-        if shared_at.is_some_and(|at| now - at < SHARED_FOR) {
+        let (mut state, now) = (self.lock(), Instant::now());
+        let shared_at = state.scripts.get(name).and_then(|entry| entry.shared_at);
+        if shared_at.is_some_and(|at| now - at < RESHARE_INTERVAL) {
             return false;
         }
         if sent_by == SentBy::Eval {
-            let quota = table.quota.filter(|(since, _)| now - *since < QUOTA_PERIOD);
+            let quota = state.quota.filter(|(since, _)| now - *since < QUOTA_PERIOD);
             let (since, count) = quota.unwrap_or((now, 0));
-            if count >= REDIS_SCRIPTS_TOLD_MAX {
+            if count >= REDIS_SCRIPTS_SHARED_MAX {
                 return false;
             }
-            table.quota = Some((since, count + 1));
+            state.quota = Some((since, count + 1));
         }
-        if let Some(kept) = table.scripts.get_mut(name) {
-            kept.shared_at = Some(now);
+        if let Some(entry) = state.scripts.get_mut(name) {
+            entry.shared_at = Some(now);
         }
         true
     }
@@ -132,27 +135,27 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_last_stays_in_memory() {
-        let known = Known::default();
+    fn recently_used_scripts_stay_cached() {
+        let cache = ScriptCache::default();
         let scripts: Vec<_> = (0..20).map(|number| script(number, 1 << 20)).collect();
         for one in &scripts {
-            known.keep(one);
-            assert!(known.find(&scripts[0].name, 0).is_some());
+            cache.add(one);
+            assert!(cache.find(&scripts[0].name, 0).is_some());
         }
-        assert!(known.find(&scripts[1].name, 0).is_none());
-        assert!(known.find(&scripts[19].name, 0).is_some());
-        assert!(known.find(&scripts[19].name, 1).is_none());
+        assert!(cache.find(&scripts[1].name, 0).is_none());
+        assert!(cache.find(&scripts[19].name, 0).is_some());
+        assert!(cache.find(&scripts[19].name, 1).is_none());
     }
 
     #[test]
-    fn a_script_is_shared_once_and_only_eval_has_a_quota() {
-        let (known, one) = (Known::default(), script(0, 0));
-        known.keep(&one);
-        let evals =
-            (0..REDIS_SCRIPTS_TOLD_MAX * 2).filter(|_| known.begin_sharing("other", SentBy::Eval));
-        assert_eq!(evals.count(), REDIS_SCRIPTS_TOLD_MAX);
-        assert!(!known.begin_sharing(&one.name, SentBy::Eval));
-        assert!(known.begin_sharing(&one.name, SentBy::Load));
-        assert!(!known.begin_sharing(&one.name, SentBy::Load));
+    fn script_is_shared_once_and_only_eval_has_a_quota() {
+        let (cache, one) = (ScriptCache::default(), script(0, 0));
+        cache.add(&one);
+        let evals = (0..REDIS_SCRIPTS_SHARED_MAX * 2)
+            .filter(|_| cache.begin_sharing("other", SentBy::Eval));
+        assert_eq!(evals.count(), REDIS_SCRIPTS_SHARED_MAX);
+        assert!(!cache.begin_sharing(&one.name, SentBy::Eval));
+        assert!(cache.begin_sharing(&one.name, SentBy::Load));
+        assert!(!cache.begin_sharing(&one.name, SentBy::Load));
     }
 }

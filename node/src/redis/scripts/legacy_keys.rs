@@ -11,13 +11,13 @@ use bytes::Bytes;
 use meridian_core::api::script_keys::{PREFIX, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
-use crate::access::Rights;
-use crate::redis::Redis;
-use crate::redis::asking::Asker;
+use crate::access::Permissions;
+use crate::redis::RedisFrontend;
+use crate::redis::asking::Backend;
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::script_files::name_of;
-use crate::service::{Single, Worded};
+use crate::script_files::script_name;
+use crate::service::{ShardOp, WireResponse};
 
 /// The TTL of a script's key.
 const TTL: Duration = Duration::from_hours(30 * 24);
@@ -27,23 +27,24 @@ const TTL: Duration = Duration::from_hours(30 * 24);
 const MIGRATION_INTERVAL: Duration = Duration::from_hours(1);
 const MIGRATION_RETRY: Duration = Duration::from_secs(5);
 
-fn key_of(name: &str) -> Bytes {
+fn script_key(name: &str) -> Bytes {
     [PREFIX, name.as_bytes()].concat().into()
 }
 
-impl Redis {
+impl RedisFrontend {
     /// Returns a backend with the node's own permissions for each database that accepts writes in
     /// this zone. Scripts are written to the first one.
-    fn writable_databases(&self) -> impl Iterator<Item = Asker<'_>> {
+    fn writable_databases(&self) -> impl Iterator<Item = Backend<'_>> {
         let service = &self.service;
         let names = self.databases.iter();
-        let writable = names.filter(|name| service.zones_of(name) > 0 && !service.mirrors(name));
+        let writable =
+            names.filter(|name| service.zone_count(name) > 0 && !service.is_mirrored(name));
         writable.map(|name| {
-            Asker::new(
+            Backend::new(
                 service,
                 name,
-                Arc::new(Rights::all().clone()),
-                self.patience,
+                Arc::new(Permissions::all().clone()),
+                self.command_timeout,
             )
         })
     }
@@ -53,40 +54,42 @@ impl Redis {
             return Ok(());
         };
         let put = kv::Put {
-            key: key_of(&name_of(text)),
+            key: script_key(&script_name(text)),
             value: text.clone(),
             intent: kv::Intent::Overwrite.into(),
             ttl_ms: u64::try_from(TTL.as_millis()).unwrap_or(u64::MAX),
             ..kv::Put::default()
         };
-        let answer = database.ask_one(Single::Put(put)).await;
-        answer.map(drop).map_err(|error| refusals::of(&error))
+        let result = database.execute_one(ShardOp::Put(put)).await;
+        result
+            .map(drop)
+            .map_err(|error| refusals::from_service(&error))
     }
 
     pub(super) async fn get_script_key(&self, name: &str) -> Option<Bytes> {
         let get = kv::Get {
-            key: key_of(name),
+            key: script_key(name),
             ..kv::Get::default()
         };
         let database = self.writable_databases().next()?;
-        let answer = database.ask_one(Single::Get(get)).await;
-        let answer = answer.inspect_err(|error| {
+        let result = database.execute_one(ShardOp::Get(get)).await;
+        let result = result.inspect_err(|error| {
             tracing::debug!(
                 error.message,
                 "cannot read a script that an earlier release stored as a key"
             );
         });
-        let Ok(Worded::Get(get)) = answer else {
+        let Ok(WireResponse::Get(get)) = result else {
             return None;
         };
         let mut texts = get.siblings.into_iter().map(|sibling| sibling.value);
-        texts.find(|text| name_of(text) == name)
+        texts.find(|text| script_name(text) == name)
     }
 
     pub(super) async fn delete_script_keys(&self) -> Result<(), Reply> {
         let database = self.writable_databases().next();
         match database {
-            Some(database) => database.delete_all(PREFIX, is_script_key).await,
+            Some(database) => database.delete_matching(PREFIX, is_script_key).await,
             None => Ok(()),
         }
     }
@@ -115,20 +118,21 @@ impl Redis {
         }
     }
 
-    async fn migrate_database(&self, database: &Asker<'_>) -> Result<(), Reply> {
+    async fn migrate_database(&self, database: &Backend<'_>) -> Result<(), Reply> {
         let mut scan = kv::Scan {
             prefix: Bytes::from_static(PREFIX),
             ..kv::Scan::default()
         };
         loop {
-            let page = database.whole_page(&scan).await?;
+            let page = database.scan_page(&scan).await?;
             for entry in page
                 .entries
                 .into_iter()
                 .filter(|entry| is_script_key(&entry.key))
             {
                 let mut texts = entry.siblings.iter().map(|sibling| &sibling.value);
-                let Some(text) = texts.find(|text| key_of(&name_of(text)) == entry.key) else {
+                let Some(text) = texts.find(|text| script_key(&script_name(text)) == entry.key)
+                else {
                     continue;
                 };
                 if !self.share_script(text).await {
@@ -139,8 +143,11 @@ impl Redis {
                     intent: kv::Intent::Overwrite.into(),
                     ..kv::Delete::default()
                 };
-                let deleted = database.anew().ask_one(Single::Delete(delete)).await;
-                deleted.map_err(|error| refusals::of(&error))?;
+                let deleted = database
+                    .with_new_deadline()
+                    .execute_one(ShardOp::Delete(delete))
+                    .await;
+                deleted.map_err(|error| refusals::from_service(&error))?;
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {

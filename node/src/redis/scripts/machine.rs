@@ -18,48 +18,52 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
-use super::progress::Run;
-use super::text::compiled;
-use super::{Call, functions, values};
+use super::progress::ScriptRun;
+use super::text::compile;
+use super::{ScriptCall, functions, values};
 use crate::redis::reply::Reply;
-use crate::redis::view::View;
+use crate::redis::view::TxnOverlay;
 
 /// Lua's error message for a failed allocation.
 const NO_MEMORY: &str = "not enough memory";
 
 /// Runs a script on `overlay`, and returns the updated overlay and the script's reply.
-pub(in crate::redis) fn run(call: &Call, view: View, until: Instant) -> (View, Reply) {
-    let run = Rc::new(Run::new(view, call.reads_only(), until));
-    let reply = play(call, &run).unwrap_or_else(|error| {
-        run.end(|| values::said(&error));
-        Reply::Nothing
+pub(in crate::redis) fn run(
+    call: &ScriptCall,
+    overlay: TxnOverlay,
+    deadline: Instant,
+) -> (TxnOverlay, Reply) {
+    let run = Rc::new(ScriptRun::new(overlay, call.is_read_only(), deadline));
+    let reply = execute(call, &run).unwrap_or_else(|error| {
+        run.abort(|| values::describe_error(&error));
+        Reply::Null
     });
-    run.left(reply)
+    run.finish(reply)
 }
 
-fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
+fn execute(call: &ScriptCall, run: &Rc<ScriptRun>) -> mlua::Result<Reply> {
     let libraries = StdLib::COROUTINE | StdLib::MATH | StdLib::STRING | StdLib::TABLE;
     let lua = Lua::new_with(libraries, LuaOptions::new())?;
     run.limit_heap(&lua)?;
-    let watching = Rc::clone(run);
-    lua.set_interrupt(move |_| watching.step().map(|()| VmState::Continue));
-    let scope = scope(&lua, call, run)?;
-    let script = lua.load(&call.script.code[..]).set_name("@user_script");
+    let interrupt_run = Rc::clone(run);
+    lua.set_interrupt(move |_| interrupt_run.step().map(|()| VmState::Continue));
+    let scope = build_environment(&lua, call, run)?;
+    let script = lua.load(&call.script.bytecode[..]).set_name("@user_script");
     let script = script.set_mode(ChunkMode::Binary).set_environment(scope);
     let protected: Function = lua.globals().get("pcall")?;
-    let (is_done, value): (bool, Value) = protected.call(script.into_function()?)?;
-    if is_done {
-        return values::reply(&lua, run, &value);
+    let (succeeded, value): (bool, Value) = protected.call(script.into_function()?)?;
+    if succeeded {
+        return values::lua_to_reply(&lua, run, &value);
     }
     match &value {
-        Value::Error(error) if values::is_memory(error) => Err((**error).clone()),
+        Value::Error(error) if values::is_memory_error(error) => Err((**error).clone()),
         Value::String(text) if *text == NO_MEMORY => {
             Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()))
         }
         _ => {
-            let failure = values::failure(&value, &call.script.name);
+            let failure = values::uncaught_error_reply(&value, &call.script.name);
             if let Reply::Error(message) = &failure {
-                run.view.borrow_mut().reply_bytes += message.len();
+                run.overlay.borrow_mut().reply_bytes += message.len();
             }
             Ok(failure)
         }
@@ -67,17 +71,17 @@ fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
 }
 
 /// Builds the script's global environment, which contains every name that the script can access.
-fn scope(lua: &Lua, call: &Call, run: &Rc<Run>) -> mlua::Result<Table> {
+fn build_environment(lua: &Lua, call: &ScriptCall, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     static PRELUDE: LazyLock<Vec<u8>> =
-        LazyLock::new(|| compiled(include_bytes!("prelude.lua")).unwrap_or_default());
-    let texts = |words: &[Bytes]| {
-        lua.create_sequence_from(words.iter().map(|word| mlua::LuaString::wrap(&word[..])))
+        LazyLock::new(|| compile(include_bytes!("prelude.lua")).unwrap_or_default());
+    let to_table = |args: &[Bytes]| {
+        lua.create_sequence_from(args.iter().map(|arg| mlua::LuaString::wrap(&arg[..])))
     };
     let prelude = lua.load(&PRELUDE[..]).set_mode(ChunkMode::Binary);
     prelude.call((
         functions::libraries(lua, run)?,
         functions::internals(lua, run, call.seed)?,
-        texts(&call.keys)?,
-        texts(&call.arguments)?,
+        to_table(&call.keys)?,
+        to_table(&call.arguments)?,
     ))
 }

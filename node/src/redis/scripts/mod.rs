@@ -42,23 +42,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::links::log_limit::LogLimit;
-use known::Known;
-use pool::Pool;
+use crate::links::log_limit::LogLimiter;
+use known::ScriptCache;
+use pool::ScriptPool;
 use text::Script;
 
 /// The scripting state that all connections share: the thread pool and the cache of compiled
 /// scripts.
 #[derive(Debug, Default)]
-pub(super) struct Scripts {
-    pub(super) pool: Pool,
-    known: Known,
-    file_errors: LogLimit,
+pub(super) struct ScriptEngine {
+    pub(super) pool: ScriptPool,
+    cache: ScriptCache,
+    file_errors: LogLimiter,
 }
 
 /// One invocation of a script, with its keys and arguments.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct ScriptCall {
     script: Arc<Script>,
     pub(super) keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
@@ -68,8 +68,8 @@ pub(super) struct Call {
     seed: i32,
 }
 
-impl Call {
-    pub(super) fn reads_only(&self) -> bool {
-        !self.may_write || self.script.reads_only
+impl ScriptCall {
+    pub(super) fn is_read_only(&self) -> bool {
+        !self.may_write || self.script.is_read_only
     }
 }

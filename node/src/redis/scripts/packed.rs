@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::progress::{Buffer, Run};
-use super::values::whole;
+use super::progress::{Buffer, ScriptRun};
+use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
 /// The maximum width of an integer in bytes, which is also the alignment that `!` selects without a
@@ -15,7 +15,7 @@ const WIDTH_MAX: usize = 8;
 
 /// The type of one item of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ItemKind {
     Signed,
     Unsigned,
     Float,
@@ -30,19 +30,19 @@ enum Kind {
 
 /// One item of a format.
 #[derive(Clone, Copy, Debug)]
-struct Item {
-    kind: Kind,
+struct FormatItem {
+    kind: ItemKind,
     /// The width in bytes, or 0 if it depends on the value.
     width: usize,
     is_little_endian: bool,
     alignment_max: usize,
 }
 
-impl Item {
+impl FormatItem {
     /// Returns the number of padding bytes that are needed before this item at `offset`.
     fn padding(self, offset: usize) -> usize {
         let alignment = self.width.min(self.alignment_max);
-        if self.kind == Kind::Fixed || alignment == 0 {
+        if self.kind == ItemKind::Fixed || alignment == 0 {
             return 0;
         }
         // Redis uses this formula even for widths that are not a power of two.
@@ -60,15 +60,15 @@ impl Item {
 }
 
 /// A parser for a format string: the unparsed input, and the options that have been set so far.
-struct Format<'a> {
-    run: &'a Run,
+struct FormatParser<'a> {
+    run: &'a ScriptRun,
     rest: &'a [u8],
     is_little_endian: bool,
     alignment_max: usize,
 }
 
-impl<'a> Format<'a> {
-    const fn new(run: &'a Run, format: &'a [u8]) -> Self {
+impl<'a> FormatParser<'a> {
+    const fn new(run: &'a ScriptRun, format: &'a [u8]) -> Self {
         Self {
             run,
             rest: format,
@@ -77,24 +77,24 @@ impl<'a> Format<'a> {
         }
     }
 
-    fn next_item(&mut self) -> mlua::Result<Option<Item>> {
+    fn next_item(&mut self) -> mlua::Result<Option<FormatItem>> {
         while let Some(letter) = self.rest.split_off_first() {
             self.run.step()?;
             let integer = if letter.is_ascii_lowercase() {
-                Kind::Signed
+                ItemKind::Signed
             } else {
-                Kind::Unsigned
+                ItemKind::Unsigned
             };
             let (kind, width) = match letter {
                 b'b' | b'B' => (integer, 1),
                 b'h' | b'H' => (integer, 2),
                 b'l' | b'L' | b'T' => (integer, 8),
-                b'i' | b'I' => (integer, self.integer_width()?),
-                b'f' => (Kind::Float, 4),
-                b'd' | b'n' => (Kind::Double, 8),
-                b's' => (Kind::Terminated, 0),
-                b'c' => (Kind::Fixed, self.number(1)?),
-                b'x' => (Kind::Padding, 1),
+                b'i' | b'I' => (integer, self.parse_integer_width()?),
+                b'f' => (ItemKind::Float, 4),
+                b'd' | b'n' => (ItemKind::Double, 8),
+                b's' => (ItemKind::Terminated, 0),
+                b'c' => (ItemKind::Fixed, self.parse_number(1)?),
+                b'x' => (ItemKind::Padding, 1),
                 option => {
                     self.set_option(*option)?;
                     continue;
@@ -105,7 +105,7 @@ impl<'a> Format<'a> {
                 alignment_max,
                 ..
             } = *self;
-            return Ok(Some(Item {
+            return Ok(Some(FormatItem {
                 kind,
                 width,
                 is_little_endian,
@@ -120,7 +120,7 @@ impl<'a> Format<'a> {
             b' ' => {}
             b'<' | b'=' | b'>' => self.is_little_endian = option != b'>',
             b'!' => {
-                let alignment = self.number(WIDTH_MAX)?;
+                let alignment = self.parse_number(WIDTH_MAX)?;
                 if !alignment.is_power_of_two() {
                     return Err(error(format!("alignment {alignment} is not a power of 2")));
                 }
@@ -136,8 +136,8 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    fn integer_width(&mut self) -> mlua::Result<usize> {
-        let width = self.number(4)?;
+    fn parse_integer_width(&mut self) -> mlua::Result<usize> {
+        let width = self.parse_number(4)?;
         if !(1..=WIDTH_MAX).contains(&width) {
             return Err(error(format!(
                 "integral size {width} is larger than limit of {WIDTH_MAX}"
@@ -147,7 +147,7 @@ impl<'a> Format<'a> {
     }
 
     /// Parses the number after a format letter, or returns `default` if there is none.
-    fn number(&mut self, default: usize) -> mlua::Result<usize> {
+    fn parse_number(&mut self, default: usize) -> mlua::Result<usize> {
         let length = self
             .rest
             .iter()
@@ -168,32 +168,33 @@ fn error(message: impl Into<String>) -> mlua::Error {
     mlua::Error::RuntimeError(message.into())
 }
 
-pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let own = Rc::clone(run);
+    let state = Rc::clone(run);
     let packer = move |lua: &Lua, (format, values): (LuaString, Variadic<Value>)| {
-        pack(lua, Format::new(&own, &format.as_bytes()), values)
+        pack(lua, FormatParser::new(&state, &format.as_bytes()), values)
     };
     table.raw_set("pack", lua.create_function(packer)?)?;
-    let own = Rc::clone(run);
+    let state = Rc::clone(run);
     let unpacker = move |lua: &Lua, (format, text, from): (LuaString, LuaString, Option<usize>)| {
         let offset = from.unwrap_or(1).checked_sub(1);
         let offset = offset.ok_or_else(|| error("offset must be 1 or greater"))?;
         unpack(
             lua,
-            Format::new(&own, &format.as_bytes()),
+            FormatParser::new(&state, &format.as_bytes()),
             &text.as_bytes(),
             offset,
         )
     };
     table.raw_set("unpack", lua.create_function(unpacker)?)?;
-    let own = Rc::clone(run);
-    let sizer = move |_: &Lua, format: LuaString| size(Format::new(&own, &format.as_bytes()));
+    let state = Rc::clone(run);
+    let sizer =
+        move |_: &Lua, format: LuaString| size(FormatParser::new(&state, &format.as_bytes()));
     table.raw_set("size", lua.create_function(sizer)?)?;
     Ok(table)
 }
 
-fn size(mut format: Format<'_>) -> mlua::Result<usize> {
+fn size(mut format: FormatParser<'_>) -> mlua::Result<usize> {
     let mut size = 0;
     while let Some(item) = format.next_item()? {
         if item.width == 0 {
@@ -204,21 +205,27 @@ fn size(mut format: Format<'_>) -> mlua::Result<usize> {
     Ok(size)
 }
 
-fn pack(lua: &Lua, mut format: Format<'_>, values: Variadic<Value>) -> mlua::Result<LuaString> {
+fn pack(
+    lua: &Lua,
+    mut format: FormatParser<'_>,
+    values: Variadic<Value>,
+) -> mlua::Result<LuaString> {
     let (mut out, mut values) = (Buffer::new(lua, format.run), values.into_iter());
     let mut next = || values.next().ok_or_else(|| error("a value is missing"));
     while let Some(item) = format.next_item()? {
         out.push(&vec![0; item.padding(out.len())])?;
         match item.kind {
-            Kind::Padding => out.push(&[0])?,
-            Kind::Signed | Kind::Unsigned => {
+            ItemKind::Padding => out.push(&[0])?,
+            ItemKind::Signed | ItemKind::Unsigned => {
                 out.push(&item.reordered(&integer_bytes(lua.unpack(next()?)?)))?;
             }
-            Kind::Float => out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?,
-            Kind::Double => {
+            ItemKind::Float => {
+                out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?
+            }
+            ItemKind::Double => {
                 out.push(&item.reordered(&lua.unpack::<f64>(next()?)?.to_le_bytes()))?;
             }
-            Kind::Terminated | Kind::Fixed => {
+            ItemKind::Terminated | ItemKind::Fixed => {
                 let text: LuaString = lua.unpack(next()?)?;
                 let text = text.as_bytes();
                 let length = if item.width == 0 {
@@ -230,7 +237,7 @@ fn pack(lua: &Lua, mut format: Format<'_>, values: Variadic<Value>) -> mlua::Res
                     text.get(..length)
                         .ok_or_else(|| error("string too short"))?,
                 )?;
-                if item.kind == Kind::Terminated {
+                if item.kind == ItemKind::Terminated {
                     out.push(&[0])?;
                 }
             }
@@ -247,53 +254,56 @@ fn integer_bytes(number: f64) -> [u8; 8] {
     } else {
         0.0
     };
-    whole(number - wrap).to_le_bytes()
+    truncate_to_i64(number - wrap).to_le_bytes()
 }
 
 /// Implements `struct.unpack`: returns the decoded values, followed by the position of the first
 /// unread byte.
 fn unpack(
     lua: &Lua,
-    mut format: Format<'_>,
+    mut format: FormatParser<'_>,
     text: &[u8],
     mut offset: usize,
 ) -> mlua::Result<MultiValue> {
-    let short = || error("data string too short");
+    let too_short = || error("data string too short");
     let mut values: Vec<Value> = Vec::new();
     while let Some(item) = format.next_item()? {
         if values.len() == REDIS_SCRIPT_ARGUMENTS_MAX {
             return Err(error("too many results"));
         }
         offset = offset.saturating_add(item.padding(offset));
-        let rest = text.get(offset..).ok_or_else(short)?;
+        let rest = text.get(offset..).ok_or_else(too_short)?;
         let length = match (item.kind, item.width) {
-            (Kind::Terminated, _) => rest.iter().position(|byte| *byte == 0).ok_or_else(short)?,
-            (Kind::Fixed, 0) => {
+            (ItemKind::Terminated, _) => rest
+                .iter()
+                .position(|byte| *byte == 0)
+                .ok_or_else(too_short)?,
+            (ItemKind::Fixed, 0) => {
                 let previous = lua.coerce_number(values.pop().unwrap_or(Value::Nil))?;
                 let previous =
                     previous.ok_or_else(|| error("format 'c0' needs a previous size"))?;
-                usize::try_from(whole(previous)).map_err(|_negative| short())?
+                usize::try_from(truncate_to_i64(previous)).map_err(|_negative| too_short())?
             }
             (_, width) => width,
         };
-        let bytes = rest.get(..length).ok_or_else(short)?;
-        offset += length + usize::from(item.kind == Kind::Terminated);
+        let bytes = rest.get(..length).ok_or_else(too_short)?;
+        offset += length + usize::from(item.kind == ItemKind::Terminated);
         let bits = || {
             let bytes = item.reordered(bytes).into_iter().rev();
             bytes.fold(0_u64, |bits, byte| bits << 8 | u64::from(byte))
         };
         values.push(match item.kind {
-            Kind::Padding => continue,
-            Kind::Signed => {
+            ItemKind::Padding => continue,
+            ItemKind::Signed => {
                 let unused = 64 - 8 * item.width;
                 Value::Number(((bits() << unused).cast_signed() >> unused) as f64)
             }
-            Kind::Unsigned => Value::Number(bits() as f64),
-            Kind::Float => {
+            ItemKind::Unsigned => Value::Number(bits() as f64),
+            ItemKind::Float => {
                 Value::Number(f32::from_bits(u32::try_from(bits()).unwrap_or_default()).into())
             }
-            Kind::Double => Value::Number(f64::from_bits(bits())),
-            Kind::Terminated | Kind::Fixed => Value::String(lua.create_string(bytes)?),
+            ItemKind::Double => Value::Number(f64::from_bits(bits())),
+            ItemKind::Terminated | ItemKind::Fixed => Value::String(lua.create_string(bytes)?),
         });
     }
     values.push(Value::Number(offset as f64 + 1.0));

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_class_is_found_as_lua_parses_it() {
+    fn longest_class_follows_lua_pattern_syntax() {
         for (pattern, length) in [
             ("abc%[.*", 0),
             ("[a][abcd]+", 5),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclosed_class_extends_to_the_end() {
+    fn unclosed_class_extends_to_the_end() {
         assert!(longest_class(b"[abc%") >= 4);
     }
 }

@@ -13,7 +13,7 @@ use crate::redis::reply::Reply;
 
 /// The extra time to wait for a script after its time limit. A script normally stops itself at the
 /// limit; if it does not, its thread is abandoned.
-const GRACE: Duration = Duration::from_millis(500);
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The stack size of a script thread. It is large because Lua limits the call depth, but not the
 /// stack space that the calls use.
@@ -21,56 +21,59 @@ pub(super) const STACK_BYTES: usize = 16 << 20;
 
 /// Limits the number of scripts that are running, and the number that are waiting to run.
 #[derive(Debug)]
-pub(in crate::redis) struct Pool {
+pub(in crate::redis) struct ScriptPool {
     running: Arc<Semaphore>,
-    places: Semaphore,
+    admitted: Semaphore,
 }
 
-impl Default for Pool {
+impl Default for ScriptPool {
     fn default() -> Self {
         Self {
             running: Arc::new(Semaphore::new(REDIS_SCRIPTS_MAX)),
-            places: Semaphore::new(REDIS_SCRIPTS_MAX + REDIS_SCRIPTS_WAITING_MAX),
+            admitted: Semaphore::new(REDIS_SCRIPTS_MAX + REDIS_SCRIPTS_WAITING_MAX),
         }
     }
 }
 
-impl Pool {
+impl ScriptPool {
     /// Waits up to `time_left` for a free slot, then runs `work` on a new thread. `work` must
     /// finish by the deadline that is passed to it.
     pub(in crate::redis) async fn run<T: Send + 'static>(
         &self,
-        left: Duration,
+        time_left: Duration,
         work: impl FnOnce(Instant) -> T + Send + 'static,
     ) -> Result<T, Reply> {
-        let busy = |_| refusal("too many scripts are running on this node");
-        let _place = self.places.try_acquire().map_err(busy)?;
+        let busy = |_| unavailable("too many scripts are running on this node");
+        let _admission = self.admitted.try_acquire().map_err(busy)?;
         let running = Arc::clone(&self.running).acquire_owned();
-        let turn = timeout(left, running).await;
-        let Ok(Ok(turn)) = turn else {
-            return Err(refusal("too many scripts are running on this node"));
+        let permit = timeout(time_left, running).await;
+        let Ok(Ok(permit)) = permit else {
+            return Err(unavailable("too many scripts are running on this node"));
         };
         let (done, running) = oneshot::channel();
         let work = move || {
             let result = work(Instant::now() + REDIS_SCRIPT_TIME_MAX);
-            drop(turn);
+            drop(permit);
             // The send fails only if the caller has already stopped waiting.
-            let _unheard = done.send(result).is_err();
+            let _is_dropped = done.send(result).is_err();
         };
         let thread = Builder::new().name("script".to_owned());
         let thread = thread.stack_size(STACK_BYTES).spawn(work);
-        thread
-            .map_err(|error| refusal(&format!("cannot start a thread for the script: {error}")))?;
-        match timeout(REDIS_SCRIPT_TIME_MAX + GRACE, running).await {
+        thread.map_err(|error| {
+            unavailable(&format!("cannot start a thread for the script: {error}"))
+        })?;
+        match timeout(REDIS_SCRIPT_TIME_MAX + GRACE_PERIOD, running).await {
             Ok(Ok(done)) => Ok(done),
-            Ok(Err(_panicked)) => Err(refusal("internal error while running the script")),
-            Err(_elapsed) => Err(refusal("the script did not finish within its time limit")),
+            Ok(Err(_panicked)) => Err(unavailable("internal error while running the script")),
+            Err(_elapsed) => Err(unavailable(
+                "the script did not finish within its time limit",
+            )),
         }
     }
 }
 
-fn refusal(why: &str) -> Reply {
-    Reply::error(format!("UNAVAILABLE {why}; nothing was done"))
+fn unavailable(reason: &str) -> Reply {
+    Reply::error(format!("UNAVAILABLE {reason}; nothing was done"))
 }
 
 #[cfg(test)]
@@ -78,25 +81,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn as_many_run_as_there_are_threads_and_others_are_refused_when_their_time_is_over() {
-        let pool = Pool::default();
-        let (end, ended) = std::sync::mpsc::channel::<()>();
-        let ended = Arc::new(std::sync::Mutex::new(ended));
+    async fn script_times_out_while_all_threads_are_busy() {
+        let pool = ScriptPool::default();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let released = Arc::new(std::sync::Mutex::new(released));
         let busy = (0..REDIS_SCRIPTS_MAX).map(|_| {
-            let ended = Arc::clone(&ended);
+            let released = Arc::clone(&released);
             pool.run(Duration::from_secs(1), move |_| {
-                let _closed = ended.lock().unwrap().recv();
+                let _closed = released.lock().unwrap().recv();
             })
         });
         let late = async {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            let refused = pool.run(Duration::from_millis(10), |_| ()).await;
-            drop(end);
-            refused
+            let rejected = pool.run(Duration::from_millis(10), |_| ()).await;
+            drop(release);
+            rejected
         };
-        let (_, refused) = tokio::join!(futures::future::join_all(busy), late);
-        let why = "UNAVAILABLE too many scripts are running on this node; nothing was done";
-        assert_eq!(refused, Err(Reply::error(why)));
+        let (_, rejected) = tokio::join!(futures::future::join_all(busy), late);
+        let reason = "UNAVAILABLE too many scripts are running on this node; nothing was done";
+        assert_eq!(rejected, Err(Reply::error(reason)));
         assert_eq!(pool.run(Duration::from_secs(1), |_| 7).await, Ok(7));
     }
 }

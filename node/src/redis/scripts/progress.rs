@@ -8,40 +8,40 @@ use meridian_core::limits::TRANSACTION_BYTES_MAX;
 use mlua::{Lua, LuaString};
 
 use crate::limits::{
-    REDIS_SCRIPT_AHEAD, REDIS_SCRIPT_AHEAD_KEYS, REDIS_SCRIPT_MEMORY_MAX, REDIS_SCRIPT_STEPS_MAX,
-    REDIS_SCRIPT_TIME_MAX,
+    REDIS_SCRIPT_MEMORY_MAX, REDIS_SCRIPT_STEPS_MAX, REDIS_SCRIPT_TIME_MAX,
+    REDIS_SPECULATION_KEYS_MAX, REDIS_SPECULATION_TIME,
 };
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::redis::view::View;
+use crate::redis::view::TxnOverlay;
 
 /// The state and the limits of one run of a script.
 #[derive(Debug)]
-pub(super) struct Run {
-    pub(super) view: RefCell<View>,
-    pub(super) reads_only: bool,
+pub(super) struct ScriptRun {
+    pub(super) overlay: RefCell<TxnOverlay>,
+    pub(super) is_read_only: bool,
     /// Whether the script has selected RESP3 with `redis.setresp`, which changes how values such as
     /// null are converted.
     pub(super) is_resp3: Cell<bool>,
     /// The error of the last command that Redis might have accepted, but that Meridian does not
     /// support in scripts.
     pub(super) unsupported: RefCell<Option<String>>,
-    until: Cell<Instant>,
+    deadline: Cell<Instant>,
     steps: Cell<u64>,
     /// The reason why the run was aborted, if it was.
-    end: RefCell<Option<String>>,
+    abort_reason: RefCell<Option<String>>,
 }
 
-impl Run {
-    pub(super) const fn new(view: View, reads_only: bool, until: Instant) -> Self {
+impl ScriptRun {
+    pub(super) const fn new(overlay: TxnOverlay, is_read_only: bool, deadline: Instant) -> Self {
         Self {
-            view: RefCell::new(view),
-            reads_only,
+            overlay: RefCell::new(overlay),
+            is_read_only,
             is_resp3: Cell::new(false),
             unsupported: RefCell::new(None),
-            until: Cell::new(until),
+            deadline: Cell::new(deadline),
             steps: Cell::new(0),
-            end: RefCell::new(None),
+            abort_reason: RefCell::new(None),
         }
     }
 
@@ -51,33 +51,33 @@ impl Run {
         let steps = self.steps.get() + 1;
         self.steps.set(steps);
         if steps > REDIS_SCRIPT_STEPS_MAX {
-            self.end(|| {
+            self.abort(|| {
                 format!("the script exceeded the limit of {REDIS_SCRIPT_STEPS_MAX} execution steps")
             });
         }
         // The clock is read at every step, because one step may copy or search megabytes.
-        if Instant::now() > self.until.get() {
+        if Instant::now() > self.deadline.get() {
             let limit = REDIS_SCRIPT_TIME_MAX.as_millis();
-            self.end(|| format!("the script exceeded the time limit of {limit} ms"));
+            self.abort(|| format!("the script exceeded the time limit of {limit} ms"));
         }
-        match &*self.end.borrow() {
+        match &*self.abort_reason.borrow() {
             None => Ok(()),
-            Some(why) => Err(mlua::Error::runtime(why)),
+            Some(reason) => Err(mlua::Error::runtime(reason)),
         }
     }
 
-    pub(super) fn end(&self, why: impl FnOnce() -> String) {
-        self.end.borrow_mut().get_or_insert_with(why);
+    pub(super) fn abort(&self, reason: impl FnOnce() -> String) {
+        self.abort_reason.borrow_mut().get_or_insert_with(reason);
     }
 
     /// Aborts the script unless its memory budget allows a copy of `bytes` bytes outside of Lua.
     pub(super) fn reserve(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
-        let outside = self.view.borrow().retained_bytes().saturating_add(bytes);
+        let outside = self.overlay.borrow().retained_bytes().saturating_add(bytes);
         let fits = || lua.used_memory().saturating_add(outside) <= REDIS_SCRIPT_MEMORY_MAX;
         if !fits() {
             lua.gc_collect()?;
             if !fits() {
-                self.end(refusals::script_memory);
+                self.abort(refusals::script_memory);
             }
         }
         self.step()
@@ -85,27 +85,28 @@ impl Run {
 
     /// Limits the Lua heap to the part of the memory budget that the transaction does not use.
     pub(super) fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
-        let left = REDIS_SCRIPT_MEMORY_MAX.saturating_sub(self.view.borrow().retained_bytes());
+        let available =
+            REDIS_SCRIPT_MEMORY_MAX.saturating_sub(self.overlay.borrow().retained_bytes());
         // A limit of 0 would disable the limit.
-        lua.set_memory_limit(left.max(1)).map(drop)
+        lua.set_memory_limit(available.max(1)).map(drop)
     }
 
     /// Checks the overlay after a command, and aborts the run if the script has written too much.
     ///
     /// A run that has accessed an unread key is speculative. It may continue briefly to discover
     /// more keys, but is aborted if it needs too many keys or the result of a `KEYS` or `SCAN`.
-    pub(super) fn heed(&self) {
-        let view = self.view.borrow();
-        if view.written_bytes() > TRANSACTION_BYTES_MAX {
+    pub(super) fn check_after_command(&self) {
+        let overlay = self.overlay.borrow();
+        if overlay.written_bytes() > TRANSACTION_BYTES_MAX {
             let limit = TRANSACTION_BYTES_MAX;
-            self.end(|| format!("the script wrote more than the limit of {limit} bytes"));
+            self.abort(|| format!("the script wrote more than the limit of {limit} bytes"));
         }
-        if view.unread() > 0 {
-            let ahead = Instant::now() + REDIS_SCRIPT_AHEAD;
-            self.until.set(self.until.get().min(ahead));
+        if overlay.unread_keys() > 0 {
+            let lookahead_end = Instant::now() + REDIS_SPECULATION_TIME;
+            self.deadline.set(self.deadline.get().min(lookahead_end));
         }
-        if view.unread() > REDIS_SCRIPT_AHEAD_KEYS || view.missing_listing.is_some() {
-            self.end(|| {
+        if overlay.unread_keys() > REDIS_SPECULATION_KEYS_MAX || overlay.missing_listing.is_some() {
+            self.abort(|| {
                 "this run of the script was stopped so that the node can first load the keys that the script reads"
                     .to_owned()
             });
@@ -114,19 +115,19 @@ impl Run {
 
     /// Ends the run, and returns the overlay and the reply. If the run was aborted or failed at an
     /// unsupported command, the overlay is marked so that the transaction has no effect.
-    pub(super) fn left(&self, reply: Reply) -> (View, Reply) {
-        let mut view = self.view.take();
+    pub(super) fn finish(&self, reply: Reply) -> (TxnOverlay, Reply) {
+        let mut overlay = self.overlay.take();
         // Redis would have run the unsupported command and the rest of the script. Committing only
         // the earlier writes would produce a state that Redis never has.
         let unsupported = self
             .unsupported
             .take()
             .filter(|_| matches!(reply, Reply::Error(_)));
-        if let Some(why) = self.end.take().or(unsupported) {
-            let refusal = Reply::error(format!("ERR {why}; nothing was done"));
-            view.refusal = Some(refusal);
+        if let Some(reason) = self.abort_reason.take().or(unsupported) {
+            let error = Reply::error(format!("ERR {reason}; nothing was done"));
+            overlay.abort_error = Some(error);
         }
-        (view, reply)
+        (overlay, reply)
     }
 }
 
@@ -134,12 +135,12 @@ impl Run {
 /// memory budget.
 pub(super) struct Buffer<'a> {
     pub(super) lua: &'a Lua,
-    pub(super) run: &'a Run,
+    pub(super) run: &'a ScriptRun,
     bytes: Vec<u8>,
 }
 
 impl<'a> Buffer<'a> {
-    pub(super) const fn new(lua: &'a Lua, run: &'a Run) -> Self {
+    pub(super) const fn new(lua: &'a Lua, run: &'a ScriptRun) -> Self {
         Self {
             lua,
             run,

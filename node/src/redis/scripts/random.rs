@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use super::values::whole;
+use super::values::truncate_to_i64;
 
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
@@ -34,8 +34,8 @@ impl Random {
         let fraction = ((state >> 17) % range) as f64 / range as f64;
         let (low, high) = match bounds {
             [] => return Ok(fraction),
-            [high] => (1.0, whole(*high) as f64),
-            [low, high] => (whole(*low) as f64, whole(*high) as f64),
+            [high] => (1.0, truncate_to_i64(*high) as f64),
+            [low, high] => (truncate_to_i64(*low) as f64, truncate_to_i64(*high) as f64),
             _ => return Err(mlua::Error::runtime("wrong number of arguments")),
         };
         if low > high {

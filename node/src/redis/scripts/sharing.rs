@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::catalog::level::Level;
+use meridian_core::catalog::level::FeatureLevel;
 use meridian_proto::peer::v1::ScriptsRequest;
 use meridian_proto::peer::v1::scripts_request::Action;
 use tokio::time::timeout;
 
-use crate::redis::Redis;
+use crate::redis::RedisFrontend;
 use crate::redis::reply::Reply;
-use crate::script_files::name_of;
+use crate::script_files::script_name;
 
 /// The maximum time that a command waits for peers to store a new script. A slower peer fetches the
 /// script when it needs it.
@@ -23,10 +23,10 @@ const STORE_WAIT: Duration = Duration::from_millis(300);
 /// The maximum time that a command waits for peers to return or to delete scripts.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
 
-impl Redis {
+impl RedisFrontend {
     /// Returns whether the feature level guarantees that all nodes store scripts in files.
     pub(super) fn has_script_files(&self) -> bool {
-        self.service.calls.shared.catalog().level >= Level::SCRIPT_FILES
+        self.service.calls.shared.catalog().level >= FeatureLevel::SCRIPT_FILES
     }
 
     /// Stores a script on this node and on the reachable peers. Returns whether this node has
@@ -60,8 +60,8 @@ impl Redis {
             Ok(None) => {}
             Err(error) => self.log_script_file_error(&error),
         }
-        let of_peers = self.send_to_peers(&action, FETCH_WAIT).await.into_iter();
-        let mut text = of_peers.rev().find(|text| name_of(text) == name);
+        let from_peers = self.send_to_peers(&action, FETCH_WAIT).await.into_iter();
+        let mut text = from_peers.rev().find(|text| script_name(text) == name);
         if text.is_none() {
             // If the keyspace is unavailable, the lookup times out. The `NOSCRIPT` error then makes
             // the client send the source again.
@@ -89,18 +89,18 @@ impl Redis {
     }
 
     /// Sends `action` to all peers, and returns the script sources in their responses.
-    async fn send_to_peers(&self, action: &Action, within: Duration) -> Vec<Bytes> {
+    async fn send_to_peers(&self, action: &Action, time_limit: Duration) -> Vec<Bytes> {
         if !self.has_script_files() {
             return Vec::new();
         }
-        let responses = self
-            .service
-            .calls
-            .links
-            .ask_all(within, |mut peer| async move {
-                let action = Some(action.clone());
-                peer.scripts(ScriptsRequest { action }).await
-            });
+        let responses =
+            self.service
+                .calls
+                .links
+                .call_all_peers(time_limit, |mut peer| async move {
+                    let action = Some(action.clone());
+                    peer.scripts(ScriptsRequest { action }).await
+                });
         let responses = responses.await.into_values();
         responses.filter_map(|response| response.text).collect()
     }

@@ -9,53 +9,56 @@ use meridian_proto::kv::v1 as kv;
 
 use super::pool::STACK_BYTES;
 use super::text::Script;
-use super::{Call, machine};
+use super::{ScriptCall, machine};
 use crate::redis::reply::Reply;
-use crate::redis::view::{Held, Value, View};
+use crate::redis::view::{StoredValue, TxnOverlay, Value};
 
 const NOW_MS: u64 = 1_700_000_000_123;
 
-fn held(values: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, Held> {
+fn stored_values(values: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, StoredValue> {
     let held = |(key, value): &(&'static str, &'static str)| {
-        let value = Value::text(Bytes::from_static(value.as_bytes()), None);
-        (Bytes::from_static(key.as_bytes()), Held::One(value))
+        let value = Value::string(Bytes::from_static(value.as_bytes()), None);
+        (
+            Bytes::from_static(key.as_bytes()),
+            StoredValue::Present(value),
+        )
     };
     values.iter().map(held).collect()
 }
 
-fn call(text: &str, words: &[&'static str]) -> Call {
-    let words = words.iter().map(|word| Bytes::from_static(word.as_bytes()));
-    let words: Vec<Bytes> = words.collect();
-    Call {
+fn call(text: &str, args: &[&'static str]) -> ScriptCall {
+    let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes()));
+    let args: Vec<Bytes> = args.collect();
+    ScriptCall {
         script: Arc::new(Script::new(text.to_owned().into()).unwrap()),
-        keys: words.clone(),
-        arguments: words,
+        keys: args.clone(),
+        arguments: args,
         may_write: true,
         seed: 0,
     }
 }
 
 /// Runs a script on three keys: `a` holds an integer, `t` holds a string, and `n` does not exist.
-fn play(call: &Call) -> (View, Reply) {
-    play_for(call, Duration::from_millis(300))
+fn run_call(call: &ScriptCall) -> (TxnOverlay, Reply) {
+    run_call_with_timeout(call, Duration::from_millis(300))
 }
 
 /// Runs a script with the time limit `time`, on a thread with the same stack size as the pool's
 /// threads.
-fn play_for(call: &Call, time: Duration) -> (View, Reply) {
-    let mut held = held(&[("a", "1"), ("t", "text")]);
-    held.insert(Bytes::from_static(b"n"), Held::Nothing);
-    let until = Instant::now() + time;
+fn run_call_with_timeout(call: &ScriptCall, time: Duration) -> (TxnOverlay, Reply) {
+    let mut held = stored_values(&[("a", "1"), ("t", "text")]);
+    held.insert(Bytes::from_static(b"n"), StoredValue::Absent);
+    let deadline = Instant::now() + time;
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        let run = || machine::run(call, View::new(NOW_MS, held), until);
+        let run = || machine::run(call, TxnOverlay::new(NOW_MS, held), deadline);
         thread.spawn_scoped(scope, run).unwrap().join().unwrap()
     })
 }
 
 fn run(text: &str) -> Reply {
-    let (view, reply) = play(&call(text, &["a", "t"]));
-    view.refusal.unwrap_or(reply)
+    let (overlay, reply) = run_call(&call(text, &["a", "t"]));
+    overlay.abort_error.unwrap_or(reply)
 }
 
 #[track_caller]
@@ -80,25 +83,25 @@ fn text(text: &str) -> Reply {
 }
 
 #[test]
-fn values_become_replies_as_in_redis() {
+fn lua_values_convert_to_replies_as_in_redis() {
     let list = |replies: &[Reply]| Reply::List(replies.to_vec());
     expect(&[
         ("return 3.99", Reply::Number(3)),
         ("return '3.99'", text("3.99")),
         ("return true", Reply::Number(1)),
-        ("return false", Reply::Nothing),
-        ("return", Reply::Nothing),
+        ("return false", Reply::Null),
+        ("return", Reply::Null),
         (
             "return {1, 'b', nil, 4}",
             list(&[Reply::Number(1), text("b")]),
         ),
         (
             "return {1, {true, false}}",
-            list(&[Reply::Number(1), list(&[Reply::Number(1), Reply::Nothing])]),
+            list(&[Reply::Number(1), list(&[Reply::Number(1), Reply::Null])]),
         ),
         (
             "return redis.status_reply('FINE')",
-            Reply::Told("FINE".to_owned()),
+            Reply::ScriptStatus("FINE".to_owned()),
         ),
         ("return {err = 'LATE it is'}", Reply::error("LATE it is")),
         ("return redis.error_reply('late')", Reply::error("ERR late")),
@@ -110,7 +113,7 @@ fn values_become_replies_as_in_redis() {
 }
 
 #[test]
-fn replies_become_values_as_in_redis() {
+fn replies_convert_to_lua_values_as_in_redis() {
     expect(&[
         ("return redis.call('get', 'a') + 1", Reply::Number(2)),
         ("return redis.call('get', 'n') == false", Reply::Number(1)),
@@ -128,7 +131,7 @@ fn replies_become_values_as_in_redis() {
         (
             "local ok, e = pcall(redis.call, 'incr', 't') return {ok, e}",
             Reply::List(vec![
-                Reply::Nothing,
+                Reply::Null,
                 text("ERR value is not an integer or out of range"),
             ]),
         ),
@@ -136,7 +139,7 @@ fn replies_become_values_as_in_redis() {
 }
 
 #[test]
-fn what_a_script_cannot_use_is_named() {
+fn errors_name_the_unsupported_command_or_global() {
     expect_error(&[
         ("redis.call('zadd', 'a', 1, 'b')", "'zadd'"),
         (
@@ -161,12 +164,12 @@ fn what_a_script_cannot_use_is_named() {
 }
 
 #[test]
-fn a_script_that_only_reads_changes_nothing() {
+fn read_only_script_cannot_write() {
     let mut call = call("return redis.call('set', 'a', 1)", &[]);
     call.may_write = false;
-    let (view, reply) = play(&call);
-    assert!(!view.changes_anything());
-    assert!(matches!(reply, Reply::Error(why) if why.contains("read-only scripts: 'set'")));
+    let (overlay, reply) = run_call(&call);
+    assert!(!overlay.has_changes());
+    assert!(matches!(reply, Reply::Error(message) if message.contains("read-only scripts: 'set'")));
     expect_error(&[(
         "#!lua flags=no-writes\nredis.call('del', 'a')",
         "read-only scripts",
@@ -178,11 +181,11 @@ fn a_script_that_only_reads_changes_nothing() {
 }
 
 #[test]
-fn a_number_that_a_script_adds_to_stays_an_add() {
+fn script_increment_is_committed_as_an_add() {
     let limiter = "local n = redis.call('INCR', KEYS[1]) if n == 2 then redis.call('PEXPIRE', KEYS[1], 500) end return n";
-    let (view, reply) = play(&call(limiter, &["a"]));
+    let (overlay, reply) = run_call(&call(limiter, &["a"]));
     assert_eq!(reply, Reply::Number(2));
-    let actions = view.actions(true);
+    let actions = overlay.actions(true);
     let [
         kv::Action {
             action: Some(kv::action::Action::Add(add)),
@@ -198,20 +201,20 @@ fn a_number_that_a_script_adds_to_stays_an_add() {
 }
 
 #[test]
-fn a_key_that_was_not_read_is_asked_for() {
-    let (view, _) = play(&call(
+fn access_to_an_unread_key_is_recorded() {
+    let (overlay, _) = run_call(&call(
         "while redis.call('get', 'b') == false do end",
         &["a"],
     ));
-    let looked_at: Vec<&Bytes> = view.looked_at().iter().collect();
+    let dependencies: Vec<&Bytes> = overlay.dependencies().iter().collect();
     assert_eq!(
-        (view.unread(), looked_at),
+        (overlay.unread_keys(), dependencies),
         (1, vec![&Bytes::from_static(b"b")])
     );
 }
 
 #[test]
-fn no_script_runs_for_ever_or_takes_all_memory() {
+fn runaway_scripts_are_stopped_by_the_limits() {
     let a = "local a = string.rep('a', 100000)";
     expect_error(&[
         ("while true do end", "nothing was done"),
@@ -260,7 +263,7 @@ fn no_script_runs_for_ever_or_takes_all_memory() {
 }
 
 #[test]
-fn libraries_do_what_scripts_know_of_them() {
+fn libraries_behave_as_in_redis() {
     expect(&[
         (
             r#"return cjson.encode({1, 'a/"', {b = 1.5}, cjson.null, {}})"#,
@@ -314,7 +317,7 @@ fn libraries_do_what_scripts_know_of_them() {
 }
 
 #[test]
-fn calls_nest_only_so_deep() {
+fn call_depth_is_limited() {
     expect_error(&[
         (
             "local function f() return 1 + f() end return f()",
@@ -337,16 +340,18 @@ fn calls_nest_only_so_deep() {
 }
 
 #[test]
-fn whoever_takes_all_memory_is_told_so() {
+fn exceeding_the_memory_limit_is_reported() {
     let greedy = "local t = {} while true do t[#t + 1] = string.rep('x', 1000000) .. #t end";
-    let (view, _) = play_for(&call(greedy, &[]), Duration::from_mins(1));
-    assert!(matches!(view.refusal, Some(Reply::Error(why)) if why.contains("memory limit")));
+    let (overlay, _) = run_call_with_timeout(&call(greedy, &[]), Duration::from_mins(1));
+    assert!(
+        matches!(overlay.abort_error, Some(Reply::Error(message)) if message.contains("memory limit"))
+    );
 }
 
 #[test]
-fn chance_differs_from_call_to_call_and_not_from_run_to_run() {
+fn random_numbers_differ_between_calls_but_not_between_runs() {
     let drawn = |seed| {
-        play(&Call {
+        run_call(&ScriptCall {
             seed,
             ..call("return math.random(1e9)", &[])
         })
@@ -357,16 +362,16 @@ fn chance_differs_from_call_to_call_and_not_from_run_to_run() {
 }
 
 #[test]
-fn a_flag_that_is_not_known_is_refused() {
+fn unknown_shebang_flag_is_rejected() {
     assert!(Script::new("#!lua flags=no-writes,allow-oom\nreturn 1".into()).is_ok());
     assert!(Script::new("#!lua flags=no-write\nreturn 1".into()).is_err());
 }
 
 #[test]
-fn a_script_that_fails_at_an_unsupported_command_has_no_effect() {
+fn script_that_fails_at_an_unsupported_command_has_no_effect() {
     let is_discarded = |rest: &str| {
-        let (view, _) = play(&call(&format!("redis.call('set', 'n', 1) {rest}"), &[]));
-        view.refusal.is_some()
+        let (overlay, _) = run_call(&call(&format!("redis.call('set', 'n', 1) {rest}"), &[]));
+        overlay.abort_error.is_some()
     };
     assert!(is_discarded("redis.call('sadd', 's', 1)"));
     assert!(is_discarded("return redis.pcall('dbsize')"));
@@ -384,28 +389,28 @@ fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
         "cjson.encode(t)",
         "for i = 1, 200 do redis.call('exists', s .. i) end",
     ] {
-        let mut held = BTreeMap::new();
+        let mut stored = BTreeMap::new();
         // Mark the keys as already read, so that the run is not aborted in order to read them.
-        held.extend(
+        stored.extend(
             (1..=200)
                 .map(|i| {
                     (
                         format!("{}{i}", "x".repeat(1_000_000)).into(),
-                        Held::Nothing,
+                        StoredValue::Absent,
                     )
                 })
                 .filter(|_| copy.contains("exists")),
         );
-        let until = Instant::now() + Duration::from_mins(1);
-        let (view, _) = machine::run(
+        let deadline = Instant::now() + Duration::from_mins(1);
+        let (overlay, _) = machine::run(
             &call(&format!("{many} {copy}"), &[]),
-            View::new(NOW_MS, held),
-            until,
+            TxnOverlay::new(NOW_MS, stored),
+            deadline,
         );
-        let refusal = format!("{:?}", view.refusal);
-        assert!(refusal.contains("memory limit"), "{copy}: {refusal}");
+        let error = format!("{:?}", overlay.abort_error);
+        assert!(error.contains("memory limit"), "{copy}: {error}");
     }
-    expect(&[(&format!("{many} redis.log(0, unpack(t))"), Reply::Nothing)]);
+    expect(&[(&format!("{many} redis.log(0, unpack(t))"), Reply::Null)]);
     expect_error(&[
         (
             &format!("{many} for i = 1, 800 do t[i] = {{ok = s}} end return t"),
@@ -468,7 +473,7 @@ fn resp3_values_become_replies_of_their_type() {
 }
 
 #[test]
-fn libraries_match_redis_in_their_corners() {
+fn libraries_match_redis_in_edge_cases() {
     let yes = Reply::Number(1);
     expect(&[
         ("return (struct.unpack('Bc0', '\\2abc'))", text("ab")),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mlua::chunk::Compiler;
 
 use crate::redis::reply::Reply;
-use crate::script_files::name_of;
+use crate::script_files::script_name;
 
 /// The flags that a script may declare in its shebang line. Other flags are rejected, so that a
 /// misspelled `no-writes` does not allow writes.
@@ -26,42 +26,44 @@ pub(super) struct Script {
     pub(super) text: Bytes,
     /// The bytecode. It is always compiled on this node and never accepted from a client, because
     /// the VM does not verify it.
-    pub(super) code: Vec<u8>,
+    pub(super) bytecode: Vec<u8>,
     /// Whether the script declares the `no-writes` flag.
-    pub(super) reads_only: bool,
+    pub(super) is_read_only: bool,
 }
 
 impl Script {
     /// Compiles a script. This can be slow for a long source.
     pub(super) fn new(text: Bytes) -> Result<Self, Reply> {
-        let (reads_only, lua) = without_first_line(&text)?;
-        let code = compiled(lua).map_err(|error| {
-            let why = error.to_string();
-            let why = why.strip_prefix("syntax error: ").unwrap_or(&why);
-            Reply::error(format!("ERR Error compiling script (new function): {why}"))
+        let (is_read_only, lua) = parse_shebang(&text)?;
+        let bytecode = compile(lua).map_err(|error| {
+            let message = error.to_string();
+            let message = message.strip_prefix("syntax error: ").unwrap_or(&message);
+            Reply::error(format!(
+                "ERR Error compiling script (new function): {message}"
+            ))
         })?;
         Ok(Self {
-            name: name_of(&text),
-            reads_only,
-            code,
+            name: script_name(&text),
+            is_read_only,
+            bytecode,
             text,
         })
     }
 }
 
 /// Compiles Lua source into bytecode, which is valid only in this process.
-pub(super) fn compiled(lua: &[u8]) -> mlua::Result<Vec<u8>> {
+pub(super) fn compile(lua: &[u8]) -> mlua::Result<Vec<u8>> {
     static COMPILER: LazyLock<Compiler> = LazyLock::new(Compiler::new);
     COMPILER.compile(lua)
 }
 
 /// Parses an optional shebang line such as `#!lua flags=no-writes`. Returns whether the script is
 /// read-only, and the remaining source. The line break is kept, so that line numbers do not change.
-fn without_first_line(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
+fn parse_shebang(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
     let Some(rest) = text.strip_prefix(b"#!") else {
         return Ok((false, text));
     };
-    let end = memchr(rest).unwrap_or(rest.len());
+    let end = find_newline(rest).unwrap_or(rest.len());
     let (line, lua) = rest.split_at(end);
     let line = String::from_utf8_lossy(line);
     let mut words = line.split_whitespace();
@@ -70,7 +72,7 @@ fn without_first_line(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
             "ERR Unexpected engine in script shebang: only lua is known",
         ));
     }
-    let mut reads_only = false;
+    let mut is_read_only = false;
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
             return Err(Reply::error(format!(
@@ -85,11 +87,11 @@ fn without_first_line(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
                 "ERR Unexpected flag in script shebang: {flag}"
             )));
         }
-        reads_only |= flags.split(',').any(|flag| flag == "no-writes");
+        is_read_only |= flags.split(',').any(|flag| flag == "no-writes");
     }
-    Ok((reads_only, lua))
+    Ok((is_read_only, lua))
 }
 
-fn memchr(text: &[u8]) -> Option<usize> {
+fn find_newline(text: &[u8]) -> Option<usize> {
     text.iter().position(|byte| *byte == b'\n')
 }

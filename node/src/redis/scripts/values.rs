@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::progress::Run;
+use super::progress::ScriptRun;
 use crate::limits::REDIS_SCRIPT_REPLY_MAX;
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
@@ -30,23 +30,23 @@ pub(super) fn string_bytes(value: &Value) -> usize {
 }
 
 /// Copies an error or status message out of Lua, truncated to `MESSAGE_BYTES_MAX`.
-pub(super) fn message(text: &LuaString) -> String {
+pub(super) fn copy_message(text: &LuaString) -> String {
     let text = text.as_bytes();
     String::from_utf8_lossy(text.get(..MESSAGE_BYTES_MAX).unwrap_or(&text)).into_owned()
 }
 
 /// Converts the reply of a command into the value that `redis.call` returns.
-pub(super) fn value(lua: &Lua, run: &Run, reply: Reply) -> mlua::Result<Value> {
+pub(super) fn reply_to_lua(lua: &Lua, run: &ScriptRun, reply: Reply) -> mlua::Result<Value> {
     run.step()?;
     let is_resp3 = run.is_resp3.get();
-    let named = |name: &str, text: String| {
+    let wrap_in_table = |name: &str, text: String| {
         let table = lua.create_table_from([(name, text)]);
         table.map(Value::Table)
     };
     match reply {
-        Reply::Status(status) => named("ok", status.to_owned()),
-        Reply::Told(status) => named("ok", status),
-        Reply::Error(message) => named("err", message),
+        Reply::Status(status) => wrap_in_table("ok", status.to_owned()),
+        Reply::ScriptStatus(status) => wrap_in_table("ok", status),
+        Reply::Error(message) => wrap_in_table("err", message),
         Reply::Number(number) => Ok(Value::Number(number as f64)),
         Reply::Boolean(flag) => Ok(Value::Boolean(flag)),
         Reply::Bulk(bytes) | Reply::Verbatim(bytes) => {
@@ -55,15 +55,15 @@ pub(super) fn value(lua: &Lua, run: &Run, reply: Reply) -> mlua::Result<Value> {
         Reply::Text(text) | Reply::Double(text) | Reply::BigNumber(text) => {
             lua.create_string(text).map(Value::String)
         }
-        Reply::Nothing | Reply::NotDone if is_resp3 => Ok(Value::Nil),
-        Reply::Nothing | Reply::NotDone => Ok(Value::Boolean(false)),
+        Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
+        Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::List(replies)
         | Reply::Pairs(replies)
         | Reply::Push(replies)
         | Reply::Set(replies) => {
             let table = lua.create_table_with_capacity(replies.len(), 0)?;
             for (index, reply) in replies.into_iter().enumerate() {
-                table.raw_set(index + 1, value(lua, run, reply)?)?;
+                table.raw_set(index + 1, reply_to_lua(lua, run, reply)?)?;
             }
             Ok(Value::Table(table))
         }
@@ -79,12 +79,12 @@ pub(super) fn value(lua: &Lua, run: &Run, reply: Reply) -> mlua::Result<Value> {
         }
         Reply::Fields(fields) => {
             let flat = fields.into_iter().flat_map(<[_; 2]>::from);
-            value(lua, run, Reply::List(flat.map(Reply::Bulk).collect()))
+            reply_to_lua(lua, run, Reply::List(flat.map(Reply::Bulk).collect()))
         }
         Reply::Map(entries) => {
             let table = lua.create_table()?;
             for (name, reply) in entries {
-                table.raw_set(name, value(lua, run, reply)?)?;
+                table.raw_set(name, reply_to_lua(lua, run, reply)?)?;
             }
             Ok(Value::Table(table))
         }
@@ -92,63 +92,63 @@ pub(super) fn value(lua: &Lua, run: &Run, reply: Reply) -> mlua::Result<Value> {
 }
 
 /// Converts the value that a script returns into its reply.
-pub(super) fn reply(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<Reply> {
+pub(super) fn lua_to_reply(lua: &Lua, run: &ScriptRun, value: &Value) -> mlua::Result<Reply> {
     ReplyBuilder { lua, run }.build(value, DEPTH_MAX)
 }
 
 /// Copies a Lua value into a reply, and adds the size of the copy to the overlay's `reply_bytes`.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
-    run: &'a Run,
+    run: &'a ScriptRun,
 }
 
 impl ReplyBuilder<'_> {
-    fn count(&self, bytes: usize, depth: usize) -> mlua::Result<()> {
-        let total = self.run.view.borrow().reply_bytes + bytes;
+    fn charge_bytes(&self, bytes: usize, depth: usize) -> mlua::Result<()> {
+        let total = self.run.overlay.borrow().reply_bytes + bytes;
         if total > REDIS_SCRIPT_REPLY_MAX || depth == 0 {
             return Err(mlua::Error::runtime("the script's reply is too large"));
         }
         self.run.reserve(self.lua, bytes)?;
-        self.run.view.borrow_mut().reply_bytes = total;
+        self.run.overlay.borrow_mut().reply_bytes = total;
         Ok(())
     }
 
     fn build(&self, value: &Value, depth: usize) -> mlua::Result<Reply> {
-        self.count(string_bytes(value) + ELEMENT_BYTES, depth)?;
+        self.charge_bytes(string_bytes(value) + ELEMENT_BYTES, depth)?;
         Ok(match value {
             Value::String(text) => Reply::Bulk(text.as_bytes().to_vec().into()),
             Value::Integer(number) => Reply::Number(*number),
-            Value::Number(number) => Reply::Number(whole(*number)),
+            Value::Number(number) => Reply::Number(truncate_to_i64(*number)),
             Value::Boolean(flag) if self.run.is_resp3.get() => Reply::Boolean(*flag),
             Value::Boolean(true) => Reply::Number(1),
-            Value::Table(table) => match self.scalar(table, depth)? {
+            Value::Table(table) => match self.build_scalar(table, depth)? {
                 Some(reply) => reply,
-                None => self.aggregate(table, depth - 1)?,
+                None => self.build_aggregate(table, depth - 1)?,
             },
-            _ => Reply::Nothing,
+            _ => Reply::Null,
         })
     }
 
     /// Returns the reply for a table that represents a scalar, such as `{ok = …}` or
     /// `{double = …}`, or `None` for any other table.
-    fn scalar(&self, table: &Table, depth: usize) -> mlua::Result<Option<Reply>> {
+    fn build_scalar(&self, table: &Table, depth: usize) -> mlua::Result<Option<Reply>> {
         let text = |table: &Table, name: &str| -> mlua::Result<Option<LuaString>> {
             let value: Value = table.raw_get(name)?;
-            self.count(string_bytes(&value), depth)?;
+            self.charge_bytes(string_bytes(&value), depth)?;
             Ok(value.as_string().cloned())
         };
         if let Some(error) = text(table, "err")? {
-            return Ok(Some(Reply::Error(message(&error))));
+            return Ok(Some(Reply::Error(copy_message(&error))));
         }
         if let Some(status) = text(table, "ok")? {
-            return Ok(Some(Reply::Told(message(&status))));
+            return Ok(Some(Reply::ScriptStatus(copy_message(&status))));
         }
-        if let Some(number) = number(&table.raw_get("double")?) {
-            return Ok(Some(Reply::Double(text_of(number))));
+        if let Some(number) = as_number(&table.raw_get("double")?) {
+            return Ok(Some(Reply::Double(format_argument(number))));
         }
         if let Some(digits) = text(table, "big_number")? {
             return Ok(Some(Reply::BigNumber(
-                message(&digits).replace(['\r', '\n'], " "),
+                copy_message(&digits).replace(['\r', '\n'], " "),
             )));
         }
         let Value::Table(verbatim) = table.raw_get("verbatim_string")? else {
@@ -169,7 +169,7 @@ impl ReplyBuilder<'_> {
         }))
     }
 
-    fn aggregate(&self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+    fn build_aggregate(&self, table: &Table, depth: usize) -> mlua::Result<Reply> {
         let mut replies = Vec::new();
         if let Value::Table(map) = table.raw_get("map")? {
             for pair in map.pairs::<Value, Value>() {
@@ -192,7 +192,7 @@ impl ReplyBuilder<'_> {
 }
 
 /// Returns the value of a Lua number, which mlua represents as an integer or as a float.
-pub(super) const fn number(value: &Value) -> Option<f64> {
+pub(super) const fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),
         Value::Number(number) => Some(*number),
@@ -201,15 +201,15 @@ pub(super) const fn number(value: &Value) -> Option<f64> {
 }
 
 /// Returns the error reply for an error that the script did not catch.
-pub(super) fn failure(value: &Value, script: &str) -> Reply {
-    let said = match value {
+pub(super) fn uncaught_error_reply(value: &Value, script: &str) -> Reply {
+    let err_field = match value {
         Value::Table(table) => table.raw_get::<LuaString>("err").ok(),
         _ => None,
     };
-    let text = match (said, value) {
-        (Some(said), _) => message(&said),
-        (None, Value::Error(error)) => format!("ERR {}", self::said(error)),
-        (None, Value::String(text)) => format!("ERR {}", message(text)),
+    let text = match (err_field, value) {
+        (Some(err_field), _) => copy_message(&err_field),
+        (None, Value::Error(error)) => format!("ERR {}", self::describe_error(error)),
+        (None, Value::String(text)) => format!("ERR {}", copy_message(text)),
         (None, _) => "ERR the script raised an error that is not a string".to_owned(),
     };
     Reply::error(format!("{text} script: {script}"))
@@ -217,7 +217,7 @@ pub(super) fn failure(value: &Value, script: &str) -> Reply {
 
 /// Formats the message of `redis.error_reply`. The first word is the error code, so a message of
 /// only one word gets the code `ERR`.
-pub(super) fn error_text(text: &str) -> String {
+pub(super) fn with_error_code(text: &str) -> String {
     let text = text.strip_prefix('-').unwrap_or(text);
     if text.contains(' ') {
         text.to_owned()
@@ -226,43 +226,43 @@ pub(super) fn error_text(text: &str) -> String {
     }
 }
 
-pub(super) fn is_memory(error: &mlua::Error) -> bool {
+pub(super) fn is_memory_error(error: &mlua::Error) -> bool {
     match error {
         mlua::Error::MemoryError(_) => true,
-        mlua::Error::CallbackError { cause, .. } => is_memory(cause),
+        mlua::Error::CallbackError { cause, .. } => is_memory_error(cause),
         _ => false,
     }
 }
 
 /// Returns the message for an error of the Lua VM.
-pub(super) fn said(error: &mlua::Error) -> String {
+pub(super) fn describe_error(error: &mlua::Error) -> String {
     match error {
         mlua::Error::MemoryError(_) => refusals::script_memory(),
-        mlua::Error::CallbackError { cause, .. } => said(cause),
+        mlua::Error::CallbackError { cause, .. } => describe_error(cause),
         mlua::Error::RuntimeError(text) => text.clone(),
         other => other.to_string(),
     }
 }
 
 /// Truncates `number` towards zero, saturating at the limits of `i64`.
-pub(super) fn whole(number: f64) -> i64 {
+pub(super) fn truncate_to_i64(number: f64) -> i64 {
     #[expect(
         clippy::cast_possible_truncation,
         reason = "it ends at the nearest that there is"
     )]
-    let whole = number as i64;
-    whole
+    let integer = number as i64;
+    integer
 }
 
 /// Formats a number for use as a command argument, without loss of precision.
-pub(super) fn text_of(number: f64) -> String {
-    general(number, 17)
+pub(super) fn format_argument(number: f64) -> String {
+    format_general(number, 17)
 }
 
 /// Formats a number with at most `digits` significant digits, like C's `%g`. Uses fewer digits if
 /// they are enough to represent the same number.
-pub(super) fn general(number: f64, digits: usize) -> String {
-    const PLAIN: std::ops::Range<i32> = -4..17;
+pub(super) fn format_general(number: f64, digits: usize) -> String {
+    const FIXED_EXPONENTS: std::ops::Range<i32> = -4..17;
     if !number.is_finite() {
         let name = if number.is_nan() { "nan" } else { "inf" };
         let sign = if number < 0.0 { "-" } else { "" };
@@ -278,8 +278,10 @@ pub(super) fn general(number: f64, digits: usize) -> String {
     };
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let widest = i32::try_from(digits).unwrap_or(PLAIN.end).min(PLAIN.end);
-    if (PLAIN.start..widest).contains(&exponent) {
+    let widest = i32::try_from(digits)
+        .unwrap_or(FIXED_EXPONENTS.end)
+        .min(FIXED_EXPONENTS.end);
+    if (FIXED_EXPONENTS.start..widest).contains(&exponent) {
         let rounded: f64 = scientific.parse().unwrap_or(number);
         return rounded.to_string();
     }
@@ -300,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_c_does() {
+    fn numbers_are_formatted_as_in_c() {
         for (number, digits, text) in [
             (3.0, 17, "3"),
             (-0.5, 17, "-0.5"),
@@ -312,14 +314,14 @@ mod tests {
             (1.5e-7, 14, "1.5e-07"),
             (f64::NEG_INFINITY, 14, "-inf"),
         ] {
-            assert_eq!(general(number, digits), text);
+            assert_eq!(format_general(number, digits), text);
         }
     }
 
     #[test]
-    fn an_error_of_one_word_gets_a_kind() {
-        assert_eq!(error_text("LOCKED it is"), "LOCKED it is");
-        assert_eq!(error_text("-LOCKED it is"), "LOCKED it is");
-        assert_eq!(error_text("locked"), "ERR locked");
+    fn one_word_error_gets_the_default_code() {
+        assert_eq!(with_error_code("LOCKED it is"), "LOCKED it is");
+        assert_eq!(with_error_code("-LOCKED it is"), "LOCKED it is");
+        assert_eq!(with_error_code("locked"), "ERR locked");
     }
 }

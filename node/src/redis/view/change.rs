@@ -11,10 +11,10 @@ pub(in crate::redis) type FieldChange = kv::field_change::Change;
 
 /// Specifies what happens to the TTL of a counter or a hash that is updated instead of replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lasts {
-    AsBefore,
+pub(super) enum TtlChange {
+    Keep,
     /// Sets the expiry time, or removes the TTL if the time is `None`.
-    Until(Option<u64>),
+    Set(Option<u64>),
 }
 
 /// The combined effect of a transaction's commands on one key.
@@ -26,14 +26,14 @@ pub(super) enum Change {
     /// increments from all zones are summed.
     Add {
         by: i64,
-        lasts: Lasts,
+        ttl: TtlChange,
     },
     Expire(Option<u64>),
     /// Changes to some fields of a hash. The other fields are not written, so concurrent writes to
     /// them in any zone are preserved.
     Fields {
         changes: BTreeMap<Bytes, FieldChange>,
-        lasts: Lasts,
+        ttl: TtlChange,
     },
 }
 
@@ -51,19 +51,19 @@ impl Change {
     }
 }
 
-impl Lasts {
+impl TtlChange {
     /// Returns the expiry time in the form that the service expects, where 0 means none.
     fn expires_at_ms(self) -> u64 {
         match self {
-            Self::AsBefore => 0,
-            Self::Until(at) => at.unwrap_or(0),
+            Self::Keep => 0,
+            Self::Set(at) => at.unwrap_or(0),
         }
     }
 }
 
 /// Builds the operation that applies `changes` to the fields of `key`. Each field name must occur
 /// only once.
-pub(in crate::redis) fn change_of_fields(
+pub(in crate::redis) fn change_fields_op(
     key: Bytes,
     changes: impl IntoIterator<Item = (Bytes, FieldChange)>,
 ) -> kv::ChangeFields {
@@ -93,13 +93,13 @@ pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
             kv::action::Action::ChangeFields(kv::ChangeFields {
                 intent: kv::Intent::Overwrite.into(),
                 expires_at_ms: expires_at_ms.unwrap_or(0),
-                ..change_of_fields(key, puts)
+                ..change_fields_op(key, puts)
             })
         }
-        Change::Fields { changes, lasts } => kv::action::Action::ChangeFields(kv::ChangeFields {
-            expires_at_ms: lasts.expires_at_ms(),
-            renews: lasts != Lasts::AsBefore,
-            ..change_of_fields(key, changes)
+        Change::Fields { changes, ttl } => kv::action::Action::ChangeFields(kv::ChangeFields {
+            expires_at_ms: ttl.expires_at_ms(),
+            renews: ttl != TtlChange::Keep,
+            ..change_fields_op(key, changes)
         }),
         Change::Put(value) => kv::action::Action::Put(kv::Put {
             key,
@@ -113,11 +113,11 @@ pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
             intent: kv::Intent::Overwrite.into(),
             ..kv::Delete::default()
         }),
-        Change::Add { by, lasts } => kv::action::Action::Add(kv::Add {
+        Change::Add { by, ttl } => kv::action::Action::Add(kv::Add {
             key,
             by,
-            expires_at_ms: lasts.expires_at_ms(),
-            renews: lasts != Lasts::AsBefore,
+            expires_at_ms: ttl.expires_at_ms(),
+            renews: ttl != TtlChange::Keep,
             ..kv::Add::default()
         }),
         Change::Expire(at) => kv::action::Action::Expire(kv::Expire {

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_causal::number_of;
+use meridian_causal::parse_integer;
 
-use super::View;
-use super::change::{Change, FieldChange, Lasts};
-use super::held::{Fields, Held, Value};
+use super::TxnOverlay;
+use super::change::{Change, FieldChange, TtlChange};
+use super::held::{Fields, StoredValue, Value};
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
 
-impl View {
+impl TxnOverlay {
     /// Returns the fields of a hash, which are empty if the key does not exist.
     pub(in crate::redis) fn fields(&mut self, key: &Bytes) -> Result<Arc<Fields>, Reply> {
-        match self.any(key)? {
+        match self.any_value(key)? {
             Some(found) => found.fields.ok_or_else(refusals::wrong_type),
             None => Ok(Arc::default()),
         }
@@ -54,8 +54,8 @@ impl View {
         by: i64,
     ) -> Result<i64, Reply> {
         let mut fields = Arc::unwrap_or_clone(self.fields(key)?);
-        let number = fields.get(name).map_or(Some(0), |text| number_of(text));
-        let number = number.ok_or_else(refusals::field_is_no_number)?;
+        let number = fields.get(name).map_or(Some(0), |text| parse_integer(text));
+        let number = number.ok_or_else(refusals::field_not_a_number)?;
         let sum = number.checked_add(by).ok_or_else(refusals::overflow)?;
         let text = Bytes::from(sum.to_string());
         fields.insert(name.clone(), text.clone());
@@ -83,33 +83,33 @@ impl View {
         fields: Fields,
         mut changes: BTreeMap<Bytes, FieldChange>,
     ) {
-        let found = match self.held.get(key) {
-            Some(Held::One(found)) => Some(found.expires_at_ms),
+        let found = match self.values.get(key) {
+            Some(StoredValue::Present(found)) => Some(found.expires_at_ms),
             _ => None,
         };
         let is_empty = fields.is_empty();
         let value = Value {
             fields: Some(Arc::new(fields)),
-            ..Value::text(Bytes::new(), found.flatten())
+            ..Value::string(Bytes::new(), found.flatten())
         };
         let change = match self.changes.get(key) {
             None => Change::Fields {
                 changes,
-                lasts: Lasts::AsBefore,
+                ttl: TtlChange::Keep,
             },
             Some(Change::Expire(at)) => Change::Fields {
                 changes,
-                lasts: Lasts::Until(*at),
+                ttl: TtlChange::Set(*at),
             },
             Some(Change::Fields {
                 changes: before,
-                lasts,
+                ttl: lasts,
             }) if found.is_some() => {
                 let mut all = before.clone();
                 all.append(&mut changes);
                 Change::Fields {
                     changes: all,
-                    lasts: *lasts,
+                    ttl: *lasts,
                 }
             }
             // The transaction has already deleted or replaced the stored value, so this is a new
@@ -117,12 +117,12 @@ impl View {
             Some(_) if is_empty => Change::Delete,
             Some(_) => Change::Put(value.clone()),
         };
-        self.change(
+        self.record_change(
             key,
             if is_empty {
-                Held::Nothing
+                StoredValue::Absent
             } else {
-                Held::One(value)
+                StoredValue::Present(value)
             },
             change,
         );

@@ -25,41 +25,42 @@ pub(in crate::redis) struct Value {
 
 /// The state of a key in the local zone: absent, present with one value, or in conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Held {
-    Nothing,
-    One(Value),
+pub(in crate::redis) enum StoredValue {
+    Absent,
+    Present(Value),
     /// The key has this number of conflicting versions (siblings).
-    Several(usize),
+    Conflict(usize),
 }
 
-impl Held {
-    pub(in crate::redis) fn read(get: kv::GetResponse) -> Self {
-        let is_due = |one: &kv::Sibling| one.expires_at_ms > 0 && one.expires_in_ms == 0;
+impl StoredValue {
+    pub(in crate::redis) fn from_response(get: kv::GetResponse) -> Self {
+        let is_expired =
+            |sibling: &kv::Sibling| sibling.expires_at_ms > 0 && sibling.expires_in_ms == 0;
         let live = get.siblings.into_iter();
-        let mut live = live.filter(|one| !one.deleted && !is_due(one));
+        let mut live = live.filter(|sibling| !sibling.deleted && !is_expired(sibling));
         match (live.next(), live.count()) {
-            (None, _) => Self::Nothing,
-            (Some(one), 0) => Self::One(Value {
-                bytes: if one.map.is_some() {
+            (None, _) => Self::Absent,
+            (Some(sibling), 0) => Self::Present(Value {
+                bytes: if sibling.map.is_some() {
                     Bytes::new()
                 } else {
-                    one.value
+                    sibling.value
                 },
-                fields: one.map.map(fields_of),
-                expires_at_ms: Some(one.expires_at_ms).filter(|at| *at > 0),
+                fields: sibling.map.map(fields_from_map),
+                expires_at_ms: Some(sibling.expires_at_ms).filter(|at| *at > 0),
                 omitted_bytes: None,
             }),
-            (Some(_), others) => Self::Several(others + 1),
+            (Some(_), others) => Self::Conflict(others + 1),
         }
     }
 
     /// Drops the content of the value and keeps its metadata. A hash's fields are always dropped,
     /// and a string is dropped if `omitted_length` returns a length for it.
-    pub(in crate::redis) fn omit(
+    pub(in crate::redis) fn omit_content(
         mut self,
         omitted_length: impl Fn(&[u8]) -> Option<usize>,
     ) -> Self {
-        if let Self::One(value) = &mut self {
+        if let Self::Present(value) = &mut self {
             if let Some(fields) = &mut value.fields {
                 (*fields, value.omitted_bytes) = (Arc::default(), Some(MAP_BYTES_MAX));
             } else if let Some(length) = omitted_length(&value.bytes) {
@@ -72,27 +73,27 @@ impl Held {
     /// Returns [`Value::omitted_bytes`]: the size of the value if its content was not read.
     pub(in crate::redis) const fn omitted_bytes(&self) -> Option<usize> {
         match self {
-            Self::One(value) => value.omitted_bytes,
-            Self::Nothing | Self::Several(_) => None,
+            Self::Present(value) => value.omitted_bytes,
+            Self::Absent | Self::Conflict(_) => None,
         }
     }
 
     /// Returns the number of bytes of the value that are in memory.
     pub(in crate::redis) fn size_bytes(&self) -> usize {
         match self {
-            Self::One(value) => value.size_bytes(),
-            Self::Nothing | Self::Several(_) => 0,
+            Self::Present(value) => value.size_bytes(),
+            Self::Absent | Self::Conflict(_) => 0,
         }
     }
 }
 
-fn fields_of(map: kv::Map) -> Arc<Fields> {
+fn fields_from_map(map: kv::Map) -> Arc<Fields> {
     let fields = map.fields.into_iter();
     Arc::new(fields.map(|field| (field.name, field.value)).collect())
 }
 
 impl Value {
-    pub(in crate::redis) const fn text(bytes: Bytes, expires_at_ms: Option<u64>) -> Self {
+    pub(in crate::redis) const fn string(bytes: Bytes, expires_at_ms: Option<u64>) -> Self {
         Self {
             bytes,
             fields: None,

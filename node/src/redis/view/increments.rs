@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_causal::number_of;
+use meridian_causal::parse_integer;
 
-use super::change::{Change, FieldChange, Lasts};
+use super::change::{Change, FieldChange, TtlChange};
 
 /// The location of a number within a key: the name of a hash field, or `None` for the key's own
 /// value.
@@ -42,26 +42,26 @@ impl Increments {
     /// Turns the sums in `change` back into the initial numbers, and returns the add that must
     /// follow it.
     pub(super) fn split(&self, key: &Bytes, change: &mut Change) -> Option<Change> {
-        let (mut changes, lasts) = (BTreeMap::new(), Lasts::AsBefore);
+        let (mut changes, ttl) = (BTreeMap::new(), TtlChange::Keep);
         for (slot, initial) in self.0.get(key)? {
-            let Some(sum) = put_value(change, slot.as_ref()) else {
+            let Some(sum) = put_value_mut(change, slot.as_ref()) else {
                 continue;
             };
-            let Some(by) = number_of(sum).and_then(|sum| sum.checked_sub(*initial)) else {
+            let Some(by) = parse_integer(sum).and_then(|sum| sum.checked_sub(*initial)) else {
                 continue;
             };
             *sum = initial.to_string().into();
             let Some(name) = slot else {
-                return Some(Change::Add { by, lasts });
+                return Some(Change::Add { by, ttl });
             };
             changes.insert(name.clone(), FieldChange::Add(by));
         }
-        (!changes.is_empty()).then_some(Change::Fields { changes, lasts })
+        (!changes.is_empty()).then_some(Change::Fields { changes, ttl })
     }
 }
 
 /// Returns the value that `change` puts into `field`, or into the key itself if `field` is `None`.
-fn put_value<'a>(change: &'a mut Change, field: Option<&Bytes>) -> Option<&'a mut Bytes> {
+fn put_value_mut<'a>(change: &'a mut Change, field: Option<&Bytes>) -> Option<&'a mut Bytes> {
     match (change, field) {
         (Change::Put(value), None) => Some(&mut value.bytes),
         (Change::Put(value), Some(name)) => Arc::make_mut(value.fields.as_mut()?).get_mut(name),

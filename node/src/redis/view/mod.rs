@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_causal::number_of;
+use meridian_causal::parse_integer;
 use meridian_proto::kv::v1 as kv;
 
-use change::{Change, Lasts, action};
-pub(super) use change::{FieldChange, change_of_fields};
-pub(super) use held::{Held, Value};
+use change::{Change, TtlChange, action};
+pub(super) use change::{FieldChange, change_fields_op};
+pub(super) use held::{StoredValue, Value};
 use increments::Increments;
 pub(super) use listings::Listings;
 
@@ -37,12 +37,12 @@ use super::reply::Reply;
 /// The keys that one run of a transaction sees, with its buffered changes and its read
 /// dependencies.
 #[derive(Debug, Default)]
-pub(super) struct View {
+pub(super) struct TxnOverlay {
     pub(super) now_ms: u64,
     /// The reply to `TIME` in the next script, in microseconds.
     pub(super) time_us: u64,
-    held: BTreeMap<Bytes, Held>,
-    looked_at: BTreeSet<Bytes>,
+    values: BTreeMap<Bytes, StoredValue>,
+    dependencies: BTreeSet<Bytes>,
     /// The keys whose values were needed but have not been read.
     missing_values: BTreeSet<Bytes>,
     changes: BTreeMap<Bytes, Change>,
@@ -60,49 +60,49 @@ pub(super) struct View {
     written_bytes: usize,
     /// The number of keys that commands accessed but that have not been read. If it is not 0, the
     /// outcome of this run is speculative.
-    unread: usize,
+    unread_keys: usize,
     /// Whether keys may be incremented blindly, without reading their values first.
-    pub(super) adds_unseen: bool,
+    pub(super) allows_blind_adds: bool,
     /// The keys that were incremented blindly. For these keys, `values` holds only the sum of the
     /// increments.
-    unseen: BTreeSet<Bytes>,
+    blind_keys: BTreeSet<Bytes>,
     /// The key that the last command incremented blindly, if any. That command's reply must be
     /// corrected after the commit.
-    unseen_sum: Option<Bytes>,
+    last_blind_key: Option<Bytes>,
     /// Buffers the published messages until the transaction has committed.
     pub(super) publisher: Option<Publisher>,
     /// The error that aborts the entire transaction, if any. Nothing is committed if this is set.
-    pub(super) refusal: Option<Reply>,
+    pub(super) abort_error: Option<Reply>,
 }
 
-impl View {
-    pub(super) fn new(now_ms: u64, held: BTreeMap<Bytes, Held>) -> Self {
+impl TxnOverlay {
+    pub(super) fn new(now_ms: u64, values: BTreeMap<Bytes, StoredValue>) -> Self {
         Self {
             now_ms,
             time_us: now_ms * 1000,
-            read_bytes: held.values().map(Held::size_bytes).sum(),
-            held,
+            read_bytes: values.values().map(StoredValue::size_bytes).sum(),
+            values,
             ..Self::default()
         }
     }
 
-    pub(super) fn held(&mut self, key: &Bytes) -> &Held {
-        let is_unseen = self.unseen.contains(key);
-        let decides = is_unseen || !self.changes.contains_key(key);
-        if decides && self.looked_at.insert(key.clone()) {
-            self.unread += usize::from(is_unseen || !self.held.contains_key(key));
+    pub(super) fn lookup(&mut self, key: &Bytes) -> &StoredValue {
+        let is_blind = self.blind_keys.contains(key);
+        let is_dependency = is_blind || !self.changes.contains_key(key);
+        if is_dependency && self.dependencies.insert(key.clone()) {
+            self.unread_keys += usize::from(is_blind || !self.values.contains_key(key));
             self.read_bytes += key.len();
         }
-        self.held.get(key).unwrap_or(&Held::Nothing)
+        self.values.get(key).unwrap_or(&StoredValue::Absent)
     }
 
     pub(super) fn exists(&mut self, key: &Bytes) -> bool {
-        *self.held(key) != Held::Nothing
+        *self.lookup(key) != StoredValue::Absent
     }
 
     /// Returns the key's value if it is a string. Fails if it is a hash.
-    pub(super) fn value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
-        match self.any(key)? {
+    pub(super) fn string_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        match self.any_value(key)? {
             Some(Value {
                 fields: Some(_), ..
             }) => Err(refusals::wrong_type()),
@@ -112,11 +112,14 @@ impl View {
 
     /// Returns the key's value, of either type. Fails if the key has conflicting versions, which
     /// the application must resolve.
-    pub(super) fn any(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
-        let held = self.held.get(key).filter(|_| !self.unseen.contains(key));
-        let is_omitted = held.is_some_and(|held| held.omitted_bytes().is_some());
-        if (is_omitted || held.is_none()) && self.missing_values.insert(key.clone()) {
-            self.unread += usize::from(is_omitted);
+    pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        let stored = self
+            .values
+            .get(key)
+            .filter(|_| !self.blind_keys.contains(key));
+        let is_omitted = stored.is_some_and(|stored| stored.omitted_bytes().is_some());
+        if (is_omitted || stored.is_none()) && self.missing_values.insert(key.clone()) {
+            self.unread_keys += usize::from(is_omitted);
         }
         self.metadata(key)
     }
@@ -124,86 +127,88 @@ impl View {
     /// Like [`TxnOverlay::any_value`], but for a command that does not use the value's content,
     /// which may therefore be omitted.
     pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
-        match self.held(key) {
-            Held::Nothing => Ok(None),
-            Held::One(value) => Ok(Some(value.clone())),
-            Held::Several(versions) => Err(refusals::conflict(*versions)),
+        match self.lookup(key) {
+            StoredValue::Absent => Ok(None),
+            StoredValue::Present(value) => Ok(Some(value.clone())),
+            StoredValue::Conflict(versions) => Err(refusals::conflict(*versions)),
         }
     }
 
     pub(super) fn put(&mut self, key: &Bytes, bytes: Bytes, expires_at_ms: Option<u64>) {
-        self.put_any(key, Value::text(bytes, expires_at_ms));
+        self.put_value(key, Value::string(bytes, expires_at_ms));
     }
 
     /// Writes a value of either type. If its expiry time has passed, the key is deleted instead.
-    pub(super) fn put_any(&mut self, key: &Bytes, value: Value) {
+    pub(super) fn put_value(&mut self, key: &Bytes, value: Value) {
         self.increments.forget_key(key);
         if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
-            return self.change(key, Held::Nothing, Change::Delete);
+            return self.record_change(key, StoredValue::Absent, Change::Delete);
         }
-        self.change(key, Held::One(value.clone()), Change::Put(value));
+        self.record_change(key, StoredValue::Present(value.clone()), Change::Put(value));
     }
 
     /// Deletes the key, and returns whether it existed.
     pub(super) fn delete(&mut self, key: &Bytes) -> bool {
         let exists = self.exists(key);
         if exists {
-            self.change(key, Held::Nothing, Change::Delete);
+            self.record_change(key, StoredValue::Absent, Change::Delete);
         }
         exists
     }
 
     /// Returns the sum of the key's blind increments as a value, or `None` if the key was not
     /// incremented blindly.
-    pub(super) fn unseen(&self, key: &Bytes) -> Option<Value> {
-        match self.held.get(key) {
-            Some(Held::One(value)) if self.unseen.contains(key) => Some(value.clone()),
+    pub(super) fn blind_value(&self, key: &Bytes) -> Option<Value> {
+        match self.values.get(key) {
+            Some(StoredValue::Present(value)) if self.blind_keys.contains(key) => {
+                Some(value.clone())
+            }
             _ => None,
         }
     }
 
     /// Takes the key that the last command incremented blindly. That command's reply does not yet
     /// include the key's stored value.
-    pub(super) const fn take_unseen_sum(&mut self) -> Option<Bytes> {
-        self.unseen_sum.take()
+    pub(super) const fn take_last_blind_key(&mut self) -> Option<Bytes> {
+        self.last_blind_key.take()
     }
 
-    pub(super) fn all_unseen(&self) -> impl Iterator<Item = &Bytes> {
-        self.unseen.iter()
+    pub(super) fn blind_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.blind_keys.iter()
     }
 
     pub(super) fn add(&mut self, key: &Bytes, by: i64) -> Result<i64, Reply> {
-        if self.adds_unseen && !self.held.contains_key(key) {
-            self.unseen.insert(key.clone());
-            self.held.insert(key.clone(), Held::Nothing);
+        if self.allows_blind_adds && !self.values.contains_key(key) {
+            self.blind_keys.insert(key.clone());
+            self.values.insert(key.clone(), StoredValue::Absent);
         }
-        let found = if self.unseen.contains(key) {
-            self.unseen_sum = Some(key.clone());
-            self.unseen(key)
+        let found = if self.blind_keys.contains(key) {
+            self.last_blind_key = Some(key.clone());
+            self.blind_value(key)
         } else {
-            self.value(key)?
+            self.string_value(key)?
         };
         let number = found
             .as_ref()
-            .map_or(Some(0), |found| number_of(&found.bytes));
+            .map_or(Some(0), |found| parse_integer(&found.bytes));
         let number = number.ok_or_else(refusals::not_a_number)?;
         let sum = number.checked_add(by).ok_or_else(refusals::overflow)?;
-        let value = Value::text(
+        let value = Value::string(
             sum.to_string().into(),
             found.and_then(|found| found.expires_at_ms),
         );
         let change = match self.changes.get(key) {
             None => Change::Add {
                 by,
-                lasts: Lasts::AsBefore,
+                ttl: TtlChange::Keep,
             },
             Some(Change::Expire(at)) => Change::Add {
                 by,
-                lasts: Lasts::Until(*at),
+                ttl: TtlChange::Set(*at),
             },
             // The combined increments may overflow the range of a single add operation.
-            Some(Change::Add { by: before, lasts }) => match before.checked_add(by) {
-                Some(by) => Change::Add { by, lasts: *lasts },
+            Some(Change::Add { by: before, ttl }) => match before.checked_add(by) {
+                Some(by) => Change::Add { by, ttl: *ttl },
                 None => return Err(refusals::overflow()),
             },
             Some(Change::Put(_) | Change::Delete | Change::Fields { .. }) => {
@@ -211,7 +216,7 @@ impl View {
                 Change::Put(value.clone())
             }
         };
-        self.change(key, Held::One(value), change);
+        self.record_change(key, StoredValue::Present(value), change);
         Ok(sum)
     }
 
@@ -219,7 +224,7 @@ impl View {
     /// the key.
     pub(super) fn expire(&mut self, key: &Bytes, found: Value, expires_at_ms: Option<u64>) {
         if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
-            return self.change(key, Held::Nothing, Change::Delete);
+            return self.record_change(key, StoredValue::Absent, Change::Delete);
         }
         let value = Value {
             expires_at_ms,
@@ -229,22 +234,22 @@ impl View {
             None | Some(Change::Expire(_) | Change::Delete) => Change::Expire(expires_at_ms),
             Some(Change::Add { by, .. }) => Change::Add {
                 by: *by,
-                lasts: Lasts::Until(expires_at_ms),
+                ttl: TtlChange::Set(expires_at_ms),
             },
             Some(Change::Fields { changes, .. }) => Change::Fields {
                 changes: changes.clone(),
-                lasts: Lasts::Until(expires_at_ms),
+                ttl: TtlChange::Set(expires_at_ms),
             },
             Some(Change::Put(_)) => Change::Put(value.clone()),
         };
-        self.change(key, Held::One(value), change);
+        self.record_change(key, StoredValue::Present(value), change);
     }
 
-    fn change(&mut self, key: &Bytes, held: Held, change: Change) {
-        if held == Held::Nothing {
+    fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: Change) {
+        if stored == StoredValue::Absent {
             self.increments.forget_key(key);
         }
-        self.held.insert(key.clone(), held);
+        self.values.insert(key.clone(), stored);
         self.written_bytes += key.len() + change.value_bytes();
         if let Some(before) = self.changes.insert(key.clone(), change) {
             self.written_bytes -= key.len() + before.value_bytes();
@@ -252,16 +257,16 @@ impl View {
     }
 
     pub(super) fn publish(&mut self, channel: &Bytes, payload: &Bytes) -> Result<Reply, Reply> {
-        let nobody = || Reply::error("ERR PUBLISH is not available in this context");
+        let unavailable = || Reply::error("ERR PUBLISH is not available in this context");
         self.publisher
             .as_mut()
-            .ok_or_else(nobody)?
-            .keep(channel, payload)
+            .ok_or_else(unavailable)?
+            .enqueue(channel, payload)
     }
 
     /// Returns the total size of the buffered changes and of the messages to publish.
     pub(super) fn written_bytes(&self) -> usize {
-        self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::bytes)
+        self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::size_bytes)
     }
 
     /// Returns the number of bytes that the transaction keeps in memory outside of Lua.
@@ -273,18 +278,18 @@ impl View {
         &self.missing_values
     }
 
-    pub(super) const fn unread(&self) -> usize {
-        self.unread
+    pub(super) const fn unread_keys(&self) -> usize {
+        self.unread_keys
     }
 
-    pub(super) fn changes_anything(&self) -> bool {
+    pub(super) fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
     /// Returns the keys whose stored values have affected the outcome of a command. The commit
     /// checks that they are unchanged.
-    pub(super) const fn looked_at(&self) -> &BTreeSet<Bytes> {
-        &self.looked_at
+    pub(super) const fn dependencies(&self) -> &BTreeSet<Bytes> {
+        &self.dependencies
     }
 
     /// Returns the actions that commit the changes. If `may_put_then_add` is false, a number that

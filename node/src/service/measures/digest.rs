@@ -6,46 +6,49 @@
 
 use meridian_causal::VersionVector;
 use meridian_core::Error;
-use meridian_core::api::levels::{OnBehind, Session, Shown};
-use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response, ShardDigest};
+use meridian_core::api::levels::{AnnotatedRead, OnBehind, Session};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ShardDigest,
+};
 use meridian_core::catalog::Mode;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
-use super::{AdminService, By, Subject, odd};
-use crate::calls::Ask;
-use crate::convert::Failure;
-use crate::cores::Kind;
+use super::{AdminCtx, AdminService, Target, unexpected_response};
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
+use crate::cores::RequestKind;
 
 impl AdminService {
     pub(in crate::service) async fn digest_rows(
         &self,
         name: &str,
-        by: By,
-    ) -> Result<Vec<pb::DigestRow>, Failure> {
-        self.each(name, by, |subject| self.digest_of(subject)).await
+        ctx: AdminCtx,
+    ) -> Result<Vec<pb::DigestRow>, ApiError> {
+        self.measure_keyspaces(name, ctx, |target| self.keyspace_digest(target))
+            .await
     }
 
-    async fn digest_of(&self, subject: Subject) -> Result<Vec<pb::DigestRow>, Error> {
+    async fn keyspace_digest(&self, target: Target) -> Result<Vec<pb::DigestRow>, Error> {
         let shared = &self.calls.shared;
-        if !subject.policy.zones.contains(&shared.zone) {
+        if !target.policy.zones.contains(&shared.zone) {
             return Ok(Vec::new());
         }
-        let reads = match subject.policy.mode {
-            Mode::Async | Mode::Snapshot => self.reads_of_zone(&subject).await?,
-            Mode::Sync => self.reads_of_replicas(&subject).await?,
+        let reads = match target.policy.mode {
+            Mode::Async | Mode::Snapshot => self.zone_digest_reads(&target).await?,
+            Mode::Sync => self.replica_digest_reads(&target).await?,
         };
         let mut total = ShardDigest::default();
-        for answer in self.read(&subject, reads).await? {
-            let answer = self.of_this_zone(answer)?;
-            let Answer::Digest(digest) = answer else {
-                return Err(odd());
+        for result in self.read_shards(&target, reads).await? {
+            let result = self.require_local_zone(result)?;
+            let ReadResult::Digest(digest) = result else {
+                return Err(unexpected_response());
             };
             total = total.add(digest);
         }
         Ok(vec![pb::DigestRow {
             zone: shared.zone_name.clone(),
-            keyspace: subject.name.clone(),
+            keyspace: target.name.clone(),
             keys: total.keys,
             conflicts: total.conflicts,
             digest: format!("{:032x}", total.sum),
@@ -54,22 +57,25 @@ impl AdminService {
 
     /// Builds the digest reads for the zone's leaders, or for the current generation if the zone
     /// has a mirror.
-    async fn reads_of_zone(&self, subject: &Subject) -> Result<Vec<Read>, Error> {
-        let keyspace = subject.catalog.keyspaces.get(&subject.id);
+    async fn zone_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+        let keyspace = target.catalog.keyspaces.get(&target.id);
         let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
-        let shown = self.calls.mirror_shown(keyspace, subject.timeout).await?;
-        let level = shown.map_or(ReadLevel::Linearizable, |stamp| ReadLevel::Mirror {
+        let mirror = self
+            .calls
+            .visible_generation(keyspace, target.timeout)
+            .await?;
+        let level = mirror.map_or(ReadLevel::Linearizable, |stamp| ReadLevel::Mirror {
             generation: stamp.generation,
         });
-        let read = |shard| digest(subject, shard, level, None);
-        Ok(subject.shards().map(read).collect())
+        let read = |shard| digest_read(target, shard, level, None);
+        Ok(target.shards().map(read).collect())
     }
 
     /// Builds the digest reads for this zone's replicas of a `sync` keyspace. Each read waits until
     /// the replica has all writes that its leader has now.
-    async fn reads_of_replicas(&self, subject: &Subject) -> Result<Vec<Read>, Error> {
-        let nothing = |shard| Read {
-            keyspace: subject.id,
+    async fn replica_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+        let empty_read = |shard| Read {
+            keyspace: target.id,
             level: ReadLevel::Linearizable,
             query: Query::Leases {
                 shard,
@@ -77,59 +83,80 @@ impl AdminService {
             },
             session: Some(Box::default()),
         };
-        let asked = subject.shards().map(nothing).collect();
-        let answers = self.read(subject, asked).await?.into_iter();
-        let read = |(shard, answer)| {
-            let Answer::Shown(shown) = answer else {
-                return Err(odd());
+        let probes = target.shards().map(empty_read).collect();
+        let results = self.read_shards(target, probes).await?.into_iter();
+        let read = |(shard, result)| {
+            let ReadResult::Annotated(annotated) = result else {
+                return Err(unexpected_response());
             };
-            let session = having(shown.seen);
-            Ok(digest(subject, shard, ReadLevel::Eventual, Some(session)))
+            let session = session_waiting_for(annotated.seen);
+            Ok(digest_read(
+                target,
+                shard,
+                ReadLevel::Eventual,
+                Some(session),
+            ))
         };
-        subject.shards().zip(answers).map(read).collect()
+        target.shards().zip(results).map(read).collect()
     }
 
     /// Executes one read per shard, and returns the results in shard order.
-    async fn read(&self, subject: &Subject, reads: Vec<Read>) -> Result<Vec<Answer>, Error> {
-        let asks = subject.shards().zip(reads).map(|(shard, read)| Ask {
-            kind: Kind::Digest,
-            keyspace: subject.id,
+    async fn read_shards(
+        &self,
+        target: &Target,
+        reads: Vec<Read>,
+    ) -> Result<Vec<ReadResult>, Error> {
+        let requests = target.shards().zip(reads).map(|(shard, read)| CoreCall {
+            kind: RequestKind::Digest,
+            keyspace: target.id,
             shard,
             request: Request::Read(read),
-            verdict: subject.verdict,
+            authorized: target.authorized,
         });
-        let answers = self.calls.ask(asks.collect(), subject.timeout).await;
-        let answers = answers.into_iter().map(|answer| {
-            let Response::Read(answer) = answer? else {
-                return Err(odd());
+        let results = self
+            .calls
+            .call_all(requests.collect(), target.timeout)
+            .await;
+        let results = results.into_iter().map(|result| {
+            let Response::Read(result) = result? else {
+                return Err(unexpected_response());
             };
-            Ok(answer.unwrapped())
+            Ok(result.without_mirror_stamp())
         });
-        answers.collect()
+        results.collect()
     }
 
     /// Unwraps a read result. Fails if a replica in another zone served it.
-    fn of_this_zone(&self, answer: Answer) -> Result<Answer, Error> {
-        let Answer::Shown(shown) = answer else {
-            return Ok(answer);
+    fn require_local_zone(&self, result: ReadResult) -> Result<ReadResult, Error> {
+        let ReadResult::Annotated(annotated) = result else {
+            return Ok(result);
         };
-        let Shown { answer, by, .. } = *shown;
+        let AnnotatedRead {
+            result,
+            served_by: server,
+            ..
+        } = *annotated;
         let catalog = self.calls.shared.catalog();
-        let is_near = catalog
+        let is_local = catalog
             .nodes
-            .get(&by)
+            .get(&server)
             .is_some_and(|node| node.zone == self.calls.shared.zone);
-        if is_near {
-            Ok(answer)
+        if is_local {
+            Ok(result)
         } else {
             Err(Error::NoQuorum)
         }
     }
 }
 
-fn digest(subject: &Subject, shard: ShardId, level: ReadLevel, session: Option<Session>) -> Read {
+fn digest_read(
+    target: &Target,
+    shard: ShardId,
+    level: ReadLevel,
+    session: Option<Session>,
+) -> Read {
     Read {
-        keyspace: subject.id,
+        keyspace: target.id,
         level,
         query: Query::Digest { shard },
         session: session.map(Box::new),
@@ -137,9 +164,9 @@ fn digest(subject: &Subject, shard: ShardId, level: ReadLevel, session: Option<S
 }
 
 /// Returns a session that makes a read wait until the replica has all writes in `after`.
-fn having(after: VersionVector) -> Session {
+fn session_waiting_for(after: VersionVector) -> Session {
     Session {
         after,
-        behind: OnBehind::Wait,
+        on_behind: OnBehind::Wait,
     }
 }

@@ -16,34 +16,34 @@ use meridian_core::catalog::{Catalog, Keyspace, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::AdminService;
-use super::admin::By;
-use crate::access::Verdict;
-use crate::convert::Failure;
+use super::admin::AdminCtx;
+use crate::access::Authorized;
+use crate::convert::ApiError;
 
 /// How long a failing measurement is retried. A failure that lasts longer is not caused by the
 /// creation or alteration of the keyspace, or by a leader election.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay between two attempts to measure a keyspace.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum number of keyspaces that are measured concurrently. It is limited because a digest reads
 /// all data.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// The keyspace to measure, as of the catalog at the start of an attempt.
-struct Subject {
+struct Target {
     catalog: Arc<Catalog>,
     id: KeyspaceId,
     name: String,
     shards: u16,
     policy: Policy,
     timeout: Duration,
-    verdict: Verdict,
+    authorized: Authorized,
 }
 
-impl Subject {
-    fn new(catalog: &Arc<Catalog>, keyspace: &Keyspace, (verdict, timeout): By) -> Self {
+impl Target {
+    fn new(catalog: &Arc<Catalog>, keyspace: &Keyspace, (authorized, timeout): AdminCtx) -> Self {
         Self {
             catalog: Arc::clone(catalog),
             id: keyspace.id,
@@ -51,7 +51,7 @@ impl Subject {
             shards: keyspace.shards,
             policy: keyspace.policy.clone(),
             timeout,
-            verdict,
+            authorized,
         }
     }
 
@@ -62,12 +62,12 @@ impl Subject {
 
 impl AdminService {
     /// Measures the named keyspace, or all keyspaces if `name` is empty, and returns the rows.
-    async fn each<T, F>(
+    async fn measure_keyspaces<T, F>(
         &self,
         name: &str,
-        by: By,
-        measure: impl Fn(Subject) -> F,
-    ) -> Result<Vec<T>, Failure>
+        ctx: AdminCtx,
+        measure: impl Fn(Target) -> F,
+    ) -> Result<Vec<T>, ApiError>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
     {
@@ -78,68 +78,70 @@ impl AdminService {
         } else {
             vec![name.to_owned()]
         };
-        let measured = names.into_iter().map(|name| self.one(name, by, &measure));
-        let measured = stream::iter(measured.collect::<Vec<_>>()).buffered(AT_ONCE);
-        let rows: Vec<Result<Option<Vec<T>>, Failure>> = measured.collect().await;
+        let measured = names
+            .into_iter()
+            .map(|name| self.measure_keyspace(name, ctx, &measure));
+        let measured = stream::iter(measured.collect::<Vec<_>>()).buffered(CONCURRENCY);
+        let rows: Vec<Result<Option<Vec<T>>, ApiError>> = measured.collect().await;
         let rows: Vec<Option<Vec<T>>> = rows.into_iter().collect::<Result<_, _>>()?;
         if !name.is_empty() && rows.iter().all(Option::is_none) {
-            return Err(Failure::keyspace_not_found(name));
+            return Err(ApiError::keyspace_not_found(name));
         }
         Ok(rows.into_iter().flatten().flatten().collect())
     }
 
     /// Measures one keyspace, retrying after transient errors. Returns `None` if no keyspace has
     /// that name any more.
-    async fn one<T, F>(
+    async fn measure_keyspace<T, F>(
         &self,
         name: String,
-        (verdict, timeout): By,
-        measure: &impl Fn(Subject) -> F,
-    ) -> Result<Option<Vec<T>>, Failure>
+        (authorized, timeout): AdminCtx,
+        measure: &impl Fn(Target) -> F,
+    ) -> Result<Option<Vec<T>>, ApiError>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
     {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let catalog = self.calls.shared.catalog();
             let Some(keyspace) = catalog.keyspace_named(&name) else {
                 return Ok(None);
             };
-            let left = timeout.saturating_sub(begun.elapsed());
-            let measured = measure(Subject::new(&catalog, keyspace, (verdict, left))).await;
+            let remaining = timeout.saturating_sub(started.elapsed());
+            let measured = measure(Target::new(&catalog, keyspace, (authorized, remaining))).await;
             let error = match measured {
                 Ok(rows) => return Ok(Some(rows)),
                 Err(error) => error,
             };
-            let longest = TIMEOUT.min(timeout);
-            let passes = may_pass(&error) && !self.refuses(keyspace.id);
-            if !passes || begun.elapsed() + PAUSE >= longest {
-                return Err(Failure::from_core(error));
+            let retry_limit = RETRY_TIMEOUT.min(timeout);
+            let can_retry = is_transient(&error) && !self.is_rejecting(keyspace.id);
+            if !can_retry || started.elapsed() + RETRY_DELAY >= retry_limit {
+                return Err(ApiError::from_core(error));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Returns whether the keyspace has been rejecting client requests for so long that a quick
     /// retry will not help.
-    fn refuses(&self, keyspace: KeyspaceId) -> bool {
+    fn is_rejecting(&self, keyspace: KeyspaceId) -> bool {
         let health = self.calls.shared.health();
-        let mut refusals = health.refusals.iter();
-        refusals.any(|refusal| refusal.keyspace == keyspace)
+        let mut rejections = health.rejections.iter();
+        rejections.any(|rejection| rejection.keyspace == keyspace)
     }
 }
 
 /// Returns whether a newer catalog or a new leader may resolve `error`.
-const fn may_pass(error: &Error) -> bool {
-    let is_elsewhere = matches!(
+const fn is_transient(error: &Error) -> bool {
+    let is_stale_catalog = matches!(
         error,
         Error::KeyspaceNotFound | Error::InvalidArgument { .. }
     );
-    is_elsewhere || error.is_retryable()
+    is_stale_catalog || error.is_retryable()
 }
 
 /// Returns the error for a core response whose type does not match the request.
-fn odd() -> Error {
+fn unexpected_response() -> Error {
     Error::Corruption {
         detail: "internal error: the response type does not match the request".to_owned(),
     }

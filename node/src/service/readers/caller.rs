@@ -6,25 +6,25 @@ use std::time::Duration;
 use meridian_core::catalog::Catalog;
 use tonic::Request;
 
-use crate::access::Rights;
-use crate::convert::Failure;
+use crate::access::Permissions;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
 use crate::limits::DEADLINE_DEFAULT;
-use crate::service::{KvService, deadline, rights, size};
+use crate::service::{KvService, deadline, permissions_of, size};
 
 /// The caller's permissions, the call's timeout, and the largest response that the caller accepts.
-pub(super) struct Caller {
-    pub(super) rights: Arc<Rights>,
+pub(super) struct ReaderCall {
+    pub(super) permissions: Arc<Permissions>,
     pub(super) timeout: Duration,
-    pub(super) answer_bytes_max: usize,
+    pub(super) size_limit: usize,
 }
 
-impl Caller {
-    pub(super) fn of<T>(request: &Request<T>) -> Self {
+impl ReaderCall {
+    pub(super) fn from_request<T>(request: &Request<T>) -> Self {
         Self {
-            rights: rights(request),
-            timeout: deadline::of_call(request.metadata(), DEADLINE_DEFAULT),
-            answer_bytes_max: size::of_call(request.metadata()),
+            permissions: permissions_of(request),
+            timeout: deadline::from_header(request.metadata(), DEADLINE_DEFAULT),
+            size_limit: size::from_header(request.metadata()),
         }
     }
 
@@ -34,8 +34,11 @@ impl Caller {
         service: &KvService,
         catalog: &'a Catalog,
         keyspace: &str,
-    ) -> Result<Scope<'a>, Failure> {
+    ) -> Result<Scope<'a>, ApiError> {
         let shared = &service.calls.shared;
-        Ok(Scope::find(catalog, keyspace, shared.zone, shared.clock.times())?.by(&self.rights))
+        Ok(
+            Scope::find(catalog, keyspace, shared.zone, shared.clock.times())?
+                .with_permissions(&self.permissions),
+        )
     }
 }

@@ -21,26 +21,26 @@ use meridian_proto::kv::v1::readers_server::Readers;
 use tonic::{Request, Response, Status};
 
 use super::{KvService, size};
-use caller::Caller;
-use pace::Pace;
+use caller::ReaderCall;
+use pace::RateLimiter;
 
 /// Implements the `Readers` service of `kv.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadersService {
     kv: KvService,
-    pace: Arc<Pace>,
+    rate_limiter: Arc<RateLimiter>,
 }
 
 impl ReadersService {
     /// Creates the service. All parallel reads on this node together are limited to `bytes_per_s`.
     pub(crate) fn new(kv: KvService, bytes_per_s: u64) -> Self {
-        let pace = Arc::new(Pace::new(bytes_per_s));
-        Self { kv, pace }
+        let rate_limiter = Arc::new(RateLimiter::new(bytes_per_s));
+        Self { kv, rate_limiter }
     }
 
-    fn admit<T>(&self, request: Request<T>) -> Result<(Caller, T), Status> {
-        self.kv.admit().map_err(|failure| failure.to_status())?;
-        Ok((Caller::of(&request), request.into_inner()))
+    fn admit<T>(&self, request: Request<T>) -> Result<(ReaderCall, T), Status> {
+        self.kv.admit().map_err(|error| error.to_status())?;
+        Ok((ReaderCall::from_request(&request), request.into_inner()))
     }
 }
 
@@ -50,35 +50,35 @@ impl Readers for ReadersService {
         &self,
         request: Request<kv::PartsOpenRequest>,
     ) -> Result<Response<kv::PartsOpenResponse>, Status> {
-        let (caller, asked) = self.admit(request)?;
-        let opened = moment::open(&self.kv, &caller, &asked).await;
-        size::answer(opened, caller.answer_bytes_max, size::none)
+        let (caller, message) = self.admit(request)?;
+        let opened = moment::open(&self.kv, &caller, &message).await;
+        size::check_response(opened, caller.size_limit, size::no_effect)
     }
 
     async fn parts_keep(
         &self,
         request: Request<kv::PartsKeepRequest>,
     ) -> Result<Response<kv::PartsKeepResponse>, Status> {
-        let (caller, asked) = self.admit(request)?;
-        let kept = moment::keep(&self.kv, &caller, &asked).await;
-        size::answer(kept, caller.answer_bytes_max, size::none)
+        let (caller, message) = self.admit(request)?;
+        let renewed = moment::renew(&self.kv, &caller, &message).await;
+        size::check_response(renewed, caller.size_limit, size::no_effect)
     }
 
     async fn part_read(
         &self,
         request: Request<kv::PartReadRequest>,
     ) -> Result<Response<kv::PartReadResponse>, Status> {
-        let (caller, asked) = self.admit(request)?;
-        let page = page::read(&self.kv, &self.pace, &caller, &asked).await;
-        size::answer(page, caller.answer_bytes_max, size::none)
+        let (caller, message) = self.admit(request)?;
+        let page = page::read_page(&self.kv, &self.rate_limiter, &caller, &message).await;
+        size::check_response(page, caller.size_limit, size::no_effect)
     }
 
     async fn touched(
         &self,
         request: Request<kv::TouchedRequest>,
     ) -> Result<Response<kv::TouchedResponse>, Status> {
-        let (caller, asked) = self.admit(request)?;
-        let touched = touched::tell(&self.kv, &caller, &asked).await;
-        size::answer(touched, caller.answer_bytes_max, size::none)
+        let (caller, message) = self.admit(request)?;
+        let changed = touched::poll_invalidations(&self.kv, &caller, &message).await;
+        size::check_response(changed, caller.size_limit, size::no_effect)
     }
 }

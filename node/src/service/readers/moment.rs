@@ -5,32 +5,32 @@
 //! with `VIEW_LOST`.
 
 use bytes::Bytes;
-use meridian_core::api::backup::{Changed, Want};
+use meridian_core::api::backup::{BackupQuery, BackupSelection};
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
 use meridian_core::catalog::mirrors::mirror_node;
-use meridian_core::catalog::users::Right;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::caller::Caller;
-use crate::access::What;
-use crate::calls::Ask;
+use super::caller::ReaderCall;
+use crate::access::Resource;
+use crate::calls::CoreCall;
 use crate::convert::scope::Scope;
-use crate::convert::{Failure, views};
-use crate::cores::Kind;
+use crate::convert::{ApiError, views};
+use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
 
 pub(super) async fn open(
     service: &KvService,
-    caller: &Caller,
-    asked: &kv::PartsOpenRequest,
-) -> Result<kv::PartsOpenResponse, Failure> {
+    ctx: &ReaderCall,
+    request: &kv::PartsOpenRequest,
+) -> Result<kv::PartsOpenResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
+    let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     scope
-        .rights
-        .judge(Right::Read, What::Part(scope.keyspace))?;
+        .permissions
+        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
     let mut moment = kv::Moment {
         zone: scope.zone_name(scope.zone),
         lineage: scope.keyspace.lineage.0,
@@ -38,39 +38,41 @@ pub(super) async fn open(
         shards: u32::from(scope.keyspace.shards),
         ..kv::Moment::default()
     };
-    if !asked.any_time {
-        fix(service, caller, &scope, &mut moment).await?;
+    if !request.any_time {
+        pin_read_point(service, ctx, &scope, &mut moment).await?;
     }
     let pins = scope
-        .view(&moment.view)
+        .open_view_token(&moment.view)
         .map(|view| view.pins)
         .unwrap_or_default();
-    let nearest = |shard: u16| {
+    let node_for = |shard: u16| {
         let pinned = pins.get(usize::from(shard)).copied();
-        nearest(service, &scope, ShardId(shard), pinned).unwrap_or_default()
+        nearest_node(service, &scope, ShardId(shard), pinned).unwrap_or_default()
     };
     Ok(kv::PartsOpenResponse {
-        nodes: (0..scope.keyspace.shards).map(nearest).collect(),
+        nodes: (0..scope.keyspace.shards).map(node_for).collect(),
         moment: Some(moment),
     })
 }
 
-async fn fix(
+async fn pin_read_point(
     service: &KvService,
-    caller: &Caller,
+    ctx: &ReaderCall,
     scope: &Scope<'_>,
     moment: &mut kv::Moment,
-) -> Result<(), Failure> {
-    let shown = service.calls.mirror_shown(scope.keyspace, caller.timeout);
-    if let Some(shown) = shown.await.map_err(Failure::from_core)? {
-        (moment.generation, moment.time_ms) = (shown.generation, shown.cut_ms);
+) -> Result<(), ApiError> {
+    let mirror = service
+        .calls
+        .visible_generation(scope.keyspace, ctx.timeout);
+    if let Some(mirror) = mirror.await.map_err(ApiError::from_core)? {
+        (moment.generation, moment.time_ms) = (mirror.generation, mirror.cut_ms);
         return Ok(());
     }
     let opened = service.open_view(
         &scope.keyspace.name,
         CallContext {
-            rights: &caller.rights,
-            timeout: caller.timeout,
+            rights: &ctx.permissions,
+            timeout: ctx.timeout,
         },
     );
     (moment.view, moment.time_ms) = (opened.await?.view, scope.times.wall_ms);
@@ -79,25 +81,25 @@ async fn fix(
 
 /// Returns the name of a node in this zone that can read the shard without forwarding the request,
 /// if there is one.
-fn nearest(
+fn nearest_node(
     service: &KvService,
     scope: &Scope<'_>,
     shard: ShardId,
     pinned: Option<NodeId>,
 ) -> Option<String> {
     let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
-    let group = catalog.serving(keyspace, shard, scope.zone);
+    let group = catalog.serving_group(keyspace, shard, scope.zone);
     let voters = group.into_iter().flat_map(|group| &group.voters);
-    let best = [
+    let preferred = [
         pinned,
         mirror_node(catalog, (keyspace, shard), scope.zone),
         service.calls.shared.leader_of(keyspace, shard),
     ];
-    let all = best
+    let candidates = preferred
         .into_iter()
         .flatten()
         .chain(voters.map(|voter| voter.node()));
-    let mut nodes = all.filter_map(|node| catalog.nodes.get(&node));
+    let mut nodes = candidates.filter_map(|node| catalog.nodes.get(&node));
     nodes
         .find(|node| node.zone == scope.zone)
         .map(|node| node.name.clone())
@@ -105,68 +107,68 @@ fn nearest(
 
 /// Renews the read point's view on every core that holds a part of it, by sending each shard an
 /// empty read as backups do.
-pub(super) async fn keep(
+pub(super) async fn renew(
     service: &KvService,
-    caller: &Caller,
-    asked: &kv::PartsKeepRequest,
-) -> Result<kv::PartsKeepResponse, Failure> {
+    ctx: &ReaderCall,
+    request: &kv::PartsKeepRequest,
+) -> Result<kv::PartsKeepResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
-    let verdict = scope
-        .rights
-        .judge(Right::Read, What::Part(scope.keyspace))?;
-    let moment = asked
+    let scope = ctx.scope(service, &catalog, &request.keyspace)?;
+    let authorized = scope
+        .permissions
+        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+    let moment = request
         .moment
         .as_ref()
-        .ok_or_else(|| Failure::missing("moment"))?;
+        .ok_or_else(|| ApiError::missing("moment"))?;
     let keyspace = scope.keyspace.id;
-    let ask = |shard: u16| {
+    let call = |shard: u16| {
         let shard = ShardId(shard);
-        let nothing = Changed {
+        let empty_query = BackupQuery {
             shard,
             since: None,
             from: Bytes::new(),
-            want: Want::Nothing,
+            selection: BackupSelection::KeepAlive,
         };
         let read = Read {
             keyspace,
-            level: level_of(&scope, moment, shard)?,
-            query: Query::Changed(nothing),
+            level: read_level_at(&scope, moment, shard)?,
+            query: Query::BackupDelta(empty_query),
             session: None,
         };
-        Ok(Ask {
-            kind: Kind::View,
+        Ok(CoreCall {
+            kind: RequestKind::View,
             keyspace,
             shard,
             request: Request::Read(read),
-            verdict,
+            authorized,
         })
     };
     let shards = (0..scope.keyspace.shards).filter(|_| !moment.view.is_empty());
-    let asks: Result<Vec<Ask>, Failure> = shards.map(ask).collect();
-    for kept in service.calls.ask(asks?, caller.timeout).await {
-        kept.map_err(Failure::from_core)?;
+    let requests: Result<Vec<CoreCall>, ApiError> = shards.map(call).collect();
+    for result in service.calls.call_all(requests?, ctx.timeout).await {
+        result.map_err(ApiError::from_core)?;
     }
     Ok(kv::PartsKeepResponse {})
 }
 
 /// Returns the read level that reads `shard` at the read point `moment`. Fails if the read point
 /// does not match the keyspace or this zone.
-pub(super) fn level_of(
+pub(super) fn read_level_at(
     scope: &Scope<'_>,
     moment: &kv::Moment,
     shard: ShardId,
-) -> Result<ReadLevel, Failure> {
+) -> Result<ReadLevel, ApiError> {
     let keyspace = scope.keyspace;
-    let is_alike =
+    let is_same_layout =
         moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
-    if !is_alike || shard.0 >= keyspace.shards {
+    if !is_same_layout || shard.0 >= keyspace.shards {
         let message = format!(
             "this parallel read (a scan split into parts) does not match keyspace {}: it was started on another keyspace or with a \
              different number of shards. Start the read again",
             keyspace.name
         );
-        return Err(Failure::invalid("BAD_TOKEN", message));
+        return Err(ApiError::invalid("BAD_TOKEN", message));
     }
     if moment.view.is_empty() && moment.generation == 0 {
         return Ok(ReadLevel::Eventual);
@@ -176,13 +178,13 @@ pub(super) fn level_of(
             "this parallel read was started in zone {}; read all its parts from nodes in that zone",
             moment.zone
         );
-        return Err(Failure::invalid("BAD_TOKEN", message));
+        return Err(ApiError::invalid("BAD_TOKEN", message));
     }
     if moment.keyspace != keyspace.id.0 {
-        return Err(Failure::moment_lost("the keyspace was altered"));
+        return Err(ApiError::read_point_lost("the keyspace was altered"));
     }
     match moment.generation {
-        0 => views::level_of(&scope.view(&moment.view)?, shard),
+        0 => views::read_level_for(&scope.open_view_token(&moment.view)?, shard),
         generation => Ok(ReadLevel::Mirror { generation }),
     }
 }

@@ -10,63 +10,65 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::convert::Failure;
+use crate::convert::ApiError;
 use crate::limits::PART_PAGES_MAX;
 
 /// The concurrency and rate limits that all parallel reads on a node share.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     bytes_per_s: u64,
     pages: Semaphore,
     /// The earliest time at which the next page may be read, given the cost of all previous pages.
-    paid: Mutex<Instant>,
+    next_allowed: Mutex<Instant>,
 }
 
 /// A permit to read one page.
-pub(super) struct Turn<'a> {
-    pace: &'a Pace,
-    began: Instant,
+pub(super) struct Permit<'a> {
+    limiter: &'a RateLimiter,
+    started: Instant,
     _page: SemaphorePermit<'a>,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(bytes_per_s: u64) -> Self {
         assert!(bytes_per_s > 0, "parts_bytes_per_s must be positive");
         Self {
             bytes_per_s,
             pages: Semaphore::new(PART_PAGES_MAX),
-            paid: Mutex::new(Instant::now()),
+            next_allowed: Mutex::new(Instant::now()),
         }
     }
 
     /// Waits at most `wait` for a permit to read one page. Waiters are served in FIFO order.
-    pub(super) async fn turn(&self, wait: Duration) -> Result<Turn<'_>, Failure> {
+    pub(super) async fn acquire(&self, wait: Duration) -> Result<Permit<'_>, ApiError> {
         let waited = timeout(wait, async {
             let page = self.pages.acquire().await.ok()?;
-            let paid = *self.paid();
-            if paid > Instant::now() {
-                sleep_until(paid).await;
+            let next_allowed = *self.lock_next_allowed();
+            if next_allowed > Instant::now() {
+                sleep_until(next_allowed).await;
             }
             Some(page)
         });
         let page = waited.await.ok().flatten();
-        Ok(Turn {
-            _page: page.ok_or_else(|| Failure::readers_wait(self.bytes_per_s))?,
-            pace: self,
-            began: Instant::now(),
+        Ok(Permit {
+            _page: page.ok_or_else(|| ApiError::readers_throttled(self.bytes_per_s))?,
+            limiter: self,
+            started: Instant::now(),
         })
     }
 
-    fn paid(&self) -> MutexGuard<'_, Instant> {
-        self.paid.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_next_allowed(&self) -> MutexGuard<'_, Instant> {
+        self.next_allowed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Turn<'_> {
-    pub(super) fn took(self, bytes: usize) {
-        let cost = Duration::from_secs_f64(bytes as f64 / self.pace.bytes_per_s as f64);
-        let mut paid = self.pace.paid();
-        *paid = self.began.max(*paid) + cost;
+impl Permit<'_> {
+    pub(super) fn charge(self, bytes: usize) {
+        let cost = Duration::from_secs_f64(bytes as f64 / self.limiter.bytes_per_s as f64);
+        let mut next_allowed = self.limiter.lock_next_allowed();
+        *next_allowed = self.started.max(*next_allowed) + cost;
     }
 }
 
@@ -77,22 +79,22 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     #[tokio::test(start_paused = true)]
-    async fn many_readers_together_take_what_one_may_however_long_nobody_has_read() {
-        let pace = Pace::new(1000);
+    async fn readers_share_one_rate_limit_and_idle_time_gives_no_credit() {
+        let limiter = RateLimiter::new(1000);
         tokio::time::advance(MINUTE).await;
-        let began = Instant::now();
-        let read = async |_| pace.turn(MINUTE).await.unwrap().took(1000);
+        let started = Instant::now();
+        let read = async |_| limiter.acquire(MINUTE).await.unwrap().charge(1000);
         futures::future::join_all((0..20).map(read)).await;
-        drop(pace.turn(MINUTE).await.unwrap());
-        assert_eq!(began.elapsed().as_secs(), 20);
+        drop(limiter.acquire(MINUTE).await.unwrap());
+        assert_eq!(started.elapsed().as_secs(), 20);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_would_wait_too_long_is_told_to_ask_again() {
-        let pace = Pace::new(1);
-        pace.turn(MINUTE).await.unwrap().took(100);
-        let refused = pace.turn(MINUTE).await.err().unwrap();
-        assert_eq!(refused.reason(), "RATE_LIMITED");
-        assert!(pace.turn(MINUTE).await.is_ok());
+    async fn reader_that_would_wait_too_long_is_rate_limited() {
+        let limiter = RateLimiter::new(1);
+        limiter.acquire(MINUTE).await.unwrap().charge(100);
+        let error = limiter.acquire(MINUTE).await.err().unwrap();
+        assert_eq!(error.reason(), "RATE_LIMITED");
+        assert!(limiter.acquire(MINUTE).await.is_ok());
     }
 }

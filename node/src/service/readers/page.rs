@@ -2,55 +2,55 @@
 //! the metadata that only writers need.
 
 use bytes::Bytes;
-use meridian_causal::{Sameness, SiblingSet, Version};
+use meridian_causal::{SiblingDedup, SiblingSet, Version};
 use meridian_core::Error;
-use meridian_core::api::request::{Answer, Filter, Query, Read, ReadLevel, Request, Response};
-use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::catalog::users::Right;
+use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, SCAN_KEYS_MAX};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::caller::Caller;
-use super::moment::level_of;
-use super::pace::Pace;
-use crate::access::What;
-use crate::calls::Ask;
-use crate::convert::Failure;
+use super::caller::ReaderCall;
+use super::moment::read_level_at;
+use super::pace::RateLimiter;
+use crate::access::Resource;
+use crate::calls::CoreCall;
+use crate::convert::ApiError;
 use crate::convert::scope::Scope;
-use crate::cores::Kind;
-use crate::limits::PART_ROW_BYTES;
+use crate::cores::RequestKind;
+use crate::limits::PART_ROW_OVERHEAD_BYTES;
 use crate::service::KvService;
-use crate::service::scan::end_of;
-use crate::service::size::{ENVELOPE_BYTES, Page};
+use crate::service::scan::range_end;
+use crate::service::size::{ENVELOPE_BYTES, PageBudget};
 
-type Keys = Vec<(Bytes, SiblingSet)>;
+type ScannedKeys = Vec<(Bytes, SiblingSet)>;
 
-pub(super) async fn read(
+pub(super) async fn read_page(
     service: &KvService,
-    pace: &Pace,
-    caller: &Caller,
-    asked: &kv::PartReadRequest,
-) -> Result<kv::PartReadResponse, Failure> {
+    limiter: &RateLimiter,
+    ctx: &ReaderCall,
+    request: &kv::PartReadRequest,
+) -> Result<kv::PartReadResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
-    let Some((ask, level)) = ask(&scope, asked)? else {
+    let scope = ctx.scope(service, &catalog, &request.keyspace)?;
+    let Some((call, level)) = shard_request(&scope, request)? else {
         return Ok(kv::PartReadResponse::default());
     };
-    let turn = pace.turn(caller.timeout / 2).await?;
-    let answer = service.calls.ask_one(ask, caller.timeout / 2).await;
-    let Response::Read(answer) = answer.map_err(|error| failure(&scope, level, error))? else {
-        return Err(Failure::unexpected_answer());
+    let permit = limiter.acquire(ctx.timeout / 2).await?;
+    let result = service.calls.call(call, ctx.timeout / 2).await;
+    let Response::Read(result) = result.map_err(|error| to_api_error(&scope, level, error))? else {
+        return Err(ApiError::unexpected_response());
     };
-    let Answer::Page { keys, more } = answer.unwrapped() else {
-        return Err(Failure::unexpected_answer());
+    let ReadResult::Page { keys, more } = result.without_mirror_stamp() else {
+        return Err(ApiError::unexpected_response());
     };
-    let read = keys.len() * PART_ROW_BYTES;
-    let room = Page::new(caller.answer_bytes_max, KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES);
-    let page = page_of(keys, more, scope.shows(), room);
-    turn.took(read + page.encoded_len());
-    Ok(if asked.keys_only {
+    let row_cost = keys.len() * PART_ROW_OVERHEAD_BYTES;
+    let budget = PageBudget::new(ctx.size_limit, KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES);
+    let page = build_page(keys, more, scope.conflict_policy(), budget);
+    permit.charge(row_cost + page.encoded_len());
+    Ok(if request.keys_only {
         without_values(page)
     } else {
         page
@@ -58,20 +58,20 @@ pub(super) async fn read(
 }
 
 /// Authorizes the read, and builds the request to the shard. Returns `None` if the range is empty.
-fn ask(
+fn shard_request(
     scope: &Scope<'_>,
-    asked: &kv::PartReadRequest,
-) -> Result<Option<(Ask, ReadLevel)>, Failure> {
-    let from = asked.from.clone().max(asked.prefix.clone());
-    let to = end_of(&asked.prefix, &asked.to);
-    let range = What::Range(scope.keyspace, (&from, to.as_deref()));
-    let verdict = scope.rights.judge(Right::Read, range)?;
-    let moment = asked
+    request: &kv::PartReadRequest,
+) -> Result<Option<(CoreCall, ReadLevel)>, ApiError> {
+    let from = request.from.clone().max(request.prefix.clone());
+    let to = range_end(&request.prefix, &request.to);
+    let range = Resource::Range(scope.keyspace, (&from, to.as_deref()));
+    let authorized = scope.permissions.authorize(Permission::Read, range)?;
+    let moment = request
         .moment
         .as_ref()
-        .ok_or_else(|| Failure::missing("moment"))?;
-    let shard = ShardId(u16::try_from(asked.shard).unwrap_or(u16::MAX));
-    let (keyspace, level) = (scope.keyspace.id, level_of(scope, moment, shard)?);
+        .ok_or_else(|| ApiError::missing("moment"))?;
+    let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
+    let (keyspace, level) = (scope.keyspace.id, read_level_at(scope, moment, shard)?);
     if to.as_ref().is_some_and(|to| *to <= from) {
         return Ok(None);
     }
@@ -91,40 +91,47 @@ fn ask(
         query,
         session: None,
     };
-    let ask = Ask {
-        kind: Kind::Page,
+    let call = CoreCall {
+        kind: RequestKind::Scan,
         keyspace,
         shard,
         request: Request::Read(read),
-        verdict,
+        authorized,
     };
-    Ok(Some((ask, level)))
+    Ok(Some((call, level)))
 }
 
-fn failure(scope: &Scope<'_>, level: ReadLevel, error: Error) -> Failure {
+fn to_api_error(scope: &Scope<'_>, level: ReadLevel, error: Error) -> ApiError {
     if error == Error::ViewLost {
-        Failure::moment_lost(
+        ApiError::read_point_lost(
             "it was closed, it was not renewed for 30 s, or a node that held it restarted or is low on disk space",
         )
     } else if matches!(
         (level, &error),
         (ReadLevel::Mirror { .. }, Error::Stale { .. })
     ) {
-        Failure::moment_lost("the mirror has replaced it, and keeps only its two latest snapshots")
+        ApiError::read_point_lost(
+            "the mirror has replaced it, and keeps only its two latest snapshots",
+        )
     } else {
-        Failure::named(error, scope.catalog)
+        ApiError::from_core_with_names(error, scope.catalog)
     }
 }
 
-fn page_of(keys: Keys, more: bool, shows: Conflicts, mut room: Page) -> kv::PartReadResponse {
+fn build_page(
+    keys: ScannedKeys,
+    more: bool,
+    policy: ConflictPolicy,
+    mut budget: PageBudget,
+) -> kv::PartReadResponse {
     let last = keys.last().filter(|_| more);
     let mut next = last.map(|(key, _)| Bytes::from([key, &[0][..]].concat()));
     let mut rows = Vec::with_capacity(keys.len());
     for (key, set) in keys {
         let before = rows.len();
-        rows_of(&key, &shows.read(&set), &mut rows);
+        push_rows(&key, &policy.read(&set), &mut rows);
         let bytes = rows.iter().skip(before).map(kv::Row::encoded_len).sum();
-        if !room.takes(bytes) {
+        if !budget.try_add(bytes) {
             rows.truncate(before);
             next = Some(key);
             break;
@@ -134,8 +141,8 @@ fn page_of(keys: Keys, more: bool, shows: Conflicts, mut room: Page) -> kv::Part
     kv::PartReadResponse { rows, next }
 }
 
-fn rows_of(key: &Bytes, set: &SiblingSet, rows: &mut Vec<kv::Row>) {
-    let versions = set.versions_by(Sameness::Content);
+fn push_rows(key: &Bytes, set: &SiblingSet, rows: &mut Vec<kv::Row>) {
+    let versions = set.versions_by(SiblingDedup::Content);
     let time = |version: &Version<'_>| {
         version
             .newest()

@@ -21,42 +21,44 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use meridian_core::Error;
-use meridian_core::api::clearance::Clearance;
-use meridian_core::catalog::users::Right;
+use meridian_core::api::clearance::StoreValidity;
+use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
-use meridian_core::reads::changes::{self, Change, Changes, PageLimits, Position, Selection};
+use meridian_core::reads::changes::{
+    self, Change, ChangePosition, PageLimits, Selection, WatchResult,
+};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 use tonic::Status;
 
 use super::KvService;
-use super::size::{ENVELOPE_BYTES, Page};
-use crate::access::{Bearer, Rights, What, while_allowed};
-use crate::convert::Failure;
+use super::size::{ENVELOPE_BYTES, PageBudget};
+use crate::access::{Permissions, Principal, Resource, while_authorized};
+use crate::convert::ApiError;
 use crate::convert::operations::check_key;
 use crate::convert::revisions::{self, Positions};
 use crate::convert::scope::Scope;
 use crate::limits::{
-    PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES, WATCH_SILENCE,
-    WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
+    PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
+    WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
 use crate::watched::Registration;
-use outlet::Inlet;
+use outlet::EventSender;
 
 pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
 /// Maximum number of shards that are read in one batch. It bounds the memory that one watcher uses.
-const SHARDS_AT_ONCE: usize = 8;
+const SHARDS_PER_READ: usize = 8;
 
-const PAGE: PageLimits = PageLimits {
+const PAGE_LIMITS: PageLimits = PageLimits {
     changes: WATCH_PAGE_CHANGES,
     bytes: WATCH_PAGE_BYTES,
 };
 
 /// The state of one watcher's task.
-struct Watching {
+struct WatchTask {
     service: KvService,
     catalog: Arc<Catalog>,
     keyspace: KeyspaceId,
@@ -64,20 +66,20 @@ struct Watching {
     selection: Selection,
     positions: Positions,
     registration: Registration,
-    inlet: Inlet,
+    sender: EventSender,
     /// The number of changes to unwatched keys since the client was last sent a revision.
     skipped: u64,
 }
 
 impl KvService {
     /// Authorizes and registers a watch, spawns its task, and returns the stream of responses.
-    pub(super) async fn watch_on(
+    pub(super) async fn serve_watch(
         &self,
         request: kv::WatchRequest,
-        bearer: Option<Bearer>,
-    ) -> Result<WatchStream, Failure> {
+        principal: Option<Principal>,
+    ) -> Result<WatchStream, ApiError> {
         self.admit()?;
-        let bearer = bearer.ok_or_else(Failure::login_failed)?;
+        let principal = principal.ok_or_else(ApiError::login_failed)?;
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
             &catalog,
@@ -85,26 +87,26 @@ impl KvService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let selection = selection(request.keys)?;
-        let judge = judgement(scope.keyspace, &selection);
-        judge(&bearer.rights())?;
-        let shards = shards_of(&scope, &selection);
+        let selection = selection_from_wire(request.keys)?;
+        let check = permission_check(scope.keyspace, &selection);
+        check(&principal.permissions())?;
+        let shards = watched_shards(&scope, &selection);
         let keyspace = scope.keyspace.id;
         let registration = self
             .calls
             .shared
-            .watched
+            .change_notifier
             .register(keyspace, shards.clone(), WATCHERS_MAX)
-            .ok_or_else(|| Failure::too_many_watchers(WATCHERS_MAX))?;
-        let groups = self.groups_of(&catalog, keyspace, &shards)?;
-        let present = self.present(groups.clone()).await?;
+            .ok_or_else(|| ApiError::too_many_watchers(WATCHERS_MAX))?;
+        let groups = self.serving_groups(&catalog, keyspace, &shards)?;
+        let current = self.current_positions(groups.clone()).await?;
         let positions = if request.from.is_empty() {
-            present
+            current
         } else {
             revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
         };
-        let (inlet, outlet) = outlet::queue(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
-        let watching = Watching {
+        let (sender, receiver) = outlet::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
+        let task = WatchTask {
             service: self.clone(),
             catalog: Arc::clone(&catalog),
             keyspace,
@@ -112,81 +114,86 @@ impl KvService {
             selection,
             positions,
             registration,
-            inlet,
+            sender,
             skipped: 0,
         };
-        let stream = outlet.stream(watching.run());
-        Ok(while_allowed(bearer, stream, judge))
+        let stream = receiver.into_stream(task.run());
+        Ok(while_authorized(principal, stream, check))
     }
 
     /// Returns the group that serves each of `shards` in this zone.
-    pub(super) fn groups_of(
+    pub(super) fn serving_groups(
         &self,
         catalog: &Catalog,
         keyspace: KeyspaceId,
         shards: &BTreeSet<ShardId>,
-    ) -> Result<BTreeMap<ShardId, GroupId>, Failure> {
+    ) -> Result<BTreeMap<ShardId, GroupId>, ApiError> {
         let zone = self.calls.shared.zone;
         let group = |shard: &ShardId| {
-            let record = catalog.serving(keyspace, *shard, zone);
-            let record = record.ok_or_else(|| Failure::no_replica(*shard))?;
+            let record = catalog.serving_group(keyspace, *shard, zone);
+            let record = record.ok_or_else(|| ApiError::no_replica(*shard))?;
             Ok((*shard, record.id))
         };
         shards.iter().map(group).collect()
     }
 
     /// Returns the current position of each shard's local replica.
-    pub(super) async fn present(
+    pub(super) async fn current_positions(
         &self,
         groups: BTreeMap<ShardId, GroupId>,
-    ) -> Result<Positions, Failure> {
+    ) -> Result<Positions, ApiError> {
         let engine = self.engine.clone();
-        let read = move || -> Result<Positions, Failure> {
-            let view = engine.0.view().map_err(from_store)?;
+        let read = move || -> Result<Positions, ApiError> {
+            let view = engine.0.view().map_err(storage_error)?;
             let position = |(shard, group)| {
-                let present = changes::present(&*view, group).map_err(Failure::from_core)?;
-                let present = present.ok_or_else(|| Failure::no_replica(shard))?;
-                Ok((shard, present))
+                let current =
+                    changes::current_position(&*view, group).map_err(ApiError::from_core)?;
+                let current = current.ok_or_else(|| ApiError::no_replica(shard))?;
+                Ok((shard, current))
             };
             groups.into_iter().map(position).collect()
         };
-        off_thread(read).await?
+        run_blocking(read).await?
     }
 }
 
-impl Watching {
+impl WatchTask {
     /// Runs the watch until it fails, and returns the error. A watch never completes successfully.
-    async fn run(mut self) -> Failure {
+    async fn run(mut self) -> ApiError {
         let shared = Arc::clone(&self.service.calls.shared);
-        let (mut closing, mut clearance) = (shared.watch_closing(), shared.watch_clearance());
-        let withheld = async {
-            drop(clearance.wait_for(|found| *found != Clearance::Given).await);
-            shared.withheld().unwrap_or_default()
+        let (mut closing, mut validity) = (shared.watch_closing(), shared.watch_store_validity());
+        let invalidated = async {
+            drop(
+                validity
+                    .wait_for(|found| *found != StoreValidity::Valid)
+                    .await,
+            );
+            shared.invalid_store_reason().unwrap_or_default()
         };
         tokio::select! {
-            ended = self.follow() => match ended {
-                Err(failure) => failure,
+            ended = self.stream_changes() => match ended {
+                Err(error) => error,
                 Ok(never) => match never {},
             },
-            _ = closing.wait_for(|closing| *closing) => Failure::draining(),
-            reason = withheld => Failure::withheld(reason),
+            _ = closing.wait_for(|closing| *closing) => ApiError::draining(),
+            reason = invalidated => ApiError::not_admitted(reason),
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, Failure> {
-        self.tell(Vec::new()).await?;
+    async fn stream_changes(&mut self) -> Result<Infallible, ApiError> {
+        self.send_events(Vec::new()).await?;
         let mut behind = BTreeSet::new();
         loop {
             let changed = if behind.is_empty() {
-                self.wait(WATCH_SILENCE).await
+                self.wait_for_changes(WATCH_PROGRESS_INTERVAL).await
             } else {
-                self.registration.taken()
+                self.registration.take_changed()
             };
             behind.extend(changed);
-            self.refresh()?;
-            let now: Vec<ShardId> = behind.iter().copied().take(SHARDS_AT_ONCE).collect();
-            for (shard, page) in self.read(now).await? {
-                if !self.show(shard, page).await? {
+            self.refresh_catalog()?;
+            let batch: Vec<ShardId> = behind.iter().copied().take(SHARDS_PER_READ).collect();
+            for (shard, page) in self.read_pages(batch).await? {
+                if !self.send_page(shard, page).await? {
                     behind.remove(&shard);
                 }
             }
@@ -198,19 +205,21 @@ impl Watching {
     /// If nothing changes for `idle_timeout`, this sends the client its current revision, unless
     /// the queue is full. It then returns all shards, so that a missed notification cannot hide a
     /// change for long.
-    async fn wait(&mut self, silence: Duration) -> BTreeSet<ShardId> {
-        if let Ok(changed) = tokio::time::timeout(silence, self.registration.take()).await {
+    async fn wait_for_changes(&mut self, idle_timeout: Duration) -> BTreeSet<ShardId> {
+        if let Ok(changed) =
+            tokio::time::timeout(idle_timeout, self.registration.wait_for_change()).await
+        {
             return changed;
         }
         if let Ok(revision) = self.revision() {
-            self.inlet.offer(self.message(Vec::new(), revision));
+            self.sender.send_or_drop(self.message(Vec::new(), revision));
         }
         self.groups.keys().copied().collect()
     }
 
     /// Switches to the latest catalog, in which the keyspace may have been deleted or a group
     /// recreated.
-    fn refresh(&mut self) -> Result<(), Failure> {
+    fn refresh_catalog(&mut self) -> Result<(), ApiError> {
         let catalog = self.service.calls.shared.catalog();
         if catalog.revision == self.catalog.revision {
             return Ok(());
@@ -220,91 +229,94 @@ impl Watching {
         let shards = self.groups.keys().copied().collect();
         self.groups = self
             .service
-            .groups_of(&self.catalog, self.keyspace, &shards)?;
+            .serving_groups(&self.catalog, self.keyspace, &shards)?;
         Ok(())
     }
 
-    fn scope(&self) -> Result<Scope<'_>, Failure> {
+    fn scope(&self) -> Result<Scope<'_>, ApiError> {
         let keyspace = self.catalog.keyspaces.get(&self.keyspace);
         Ok(Scope {
             catalog: &self.catalog,
-            keyspace: keyspace.ok_or_else(|| Failure::from_core(Error::KeyspaceNotFound))?,
+            keyspace: keyspace.ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound))?,
             zone: self.service.calls.shared.zone,
             times: self.service.calls.shared.clock.times(),
-            rights: Rights::nothing(),
+            permissions: Permissions::none(),
         })
     }
 
     /// Reads the next page of changes of each of `shards`, all from one snapshot of the store.
-    async fn read(&self, shards: Vec<ShardId>) -> Result<Vec<(ShardId, Changes)>, Failure> {
-        let place = |shard: ShardId| {
-            let (group, at) = (self.groups.get(&shard)?, self.positions.get(&shard)?);
-            Some((shard, *group, *at))
+    async fn read_pages(
+        &self,
+        shards: Vec<ShardId>,
+    ) -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
+        let cursor = |shard: ShardId| {
+            let (group, position) = (self.groups.get(&shard)?, self.positions.get(&shard)?);
+            Some((shard, *group, *position))
         };
-        let places: Vec<(ShardId, GroupId, Position)> =
-            shards.into_iter().filter_map(place).collect();
+        let cursors: Vec<(ShardId, GroupId, ChangePosition)> =
+            shards.into_iter().filter_map(cursor).collect();
         let (engine, selection) = (self.service.engine.clone(), self.selection.clone());
-        let read = move || -> Result<Vec<(ShardId, Changes)>, Failure> {
-            let view = engine.0.view().map_err(from_store)?;
-            let page = |(shard, group, at)| {
-                let page = changes::page(&*view, group, at, &selection, PAGE);
-                page.map(|page| (shard, page)).map_err(Failure::from_core)
+        let read = move || -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
+            let view = engine.0.view().map_err(storage_error)?;
+            let page = |(shard, group, position)| {
+                let page = changes::read_page(&*view, group, position, &selection, PAGE_LIMITS);
+                page.map(|page| (shard, page)).map_err(ApiError::from_core)
             };
-            places.into_iter().map(page).collect()
+            cursors.into_iter().map(page).collect()
         };
-        off_thread(read).await?
+        run_blocking(read).await?
     }
 
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
-    async fn show(&mut self, shard: ShardId, page: Changes) -> Result<bool, Failure> {
+    async fn send_page(&mut self, shard: ShardId, page: WatchResult) -> Result<bool, ApiError> {
         match page {
-            Changes::Page {
+            WatchResult::Page {
                 changes,
                 through,
                 more,
             } => {
                 let before = self.positions.get(&shard).copied().unwrap_or_default();
                 let passed = through.change.saturating_sub(before.change);
-                let events = self.events(shard, through.incarnation, changes)?;
+                let events = self.to_events(shard, through.incarnation, changes)?;
                 self.positions.insert(shard, through);
                 if events.is_empty() {
                     self.skipped = self.skipped.saturating_add(passed);
                 }
                 if !events.is_empty() || self.skipped > WATCH_SKIPPED_MAX {
-                    self.tell(events).await?;
+                    self.send_events(events).await?;
                 }
                 Ok(more)
             }
-            Changes::Compacted(_) => Err(Failure::compacted()),
-            Changes::Absent => Err(Failure::no_replica(shard)),
+            WatchResult::Compacted(_) => Err(ApiError::compacted()),
+            WatchResult::NoReplica => Err(ApiError::no_replica(shard)),
         }
     }
 
     /// Converts one shard's changes to events and advances the shard's position. Each event carries
     /// the revision that follows it.
-    fn events(
+    fn to_events(
         &mut self,
         shard: ShardId,
         incarnation: u32,
         changes: Vec<Change>,
-    ) -> Result<Vec<kv::WatchEvent>, Failure> {
+    ) -> Result<Vec<kv::WatchEvent>, ApiError> {
         let mut events = Vec::with_capacity(changes.len());
         for change in changes {
             let number = change.number;
             self.positions.insert(
                 shard,
-                Position {
+                ChangePosition {
                     incarnation,
                     change: number,
                 },
             );
             let revision = self.revision()?;
-            events.push(self.scope()?.event(change, revision));
+            events.push(self.scope()?.watch_event(change, revision));
         }
         Ok(events)
     }
 
-    fn revision(&self) -> Result<Bytes, Failure> {
+    fn revision(&self) -> Result<Bytes, ApiError> {
         let zone = self.service.calls.shared.zone;
         Ok(revisions::seal(&self.scope()?, zone, &self.positions))
     }
@@ -317,51 +329,48 @@ impl Watching {
         }
     }
 
-    async fn tell(&mut self, events: Vec<kv::WatchEvent>) -> Result<(), Failure> {
+    async fn send_events(&mut self, events: Vec<kv::WatchEvent>) -> Result<(), ApiError> {
         self.skipped = 0;
-        let mut parts = parts(events);
-        let last = parts.pop().unwrap_or_default();
-        for part in parts {
-            let through = part.last().map(|event| event.revision.clone());
-            let message = self.message(part, through.unwrap_or_default());
-            self.inlet.send(message).await?;
+        let mut batches = split_into_batches(events);
+        let last = batches.pop().unwrap_or_default();
+        for batch in batches {
+            let through = batch.last().map(|event| event.revision.clone());
+            let message = self.message(batch, through.unwrap_or_default());
+            self.sender.send(message).await?;
         }
         let message = self.message(last, self.revision()?);
-        self.inlet.send(message).await
+        self.sender.send(message).await
     }
 }
 
 /// Splits `events`, in order, into batches that each fit in one message. Always returns at least
 /// one batch.
-fn parts(events: Vec<kv::WatchEvent>) -> Vec<Vec<kv::WatchEvent>> {
-    let (mut parts, mut part) = (Vec::new(), Vec::new());
-    let empty = || Page::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
-    let mut page = empty();
+fn split_into_batches(events: Vec<kv::WatchEvent>) -> Vec<Vec<kv::WatchEvent>> {
+    let (mut batches, mut batch) = (Vec::new(), Vec::new());
+    let new_budget = || PageBudget::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
+    let mut budget = new_budget();
     for event in events {
         let bytes = event.encoded_len();
-        if !page.takes(bytes) {
-            parts.push(std::mem::take(&mut part));
-            page = empty();
-            page.takes(bytes);
+        if !budget.try_add(bytes) {
+            batches.push(std::mem::take(&mut batch));
+            budget = new_budget();
+            budget.try_add(bytes);
         }
-        part.push(event);
+        batch.push(event);
     }
-    parts.push(part);
-    parts
+    batches.push(batch);
+    batches
 }
 
-fn selection(keys: Option<kv::watch_request::Keys>) -> Result<Selection, Failure> {
+fn selection_from_wire(keys: Option<kv::watch_request::Keys>) -> Result<Selection, ApiError> {
     use kv::watch_request::Keys;
     match keys {
         Some(Keys::Key(key)) => check_key(&key).map(|()| Selection::Key(key)),
-        Some(Keys::Prefix(prefix)) if prefix.len() > KEY_SIZE_BYTES_MAX => Err(Failure::too_large(
-            "KEY_TOO_LARGE",
-            "prefix",
-            prefix.len(),
-            KEY_SIZE_BYTES_MAX,
-        )),
+        Some(Keys::Prefix(prefix)) if prefix.len() > KEY_SIZE_BYTES_MAX => Err(
+            ApiError::too_large("KEY_TOO_LARGE", "prefix", prefix.len(), KEY_SIZE_BYTES_MAX),
+        ),
         Some(Keys::Prefix(prefix)) => Ok(Selection::Prefix(prefix)),
-        None => Err(Failure::invalid(
+        None => Err(ApiError::invalid(
             "INVALID_ARGUMENT",
             "a watch must specify a key or a prefix",
         )),
@@ -370,46 +379,46 @@ fn selection(keys: Option<kv::watch_request::Keys>) -> Result<Selection, Failure
 
 /// Returns a function that checks whether a set of permissions allows reading the watched keys. It
 /// is called when the watch starts, and for as long as the watch runs.
-fn judgement(
+fn permission_check(
     keyspace: &Keyspace,
     selection: &Selection,
-) -> impl Fn(&Rights) -> Result<(), Failure> + Send + 'static {
+) -> impl Fn(&Permissions) -> Result<(), ApiError> + Send + 'static {
     let (lineage, name) = (keyspace.lineage, &keyspace.name);
     // Authorization needs only the keyspace's name and lineage. A watch can outlive the keyspace's
     // groups.
     let keyspace = Keyspace::new(lineage, name, keyspace.shards, keyspace.policy.clone());
-    let ends = match selection {
+    let range_end = match selection {
         Selection::Key(_) => Vec::new(),
         Selection::Prefix(prefix) => meridian_storage::prefix_end(prefix),
     };
     let selection = selection.clone();
-    move |rights| {
-        let what = match &selection {
-            Selection::Key(key) => What::Key(&keyspace, key),
-            Selection::Prefix(prefix) => What::Range(&keyspace, (prefix, Some(&ends))),
+    move |permissions| {
+        let resource = match &selection {
+            Selection::Key(key) => Resource::Key(&keyspace, key),
+            Selection::Prefix(prefix) => Resource::Range(&keyspace, (prefix, Some(&range_end))),
         };
-        rights.judge(Right::Read, what).map(drop)
+        permissions.authorize(Permission::Read, resource).map(drop)
     }
 }
 
-fn shards_of(scope: &Scope<'_>, selection: &Selection) -> BTreeSet<ShardId> {
+fn watched_shards(scope: &Scope<'_>, selection: &Selection) -> BTreeSet<ShardId> {
     match selection {
         Selection::Key(key) => BTreeSet::from([scope.keyspace.shard_of(key)]),
         Selection::Prefix(_) => (0..scope.keyspace.shards).map(ShardId).collect(),
     }
 }
 
-fn from_store(error: meridian_storage::StorageError) -> Failure {
-    Failure::from_core(error.into())
+fn storage_error(error: meridian_storage::StorageError) -> ApiError {
+    ApiError::from_core(error.into())
 }
 
-async fn off_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Failure> {
+) -> Result<T, ApiError> {
     match tokio::task::spawn_blocking(read).await {
         Ok(read) => Ok(read),
         // The blocking thread pool is shutting down with the process.
-        Err(_) => Err(Failure::draining()),
+        Err(_) => Err(ApiError::draining()),
     }
 }
 
@@ -418,16 +427,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_go_in_messages_that_every_client_takes_and_in_their_order() {
+    fn events_are_split_in_order_into_messages_within_the_size_limit() {
         let event = |n: usize| kv::WatchEvent {
             key: vec![0; n].into(),
             value: vec![0; 1 << 20].into(),
             ..kv::WatchEvent::default()
         };
-        let parts = parts((1..=7).map(event).collect());
-        let keys = |part: &Vec<kv::WatchEvent>| part.iter().map(|event| event.key.len()).collect();
-        let keys: Vec<Vec<usize>> = parts.iter().map(keys).collect();
+        let batches = split_into_batches((1..=7).map(event).collect());
+        let keys =
+            |batch: &Vec<kv::WatchEvent>| batch.iter().map(|event| event.key.len()).collect();
+        let keys: Vec<Vec<usize>> = batches.iter().map(keys).collect();
         assert_eq!(keys, [vec![1, 2], vec![3, 4], vec![5, 6], vec![7]]);
-        assert_eq!(super::parts(Vec::new()), [Vec::new()]);
+        assert_eq!(super::split_into_batches(Vec::new()), [Vec::new()]);
     }
 }

@@ -10,79 +10,79 @@ use meridian_proto::kv::v1 as kv;
 use tokio::sync::{mpsc, oneshot};
 
 use super::WatchStream;
-use crate::convert::Failure;
+use crate::convert::ApiError;
 use crate::task::AbortOnDrop;
 
 /// The sending half of the queue, which the watcher's task owns.
-pub(super) struct Inlet {
+pub(super) struct EventSender {
     messages: mpsc::Sender<kv::WatchResponse>,
     timeout: Duration,
 }
 
 /// The receiving half of the queue, which becomes the response stream.
-pub(super) struct Outlet {
+pub(super) struct EventReceiver {
     messages: mpsc::Receiver<kv::WatchResponse>,
 }
 
 /// Creates a queue that holds at most `capacity` messages. A send fails if the queue stays full for
 /// `timeout`.
-pub(super) fn queue(messages: usize, timeout: Duration) -> (Inlet, Outlet) {
-    let (sender, receiver) = mpsc::channel(messages);
-    let inlet = Inlet {
+pub(super) fn bounded(capacity: usize, timeout: Duration) -> (EventSender, EventReceiver) {
+    let (sender, receiver) = mpsc::channel(capacity);
+    let event_sender = EventSender {
         messages: sender,
         timeout,
     };
-    (inlet, Outlet { messages: receiver })
+    (event_sender, EventReceiver { messages: receiver })
 }
 
-impl Inlet {
+impl EventSender {
     /// Queues a message, waiting for free capacity if necessary. Fails if the client consumes
     /// nothing within the timeout.
-    pub(super) async fn send(&self, message: kv::WatchResponse) -> Result<(), Failure> {
+    pub(super) async fn send(&self, message: kv::WatchResponse) -> Result<(), ApiError> {
         match tokio::time::timeout(self.timeout, self.messages.send(message)).await {
             Ok(Ok(())) => Ok(()),
             // The receiver has been dropped, so no client will see this error.
-            Ok(Err(_)) => Err(Failure::draining()),
-            Err(_) => Err(Failure::watch_too_slow(self.timeout)),
+            Ok(Err(_)) => Err(ApiError::draining()),
+            Err(_) => Err(ApiError::watch_too_slow(self.timeout)),
         }
     }
 
     /// Queues an optional message without waiting. The message is dropped if the queue is full.
-    pub(super) fn offer(&self, message: kv::WatchResponse) {
+    pub(super) fn send_or_drop(&self, message: kv::WatchResponse) {
         drop(self.messages.try_send(message));
     }
 }
 
-impl Outlet {
+impl EventReceiver {
     /// Spawns `task`, and returns a stream of the queued messages followed by the error with which
     /// the task ended. Dropping the stream aborts the task.
-    pub(super) fn stream(
+    pub(super) fn into_stream(
         self,
-        task: impl Future<Output = Failure> + Send + 'static,
+        task: impl Future<Output = ApiError> + Send + 'static,
     ) -> WatchStream {
-        let (reason, ended) = oneshot::channel();
+        let (error_sender, error_receiver) = oneshot::channel();
         let task = tokio::spawn(async move {
             // The stream may already have been dropped.
-            drop(reason.send(task.await));
+            drop(error_sender.send(task.await));
         });
-        let reading = Reading {
+        let state = StreamState {
             messages: self.messages,
-            ended: Some(ended),
+            end_error: Some(error_receiver),
             _task: AbortOnDrop(task),
         };
-        Box::pin(futures::stream::unfold(reading, |mut reading| async move {
-            let next = match reading.messages.recv().await {
+        Box::pin(futures::stream::unfold(state, |mut state| async move {
+            let next = match state.messages.recv().await {
                 Some(message) => Ok(message),
-                None => Err(reading.ended.take()?.await.ok()?.to_status()),
+                None => Err(state.end_error.take()?.await.ok()?.to_status()),
             };
-            Some((next, reading))
+            Some((next, state))
         }))
     }
 }
 
-struct Reading {
+struct StreamState {
     messages: mpsc::Receiver<kv::WatchResponse>,
-    ended: Option<oneshot::Receiver<Failure>>,
+    end_error: Option<oneshot::Receiver<ApiError>>,
     _task: AbortOnDrop,
 }
 
@@ -99,44 +99,47 @@ mod tests {
         }
     }
 
-    async fn fill(inlet: Inlet) -> Failure {
+    async fn fill(event_sender: EventSender) -> ApiError {
         for n in 0.. {
-            if let Err(failure) = inlet.send(message(n)).await {
-                return failure;
+            if let Err(error) = event_sender.send(message(n)).await {
+                return error;
             }
         }
-        Failure::draining()
+        ApiError::draining()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_that_takes_nothing_is_cut_off_after_what_was_queued_for_it() {
-        let (inlet, outlet) = queue(2, Duration::from_secs(10));
-        let mut stream = outlet.stream(fill(inlet));
+    async fn stalled_reader_gets_the_queued_messages_and_then_an_error() {
+        let (event_sender, event_receiver) = bounded(2, Duration::from_secs(10));
+        let mut stream = event_receiver.into_stream(fill(event_sender));
         let first = stream.next().await.unwrap().unwrap();
         assert_eq!(first, message(0));
         tokio::time::advance(Duration::from_secs(9)).await;
         assert_eq!(stream.next().await.unwrap().unwrap(), message(1));
         tokio::task::yield_now().await;
         tokio::time::sleep(Duration::from_secs(11)).await;
-        let mut left = Vec::new();
+        let mut remaining = Vec::new();
         let status = loop {
             match stream.next().await.unwrap() {
-                Ok(message) => left.push(message),
+                Ok(message) => remaining.push(message),
                 Err(status) => break status,
             }
         };
-        assert_eq!(left, [message(2), message(3)]);
+        assert_eq!(remaining, [message(2), message(3)]);
         assert_eq!(status.code(), Code::ResourceExhausted);
         assert!(stream.next().await.is_none());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_may_be_left_out_does_not_wait() {
-        let (inlet, outlet) = queue(1, Duration::from_secs(10));
-        inlet.offer(message(1));
-        inlet.offer(message(2));
-        drop(inlet);
-        let all: Vec<_> = outlet.stream(async { Failure::draining() }).collect().await;
+    async fn optional_message_is_dropped_when_the_queue_is_full() {
+        let (event_sender, event_receiver) = bounded(1, Duration::from_secs(10));
+        event_sender.send_or_drop(message(1));
+        event_sender.send_or_drop(message(2));
+        drop(event_sender);
+        let all: Vec<_> = event_receiver
+            .into_stream(async { ApiError::draining() })
+            .collect()
+            .await;
         assert_eq!(all.len(), 2, "{all:?}");
     }
 }

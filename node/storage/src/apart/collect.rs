@@ -27,44 +27,44 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use super::place::{self, Part, Place};
-use super::{ApartEngine, owners};
+use super::place::{self, ExternalValue, ValuePointer};
+use super::{ValueLogEngine, owners};
 use crate::{Batch, Durability, Read, StorageError};
 
 /// The number of newest sealed files that are collected only when they contain no live data. Logs
 /// still point to many of their values, so copying those values would be wasted work.
-const NEW_FILES: usize = 3;
+const YOUNG_FILES: usize = 3;
 
 /// The target bound on the ratio of total file size to live data, not counting a few of the newest
 /// files. A lower bound would cause values to be copied more often.
-const ROOM_FACTOR: u64 = 2;
+const SPACE_AMPLIFICATION_MAX: u64 = 2;
 
 /// The maximum number of records that are sampled to estimate the live data of a file.
-const ASKED: usize = 256;
+const SAMPLE_RECORDS_MAX: usize = 256;
 
 /// The number of records that are relocated at a time. Concurrent writes to these records are not
 /// blocked.
-const MOVED: usize = 64;
+const RELOCATE_CHUNK_RECORDS: usize = 64;
 
 /// The maximum number of damaged records that one GC call reads again. Each record can hold
 /// megabytes.
-const RECHECKED: usize = 32;
+const RECHECK_RECORDS_MAX: usize = 32;
 
 /// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
-struct Estimate {
-    alive_bytes: u64,
+struct LiveEstimate {
+    live_bytes: u64,
     /// The engine's write count when the estimate was made.
-    writes: u64,
+    write_count: u64,
 }
 
 /// The latest live-data estimate of each sealed value file, by file number.
 #[derive(Debug, Default)]
-pub(super) struct Collected {
-    files: Mutex<BTreeMap<u32, Estimate>>,
+pub(super) struct GcEstimates {
+    files: Mutex<BTreeMap<u32, LiveEstimate>>,
 }
 
-impl ApartEngine {
+impl ValueLogEngine {
     /// Runs one GC step, and returns `true` if there may be more work.
     ///
     /// The step refreshes the oldest estimate, and then collects the file with the least live data
@@ -73,25 +73,29 @@ impl ApartEngine {
     ///
     /// # Errors
     /// Returns disk errors. Work that was completed before the error remains valid.
-    pub fn collect(&self, is_short: bool, rest: &mut dyn FnMut()) -> Result<bool, StorageError> {
+    pub fn collect_garbage(
+        &self,
+        is_low_on_space: bool,
+        pause: &mut dyn FnMut(),
+    ) -> Result<bool, StorageError> {
         self.check_failed()?;
         self.recheck_damage()?;
-        let mut full = self.files.full()?;
-        full.retain(|(file, _)| !self.damage.has_file(*file));
-        let has_looked = self.estimate_one(&full)?;
-        let victim = self.victim(&full, is_short);
+        let mut sealed = self.files.list_sealed()?;
+        sealed.retain(|(file, _)| !self.damage.has_file(*file));
+        let has_estimated = self.refresh_oldest_estimate(&sealed)?;
+        let victim = self.pick_victim(&sealed, is_low_on_space);
         if let Some(number) = victim {
             // If the file stays, it counts as fully live until its next estimate, so that the other
             // files are collected first.
-            self.known().entry(number).or_default().alive_bytes = u64::MAX;
-            self.empty(number, rest)?;
+            self.lock_estimates().entry(number).or_default().live_bytes = u64::MAX;
+            self.collect_file(number, pause)?;
         }
-        Ok(victim.is_some() || (is_short && has_looked))
+        Ok(victim.is_some() || (is_low_on_space && has_estimated))
     }
 
     /// Removes the records that are now readable or deleted from the damage list.
     fn recheck_damage(&self) -> Result<(), StorageError> {
-        for key in self.damage.next_keys(RECHECKED) {
+        for key in self.damage.next_keys(RECHECK_RECORDS_MAX) {
             match self.get(&key) {
                 Ok(_) => self.damage.remove(&key),
                 Err(StorageError::Corruption { .. }) => {}
@@ -103,65 +107,67 @@ impl ApartEngine {
 
     /// Refreshes the oldest estimate among the `sealed` files. Returns `false` if nothing has been
     /// written since all of them were estimated.
-    fn estimate_one(&self, full: &[(u32, u64)]) -> Result<bool, StorageError> {
-        let writes = self.writes.load(Ordering::Relaxed);
-        let mut known = self.known();
-        known.retain(|number, _| full.iter().any(|(file, _)| file == number));
-        let since = |(file, _): &&(u32, u64)| known.get(file).map(|known| known.writes);
-        let oldest = full.iter().min_by_key(since).copied();
-        let oldest = oldest.filter(|file| since(&file) != Some(writes));
-        drop(known);
+    fn refresh_oldest_estimate(&self, sealed: &[(u32, u64)]) -> Result<bool, StorageError> {
+        let write_count = self.write_count.load(Ordering::Relaxed);
+        let mut estimates = self.lock_estimates();
+        estimates.retain(|number, _| sealed.iter().any(|(file, _)| file == number));
+        let estimated_at =
+            |(file, _): &&(u32, u64)| estimates.get(file).map(|estimates| estimates.write_count);
+        let oldest = sealed.iter().min_by_key(estimated_at).copied();
+        let oldest = oldest.filter(|file| estimated_at(&file) != Some(write_count));
+        drop(estimates);
         if let Some((file, bytes)) = oldest {
             // A file whose back references are unreadable must not block the estimates of the other
             // files.
-            let estimated = self.estimate(file);
-            let alive_bytes = *estimated.as_ref().unwrap_or(&bytes);
-            let estimate = Estimate {
-                alive_bytes,
-                writes,
+            let estimated = self.estimate_live_bytes(file);
+            let live_bytes = *estimated.as_ref().unwrap_or(&bytes);
+            let estimate = LiveEstimate {
+                live_bytes,
+                write_count,
             };
-            self.known().insert(file, estimate);
+            self.lock_estimates().insert(file, estimate);
             estimated?;
         }
         Ok(oldest.is_some())
     }
 
-    fn known(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, Estimate>> {
-        let files = &self.collected.files;
+    fn lock_estimates(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, LiveEstimate>> {
+        let files = &self.gc_estimates.files;
         files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the file that is most worth collecting, or `None` if no file is worth it.
-    fn victim(&self, full: &[(u32, u64)], is_short: bool) -> Option<u32> {
-        let known = self.known();
-        let alive = |(file, bytes): &(u32, u64)| match known.get(file) {
-            Some(estimate) => estimate.alive_bytes.min(*bytes),
+    fn pick_victim(&self, sealed: &[(u32, u64)], is_low_on_space: bool) -> Option<u32> {
+        let estimates = self.lock_estimates();
+        let live_bytes = |(file, bytes): &(u32, u64)| match estimates.get(file) {
+            Some(estimate) => estimate.live_bytes.min(*bytes),
             None => *bytes,
         };
-        if let Some((dead, _)) = full.iter().find(|file| alive(file) == 0) {
+        if let Some((dead, _)) = sealed.iter().find(|file| live_bytes(file) == 0) {
             return Some(*dead);
         }
-        let full = full.get(..full.len().saturating_sub(NEW_FILES))?;
-        let all: u64 = full.iter().map(|(_, bytes)| bytes).sum();
-        let all_alive: u64 = full.iter().map(alive).sum();
-        let is_due = all > all_alive.saturating_mul(ROOM_FACTOR);
-        let part_alive = |file: &&(u32, u64)| alive(file).saturating_mul(1 << 20) / file.1.max(1);
-        let least = full.iter().min_by_key(part_alive)?;
-        let is_worth_it = is_due || is_short;
-        (is_worth_it && alive(least) < least.1 / 8 * 7).then_some(least.0)
+        let sealed = sealed.get(..sealed.len().saturating_sub(YOUNG_FILES))?;
+        let total_bytes: u64 = sealed.iter().map(|(_, bytes)| bytes).sum();
+        let total_live: u64 = sealed.iter().map(live_bytes).sum();
+        let is_due = total_bytes > total_live.saturating_mul(SPACE_AMPLIFICATION_MAX);
+        let live_ratio =
+            |file: &&(u32, u64)| live_bytes(file).saturating_mul(1 << 20) / file.1.max(1);
+        let emptiest = sealed.iter().min_by_key(live_ratio)?;
+        let is_worth_it = is_due || is_low_on_space;
+        (is_worth_it && live_bytes(emptiest) < emptiest.1 / 8 * 7).then_some(emptiest.0)
     }
 
     /// Estimates how many bytes of `file` are still referenced, from a sample of its back
     /// references.
-    fn estimate(&self, file: u32) -> Result<u64, StorageError> {
-        let owners = self.owners(file)?;
-        let step = owners.len().div_ceil(ASKED).max(1);
+    fn estimate_live_bytes(&self, file: u32) -> Result<u64, StorageError> {
+        let referencing = self.referencing_keys(file)?;
+        let step = referencing.len().div_ceil(SAMPLE_RECORDS_MAX).max(1);
         let mut bytes = 0;
-        for key in owners.iter().step_by(step) {
-            let (_, parts) = self.named(key, file)?;
-            bytes += parts
+        for key in referencing.iter().step_by(step) {
+            let (_, externals) = self.read_values_in_file(key, file)?;
+            bytes += externals
                 .iter()
-                .map(|part| u64::from(part.place.len))
+                .map(|external| u64::from(external.pointer.len))
                 .sum::<u64>();
         }
         Ok(bytes.saturating_mul(u64::try_from(step).unwrap_or(u64::MAX)))
@@ -169,41 +175,41 @@ impl ApartEngine {
 
     /// Reads the stored record of `key`, and returns it with those of its external values that are
     /// in `file`. The record is `None` if it does not exist or has no pointer header.
-    pub(super) fn named(
+    pub(super) fn read_values_in_file(
         &self,
         key: &[u8],
         file: u32,
-    ) -> Result<(Option<Bytes>, Vec<Part>), StorageError> {
+    ) -> Result<(Option<Bytes>, Vec<ExternalValue>), StorageError> {
         let record = self.records.get(key)?;
-        let Some(record) = record.filter(|record| place::is_marked(record)) else {
+        let Some(record) = record.filter(|record| place::has_header(record)) else {
             return Ok((None, Vec::new()));
         };
-        let (mut parts, _) = place::parts(&record)?;
-        parts.retain(|part| part.place.file == file);
-        Ok((Some(record), parts))
+        let (mut externals, _) = place::decode(&record)?;
+        externals.retain(|external| external.pointer.file == file);
+        Ok((Some(record), externals))
     }
 
-    fn empty(&self, file: u32, rest: &mut dyn FnMut()) -> Result<(), StorageError> {
+    fn collect_file(&self, file: u32, pause: &mut dyn FnMut()) -> Result<(), StorageError> {
         // A write adds its values to the dedup cache only after their fsync. Wait for in-flight
         // writes first, so that none of them adds an entry for this file after the eviction.
-        self.moving.settle();
-        self.files.forget(file);
-        self.moving.settle();
-        let owners: Vec<Bytes> = self.owners(file)?.into_iter().collect();
-        let mut moved = BTreeMap::new();
-        for keys in owners.chunks(MOVED) {
-            self.moving.name(keys.iter().cloned());
-            let records = self.moved(keys, file, &mut moved);
-            self.write_again(records?)?;
-            rest();
+        self.relocation.wait_for_writes();
+        self.files.evict_from_dedup(file);
+        self.relocation.wait_for_writes();
+        let referencing: Vec<Bytes> = self.referencing_keys(file)?.into_iter().collect();
+        let mut relocated = BTreeMap::new();
+        for keys in referencing.chunks(RELOCATE_CHUNK_RECORDS) {
+            self.relocation.begin_relocation(keys.iter().cloned());
+            let records = self.relocate_values(keys, file, &mut relocated);
+            self.rewrite_records(records?)?;
+            pause();
         }
-        if moved.values().any(Option::is_none) {
+        if relocated.values().any(Option::is_none) {
             return Ok(());
         }
         self.records.write(&Batch::new(), Durability::Synced)?;
-        self.drop_owners(file)?;
+        self.delete_back_refs(file)?;
         self.files.remove(file);
-        self.known().remove(&file);
+        self.lock_estimates().remove(&file);
         Ok(())
     }
 
@@ -212,21 +218,23 @@ impl ApartEngine {
     ///
     /// `relocated` maps the old pointer of each value that was already handled to its new pointer,
     /// or to `None` if the value is damaged and stays where it is.
-    fn moved(
+    fn relocate_values(
         &self,
         keys: &[Bytes],
         file: u32,
-        moved: &mut BTreeMap<Place, Option<Place>>,
-    ) -> Result<Vec<(Bytes, Bytes, Vec<Part>)>, StorageError> {
+        relocated: &mut BTreeMap<ValuePointer, Option<ValuePointer>>,
+    ) -> Result<Vec<(Bytes, Bytes, Vec<ExternalValue>)>, StorageError> {
         let mut records = Vec::new();
-        let mut new = Vec::new();
+        let mut appended = Vec::new();
         for key in keys {
-            let (Some(record), parts) = self.named(key, file)? else {
+            let (Some(record), externals) = self.read_values_in_file(key, file)? else {
                 continue;
             };
-            for part in &parts {
-                match moved.entry(part.place) {
-                    Entry::Vacant(entry) => new.extend(*entry.insert(self.copy(key, part.place)?)),
+            for external in &externals {
+                match relocated.entry(external.pointer) {
+                    Entry::Vacant(entry) => {
+                        appended.extend(*entry.insert(self.copy_value(key, external.pointer)?))
+                    }
                     // Reading this record adds it to the damage list too. The record that first hit
                     // the damage may be a Raft log entry, and this one the key's version.
                     Entry::Occupied(entry) if entry.get().is_none() => {
@@ -235,30 +243,34 @@ impl ApartEngine {
                     Entry::Occupied(_) => {}
                 }
             }
-            if !parts.is_empty() {
+            if !externals.is_empty() {
                 records.push((key.clone(), record));
             }
         }
-        self.sync(&new)?;
-        let again = records.into_iter().map(|(key, record)| {
-            let (mut parts, rest) = place::parts(&record)?;
+        self.sync_values(&appended)?;
+        let rewritten = records.into_iter().map(|(key, record)| {
+            let (mut externals, inline_bytes) = place::decode(&record)?;
             // Values that did not move already have back references.
-            let mut named = Vec::new();
-            for part in &mut parts {
-                if let Some(Some(place)) = moved.get(&part.place) {
-                    part.place = *place;
-                    named.push(*part);
+            let mut moved_values = Vec::new();
+            for external in &mut externals {
+                if let Some(Some(pointer)) = relocated.get(&external.pointer) {
+                    external.pointer = *pointer;
+                    moved_values.push(*external);
                 }
             }
-            Ok((key, place::rejoined(&parts, rest), named))
+            Ok((key, place::encode(&externals, inline_bytes), moved_values))
         });
-        again.collect()
+        rewritten.collect()
     }
 
     /// Copies a value of the record `key` to the end of the active file, and returns its new
     /// pointer. If the value is damaged, adds the record to the damage list and returns `None`.
-    fn copy(&self, key: &[u8], from: Place) -> Result<Option<Place>, StorageError> {
-        let value = match self.files.value(from) {
+    fn copy_value(
+        &self,
+        key: &[u8],
+        from: ValuePointer,
+    ) -> Result<Option<ValuePointer>, StorageError> {
+        let value = match self.files.load_value(from) {
             Ok(value) => value,
             Err(error @ StorageError::Corruption { .. }) => {
                 self.damage.add(key, from.file, &error);
@@ -266,21 +278,24 @@ impl ApartEngine {
             }
             Err(error) => return Err(error),
         };
-        let places = self.files.append(&[(from.checksum, &value)])?;
-        let place = places.first().copied().ok_or(StorageError::Poisoned)?;
-        Ok(Some(place))
+        let pointers = self.files.append(&[(from.checksum, &value)])?;
+        let pointer = pointers.first().copied().ok_or(StorageError::Poisoned)?;
+        Ok(Some(pointer))
     }
 
-    fn write_again(&self, records: Vec<(Bytes, Bytes, Vec<Part>)>) -> Result<(), StorageError> {
-        self.moving.write(|unchanged| {
-            let (mut batch, mut named) = (Batch::new(), owners::Named::new());
-            for (key, record, parts) in records {
+    fn rewrite_records(
+        &self,
+        records: Vec<(Bytes, Bytes, Vec<ExternalValue>)>,
+    ) -> Result<(), StorageError> {
+        self.relocation.finish_relocation(|unchanged| {
+            let (mut batch, mut keys_by_file) = (Batch::new(), owners::KeysByFile::new());
+            for (key, record, externals) in records {
                 if unchanged.contains(&key) {
-                    owners::note(&mut named, &key, &parts);
+                    owners::add_record(&mut keys_by_file, &key, &externals);
                     batch.put(key, record);
                 }
             }
-            self.owners.put(named, &mut batch);
+            self.back_refs.add_to_batch(keys_by_file, &mut batch);
             self.records.write(&batch, Durability::Buffered)
         })
     }

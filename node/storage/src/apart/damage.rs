@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_bounded_and_every_key_is_checked_again() {
+    fn list_is_bounded_and_every_key_is_rechecked() {
         let list = DamageList::default();
         for key in 0..2 * RECORDS_MAX {
             list.add(&key.to_be_bytes(), 7, &StorageError::Poisoned);

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::files::Files;
-use super::place::corrupt;
+use super::files::FileBackend;
+use super::place::corruption_error;
 use crate::StorageError;
 
 #[derive(Clone, Debug, Default)]
 struct File {
     bytes: Vec<u8>,
-    synced: usize,
+    synced_len: usize,
     /// The offsets of the bytes that [`MemoryFiles::corrupt`] has inverted.
     corrupted: Vec<usize>,
 }
@@ -32,42 +32,46 @@ impl MemoryFiles {
     /// replaced by garbage.
     pub fn crash(&self) {
         for file in self.files().values_mut() {
-            let torn = file.bytes.iter_mut().skip(file.synced);
+            let torn = file.bytes.iter_mut().skip(file.synced_len);
             torn.for_each(|byte| *byte = !*byte);
-            file.synced = file.bytes.len();
+            file.synced_len = file.bytes.len();
         }
     }
 
     /// Inverts the byte at `offset` in file `number`, if that byte exists.
-    pub fn corrupt(&self, number: u32, at: usize) {
+    pub fn corrupt(&self, number: u32, offset: usize) {
         let mut files = self.files();
         if let Some(file) = files.get_mut(&number)
-            && let Some(byte) = file.bytes.get_mut(at)
+            && let Some(byte) = file.bytes.get_mut(offset)
         {
             *byte = !*byte;
-            file.corrupted.push(at);
+            file.corrupted.push(offset);
         }
     }
 
     /// Undoes every [`MemoryFiles::corrupt`], like an operator who restores the files from a copy.
     pub fn restore(&self) {
         for file in self.files().values_mut() {
-            for at in std::mem::take(&mut file.corrupted) {
-                if let Some(byte) = file.bytes.get_mut(at) {
+            for offset in std::mem::take(&mut file.corrupted) {
+                if let Some(byte) = file.bytes.get_mut(offset) {
                     *byte = !*byte;
                 }
             }
         }
     }
 
-    fn on<T>(&self, number: u32, act: impl FnOnce(&mut File) -> T) -> Result<T, StorageError> {
+    fn with_file<T>(
+        &self,
+        number: u32,
+        action: impl FnOnce(&mut File) -> T,
+    ) -> Result<T, StorageError> {
         let mut files = self.files();
-        let missing = || corrupt(format!("value file {number} is missing"));
-        files.get_mut(&number).map(act).ok_or_else(missing)
+        let missing = || corruption_error(format!("value file {number} is missing"));
+        files.get_mut(&number).map(action).ok_or_else(missing)
     }
 }
 
-impl Files for MemoryFiles {
+impl FileBackend for MemoryFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         let len = |file: &File| u64::try_from(file.bytes.len()).unwrap_or(u64::MAX);
         let files = self.files();
@@ -78,19 +82,19 @@ impl Files for MemoryFiles {
     }
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
-        let before = self.files().insert(number, File::default());
+        let replaced = self.files().insert(number, File::default());
         assert!(
-            before.is_none(),
+            replaced.is_none(),
             "internal error: a value file with this number already exists"
         );
         Ok(())
     }
 
-    fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        self.on(number, |file| {
-            let at = usize::try_from(at).unwrap_or(usize::MAX);
+    fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        self.with_file(number, |file| {
+            let offset = usize::try_from(offset).unwrap_or(usize::MAX);
             assert!(
-                at == file.bytes.len(),
+                offset == file.bytes.len(),
                 "internal error: the append offset is not the end of the value file"
             );
             file.bytes.extend_from_slice(bytes);
@@ -98,16 +102,16 @@ impl Files for MemoryFiles {
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {
-        self.on(number, |file| file.synced = file.bytes.len())
+        self.with_file(number, |file| file.synced_len = file.bytes.len())
     }
 
-    fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        let at = usize::try_from(at).unwrap_or(usize::MAX);
-        self.on(number, |file| {
-            let there = file.bytes.get(at..at.saturating_add(into.len()));
-            there.map(|there| into.copy_from_slice(there))
+    fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        self.with_file(number, |file| {
+            let source = file.bytes.get(offset..offset.saturating_add(into.len()));
+            source.map(|source| into.copy_from_slice(source))
         })?
-        .ok_or_else(|| corrupt(format!("value file {number} is too short")))
+        .ok_or_else(|| corruption_error(format!("value file {number} is too short")))
     }
 
     fn remove(&self, number: u32) {

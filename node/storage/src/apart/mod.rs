@@ -46,28 +46,28 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{Batch, Durability, Engine, PartialVisitor, Read, StorageError, View, Visitor};
-use collect::Collected;
+use collect::GcEstimates;
 use damage::DamageList;
-use files::{Pinned, ValueFiles};
-use moving::Moving;
-use owners::Owners;
-use resolve::{Resolved, Resolver};
+use files::{PinnedFiles, ValueFiles};
+use moving::RelocationTracker;
+use owners::BackReferences;
+use resolve::{ResolvedRecord, Resolver};
 
 pub use damage::DamagedRecord;
-pub use files::Files;
+pub use files::FileBackend;
 pub use memory::MemoryFiles;
 pub use partial::{DamagedValue, PartialRecord, checksum};
 
 /// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`
 /// once with the byte range of each such value, in ascending order.
-pub type Locate =
+pub type ValueLocator =
     fn(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>));
 
 /// Options that determine which values are stored in the value log.
 #[derive(Clone, Copy, Debug)]
 pub struct ValueOptions {
     /// Finds the large values in a record.
-    pub locate: Locate,
+    pub locate: ValueLocator,
     /// The minimum size of a value in the value log. Shorter values stay inline in their records.
     pub value_bytes_min: usize,
     /// The minimum total size of the new values in one write. Below this size the values stay
@@ -75,43 +75,43 @@ pub struct ValueOptions {
     pub write_bytes_min: usize,
     /// Replaces `write_bytes_min` for a write with only one new value. Such a write has a single
     /// client, which waits for each fsync.
-    pub alone_bytes_min: usize,
+    pub single_value_bytes_min: usize,
     /// The size at which a value file is sealed and a new file is started.
     pub file_bytes: u64,
     /// Bugs to inject in order to test the checkers. Production enables none.
-    pub planted: PlantedValueBugs,
+    pub injected_bugs: InjectedValueBugs,
 }
 
 /// Faults of this engine that were put in on purpose.
 ///
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PlantedValueBugs {
+pub struct InjectedValueBugs {
     /// Writes records before the values that they point to are on disk.
-    pub early_record: BugSwitch,
+    pub record_before_value: BugSwitch,
     /// Records back references only for the first record of a batch that points to a value file, so
     /// that GC overlooks the other records.
-    pub forgets_owners: BugSwitch,
+    pub skip_back_refs: BugSwitch,
 }
 
 /// An engine that stores large values in value files, and all other data in an underlying engine.
-pub struct ApartEngine {
+pub struct ValueLogEngine {
     records: Arc<dyn Engine>,
     files: ValueFiles,
     options: ValueOptions,
-    may_name: AtomicBool,
+    is_enabled: AtomicBool,
     /// Set when the state on disk is unknown, for example because the fsync of a value file failed.
     /// The engine is then poisoned.
     has_failed: AtomicBool,
-    moving: Moving,
-    owners: Owners,
-    collected: Collected,
+    relocation: RelocationTracker,
+    back_refs: BackReferences,
+    gc_estimates: GcEstimates,
     damage: Arc<DamageList>,
     /// The number of writes so far. While it is unchanged, there is no new garbage to collect.
-    writes: AtomicU64,
+    write_count: AtomicU64,
 }
 
-impl ApartEngine {
+impl ValueLogEngine {
     /// Opens a value log that stores its records in `records` and its value files in `dir`. No
     /// other code may use `records`.
     ///
@@ -120,20 +120,20 @@ impl ApartEngine {
     /// [`StorageError::MissingValueFiles`] if a record refers to a file that does not exist.
     pub fn open(
         records: Arc<dyn Engine>,
-        folder: Arc<dyn Files>,
+        dir: Arc<dyn FileBackend>,
         options: ValueOptions,
     ) -> Result<Self, StorageError> {
         let engine = Self {
-            files: ValueFiles::open(folder, options.file_bytes)?,
+            files: ValueFiles::open(dir, options.file_bytes)?,
             records,
             options,
-            may_name: AtomicBool::new(false),
+            is_enabled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
-            moving: Moving::default(),
-            owners: Owners::default(),
-            collected: Collected::default(),
+            relocation: RelocationTracker::default(),
+            back_refs: BackReferences::default(),
+            gc_estimates: GcEstimates::default(),
             damage: Arc::default(),
-            writes: AtomicU64::new(0),
+            write_count: AtomicU64::new(0),
         };
         engine.check_missing_files()?;
         Ok(engine)
@@ -148,13 +148,20 @@ impl ApartEngine {
         let Some(record) = self
             .records
             .get(key)?
-            .filter(|record| place::is_marked(record))
+            .filter(|record| place::has_header(record))
         else {
             return Ok(Vec::new());
         };
-        let places = place::parts(&record)?.0.into_iter().map(|part| part.place);
-        let located =
-            places.map(|place| (place.file, place.at..place.at.saturating_add(place.len)));
+        let pointers = place::decode(&record)?
+            .0
+            .into_iter()
+            .map(|external| external.pointer);
+        let located = pointers.map(|pointer| {
+            (
+                pointer.file,
+                pointer.offset..pointer.offset.saturating_add(pointer.len),
+            )
+        });
         Ok(located.collect())
     }
 
@@ -167,34 +174,37 @@ impl ApartEngine {
     }
 
     /// Takes a snapshot of the records, and pins the value files that they point to.
-    fn take_view(&self) -> Result<ApartView, StorageError> {
+    fn take_view(&self) -> Result<ValueLogView, StorageError> {
         self.check_failed()?;
         let (pinned, records) = self.files.pin_while(|| self.records.view());
         let records = records?;
         let damage = Arc::clone(&self.damage);
-        Ok(ApartView {
+        Ok(ValueLogView {
             records,
             pinned,
             damage,
         })
     }
 
-    fn resolver<'a>(&'a self, files: &'a Pinned) -> Resolver<'a> {
+    fn resolver<'a>(&'a self, files: &'a PinnedFiles) -> Resolver<'a> {
         let damage = &self.damage;
         Resolver { files, damage }
     }
 
     /// Reads the latest version of a record, together with its values from the value files.
-    fn get_resolved(&self, key: &[u8]) -> Result<Option<Resolved>, StorageError> {
+    fn get_resolved(&self, key: &[u8]) -> Result<Option<ResolvedRecord>, StorageError> {
         self.check_failed()?;
-        let found = self.records.get(key)?.filter(|_| !owners::is_own(key));
+        let found = self
+            .records
+            .get(key)?
+            .filter(|_| !owners::is_index_key(key));
         if found
             .as_ref()
-            .is_none_or(|record| !place::is_marked(record))
+            .is_none_or(|record| !place::has_header(record))
         {
-            return Ok(found.map(Resolved::inline));
+            return Ok(found.map(ResolvedRecord::inline));
         }
-        let mut before = None;
+        let mut previous = None;
         loop {
             // A file that the record points to is either pinned here, or was created after the pin.
             // In the second case, the next iteration pins it.
@@ -202,14 +212,14 @@ impl ApartEngine {
             let Some(record) = self.records.get(key)? else {
                 return Ok(None);
             };
-            if !place::is_marked(&record) {
-                return Ok(Some(Resolved::inline(record)));
+            if !place::has_header(&record) {
+                return Ok(Some(ResolvedRecord::inline(record)));
             }
             let resolver = self.resolver(&pinned);
-            if resolver.has_files_of(&record)? || before.as_ref() == Some(&record) {
+            if resolver.has_all_files(&record)? || previous.as_ref() == Some(&record) {
                 return resolver.resolve(key, &record).map(Some);
             }
-            before = Some(record);
+            previous = Some(record);
         }
     }
 
@@ -218,50 +228,56 @@ impl ApartEngine {
     /// Every file that a scanned record points to either exists before the scan begins, or was
     /// created before the scan returns its first record. The resolver therefore pins the files at
     /// both points.
-    fn scan_resolver(&self) -> Result<impl Resolve, StorageError> {
+    fn scan_resolver(&self) -> Result<impl ResolveFn, StorageError> {
         self.check_failed()?;
-        let (before, since) = (self.files.pin(), OnceCell::new());
+        let (pinned_before, pinned_after) = (self.files.pin(), OnceCell::new());
         Ok(move |key: &[u8], record: &[u8]| {
-            let since = since.get_or_init(|| self.files.pin());
-            let is_older = self.resolver(&before).has_files_of(record)?;
-            let files = if is_older { &before } else { since };
+            let pinned_after = pinned_after.get_or_init(|| self.files.pin());
+            let is_in_first_pin = self.resolver(&pinned_before).has_all_files(record)?;
+            let files = if is_in_first_pin {
+                &pinned_before
+            } else {
+                pinned_after
+            };
             self.resolver(files).resolve(key, record)
         })
     }
 
     /// Writes the large values of a batch, then its records.
-    fn write_split(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
-        let split = self.split(batch, durability)?;
+    fn write_separated(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
+        let separated = self.separate_values(batch, durability)?;
         // Another thread's fsync may have failed while this one appended its values.
         self.check_failed()?;
         self.records
-            .write(split.as_ref().unwrap_or(batch), durability)
+            .write(separated.as_ref().unwrap_or(batch), durability)
     }
 }
 
 /// A function that reads the external values of a record with a pointer header, given the record's
 /// key and stored bytes.
-trait Resolve: Fn(&[u8], &[u8]) -> Result<Resolved, StorageError> {}
+trait ResolveFn: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError> {}
 
-impl<T: Fn(&[u8], &[u8]) -> Result<Resolved, StorageError>> Resolve for T {}
+impl<T: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError>> ResolveFn for T {}
 
 /// Runs a scan of the underlying engine, and visits each record with its values filled in. Damaged
 /// values are replaced by stand-ins.
 fn visit_partial(
     visit: &mut PartialVisitor<'_>,
-    resolve: impl Resolve,
+    resolve: impl ResolveFn,
     scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let mut outcome = Ok(());
     scan(&mut |key, record| {
-        if owners::is_own(key) {
+        if owners::is_index_key(key) {
             return ControlFlow::Continue(());
         }
-        if !place::is_marked(record) {
+        if !place::has_header(record) {
             return visit(key, record, false);
         }
         match resolve(key, record) {
-            Ok(Resolved { record, .. }) => visit(key, &record.bytes, !record.damaged.is_empty()),
+            Ok(ResolvedRecord { record, .. }) => {
+                visit(key, &record.bytes, !record.damaged.is_empty())
+            }
             Err(error) => {
                 outcome = Err(error);
                 ControlFlow::Break(())
@@ -272,23 +288,31 @@ fn visit_partial(
 }
 
 /// Like [`visit_partial`], but a damaged value ends the scan with an error.
-fn visit_whole(
+fn visit_intact(
     visit: &mut Visitor<'_>,
-    resolve: impl Resolve,
+    resolve: impl ResolveFn,
     scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
-    let intact = |key: &[u8], record: &[u8]| resolve(key, record)?.intact().map(Resolved::inline);
+    let intact = |key: &[u8], record: &[u8]| {
+        resolve(key, record)?
+            .into_intact()
+            .map(ResolvedRecord::inline)
+    };
     visit_partial(&mut |key, record, _| visit(key, record), intact, scan)
 }
 
-impl Read for ApartEngine {
+impl Read for ValueLogEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.get_resolved(key)?.map(Resolved::intact).transpose()
+        self.get_resolved(key)?
+            .map(ResolvedRecord::into_intact)
+            .transpose()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
-        visit_whole(visit, resolve, |each| self.records.scan(from, to, each))
+        visit_intact(visit, resolve, |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
     }
 
     fn scan_back(
@@ -298,8 +322,8 @@ impl Read for ApartEngine {
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
-        visit_whole(visit, resolve, |each| {
-            self.records.scan_back(from, to, each)
+        visit_intact(visit, resolve, |visit_stored| {
+            self.records.scan_back(from, to, visit_stored)
         })
     }
 
@@ -309,7 +333,10 @@ impl Read for ApartEngine {
 
     fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.check_failed()?;
-        let record = self.records.get(key)?.filter(|_| !owners::is_own(key));
+        let record = self
+            .records
+            .get(key)?
+            .filter(|_| !owners::is_index_key(key));
         record.map(resolve::with_stand_ins).transpose()
     }
 
@@ -320,21 +347,23 @@ impl Read for ApartEngine {
         visit: &mut PartialVisitor<'_>,
     ) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
-        visit_partial(visit, resolve, |each| self.records.scan(from, to, each))
+        visit_partial(visit, resolve, |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
     }
 }
 
-impl Engine for ApartEngine {
+impl Engine for ValueLogEngine {
     fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         self.check_failed()?;
-        let _writing = self.moving.begin(batch);
-        self.writes.fetch_add(1, Ordering::Relaxed);
+        let _guard = self.relocation.begin_write(batch);
+        self.write_count.fetch_add(1, Ordering::Relaxed);
         let restored = split::with_restored_values(batch);
-        let written = self.write_split(restored.as_ref().unwrap_or(batch), durability);
-        if written.as_ref().is_err_and(|error| !error.has_no_effect()) {
+        let result = self.write_separated(restored.as_ref().unwrap_or(batch), durability);
+        if result.as_ref().is_err_and(|error| !error.has_no_effect()) {
             self.has_failed.store(true, Ordering::Release);
         }
-        written
+        result
     }
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
@@ -349,8 +378,8 @@ impl Engine for ApartEngine {
         Ok(self.records.size_bytes()? + self.files.size_bytes()?)
     }
 
-    fn keep_values_apart(&self) {
-        self.may_name.store(true, Ordering::Release);
+    fn enable_value_log(&self) {
+        self.is_enabled.store(true, Ordering::Release);
     }
 
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
@@ -361,34 +390,40 @@ impl Engine for ApartEngine {
 }
 
 /// A snapshot of a [`ValueLogEngine`]. It pins the value files that its records point to.
-struct ApartView {
+struct ValueLogView {
     records: Box<dyn View>,
-    pinned: Pinned,
+    pinned: PinnedFiles,
     damage: Arc<DamageList>,
 }
 
-impl ApartView {
-    fn resolver(&self) -> impl Resolve {
+impl ValueLogView {
+    fn resolver(&self) -> impl ResolveFn {
         let (files, damage) = (&self.pinned, &*self.damage);
         move |key: &[u8], record: &[u8]| Resolver { files, damage }.resolve(key, record)
     }
 
-    fn get_resolved(&self, key: &[u8]) -> Result<Option<Resolved>, StorageError> {
-        match self.records.get(key)?.filter(|_| !owners::is_own(key)) {
-            Some(record) if place::is_marked(&record) => self.resolver()(key, &record).map(Some),
-            record => Ok(record.map(Resolved::inline)),
+    fn get_resolved(&self, key: &[u8]) -> Result<Option<ResolvedRecord>, StorageError> {
+        match self
+            .records
+            .get(key)?
+            .filter(|_| !owners::is_index_key(key))
+        {
+            Some(record) if place::has_header(&record) => self.resolver()(key, &record).map(Some),
+            record => Ok(record.map(ResolvedRecord::inline)),
         }
     }
 }
 
-impl Read for ApartView {
+impl Read for ValueLogView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.get_resolved(key)?.map(Resolved::intact).transpose()
+        self.get_resolved(key)?
+            .map(ResolvedRecord::into_intact)
+            .transpose()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
-        visit_whole(visit, self.resolver(), |each| {
-            self.records.scan(from, to, each)
+        visit_intact(visit, self.resolver(), |visit_stored| {
+            self.records.scan(from, to, visit_stored)
         })
     }
 
@@ -398,8 +433,8 @@ impl Read for ApartView {
         to: &[u8],
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        visit_whole(visit, self.resolver(), |each| {
-            self.records.scan_back(from, to, each)
+        visit_intact(visit, self.resolver(), |visit_stored| {
+            self.records.scan_back(from, to, visit_stored)
         })
     }
 
@@ -408,7 +443,10 @@ impl Read for ApartView {
     }
 
     fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let record = self.records.get(key)?.filter(|_| !owners::is_own(key));
+        let record = self
+            .records
+            .get(key)?
+            .filter(|_| !owners::is_index_key(key));
         record.map(resolve::with_stand_ins).transpose()
     }
 
@@ -418,10 +456,10 @@ impl Read for ApartView {
         to: &[u8],
         visit: &mut PartialVisitor<'_>,
     ) -> Result<(), StorageError> {
-        visit_partial(visit, self.resolver(), |each| {
-            self.records.scan(from, to, each)
+        visit_partial(visit, self.resolver(), |visit_stored| {
+            self.records.scan(from, to, visit_stored)
         })
     }
 }
 
-impl View for ApartView {}
+impl View for ValueLogView {}

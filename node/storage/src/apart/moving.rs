@@ -23,36 +23,36 @@ use crate::{Batch, Op};
 /// Tracks the in-flight writes, and the records that have not changed since GC began to relocate
 /// them.
 #[derive(Debug, Default)]
-pub(super) struct Moving {
+pub(super) struct RelocationTracker {
     state: Mutex<State>,
-    ended: Condvar,
+    write_finished: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// Selects the counter in `in_flight` that newly started writes increment.
-    round: bool,
+    epoch: bool,
     /// The number of in-flight writes in each of the two epochs.
-    writing: [usize; 2],
+    in_flight: [usize; 2],
     /// The keys of the records that are being relocated and that no write has changed.
     unchanged: BTreeSet<Bytes>,
 }
 
 impl State {
-    fn writing(&mut self, round: bool) -> &mut usize {
-        let [first, second] = &mut self.writing;
-        if round { second } else { first }
+    fn in_flight_mut(&mut self, epoch: bool) -> &mut usize {
+        let [first, second] = &mut self.in_flight;
+        if epoch { second } else { first }
     }
 
-    fn changes(&mut self, op: &Op) {
+    fn mark_changed(&mut self, op: &Op) {
         match op {
             Op::Put { key, .. } | Op::PutPartial { key, .. } | Op::Delete { key } => {
                 self.unchanged.remove(key);
             }
             Op::DeleteRange { from, to } if from < to => {
                 let range = (Bound::Included(from.clone()), Bound::Excluded(to.clone()));
-                let gone: Vec<Bytes> = self.unchanged.range(range).cloned().collect();
-                self.unchanged.retain(|key| !gone.contains(key));
+                let deleted: Vec<Bytes> = self.unchanged.range(range).cloned().collect();
+                self.unchanged.retain(|key| !deleted.contains(key));
             }
             Op::DeleteRange { .. } => {}
         }
@@ -60,23 +60,23 @@ impl State {
 }
 
 /// Counts a write as in flight until the guard is dropped.
-pub(super) struct Writing<'a> {
-    moving: &'a Moving,
-    round: bool,
+pub(super) struct WriteGuard<'a> {
+    tracker: &'a RelocationTracker,
+    epoch: bool,
 }
 
-impl Drop for Writing<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.moving.state();
-        let writing = state.writing(self.round);
-        *writing = writing.saturating_sub(1);
-        if *writing == 0 {
-            self.moving.ended.notify_all();
+        let mut state = self.tracker.state();
+        let in_flight = state.in_flight_mut(self.epoch);
+        *in_flight = in_flight.saturating_sub(1);
+        if *in_flight == 0 {
+            self.tracker.write_finished.notify_all();
         }
     }
 }
 
-impl Moving {
+impl RelocationTracker {
     // Lock poisoning can be ignored: only the underlying engine can panic while the lock is held.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -84,27 +84,27 @@ impl Moving {
 
     /// Registers the start of a write, and excludes the keys that `batch` changes from the current
     /// relocation.
-    pub(super) fn begin(&self, batch: &Batch) -> Writing<'_> {
+    pub(super) fn begin_write(&self, batch: &Batch) -> WriteGuard<'_> {
         let mut state = self.state();
         if !state.unchanged.is_empty() {
-            batch.iter().for_each(|op| state.changes(op));
+            batch.iter().for_each(|op| state.mark_changed(op));
         }
-        let round = state.round;
-        *state.writing(round) += 1;
-        Writing {
-            moving: self,
-            round,
+        let epoch = state.epoch;
+        *state.in_flight_mut(epoch) += 1;
+        WriteGuard {
+            tracker: self,
+            epoch,
         }
     }
 
     /// Waits until all writes that started before this call have finished.
-    pub(super) fn settle(&self) {
+    pub(super) fn wait_for_writes(&self) {
         let mut state = self.state();
-        let before = state.round;
-        state.round = !before;
-        while *state.writing(before) > 0 {
+        let old_epoch = state.epoch;
+        state.epoch = !old_epoch;
+        while *state.in_flight_mut(old_epoch) > 0 {
             state = self
-                .ended
+                .write_finished
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
         }
@@ -112,18 +112,18 @@ impl Moving {
 
     /// Registers the keys of the records that GC is about to read and rewrite, and waits for
     /// in-flight writes.
-    pub(super) fn name(&self, keys: impl IntoIterator<Item = Bytes>) {
+    pub(super) fn begin_relocation(&self, keys: impl IntoIterator<Item = Bytes>) {
         self.state().unchanged = keys.into_iter().collect();
-        self.settle();
+        self.wait_for_writes();
     }
 
     /// Ends the relocation by calling `write` with the registered keys that no write has changed.
     /// No other write can start until `write` returns.
-    pub(super) fn write<T>(&self, write: impl FnOnce(&BTreeSet<Bytes>) -> T) -> T {
+    pub(super) fn finish_relocation<T>(&self, write: impl FnOnce(&BTreeSet<Bytes>) -> T) -> T {
         let mut state = self.state();
-        let written = write(&state.unchanged);
+        let result = write(&state.unchanged);
         state.unchanged.clear();
-        written
+        result
     }
 }
 
@@ -131,37 +131,40 @@ impl Moving {
 mod tests {
     use super::*;
 
-    fn left(change: impl FnOnce(&mut Batch)) -> Vec<Bytes> {
-        let moving = Moving::default();
-        moving.name(["a", "b", "c"].map(Bytes::from));
+    fn unchanged_after(change: impl FnOnce(&mut Batch)) -> Vec<Bytes> {
+        let tracker = RelocationTracker::default();
+        tracker.begin_relocation(["a", "b", "c"].map(Bytes::from));
         let mut batch = Batch::new();
         change(&mut batch);
-        drop(moving.begin(&batch));
-        moving.write(|keys| keys.iter().cloned().collect())
+        drop(tracker.begin_write(&batch));
+        tracker.finish_relocation(|keys| keys.iter().cloned().collect())
     }
 
     #[test]
-    fn what_is_changed_meanwhile_is_not_written_again() {
-        assert_eq!(left(|_| {}), ["a", "b", "c"]);
-        assert_eq!(left(|batch| batch.put("b", "new")), ["a", "c"]);
-        assert_eq!(left(|batch| batch.delete("a")), ["b", "c"]);
-        assert_eq!(left(|batch| batch.delete_range("a", "c")), ["c"]);
-        assert_eq!(left(|batch| batch.delete_range("c", "a")), ["a", "b", "c"]);
+    fn records_changed_during_relocation_are_not_rewritten() {
+        assert_eq!(unchanged_after(|_| {}), ["a", "b", "c"]);
+        assert_eq!(unchanged_after(|batch| batch.put("b", "new")), ["a", "c"]);
+        assert_eq!(unchanged_after(|batch| batch.delete("a")), ["b", "c"]);
+        assert_eq!(unchanged_after(|batch| batch.delete_range("a", "c")), ["c"]);
+        assert_eq!(
+            unchanged_after(|batch| batch.delete_range("c", "a")),
+            ["a", "b", "c"]
+        );
     }
 
     #[test]
-    fn a_mover_waits_for_writes_that_had_begun_and_for_no_others() {
-        let moving = Moving::default();
-        let before = moving.begin(&Batch::new());
+    fn relocation_waits_only_for_writes_that_started_before_it() {
+        let tracker = RelocationTracker::default();
+        let before = tracker.begin_write(&Batch::new());
         std::thread::scope(|threads| {
-            let named = threads.spawn(|| moving.name([Bytes::from("a")]));
-            while moving.state().unchanged.is_empty() || !moving.state().round {
+            let relocation = threads.spawn(|| tracker.begin_relocation([Bytes::from("a")]));
+            while tracker.state().unchanged.is_empty() || !tracker.state().epoch {
                 std::thread::yield_now();
             }
-            let after = moving.begin(&Batch::new());
-            assert!(!named.is_finished(), "a write is under way");
+            let after = tracker.begin_write(&Batch::new());
+            assert!(!relocation.is_finished(), "a write is under way");
             drop(before);
-            named.join().unwrap();
+            relocation.join().unwrap();
             drop(after);
         });
     }

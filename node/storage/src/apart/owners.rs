@@ -11,89 +11,92 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::ApartEngine;
-use super::place::{Part, corrupt};
+use super::ValueLogEngine;
+use super::place::{ExternalValue, corruption_error};
 use crate::{Batch, Durability, StorageError};
 
 /// The first byte of every index key. Callers of the engine do not use such keys, and reads do not
 /// return them.
-const OWN: u8 = 0xff;
+const INDEX_TAG: u8 = 0xff;
 const PREFIX_BYTES: usize = 1 + 4;
 
 /// For each value file, the concatenated, length-prefixed keys of the records that point to it.
-pub(super) type Named = BTreeMap<u32, Vec<u8>>;
+pub(super) type KeysByFile = BTreeMap<u32, Vec<u8>>;
 
 /// Assigns sequence numbers to index entries. The numbers restart at zero whenever the engine is
 /// opened, because a file gets entries only during the run that created it.
 #[derive(Debug, Default)]
-pub(super) struct Owners {
-    noted: AtomicU64,
+pub(super) struct BackReferences {
+    next_sequence: AtomicU64,
 }
 
-pub(super) fn is_own(key: &[u8]) -> bool {
-    key.first() == Some(&OWN)
+pub(super) fn is_index_key(key: &[u8]) -> bool {
+    key.first() == Some(&INDEX_TAG)
 }
 
 /// Adds `key` to `keys_by_file` for each file that contains one of the record's external values.
-pub(super) fn note(named: &mut Named, key: &[u8], parts: &[Part]) {
-    let files: BTreeSet<u32> = parts.iter().map(|part| part.place.file).collect();
+pub(super) fn add_record(keys_by_file: &mut KeysByFile, key: &[u8], externals: &[ExternalValue]) {
+    let files: BTreeSet<u32> = externals
+        .iter()
+        .map(|external| external.pointer.file)
+        .collect();
     for file in files {
-        let keys = named.entry(file).or_default();
+        let keys = keys_by_file.entry(file).or_default();
         keys.put_u16(u16::try_from(key.len()).unwrap_or(u16::MAX));
         keys.extend_from_slice(key);
     }
 }
 
-impl Owners {
+impl BackReferences {
     /// Adds one index entry per file to the batch that writes the records.
-    pub(super) fn put(&self, named: Named, batch: &mut Batch) {
-        for (file, keys) in named {
-            let mut key = prefix(file);
-            key.put_u64(self.noted.fetch_add(1, Ordering::Relaxed));
+    pub(super) fn add_to_batch(&self, keys_by_file: KeysByFile, batch: &mut Batch) {
+        for (file, keys) in keys_by_file {
+            let mut key = file_prefix(file);
+            key.put_u64(self.next_sequence.fetch_add(1, Ordering::Relaxed));
             batch.put(key, keys);
         }
     }
 }
 
-fn prefix(file: u32) -> Vec<u8> {
+fn file_prefix(file: u32) -> Vec<u8> {
     let mut key = Vec::with_capacity(PREFIX_BYTES + 8);
-    key.put_u8(OWN);
+    key.put_u8(INDEX_TAG);
     key.put_u32(file);
     key
 }
 
-fn file_of(key: &[u8]) -> Option<u32> {
+fn parse_file_number(key: &[u8]) -> Option<u32> {
     let (&[_, a, b, c, d], _) = key.split_first_chunk::<PREFIX_BYTES>()?;
     Some(u32::from_be_bytes([a, b, c, d]))
 }
 
-impl ApartEngine {
+impl ValueLogEngine {
     /// Returns the keys of all records that have ever pointed to `file`.
-    pub(super) fn owners(&self, file: u32) -> Result<BTreeSet<Bytes>, StorageError> {
-        let (from, mut keys, mut is_whole) = (prefix(file), BTreeSet::new(), true);
-        let mut add = |_: &[u8], mut noted: &[u8]| {
-            while !noted.is_empty() && is_whole {
-                let len = noted.try_get_u16().map_or(usize::MAX, usize::from);
-                is_whole = noted.len() >= len;
-                let (key, rest) = noted.split_at(len.min(noted.len()));
+    pub(super) fn referencing_keys(&self, file: u32) -> Result<BTreeSet<Bytes>, StorageError> {
+        let (from, mut keys, mut is_valid) = (file_prefix(file), BTreeSet::new(), true);
+        let mut add = |_: &[u8], mut encoded: &[u8]| {
+            while !encoded.is_empty() && is_valid {
+                let len = encoded.try_get_u16().map_or(usize::MAX, usize::from);
+                is_valid = encoded.len() >= len;
+                let (key, rest) = encoded.split_at(len.min(encoded.len()));
                 keys.insert(Bytes::copy_from_slice(key));
-                noted = rest;
+                encoded = rest;
             }
             ControlFlow::Continue(())
         };
         let to = crate::prefix_end(&from);
         self.records.scan(&from, &to, &mut add)?;
-        if is_whole {
+        if is_valid {
             return Ok(keys);
         }
-        Err(corrupt(format!(
+        Err(corruption_error(format!(
             "cannot decode the index of records that refer to value file {file}"
         )))
     }
 
     /// Deletes the index entries of `file`.
-    pub(super) fn drop_owners(&self, file: u32) -> Result<(), StorageError> {
-        let (from, mut batch) = (prefix(file), Batch::new());
+    pub(super) fn delete_back_refs(&self, file: u32) -> Result<(), StorageError> {
+        let (from, mut batch) = (file_prefix(file), Batch::new());
         let to = crate::prefix_end(&from);
         self.records.scan(&from, &to, &mut |key, _| {
             batch.delete(Bytes::copy_from_slice(key));
@@ -120,16 +123,18 @@ impl ApartEngine {
         if !files.is_empty() {
             return Err(StorageError::MissingValueFiles { files });
         }
-        absent.iter().try_for_each(|file| self.drop_owners(*file))
+        absent
+            .iter()
+            .try_for_each(|file| self.delete_back_refs(*file))
     }
 
     /// Returns the numbers of the files that have index entries.
     fn indexed_files(&self) -> Result<Vec<u32>, StorageError> {
         let (mut files, mut next) = (Vec::new(), Some(0));
-        let end = crate::prefix_end(&[OWN]);
+        let end = crate::prefix_end(&[INDEX_TAG]);
         while let Some(from) = next.take() {
-            self.records.scan(&prefix(from), &end, &mut |key, _| {
-                next = file_of(key);
+            self.records.scan(&file_prefix(from), &end, &mut |key, _| {
+                next = parse_file_number(key);
                 ControlFlow::Break(())
             })?;
             files.extend(next);
@@ -139,8 +144,8 @@ impl ApartEngine {
     }
 
     fn is_referenced(&self, file: u32) -> Result<bool, StorageError> {
-        for key in self.owners(file)? {
-            if !self.named(&key, file)?.1.is_empty() {
+        for key in self.referencing_keys(file)? {
+            if !self.read_values_in_file(&key, file)?.1.is_empty() {
                 return Ok(true);
             }
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::files::ValueFile;
-use super::place::{Part, Place};
+use super::place::{ExternalValue, ValuePointer};
 
 /// Computes the checksum that protects values (CRC-32C).
 pub fn checksum(bytes: &[u8]) -> u32 {
@@ -22,14 +22,14 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 /// A value that could not be read, and its position in a record.
 #[derive(Clone, Debug)]
 pub struct DamagedValue {
-    pub(super) part: Part,
+    pub(super) external: ExternalValue,
     /// Keeps the file on disk until the record is written back. `None` if the file is missing.
     pub(super) file: Option<Arc<ValueFile>>,
 }
 
 impl PartialEq for DamagedValue {
     fn eq(&self, other: &Self) -> bool {
-        self.part == other.part
+        self.external == other.external
     }
 }
 
@@ -38,12 +38,12 @@ impl Eq for DamagedValue {}
 impl DamagedValue {
     /// Returns the byte range of the stand-in within the record.
     pub fn range(&self) -> Range<usize> {
-        self.part.range().unwrap_or_default()
+        self.external.range().unwrap_or_default()
     }
 
     /// Returns `true` if `value` has the length and the checksum of the damaged value.
     pub fn matches(&self, value: &[u8]) -> bool {
-        value.len() == self.range().len() && checksum(value) == self.part.place.checksum
+        value.len() == self.range().len() && checksum(value) == self.external.pointer.checksum
     }
 
     /// Returns the same damaged value, positioned at offset `start` of a new record with the same
@@ -51,7 +51,7 @@ impl DamagedValue {
     #[must_use]
     pub fn moved_to(&self, start: usize) -> Self {
         let mut moved = self.clone();
-        moved.part.start = u32::try_from(start).unwrap_or(u32::MAX);
+        moved.external.start = u32::try_from(start).unwrap_or(u32::MAX);
         moved
     }
 }
@@ -82,7 +82,7 @@ impl PartialRecord {
             let range = value.range();
             let before = self.bytes.get(from..range.start).unwrap_or_default();
             sum = crc32c::crc32c_append(sum, before);
-            sum = crc32c::crc32c_combine(sum, value.part.place.checksum, range.len());
+            sum = crc32c::crc32c_combine(sum, value.external.pointer.checksum, range.len());
             from = range.end;
         }
         crc32c::crc32c_append(sum, self.bytes.get(from..).unwrap_or_default())
@@ -96,11 +96,11 @@ impl PartialRecord {
         let mut damaged = self.damaged.clone();
         damaged.retain(|value| {
             let target = value.file.as_ref().zip(bytes.get_mut(value.range()));
-            target.is_none_or(|(file, into)| file.read(value.part.place, into).is_err())
+            target.is_none_or(|(file, into)| file.read(value.external.pointer, into).is_err())
         });
         for value in &damaged {
             let into = bytes.get_mut(value.range()).unwrap_or_default();
-            write_stand_in(value.part.place, into);
+            write_stand_in(value.external.pointer, into);
         }
         let bytes = Bytes::from(bytes);
         Self { bytes, damaged }
@@ -108,15 +108,15 @@ impl PartialRecord {
 }
 
 /// Fills `into` with the stand-in for a value: `0xff` bytes, then its checksum.
-pub(super) fn write_stand_in(place: Place, into: &mut [u8]) {
+pub(super) fn write_stand_in(pointer: ValuePointer, into: &mut [u8]) {
     into.fill(0xff);
-    write_checksum(place, into);
+    write_checksum(pointer, into);
 }
 
 /// Writes the checksum of a value to the end of `into`.
-pub(super) fn write_checksum(place: Place, into: &mut [u8]) {
-    let checksum = place.checksum.to_le_bytes();
-    for (byte, of_checksum) in into.iter_mut().rev().zip(checksum) {
-        *byte = of_checksum;
+pub(super) fn write_checksum(pointer: ValuePointer, into: &mut [u8]) {
+    let checksum = pointer.checksum.to_le_bytes();
+    for (byte, checksum_byte) in into.iter_mut().rev().zip(checksum) {
+        *byte = checksum_byte;
     }
 }

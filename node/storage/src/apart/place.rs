@@ -17,52 +17,59 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::StorageError;
 
 /// The first byte of a pointer header. No record that the core writes begins with this byte.
-const MARK: u8 = 0xff;
+const MARKER: u8 = 0xff;
 const FORMAT: u8 = 1;
-const HEAD_BYTES: usize = 1 + 1 + 2;
-const PART_BYTES: usize = 5 * 4;
+const HEADER_PREFIX_BYTES: usize = 1 + 1 + 2;
+const ENTRY_BYTES: usize = 5 * 4;
 
 /// The maximum number of external values in one record. Any further values stay inline.
-pub(super) const PARTS_MAX: usize = 1 << 12;
+pub(super) const EXTERNAL_VALUES_MAX: usize = 1 << 12;
 
 /// The location, length and checksum of a value in a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ValuePointer {
     pub(super) file: u32,
     /// The offset of the value in the file.
-    pub(super) at: u32,
+    pub(super) offset: u32,
     pub(super) len: u32,
     pub(super) checksum: u32,
 }
 
 /// A value that is stored in a value file, together with its offset in the complete record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct ExternalValue {
     pub(super) start: u32,
-    pub(super) place: Place,
+    pub(super) pointer: ValuePointer,
 }
 
-impl Part {
+impl ExternalValue {
     /// Returns the byte range of the value in the complete record.
     pub(super) fn range(self) -> Option<Range<usize>> {
         let start = usize::try_from(self.start).ok()?;
-        Some(start..start.checked_add(usize::try_from(self.place.len).ok()?)?)
+        Some(start..start.checked_add(usize::try_from(self.pointer.len).ok()?)?)
     }
 }
 
 /// Returns `true` if a record begins with the marker byte of a pointer header.
-pub(super) fn is_marked(record: &[u8]) -> bool {
-    record.first() == Some(&MARK)
+pub(super) fn has_header(record: &[u8]) -> bool {
+    record.first() == Some(&MARKER)
 }
 
 /// Encodes a pointer header into a buffer that has capacity for `inline_len` more bytes.
-fn begin(parts: &[Part], rest_bytes: usize) -> Vec<u8> {
-    let mut record = Vec::with_capacity(HEAD_BYTES + parts.len() * PART_BYTES + rest_bytes);
-    record.put_u8(MARK);
+fn encode_header(externals: &[ExternalValue], inline_len: usize) -> Vec<u8> {
+    let mut record =
+        Vec::with_capacity(HEADER_PREFIX_BYTES + externals.len() * ENTRY_BYTES + inline_len);
+    record.put_u8(MARKER);
     record.put_u8(FORMAT);
-    record.put_u16(u16::try_from(parts.len()).unwrap_or(u16::MAX));
-    for Part { start, place } in parts {
-        for number in [*start, place.file, place.at, place.len, place.checksum] {
+    record.put_u16(u16::try_from(externals.len()).unwrap_or(u16::MAX));
+    for ExternalValue { start, pointer } in externals {
+        for number in [
+            *start,
+            pointer.file,
+            pointer.offset,
+            pointer.len,
+            pointer.checksum,
+        ] {
             record.put_u32(number);
         }
     }
@@ -70,87 +77,91 @@ fn begin(parts: &[Part], rest_bytes: usize) -> Vec<u8> {
 }
 
 /// Encodes a stored record from its external values and its inline bytes.
-pub(super) fn rejoined(parts: &[Part], rest: &[u8]) -> Bytes {
-    let mut record = begin(parts, rest.len());
-    record.extend_from_slice(rest);
+pub(super) fn encode(externals: &[ExternalValue], inline_bytes: &[u8]) -> Bytes {
+    let mut record = encode_header(externals, inline_bytes.len());
+    record.extend_from_slice(inline_bytes);
     Bytes::from(record)
 }
 
 /// Encodes a complete record, replacing `externals` by pointers. The external values must be in
 /// ascending order and must not overlap.
-pub(super) fn without(record: &[u8], parts: &[Part]) -> Bytes {
-    let ranges = || parts.iter().filter_map(|part| part.range());
-    let apart: usize = ranges().map(|range| range.len()).sum();
-    let mut left = begin(parts, record.len().saturating_sub(apart));
+pub(super) fn strip_values(record: &[u8], externals: &[ExternalValue]) -> Bytes {
+    let ranges = || externals.iter().filter_map(|external| external.range());
+    let external_bytes: usize = ranges().map(|range| range.len()).sum();
+    let mut stripped = encode_header(externals, record.len().saturating_sub(external_bytes));
     let mut from = 0;
     for range in ranges() {
-        left.extend_from_slice(record.get(from..range.start).unwrap_or_default());
+        stripped.extend_from_slice(record.get(from..range.start).unwrap_or_default());
         from = range.end;
     }
-    left.extend_from_slice(record.get(from..).unwrap_or_default());
-    Bytes::from(left)
+    stripped.extend_from_slice(record.get(from..).unwrap_or_default());
+    Bytes::from(stripped)
 }
 
 /// Decodes a record with a pointer header into its external values and its inline bytes.
-pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
+pub(super) fn decode(record: &[u8]) -> Result<(Vec<ExternalValue>, &[u8]), StorageError> {
     let damaged = || {
-        corrupt("a stored record is corrupt: cannot decode its references to values in value files")
+        corruption_error(
+            "a stored record is corrupt: cannot decode its references to values in value files",
+        )
     };
-    let (head, mut rest) = record.split_at_checked(HEAD_BYTES).ok_or_else(damaged)?;
-    let &[MARK, FORMAT, high, low] = head else {
+    let (prefix, mut inline_bytes) = record
+        .split_at_checked(HEADER_PREFIX_BYTES)
+        .ok_or_else(damaged)?;
+    let &[MARKER, FORMAT, high, low] = prefix else {
         return Err(damaged());
     };
     let count = usize::from(u16::from_be_bytes([high, low]));
-    let (mut numbers, left) = rest
-        .split_at_checked(count * PART_BYTES)
+    let (mut entries, after_entries) = inline_bytes
+        .split_at_checked(count * ENTRY_BYTES)
         .ok_or_else(damaged)?;
-    rest = left;
-    let parts = (0..count).map(|_| Part {
-        start: numbers.get_u32(),
-        place: Place {
-            file: numbers.get_u32(),
-            at: numbers.get_u32(),
-            len: numbers.get_u32(),
-            checksum: numbers.get_u32(),
+    inline_bytes = after_entries;
+    let externals = (0..count).map(|_| ExternalValue {
+        start: entries.get_u32(),
+        pointer: ValuePointer {
+            file: entries.get_u32(),
+            offset: entries.get_u32(),
+            len: entries.get_u32(),
+            checksum: entries.get_u32(),
         },
     });
-    Ok((parts.collect(), rest))
+    Ok((externals.collect(), inline_bytes))
 }
 
 /// Rebuilds the complete record from a record with a pointer header. `read` fills in each external
 /// value.
-pub(super) fn whole(
+pub(super) fn reassemble(
     record: &[u8],
-    mut read: impl FnMut(Part, &mut [u8]) -> Result<(), StorageError>,
+    mut read: impl FnMut(ExternalValue, &mut [u8]) -> Result<(), StorageError>,
 ) -> Result<Vec<u8>, StorageError> {
-    let (parts, mut rest) = parts(record)?;
+    let (externals, mut inline_bytes) = decode(record)?;
     let damaged = || {
-        corrupt(
+        corruption_error(
             "a stored record is corrupt: two of its references to values in value files overlap",
         )
     };
-    let value_bytes: usize = parts
+    let value_bytes: usize = externals
         .iter()
-        .map(|part| part.range().map_or(0, |range| range.len()))
+        .map(|external| external.range().map_or(0, |range| range.len()))
         .sum();
-    let (mut whole, mut filled) = (vec![0; value_bytes + rest.len()], 0);
-    for part in parts {
-        let range = part.range().ok_or_else(damaged)?;
-        let gap = whole.get_mut(filled..range.start).ok_or_else(damaged)?;
-        gap.copy_from_slice(rest.split_off(..gap.len()).ok_or_else(damaged)?);
+    let (mut complete, mut filled) = (vec![0; value_bytes + inline_bytes.len()], 0);
+    for external in externals {
+        let range = external.range().ok_or_else(damaged)?;
+        let gap = complete.get_mut(filled..range.start).ok_or_else(damaged)?;
+        gap.copy_from_slice(inline_bytes.split_off(..gap.len()).ok_or_else(damaged)?);
         filled = range.end;
-        read(part, whole.get_mut(range).ok_or_else(damaged)?)?;
+        read(external, complete.get_mut(range).ok_or_else(damaged)?)?;
     }
     // The values and gaps so far are in bounds and do not overlap, so the remaining inline bytes
     // fit exactly.
-    whole
+    complete
         .get_mut(filled..)
         .ok_or_else(damaged)?
-        .copy_from_slice(rest);
-    Ok(whole)
+        .copy_from_slice(inline_bytes);
+    Ok(complete)
 }
 
-pub(super) fn corrupt(detail: impl Into<String>) -> StorageError {
+pub(super) fn corruption_error(detail: impl Into<String>) -> StorageError {
     StorageError::Corruption {
         detail: detail.into(),
     }
@@ -163,34 +174,34 @@ mod tests {
 
     /// Splits a record at the offsets in `cuts`, and returns every second piece as an external
     /// value.
-    fn pieces(record: &[u8], mut cuts: Vec<usize>) -> Vec<Part> {
+    fn split_into_externals(record: &[u8], mut cuts: Vec<usize>) -> Vec<ExternalValue> {
         for cut in &mut cuts {
             *cut %= record.len() + 1;
         }
         cuts.sort_unstable();
         let number = |number: usize| u32::try_from(number).unwrap();
-        let place = |range: &Range<usize>| Place {
+        let pointer = |range: &Range<usize>| ValuePointer {
             file: 7,
-            at: number(range.start),
+            offset: number(range.start),
             len: number(range.len()),
             checksum: 0,
         };
         let (pairs, _) = cuts.as_chunks::<2>();
         let ranges = pairs.iter().map(|[from, to]| *from..*to);
-        let part = |range: Range<usize>| Part {
+        let external = |range: Range<usize>| ExternalValue {
             start: number(range.start),
-            place: place(&range),
+            pointer: pointer(&range),
         };
-        ranges.map(part).collect()
+        ranges.map(external).collect()
     }
 
     proptest! {
         #[test]
-        fn a_record_is_whole_again_with_its_values(record: Vec<u8>, cuts in prop::collection::vec(any::<usize>(), 0..9)) {
-            let parts = pieces(&record, cuts);
-            let left = without(&record, &parts);
-            let whole = whole(&left, |part, value| {
-                let at = usize::try_from(part.place.at).unwrap();
+        fn stripped_record_reassembles_to_the_original(record: Vec<u8>, cuts in prop::collection::vec(any::<usize>(), 0..9)) {
+            let parts = split_into_externals(&record, cuts);
+            let left = strip_values(&record, &parts);
+            let whole = reassemble(&left, |part, value| {
+                let at = usize::try_from(part.pointer.offset).unwrap();
                 value.copy_from_slice(&record[at..at + value.len()]);
                 Ok(())
             });
@@ -198,10 +209,10 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_never_panic(mut record: Vec<u8>) {
-            let read = |record: &[u8]| whole(record, |_, _| Err(corrupt("no file")));
+        fn arbitrary_bytes_never_panic(mut record: Vec<u8>) {
+            let read = |record: &[u8]| reassemble(record, |_, _| Err(corruption_error("no file")));
             let _read_or_refused = read(&record).is_ok();
-            record.splice(0..0, [MARK, FORMAT, 0]);
+            record.splice(0..0, [MARKER, FORMAT, 0]);
             let _read_or_refused = read(&record).is_ok();
         }
     }

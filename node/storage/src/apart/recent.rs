@@ -5,51 +5,51 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::place::Place;
+use super::place::ValuePointer;
 
 /// The maximum number of cached pointers. The cache can be small, because a Raft entry is applied
 /// soon after it is logged.
-const RECENT_MAX: usize = 1 << 12;
+const ENTRIES_MAX: usize = 1 << 12;
 
 /// The checksum and the length of a value.
-type Looks = (u32, u32);
+type Fingerprint = (u32, u32);
 
 /// A FIFO cache that maps the fingerprints of recently written values to their pointers.
 #[derive(Debug, Default)]
-pub(super) struct Recent {
-    places: BTreeMap<Looks, Place>,
-    order: VecDeque<Place>,
+pub(super) struct DedupCache {
+    pointers: BTreeMap<Fingerprint, ValuePointer>,
+    order: VecDeque<ValuePointer>,
 }
 
-fn looks(place: &Place) -> Looks {
-    (place.checksum, place.len)
+fn fingerprint(pointer: &ValuePointer) -> Fingerprint {
+    (pointer.checksum, pointer.len)
 }
 
-impl Recent {
+impl DedupCache {
     /// Returns the pointer of a value with this checksum and length. The caller must compare the
     /// bytes to confirm that the values are equal.
-    pub(super) fn find(&self, checksum: u32, len: u32) -> Option<Place> {
-        self.places.get(&(checksum, len)).copied()
+    pub(super) fn find(&self, checksum: u32, len: u32) -> Option<ValuePointer> {
+        self.pointers.get(&(checksum, len)).copied()
     }
 
     /// Adds the pointer of a value that is durable, and evicts the oldest entry if the cache is
     /// full.
-    pub(super) fn add(&mut self, place: Place) {
-        self.places.insert(looks(&place), place);
-        self.order.push_back(place);
-        while self.order.len() > RECENT_MAX {
+    pub(super) fn add(&mut self, pointer: ValuePointer) {
+        self.pointers.insert(fingerprint(&pointer), pointer);
+        self.order.push_back(pointer);
+        while self.order.len() > ENTRIES_MAX {
             if let Some(oldest) = self.order.pop_front()
-                && self.places.get(&looks(&oldest)) == Some(&oldest)
+                && self.pointers.get(&fingerprint(&oldest)) == Some(&oldest)
             {
-                self.places.remove(&looks(&oldest));
+                self.pointers.remove(&fingerprint(&oldest));
             }
         }
     }
 
     /// Evicts all pointers into `file`, which is about to be deleted.
-    pub(super) fn forget_file(&mut self, file: u32) {
-        self.order.retain(|place| place.file != file);
-        self.places.retain(|_, place| place.file != file);
+    pub(super) fn evict_file(&mut self, file: u32) {
+        self.order.retain(|pointer| pointer.file != file);
+        self.pointers.retain(|_, pointer| pointer.file != file);
     }
 }
 
@@ -57,37 +57,37 @@ impl Recent {
 mod tests {
     use super::*;
 
-    fn place(file: u32, at: u32) -> Place {
-        Place {
+    fn pointer_at(file: u32, offset: u32) -> ValuePointer {
+        ValuePointer {
             file,
-            at,
+            offset,
             len: 5,
-            checksum: at,
+            checksum: offset,
         }
     }
 
     #[test]
-    fn the_newest_of_equal_values_is_found_until_so_many_came_after_it() {
-        let mut recent = Recent::default();
-        recent.add(place(1, 7));
-        recent.add(place(2, 7));
-        assert_eq!(recent.find(7, 5), Some(place(2, 7)));
-        assert_eq!(recent.find(7, 6), None);
-        let others = (8..).take(RECENT_MAX);
-        others.for_each(|at| recent.add(place(3, at)));
-        assert_eq!(recent.find(7, 5), None);
-        assert_eq!(recent.places.len(), RECENT_MAX);
+    fn newest_of_equal_values_is_found_until_it_is_evicted() {
+        let mut cache = DedupCache::default();
+        cache.add(pointer_at(1, 7));
+        cache.add(pointer_at(2, 7));
+        assert_eq!(cache.find(7, 5), Some(pointer_at(2, 7)));
+        assert_eq!(cache.find(7, 6), None);
+        let others = (8..).take(ENTRIES_MAX);
+        others.for_each(|offset| cache.add(pointer_at(3, offset)));
+        assert_eq!(cache.find(7, 5), None);
+        assert_eq!(cache.pointers.len(), ENTRIES_MAX);
     }
 
     #[test]
-    fn nothing_of_a_file_that_goes_is_found() {
-        let mut recent = Recent::default();
-        recent.add(place(1, 7));
-        recent.add(place(2, 8));
-        recent.forget_file(1);
+    fn values_of_an_evicted_file_are_not_found() {
+        let mut cache = DedupCache::default();
+        cache.add(pointer_at(1, 7));
+        cache.add(pointer_at(2, 8));
+        cache.evict_file(1);
         assert_eq!(
-            (recent.find(7, 5), recent.find(8, 5)),
-            (None, Some(place(2, 8)))
+            (cache.find(7, 5), cache.find(8, 5)),
+            (None, Some(pointer_at(2, 8)))
         );
     }
 }

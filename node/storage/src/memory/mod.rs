@@ -41,7 +41,7 @@ impl MemoryEngine {
     /// A batch whose write failed with an unknown outcome counts as the last unsynced batch. The
     /// engine is no longer poisoned afterwards, as if it had been reopened.
     pub fn crash(&self, keep_unsynced: usize) {
-        self.disk().restart(keep_unsynced);
+        self.write_disk().restart(keep_unsynced);
     }
 
     /// Like `crash`, for a disk that persisted writes out of order. Returns the number of unsynced
@@ -50,8 +50,8 @@ impl MemoryEngine {
     /// `is_persisted` returns whether the unsynced batch with the given zero-based index reached
     /// the disk completely. Recovery truncates the log at the first batch that did not, which also
     /// drops all later batches.
-    pub fn crash_scattered(&self, reached: impl FnMut(&usize) -> bool) -> usize {
-        let kept = (0..self.unsynced()).take_while(reached).count();
+    pub fn crash_scattered(&self, is_persisted: impl FnMut(&usize) -> bool) -> usize {
+        let kept = (0..self.unsynced()).take_while(is_persisted).count();
         self.crash(kept);
         kept
     }
@@ -66,7 +66,7 @@ impl MemoryEngine {
     /// [`StorageError::Corruption`] until the key is written again. Does nothing if the key is
     /// absent.
     pub fn corrupt(&self, key: &[u8]) {
-        self.disk().corrupt(key);
+        self.write_disk().corrupt(key);
     }
 
     /// Makes the next write fail with `error`.
@@ -74,13 +74,13 @@ impl MemoryEngine {
     /// With [`StorageError::DiskFull`] the write has no effect. Any other error poisons the engine,
     /// and the next [`MemoryEngine::crash`] determines whether the batch reached the disk.
     pub fn fail_next_write(&self, error: StorageError) {
-        self.disk().fail_next_write = Some(error);
+        self.write_disk().fail_next_write = Some(error);
     }
 
     /// Sets whether the disk is full. While it is full, writing a non-empty batch fails with
     /// [`StorageError::DiskFull`] and has no effect.
     pub fn fill_disk(&self, full: bool) {
-        self.disk().full = full;
+        self.write_disk().full = full;
     }
 
     /// Returns an independent copy of the engine, with the same synced and unsynced data and the
@@ -113,7 +113,7 @@ impl MemoryEngine {
 
     // Lock poisoning can be ignored, because nothing panics while the lock is held. A visitor may
     // panic, but it runs on a snapshot.
-    fn disk(&self) -> RwLockWriteGuard<'_, Disk> {
+    fn write_disk(&self) -> RwLockWriteGuard<'_, Disk> {
         self.disk.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -148,7 +148,7 @@ impl Read for MemoryEngine {
 
 impl Engine for MemoryEngine {
     fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
-        self.disk().write(batch, durability)
+        self.write_disk().write(batch, durability)
     }
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {

@@ -13,7 +13,7 @@ const RESERVE_BYTES: u64 = 1 << 20;
 
 /// An entry of the undo log: a key and its value before the change.
 #[derive(Debug, Clone)]
-struct Undo {
+struct UndoEntry {
     key: Bytes,
     before: Option<Bytes>,
 }
@@ -22,10 +22,10 @@ struct Undo {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
     live: OrdMap<Bytes, Bytes>,
-    undo: Vec<Undo>,
-    starts: Vec<usize>,
+    undo: Vec<UndoEntry>,
+    batch_starts: Vec<usize>,
     /// The number of batches that have been synced.
-    synced: u64,
+    synced_batches: u64,
     corrupted: OrdSet<Bytes>,
     size_bytes: u64,
     poisoned: bool,
@@ -35,11 +35,11 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn unsynced(&self) -> usize {
-        self.starts.len()
+        self.batch_starts.len()
     }
 
     pub(super) const fn synced_to(&self) -> u64 {
-        self.synced
+        self.synced_batches
     }
 
     pub(super) fn len(&self) -> usize {
@@ -81,7 +81,7 @@ impl Disk {
             });
         }
         if !batch.is_empty() {
-            self.starts.push(self.undo.len());
+            self.batch_starts.push(self.undo.len());
             self.apply(batch);
         }
         if let Some(error) = failure {
@@ -101,8 +101,8 @@ impl Disk {
     }
 
     pub(super) fn restart(&mut self, keep_unsynced: usize) {
-        if let Some(&start) = self.starts.get(keep_unsynced) {
-            for Undo { key, before } in self.undo.split_off(start).into_iter().rev() {
+        if let Some(&start) = self.batch_starts.get(keep_unsynced) {
+            for UndoEntry { key, before } in self.undo.split_off(start).into_iter().rev() {
                 match before {
                     Some(value) => self.set(key, value),
                     None => self.remove(&key),
@@ -117,8 +117,8 @@ impl Disk {
     /// Counts `batches` more batches as durable, and clears the undo log. Any other unsynced
     /// batches must already have been undone.
     fn sync(&mut self, batches: usize) {
-        self.synced += u64::try_from(batches).unwrap_or(u64::MAX);
-        self.starts.clear();
+        self.synced_batches += u64::try_from(batches).unwrap_or(u64::MAX);
+        self.batch_starts.clear();
         self.undo.clear();
     }
 
@@ -136,7 +136,7 @@ impl Disk {
                 Op::Put { key, value } => {
                     let key = key.clone();
                     let before = self.set(key.clone(), value.clone());
-                    self.undo.push(Undo { key, before });
+                    self.undo.push(UndoEntry { key, before });
                 }
                 Op::PutPartial { .. } => {
                     unreachable!("only an engine with value files returns partial records")
@@ -153,7 +153,7 @@ impl Disk {
 
     fn delete(&mut self, key: Bytes) {
         if let Some(before) = self.remove(&key) {
-            self.undo.push(Undo {
+            self.undo.push(UndoEntry {
                 key,
                 before: Some(before),
             });
@@ -175,7 +175,7 @@ impl Disk {
 
     /// Sets a key and returns its previous value. Overwriting a key clears its injected corruption.
     fn set(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
-        let added = size_of(&key, &value);
+        let added = entry_size(&key, &value);
         if !self.corrupted.is_empty() {
             self.corrupted.remove(&key);
         }
@@ -194,7 +194,7 @@ impl Disk {
         }
         let before = self.live.remove(key);
         if let Some(value) = &before {
-            self.size_bytes -= size_of(key, value);
+            self.size_bytes -= entry_size(key, value);
         }
         before
     }
@@ -270,7 +270,7 @@ fn check_corruption(corrupted: &OrdSet<Bytes>, key: &[u8]) -> Result<(), Storage
     Ok(())
 }
 
-fn size_of(key: &[u8], value: &[u8]) -> u64 {
+fn entry_size(key: &[u8], value: &[u8]) -> u64 {
     bytes_to_u64(key.len() + value.len())
 }
 

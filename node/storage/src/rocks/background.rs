@@ -34,7 +34,7 @@ pub(super) struct FailureLog {
 }
 
 impl FailureLog {
-    pub(super) const fn of(task: &'static str) -> Self {
+    pub(super) const fn new(task: &'static str) -> Self {
         Self {
             task,
             logged_at: None,

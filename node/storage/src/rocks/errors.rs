@@ -30,11 +30,11 @@ pub(super) fn from_rocksdb(error: &rocksdb::Error) -> StorageError {
 
 /// Like [`from_rocksdb`], for an error while opening `path`. Reports a directory that is already
 /// locked as `StorageError::Locked`.
-pub(super) fn from_opening(path: &Path, error: &rocksdb::Error) -> StorageError {
+pub(super) fn from_open_error(path: &Path, error: &rocksdb::Error) -> StorageError {
     let text = error.as_ref();
-    let names_the_lock =
+    let is_lock_error =
         text.contains("While lock file") || text.contains("lock hold by current process");
-    if error.kind() == ErrorKind::IOError && names_the_lock {
+    if error.kind() == ErrorKind::IOError && is_lock_error {
         return StorageError::Locked {
             path: path.to_path_buf(),
         };
@@ -42,8 +42,8 @@ pub(super) fn from_opening(path: &Path, error: &rocksdb::Error) -> StorageError 
     from_rocksdb(error)
 }
 
-pub(super) fn from_io(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
+pub(super) fn from_io(action: &str, path: &Path, error: &std::io::Error) -> StorageError {
     StorageError::Io {
-        detail: format!("cannot {what} {}: {error}", path.display()),
+        detail: format!("cannot {action} {}: {error}", path.display()),
     }
 }

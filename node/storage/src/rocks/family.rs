@@ -15,7 +15,7 @@ impl Family {
     pub(crate) const ALL: [Self; 2] = [Self::State, Self::Log];
 
     /// Returns the column family that stores `key`.
-    pub(crate) fn of(key: &[u8]) -> Self {
+    pub(crate) fn for_key(key: &[u8]) -> Self {
         match key.first() {
             Some(&first) if first >= LOG_FAMILY_FIRST => Self::Log,
             Some(_) | None => Self::State,
@@ -25,10 +25,10 @@ impl Family {
     /// Returns the part of `[from, to)` that belongs to this column family, or `None` if that part
     /// is empty.
     pub(crate) fn clip<'a>(self, from: &'a [u8], to: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
-        const BORDER: &[u8] = &[LOG_FAMILY_FIRST];
+        const BOUNDARY: &[u8] = &[LOG_FAMILY_FIRST];
         let (from, to) = match self {
-            Self::State => (from, to.min(BORDER)),
-            Self::Log => (from.max(BORDER), to),
+            Self::State => (from, to.min(BOUNDARY)),
+            Self::Log => (from.max(BOUNDARY), to),
         };
         (from < to).then_some((from, to))
     }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_over_both_families_is_cut_at_the_border() {
+    fn range_over_both_families_is_split_at_the_boundary() {
         assert_eq!(
             Family::State.clip(b"a", &[0x90]),
             Some((&b"a"[..], &[0x80][..]))
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_outside_a_family_or_inverted_is_empty_there() {
+    fn range_that_is_inverted_or_outside_the_family_clips_to_none() {
         assert_eq!(Family::Log.clip(b"a", b"b"), None);
         assert_eq!(Family::State.clip(&[0x80], &[0x90]), None);
         assert_eq!(Family::State.clip(b"b", b"a"), None);

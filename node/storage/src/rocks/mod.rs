@@ -39,16 +39,16 @@ use rocksdb::{
 
 use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, StorageError, View, Visitor};
 use family::Family;
-use reclaim::Reclaim;
+use reclaim::SpaceReclaimer;
 use scan::Direction;
-use space::Space;
+use space::SpaceBudget;
 
 pub use options::RocksOptions;
 pub use store::DiskEngine;
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
 /// batch, so that it is not copied as it grows.
-const BATCH_HEAD_BYTES: usize = 12 + log::MARKED_BYTES;
+const BATCH_HEADER_BYTES: usize = 12 + log::SYNC_MARK_OVERHEAD_BYTES;
 const BATCH_OP_BYTES: usize = 12;
 
 /// The RocksDB handle. The column families are fixed when the database is opened, so looking them
@@ -58,23 +58,23 @@ type Db = DBWithThreadMode<SingleThreaded>;
 /// An [`Engine`] that stores all data in RocksDB.
 #[derive(Debug)]
 pub struct RocksEngine {
-    _reclaim: Reclaim,
-    inner: Arc<Inner>,
+    _reclaimer: SpaceReclaimer,
+    inner: Arc<SharedDb>,
 }
 
 /// The state that the engine shares with its views. Fields are dropped in order, so the database is
 /// closed before the directory lock is released.
-struct Inner {
+struct SharedDb {
     db: Db,
     path: PathBuf,
     poisoned: AtomicBool,
     /// The sequence number up to which all writes are durable. Every batch records this number in
     /// the WAL as its sync mark.
     synced_to: AtomicU64,
-    space: Space,
+    space: SpaceBudget,
     point_read: ReadOptions,
-    synced: WriteOptions,
-    buffered: WriteOptions,
+    synced_write: WriteOptions,
+    buffered_write: WriteOptions,
     _lock: File,
 }
 
@@ -90,32 +90,32 @@ impl RocksEngine {
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let (db, lock) = recovery::open(path, options)?;
-        space::drop_second_names(path);
+        space::remove_old_hard_links(path);
         let mut point_read = ReadOptions::default();
         point_read.set_verify_checksums(true);
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
-        let inner = Inner {
+        let inner = SharedDb {
             // Opening flushed the contents of the WAL to SST files, so all writes are durable.
             synced_to: AtomicU64::new(db.latest_sequence_number()),
             db,
             path: path.to_path_buf(),
             poisoned: AtomicBool::new(false),
-            space: Space::new(path, options.reserve_bytes, space::AMPLIFICATION),
+            space: SpaceBudget::new(path, options.reserve_bytes, space::AMPLIFICATION),
             point_read,
-            synced,
-            buffered: WriteOptions::default(),
+            synced_write: synced,
+            buffered_write: WriteOptions::default(),
             _lock: lock,
         };
         let inner = Arc::new(inner);
         Ok(Self {
-            _reclaim: Reclaim::start(&inner)?,
+            _reclaimer: SpaceReclaimer::start(&inner)?,
             inner,
         })
     }
 }
 
-impl Inner {
+impl SharedDb {
     fn check_poison(&self) -> Result<(), StorageError> {
         if self.poisoned.load(Ordering::Acquire) {
             Err(StorageError::Poisoned)
@@ -124,7 +124,7 @@ impl Inner {
         }
     }
 
-    fn family(&self, family: Family) -> Result<&ColumnFamily, StorageError> {
+    fn family_handle(&self, family: Family) -> Result<&ColumnFamily, StorageError> {
         let name = options::family_name(family);
         self.db.cf_handle(name).ok_or_else(|| StorageError::Format {
             detail: format!("column family {name} is missing"),
@@ -132,21 +132,24 @@ impl Inner {
     }
 
     fn encode(&self, batch: &Batch) -> Result<WriteBatch, StorageError> {
-        let [state, log] = [self.family(Family::State)?, self.family(Family::Log)?];
+        let [state, log] = [
+            self.family_handle(Family::State)?,
+            self.family_handle(Family::Log)?,
+        ];
         let handle = |family| match family {
             Family::State => state,
             Family::Log => log,
         };
-        let encoded_bytes = BATCH_HEAD_BYTES + batch.size_bytes() + BATCH_OP_BYTES * batch.len();
+        let encoded_bytes = BATCH_HEADER_BYTES + batch.size_bytes() + BATCH_OP_BYTES * batch.len();
         let mut encoded = WriteBatch::with_capacity_bytes(encoded_bytes);
-        encoded.put_log_data(log::mark(self.synced_to.load(Ordering::Acquire)));
+        encoded.put_log_data(log::sync_mark(self.synced_to.load(Ordering::Acquire)));
         for op in batch {
             match op {
-                Op::Put { key, value } => encoded.put_cf(handle(Family::of(key)), key, value),
+                Op::Put { key, value } => encoded.put_cf(handle(Family::for_key(key)), key, value),
                 Op::PutPartial { .. } => {
                     unreachable!("only an engine with value files returns partial records")
                 }
-                Op::Delete { key } => encoded.delete_cf(handle(Family::of(key)), key),
+                Op::Delete { key } => encoded.delete_cf(handle(Family::for_key(key)), key),
                 Op::DeleteRange { from, to } => {
                     for family in Family::ALL {
                         if let Some((from, to)) = family.clip(from, to) {
@@ -163,19 +166,21 @@ impl Inner {
         self.check_poison()?;
         match (batch.is_empty(), durability) {
             (true, Durability::Buffered) => Ok(()),
-            (true, Durability::Synced) => self.syncing(0, || self.db.flush_wal(true)),
-            (false, _) => self.write_some(batch, durability),
+            (true, Durability::Synced) => self.run_synced(0, || self.db.flush_wal(true)),
+            (false, _) => self.write_non_empty(batch, durability),
         }
     }
 
-    fn write_some(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
+    fn write_non_empty(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         self.space.claim(batch)?;
         let encoded = self.encode(batch)?;
         match durability {
-            Durability::Synced => {
-                self.syncing(encoded.len(), || self.db.write_opt(encoded, &self.synced))
+            Durability::Synced => self.run_synced(encoded.len(), || {
+                self.db.write_opt(encoded, &self.synced_write)
+            }),
+            Durability::Buffered => {
+                self.poison_on_error(self.db.write_opt(encoded, &self.buffered_write))
             }
-            Durability::Buffered => self.outcome(self.db.write_opt(encoded, &self.buffered)),
         }
     }
 
@@ -184,13 +189,13 @@ impl Inner {
     ///
     /// Other threads may write concurrently, so the new value is a lower bound: the sequence number
     /// before the call plus `writes` never exceeds the last synced write.
-    fn syncing(
+    fn run_synced(
         &self,
         writes: usize,
         sync: impl FnOnce() -> Result<(), rocksdb::Error>,
     ) -> Result<(), StorageError> {
         let before = self.db.latest_sequence_number();
-        self.outcome(sync())?;
+        self.poison_on_error(sync())?;
         let writes = u64::try_from(writes).unwrap_or(0);
         self.synced_to.fetch_max(before + writes, Ordering::AcqRel);
         Ok(())
@@ -198,7 +203,7 @@ impl Inner {
 
     /// Converts the result of a RocksDB write. Any failure has an unknown outcome, and poisons the
     /// engine.
-    fn outcome(&self, result: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
+    fn poison_on_error(&self, result: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
         result.map_err(|error| {
             self.poisoned.store(true, Ordering::Release);
             errors::from_rocksdb(&error)
@@ -223,7 +228,7 @@ impl Inner {
     }
 }
 
-impl std::fmt::Debug for Inner {
+impl std::fmt::Debug for SharedDb {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RocksEngine")
             .field("path", &self.path)
@@ -235,7 +240,7 @@ impl std::fmt::Debug for Inner {
 impl Read for RocksEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.inner.check_poison()?;
-        let family = self.inner.family(Family::of(key))?;
+        let family = self.inner.family_handle(Family::for_key(key))?;
         let value = self
             .inner
             .db
@@ -246,7 +251,7 @@ impl Read for RocksEngine {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
-        scan::newest(&self.inner, (from, to), Direction::Up, visit)
+        scan::scan_latest(&self.inner, (from, to), Direction::Forward, visit)
     }
 
     fn scan_back(
@@ -255,7 +260,7 @@ impl Read for RocksEngine {
         to: &[u8],
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        scan::newest(&self.inner, (from, to), Direction::Down, visit)
+        scan::scan_latest(&self.inner, (from, to), Direction::Backward, visit)
     }
 }
 
@@ -266,7 +271,7 @@ impl Engine for RocksEngine {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         self.inner.check_poison()?;
-        Ok(Box::new(view::RocksView::take(Arc::clone(&self.inner))))
+        Ok(Box::new(view::RocksView::new(Arc::clone(&self.inner))))
     }
 
     fn synced_to(&self) -> u64 {

@@ -10,16 +10,16 @@ use super::family::Family;
 const MIB: u64 = 1 << 20;
 
 /// The free-space reserve is at most the size of the file system divided by this number.
-pub(super) const RESERVE_PART: u64 = 8;
+pub(super) const RESERVE_DIVISOR: u64 = 8;
 /// On a small file system, one write buffer is limited to the file system's size divided by this
 /// number, and the WAL to the size divided by `WAL_DIVISOR`. All buffers of both column families
 /// then fit into the reserve, which is an eighth of the file system.
-const WRITE_BUFFER_PART: u64 = 128;
-const WAL_PART: u64 = 16;
+const WRITE_BUFFER_DIVISOR: u64 = 128;
+const WAL_DIVISOR: u64 = 16;
 /// The maximum size of one compaction. Larger compactions would delay reads and writes.
-const MERGE_BYTES_MAX: u64 = 256 * MIB;
+const COMPACTION_BYTES_MAX: u64 = 256 * MIB;
 /// The number of SST files of the next level that one compaction should cover.
-const TABLES_OF_A_MERGE: u64 = 4;
+const TABLES_PER_COMPACTION: u64 = 4;
 /// The number of write buffers (memtables) per column family. One is being filled, and the others
 /// wait to be flushed.
 const WRITE_BUFFERS: i32 = 4;
@@ -28,10 +28,10 @@ const WRITE_BUFFERS: i32 = 4;
 ///
 /// The limiter adjusts its rate to the demand every 100 periods. The period is short, so that a
 /// burst of flushes gets a higher rate within a second or two.
-const GRANT_US: i64 = 1_000;
+const REFILL_PERIOD_US: i64 = 1_000;
 /// The rate limiter's fairness: compactions are served before flushes once in this many times, so
 /// that they do not starve.
-const FAIRNESS: i32 = 10;
+const RATE_LIMITER_FAIRNESS: i32 = 10;
 
 /// The RocksDB settings that an operator can tune. The defaults suit a node with 1 GiB of spare
 /// memory.
@@ -78,21 +78,21 @@ impl RocksOptions {
     /// reserve shrinks, and so does the data that must fit into it: all write buffers of both
     /// column families.
     #[must_use]
-    pub(super) fn fitted(&self, total_bytes: u64) -> Self {
-        let mut fitted = self.clone();
-        fitted.reserve_bytes = self.reserve_bytes.min(total_bytes / RESERVE_PART);
-        fitted.write_buffer_bytes = self
+    pub(super) fn scaled_to_disk(&self, total_bytes: u64) -> Self {
+        let mut scaled = self.clone();
+        scaled.reserve_bytes = self.reserve_bytes.min(total_bytes / RESERVE_DIVISOR);
+        scaled.write_buffer_bytes = self
             .write_buffer_bytes
-            .min((total_bytes / WRITE_BUFFER_PART).max(MIB));
-        fitted.wal_bytes = self.wal_bytes.min((total_bytes / WAL_PART).max(8 * MIB));
-        fitted
+            .min((total_bytes / WRITE_BUFFER_DIVISOR).max(MIB));
+        scaled.wal_bytes = self.wal_bytes.min((total_bytes / WAL_DIVISOR).max(8 * MIB));
+        scaled
     }
 
     /// Returns the approximate maximum output size of one compaction. A full disk has only the
     /// reserve left, and needs compactions to free space.
-    fn merge_bytes(&self) -> u64 {
-        let least = 8 * self.write_buffer_bytes;
-        self.reserve_bytes.min(MERGE_BYTES_MAX).max(least)
+    fn compaction_bytes(&self) -> u64 {
+        let bytes_min = 8 * self.write_buffer_bytes;
+        self.reserve_bytes.min(COMPACTION_BYTES_MAX).max(bytes_min)
     }
 }
 
@@ -115,12 +115,12 @@ pub(super) fn known_families() -> Vec<&'static str> {
 }
 
 /// Returns the database-wide options.
-pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Options {
+pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Options {
     // Close an inactive WAL file once it is synced. Otherwise RocksDB keeps the file open until the
     // next flush, and every synced write also syncs that file and records the sync in the manifest:
     // three fsyncs instead of one. This would happen half of the time, because the log family fills
     // two write buffers per flush.
-    let mut db = with("background_close_inactive_wals=true");
+    let mut db = with_option("background_close_inactive_wals=true");
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     // Use fdatasync. Only the length of the WAL file must be durable, and its timestamps are not
@@ -142,8 +142,8 @@ pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Opti
     // An unthrottled flush occupies a CPU for half a second, and keeps the disk so busy that each
     // WAL fsync waits for 10 to 20 ms. A flush that is spread over the time in which the next
     // buffer fills has almost no effect on latency.
-    let most = i64::try_from(options.background_bytes_per_s).unwrap_or(i64::MAX);
-    db.set_auto_tuned_ratelimiter(most, GRANT_US, FAIRNESS);
+    let rate_max = i64::try_from(options.background_bytes_per_s).unwrap_or(i64::MAX);
+    db.set_auto_tuned_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
     // Compactions run at normal priority. At a lower priority, other busy programs on the machine
     // would starve them, and writes would stall.
     db.set_max_background_jobs(2);
@@ -157,15 +157,18 @@ pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Opti
 }
 
 /// Returns descriptors for the column families in `names`. The families share one block cache.
-pub(super) fn families(options: &RocksOptions, names: &[&str]) -> Vec<ColumnFamilyDescriptor> {
+pub(super) fn family_descriptors(
+    options: &RocksOptions,
+    names: &[&str],
+) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(to_usize(options.block_cache_bytes));
     let describe = |name: &&str| {
         let family = Family::ALL
             .into_iter()
             .find(|family| family_name(*family) == *name);
         let family_options = match family {
-            Some(Family::State) => state_family(options, &cache),
-            Some(Family::Log) => log_family(options, &cache),
+            Some(Family::State) => state_family_options(options, &cache),
+            Some(Family::Log) => log_family_options(options, &cache),
             None => Options::default(),
         };
         ColumnFamilyDescriptor::new(*name, family_options)
@@ -178,7 +181,7 @@ pub(super) fn families(options: &RocksOptions, names: &[&str]) -> Vec<ColumnFami
 /// Each such compaction rewrites most of the next level regardless of its input size. A higher
 /// number therefore uses less CPU, while a lookup checks a few more bloom filters. With 12, one
 /// compaction takes so long that the p99 latency of writes between zones rises by 50 %.
-const FLUSHED_TABLES: i32 = 6;
+const L0_COMPACTION_TRIGGER: i32 = 6;
 
 /// The length of the key prefix that identifies a record kind and a shard. In the log family, the
 /// longer prefix `ACTOR_BYTES` also identifies an actor in that shard.
@@ -191,15 +194,15 @@ const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 /// Batches are sorted, so that position is close. A search from the top of the skip list visits
 /// about a dozen uncached records, and would take a fifth of a core's time. Keys that are shorter
 /// than the prefix are still searched from the top.
-fn beside_the_last(prefix_bytes: usize) -> Options {
-    with(&format!(
+fn with_insert_hint(prefix_bytes: usize) -> Options {
+    with_option(&format!(
         "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.{prefix_bytes}"
     ))
 }
 
 /// Returns the default options with one setting applied from its string form. Used for settings
 /// that the Rust binding does not expose.
-fn with(option: &str) -> Options {
+fn with_option(option: &str) -> Options {
     #[expect(
         clippy::expect_used,
         reason = "the text is ours; every test that opens an engine tries it"
@@ -211,11 +214,11 @@ fn with(option: &str) -> Options {
 
 /// Returns the options of the state family, whose records are long-lived and read at random. It
 /// uses bloom filters, compression, and blocks of a few records.
-fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
-    let mut table = blocks(cache);
+fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
+    let mut table = table_options(cache);
     table.set_bloom_filter(10.0, false);
     table.set_block_size(8 << 10);
-    let mut family = beside_the_last(KIND_AND_SHARD_BYTES);
+    let mut family = with_insert_hint(KIND_AND_SHARD_BYTES);
     family.set_block_based_table_factory(&table);
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
@@ -223,10 +226,10 @@ fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
     // skip list.
     family.set_memtable_whole_key_filtering(true);
     family.set_memtable_prefix_bloom_ratio(0.1);
-    family.set_level_zero_file_num_compaction_trigger(FLUSHED_TABLES);
+    family.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
     // Newly flushed files are compacted soon or read often, so only the lower levels are worth
     // compressing.
-    bound_merges(&mut family, options);
+    limit_compactions(&mut family, options);
     family.set_compression_type(DBCompressionType::Lz4);
     family.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
     family.set_level_compaction_dynamic_level_bytes(true);
@@ -238,30 +241,30 @@ fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
 ///
 /// Two write buffers are merged before a flush, so that most records are deleted in memory and
 /// never reach an SST file.
-fn log_family(options: &RocksOptions, cache: &Cache) -> Options {
-    let mut table = blocks(cache);
+fn log_family_options(options: &RocksOptions, cache: &Cache) -> Options {
+    let mut table = table_options(cache);
     table.set_block_size(32 << 10);
-    let mut family = beside_the_last(ACTOR_BYTES);
+    let mut family = with_insert_hint(ACTOR_BYTES);
     family.set_block_based_table_factory(&table);
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
     family.set_min_write_buffer_number_to_merge(2);
-    family.set_level_zero_file_num_compaction_trigger(FLUSHED_TABLES);
-    bound_merges(&mut family, options);
+    family.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
+    limit_compactions(&mut family, options);
     family.set_compression_type(DBCompressionType::None);
     family
 }
 
 /// Limits the size of compactions. An SST file is split where it would overlap more of the next
 /// level than one compaction may write, and the base level is limited to the same size.
-fn bound_merges(family: &mut Options, options: &RocksOptions) {
-    let merge_bytes = options.merge_bytes();
-    family.set_max_compaction_bytes(merge_bytes);
-    family.set_max_bytes_for_level_base(merge_bytes);
-    family.set_target_file_size_base(merge_bytes / TABLES_OF_A_MERGE);
+fn limit_compactions(family: &mut Options, options: &RocksOptions) {
+    let compaction_bytes = options.compaction_bytes();
+    family.set_max_compaction_bytes(compaction_bytes);
+    family.set_max_bytes_for_level_base(compaction_bytes);
+    family.set_target_file_size_base(compaction_bytes / TABLES_PER_COMPACTION);
 }
 
-fn blocks(cache: &Cache) -> BlockBasedOptions {
+fn table_options(cache: &Cache) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     // Filters and indexes count against the block cache, so its size bounds all memory that reads
@@ -280,23 +283,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_reserve_has_room_for_all_write_buffers() {
+    fn default_reserve_fits_all_write_buffers() {
         let options = RocksOptions::default();
         let buffers = u64::from(WRITE_BUFFERS.unsigned_abs()) * 2;
         assert!(buffers * options.write_buffer_bytes <= options.reserve_bytes);
-        assert!(buffers * 8 <= WRITE_BUFFER_PART);
+        assert!(buffers * 8 <= WRITE_BUFFER_DIVISOR);
     }
 
     #[test]
-    fn a_small_file_system_gets_small_buffers_and_a_large_one_what_was_asked_for() {
+    fn buffers_shrink_only_on_a_small_file_system() {
         let options = RocksOptions::default();
-        assert_eq!(options.fitted(1 << 40), options);
-        let small = options.fitted(256 * MIB);
+        assert_eq!(options.scaled_to_disk(1 << 40), options);
+        let small = options.scaled_to_disk(256 * MIB);
         assert_eq!(
             (small.write_buffer_bytes, small.wal_bytes),
             (2 * MIB, 16 * MIB)
         );
-        assert_eq!(small.merge_bytes(), small.reserve_bytes);
-        assert_eq!(options.fitted(0).write_buffer_bytes, MIB);
+        assert_eq!(small.compaction_bytes(), small.reserve_bytes);
+        assert_eq!(options.scaled_to_disk(0).write_buffer_bytes, MIB);
     }
 }

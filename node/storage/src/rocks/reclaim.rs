@@ -24,30 +24,30 @@ use rocksdb::properties;
 
 use super::background::{self, FailureLog};
 use super::family::Family;
-use super::space::Room;
-use super::{Inner, options};
+use super::space::FreeSpace;
+use super::{SharedDb, options};
 use crate::StorageError;
 
 /// The interval at which the thread checks for space to reclaim.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// After a compaction, the thread pauses for this multiple of the compaction's duration.
-const REST: u32 = 4;
+const PAUSE_FACTOR: u32 = 4;
 /// The minimum estimated gain that justifies a compaction.
 const GAIN_BYTES_MIN: u64 = 4 << 20;
 
 /// A handle to the thread that reclaims space. Dropping the handle stops the thread.
 #[derive(Debug)]
-pub(super) struct Reclaim {
-    inner: Weak<Inner>,
+pub(super) struct SpaceReclaimer {
+    inner: Weak<SharedDb>,
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Reclaim {
-    pub(super) fn start(inner: &Arc<Inner>) -> Result<Self, StorageError> {
+impl SpaceReclaimer {
+    pub(super) fn start(inner: &Arc<SharedDb>) -> Result<Self, StorageError> {
         let (stop, stopped) = channel();
-        let (inner, looked_at) = (Arc::downgrade(inner), Arc::downgrade(inner));
-        let thread = background::spawn("store-reclaim", move || run(&looked_at, &stopped))?;
+        let (inner, thread_inner) = (Arc::downgrade(inner), Arc::downgrade(inner));
+        let thread = background::spawn("store-reclaim", move || run(&thread_inner, &stopped))?;
         Ok(Self {
             inner,
             stop: Some(stop),
@@ -56,7 +56,7 @@ impl Reclaim {
     }
 }
 
-impl Drop for Reclaim {
+impl Drop for SpaceReclaimer {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(inner) = self.inner.upgrade() {
@@ -71,66 +71,69 @@ impl Drop for Reclaim {
 }
 
 /// Waits for `duration`. Returns `true` if the thread was signalled to stop before then.
-fn passes(time: Duration, stopped: &Receiver<()>) -> bool {
-    !matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout))
+fn wait_for_stop(duration: Duration, stopped: &Receiver<()>) -> bool {
+    !matches!(
+        stopped.recv_timeout(duration),
+        Err(RecvTimeoutError::Timeout)
+    )
 }
 
-fn run(inner: &Weak<Inner>, stopped: &Receiver<()>) {
-    let mut pause = LOOK_EVERY;
-    let mut failures = FailureLog::of("compacting deleted data");
-    while !passes(pause, stopped) {
+fn run(inner: &Weak<SharedDb>, stopped: &Receiver<()>) {
+    let mut pause = CHECK_INTERVAL;
+    let mut failures = FailureLog::new("compacting deleted data");
+    while !wait_for_stop(pause, stopped) {
         let Some(inner) = inner.upgrade() else { return };
         let began = Instant::now();
-        let is_short = failures.check(inner.reclaim()).unwrap_or(false);
-        let rest = if is_short { 0 } else { REST };
-        pause = LOOK_EVERY.max(began.elapsed() * rest);
+        let is_low_on_space = failures.check(inner.reclaim_space()).unwrap_or(false);
+        let pause_factor = if is_low_on_space { 0 } else { PAUSE_FACTOR };
+        pause = CHECK_INTERVAL.max(began.elapsed() * pause_factor);
     }
 }
 
-impl Inner {
+impl SharedDb {
     /// In each column family, compacts the range that frees the most space, if any range is worth
     /// it. Returns `true` if disk space is low.
-    pub(super) fn reclaim(&self) -> Result<bool, StorageError> {
-        let room = Room::of(&self.path)?;
-        let is_short = room.is_short_of(self.space.reserve_bytes());
+    pub(super) fn reclaim_space(&self) -> Result<bool, StorageError> {
+        let disk = FreeSpace::measure(&self.path)?;
+        let is_low_on_space = disk.is_low(self.space.reserve_bytes());
         for family in Family::ALL {
-            let tables = self.tables(family)?;
-            if let Some(range) = worth_most(&tables, is_short, room.free_bytes) {
-                let handle = self.family(family)?;
+            let tables = self.table_stats(family)?;
+            if let Some(range) = pick_range(&tables, is_low_on_space, disk.free_bytes) {
+                let handle = self.family_handle(family)?;
                 self.db
                     .compact_range_cf(handle, Some(&range.from), Some(&range.to));
             }
         }
-        Ok(is_short)
+        Ok(is_low_on_space)
     }
 
     /// Returns the statistics of a column family's SST files. The write buffers are included as one
     /// more table, above all levels.
-    fn tables(&self, family: Family) -> Result<Vec<Table>, StorageError> {
-        let handle = self.family(family)?;
-        let number = |name| {
+    fn table_stats(&self, family: Family) -> Result<Vec<TableStats>, StorageError> {
+        let handle = self.family_handle(family)?;
+        let int_property = |name| {
             let found = self.db.property_int_value_cf(handle, name);
             let found = found.map_err(|error| super::errors::from_rocksdb(&error))?;
             Ok::<_, StorageError>(found.unwrap_or(0))
         };
-        let buffers = Table {
+        let buffers = TableStats {
             level: -1,
             number: 0,
             from: Vec::new(),
             to: crate::prefix_end(&[]),
-            bytes: number(properties::CUR_SIZE_ALL_MEM_TABLES)?,
-            entries: number(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
-                + number(properties::NUM_ENTRIES_IMM_MEM_TABLES)?,
+            bytes: int_property(properties::CUR_SIZE_ALL_MEM_TABLES)?,
+            entries: int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
+                + int_property(properties::NUM_ENTRIES_IMM_MEM_TABLES)?,
         };
         let files = self.db.live_files();
         let files = files.map_err(|error| super::errors::from_rocksdb(&error))?;
         let name = options::family_name(family);
-        let ours = files
+        let family_files = files
             .into_iter()
             .filter(|file| file.column_family_name == name);
-        let tables = ours.map(|file| Table {
+        let tables = family_files.map(|file| TableStats {
             level: file.level,
-            number: number_of(&file.name),
+            number: parse_file_number(&file.name),
             from: file.start_key.unwrap_or_default(),
             to: file.end_key.unwrap_or_default(),
             bytes: u64::try_from(file.size).unwrap_or(u64::MAX),
@@ -141,14 +144,14 @@ impl Inner {
 }
 
 /// Parses the number from an SST file name such as `/000123.sst`.
-fn number_of(name: &str) -> u64 {
+fn parse_file_number(name: &str) -> u64 {
     let digits = name.trim_start_matches('/').split('.').next();
     digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
 /// The level, key range and size of an SST file, or of the write buffers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Table {
+struct TableStats {
     level: i32,
     /// The file number. In level 0, a file with a larger number was written later.
     number: u64,
@@ -161,7 +164,7 @@ struct Table {
     entries: u64,
 }
 
-impl Table {
+impl TableStats {
     /// Returns `true` if this table is newer than `other` and overlaps it, so that its records may
     /// replace some of those in `other`.
     fn is_above(&self, other: &Self) -> bool {
@@ -173,62 +176,75 @@ impl Table {
 /// A run of adjacent bottom-level tables, with the estimated bytes that compacting it with all
 /// tables above would free and keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Run {
+struct CompactionRange {
     from: Vec<u8>,
     to: Vec<u8>,
-    gain: u64,
-    stays: u64,
+    freed_bytes: u64,
+    kept_bytes: u64,
 }
 
 /// Returns the run of adjacent tables whose compaction would free the most space. Every table in
 /// the run must be worth compacting by itself.
-fn worth_most(tables: &[Table], is_short: bool, free_bytes: u64) -> Option<Run> {
+fn pick_range(
+    tables: &[TableStats],
+    is_low_on_space: bool,
+    free_bytes: u64,
+) -> Option<CompactionRange> {
     let lowest = tables.iter().map(|table| table.level).max()?;
-    let mut below: Vec<&Table> = tables
+    let mut below: Vec<&TableStats> = tables
         .iter()
         .filter(|table| table.level == lowest)
         .collect();
     below.sort_unstable_by(|one, other| one.from.cmp(&other.from));
-    let mut runs: Vec<Run> = Vec::new();
-    let mut goes_on = false;
-    for (table, (entries, bytes)) in below.iter().zip(above(tables, &below)) {
-        let Some(gain) = gain(table, entries, bytes, is_short) else {
-            goes_on = false;
+    let mut runs: Vec<CompactionRange> = Vec::new();
+    let mut is_adjacent = false;
+    for (table, (entries, bytes)) in below.iter().zip(estimate_overlap(tables, &below)) {
+        let Some(freed_bytes) = estimate_gain(table, entries, bytes, is_low_on_space) else {
+            is_adjacent = false;
             continue;
         };
-        let stays = table.bytes.saturating_sub(gain);
-        let fits = |run: &&mut Run| goes_on && run.stays + stays <= free_bytes / 2;
+        let kept_bytes = table.bytes.saturating_sub(freed_bytes);
+        let fits = |run: &&mut CompactionRange| {
+            is_adjacent && run.kept_bytes + kept_bytes <= free_bytes / 2
+        };
         if let Some(run) = runs.last_mut().filter(fits) {
             run.to.clone_from(&table.to);
-            run.gain += gain;
-            run.stays += stays;
+            run.freed_bytes += freed_bytes;
+            run.kept_bytes += kept_bytes;
         } else {
-            runs.push(Run {
+            runs.push(CompactionRange {
                 from: table.from.clone(),
                 to: table.to.clone(),
-                gain,
-                stays,
+                freed_bytes,
+                kept_bytes,
             });
         }
-        goes_on = true;
+        is_adjacent = true;
     }
-    runs.retain(|run| run.gain >= GAIN_BYTES_MIN && run.stays <= free_bytes / 2);
-    runs.into_iter().max_by_key(|run| run.gain)
+    runs.retain(|run| run.freed_bytes >= GAIN_BYTES_MIN && run.kept_bytes <= free_bytes / 2);
+    runs.into_iter().max_by_key(|run| run.freed_bytes)
 }
 
 /// Returns the number of records and bytes that are above each table in `below`. A table that is
 /// above several of them is assumed to be spread evenly over those tables.
-fn above<'a>(tables: &'a [Table], below: &'a [&Table]) -> impl Iterator<Item = (u64, u64)> + 'a {
-    let parts = |upper: &Table| below.iter().filter(|table| upper.is_above(table)).count();
-    let uppers: Vec<(&Table, u64)> = tables
+fn estimate_overlap<'a>(
+    tables: &'a [TableStats],
+    below: &'a [&TableStats],
+) -> impl Iterator<Item = (u64, u64)> + 'a {
+    let overlapped =
+        |upper: &TableStats| below.iter().filter(|table| upper.is_above(table)).count();
+    let uppers: Vec<(&TableStats, u64)> = tables
         .iter()
-        .map(|table| (table, u64::try_from(parts(table)).unwrap_or(u64::MAX)))
-        .filter(|(_, parts)| *parts > 0)
+        .map(|table| (table, u64::try_from(overlapped(table)).unwrap_or(u64::MAX)))
+        .filter(|(_, overlapped)| *overlapped > 0)
         .collect();
     below.iter().map(move |table| {
         let shares = uppers.iter().filter(|(upper, _)| upper.is_above(table));
-        shares.fold((0, 0), |(entries, bytes), (upper, parts)| {
-            (entries + upper.entries / parts, bytes + upper.bytes / parts)
+        shares.fold((0, 0), |(entries, bytes), (upper, overlapped)| {
+            (
+                entries + upper.entries / overlapped,
+                bytes + upper.bytes / overlapped,
+            )
         })
     })
 }
@@ -236,16 +252,22 @@ fn above<'a>(tables: &'a [Table], below: &'a [&Table]) -> impl Iterator<Item = (
 /// Estimates the bytes that a compaction would free in `table`, or returns `None` if the compaction
 /// is not worth it. `entries` and `bytes` describe the records above the table, each of which is
 /// assumed to replace one record.
-fn gain(table: &Table, entries: u64, bytes: u64, is_short: bool) -> Option<u64> {
-    let held = u128::from(table.entries.max(1));
-    let gone = u128::from(table.bytes) * held.min(u128::from(entries)) / held;
-    let gone = u64::try_from(gone).unwrap_or(table.bytes);
-    let is_worth_it = if is_short {
-        gone >= table.bytes / 16
+fn estimate_gain(
+    table: &TableStats,
+    entries: u64,
+    bytes: u64,
+    is_low_on_space: bool,
+) -> Option<u64> {
+    let table_entries = u128::from(table.entries.max(1));
+    let dead_bytes =
+        u128::from(table.bytes) * table_entries.min(u128::from(entries)) / table_entries;
+    let dead_bytes = u64::try_from(dead_bytes).unwrap_or(table.bytes);
+    let is_worth_it = if is_low_on_space {
+        dead_bytes >= table.bytes / 16
     } else {
-        table.entries > 0 && gone >= table.bytes / 2 && gone / 2 >= bytes
+        table.entries > 0 && dead_bytes >= table.bytes / 2 && dead_bytes / 2 >= bytes
     };
-    is_worth_it.then_some(gone)
+    is_worth_it.then_some(dead_bytes)
 }
 
 #[cfg(test)]
@@ -255,8 +277,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn table(level: i32, keys: [u8; 2], mib: u64, entries: u64) -> Table {
-        Table {
+    fn table(level: i32, keys: [u8; 2], mib: u64, entries: u64) -> TableStats {
+        TableStats {
             level,
             number: entries,
             from: vec![keys[0]],
@@ -267,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_mostly_deleted_is_merged_and_short_of_room_less_is_enough() {
+    fn mostly_deleted_tables_are_compacted_and_low_space_lowers_the_threshold() {
         let (first, second) = (table(6, [0, 4], 64, 1000), table(6, [5, 9], 64, 1000));
         let cases = [
             ("nothing above", vec![], [None, None]),
@@ -289,7 +311,8 @@ mod tests {
         ];
         for (name, above, expected) in cases {
             let tables = [above, vec![first.clone(), second.clone()]].concat();
-            let found = [false, true].map(|is_short| worth_most(&tables, is_short, 512 * MIB));
+            let found = [false, true]
+                .map(|is_low_on_space| pick_range(&tables, is_low_on_space, 512 * MIB));
             let range = |from: &[u8], to: &[u8]| (from.to_vec(), to.to_vec());
             let found = found.map(|run| run.map(|run| range(&run.from, &run.to)));
             let expected = expected.map(|table| table.map(|table| range(&table.from, &table.to)));
@@ -298,54 +321,55 @@ mod tests {
     }
 
     #[test]
-    fn small_neighbours_are_merged_together() {
-        let mut tables: Vec<Table> = (0..9).map(|at| table(6, [at, at], 1, 4)).collect();
+    fn small_adjacent_tables_are_compacted_together() {
+        let mut tables: Vec<TableStats> =
+            (0..9).map(|index| table(6, [index, index], 1, 4)).collect();
         tables.push(table(0, [0, 5], 1, 24));
-        let run = worth_most(&tables, false, 512 * MIB).unwrap();
+        let run = pick_range(&tables, false, 512 * MIB).unwrap();
         assert_eq!((run.from, run.to), (vec![0], vec![5]));
-        assert_eq!(run.gain, 6 * MIB);
+        assert_eq!(run.freed_bytes, 6 * MIB);
     }
 
     #[test]
-    fn what_would_stay_must_have_room_while_it_is_merged() {
+    fn compaction_needs_free_space_for_the_surviving_data() {
         let tables = [table(6, [0, 9], 64, 1000), table(0, [0, 9], 1, 250)];
-        let found = |free_mib| worth_most(&tables, true, free_mib * MIB).is_some();
+        let found = |free_mib| pick_range(&tables, true, free_mib * MIB).is_some();
         assert_eq!((found(95), found(96)), (false, true));
     }
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn merges_do_not_give_way_to_other_programs() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(folder.path(), &RocksOptions::default()).unwrap();
+    fn compactions_run_at_normal_cpu_priority() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
         let mut batch = Batch::new();
         batch.put(vec![1], "a");
         engine.write(&batch, Durability::Buffered).unwrap();
         let (db, all) = (&engine.inner.db, None::<&[u8]>);
-        db.compact_range_cf(engine.inner.family(Family::State).unwrap(), all, all);
+        db.compact_range_cf(engine.inner.family_handle(Family::State).unwrap(), all, all);
         let nice = |stat: &str| stat.split(' ').nth(18).unwrap().to_owned();
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
         let stats =
             threads.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
-        let mut merging = stats
+        let mut compacting = stats
             .filter(|stat| stat.contains("(rocksdb:low)"))
             .peekable();
-        let ours = nice(&std::fs::read_to_string("/proc/self/stat").unwrap());
-        assert!(merging.peek().is_some());
-        merging.for_each(|stat| assert_eq!(nice(&stat), ours));
+        let process_nice = nice(&std::fs::read_to_string("/proc/self/stat").unwrap());
+        assert!(compacting.peek().is_some());
+        compacting.for_each(|stat| assert_eq!(nice(&stat), process_nice));
     }
 
     #[test]
-    fn room_comes_back_after_deleting_without_more_writes() {
-        let folder = tempfile::tempdir().unwrap();
+    fn space_is_reclaimed_after_deletes_without_further_writes() {
+        let dir = tempfile::tempdir().unwrap();
         let options = RocksOptions {
             write_buffer_bytes: MIB,
             ..RocksOptions::default()
         };
-        let engine = RocksEngine::open(folder.path(), &options).unwrap();
-        let write = |at: u8, value: Vec<u8>| {
+        let engine = RocksEngine::open(dir.path(), &options).unwrap();
+        let write = |index: u8, value: Vec<u8>| {
             let mut batch = Batch::new();
-            batch.put(vec![1, at], value);
+            batch.put(vec![1, index], value);
             engine.write(&batch, Durability::Buffered).unwrap();
         };
         // Generate incompressible bytes.
@@ -356,12 +380,12 @@ mod tests {
                 .wrapping_add(1);
             state.to_be_bytes()[0]
         };
-        (0..100).for_each(|at| write(at, (0..1 << 18).map(|_| byte()).collect()));
+        (0..100).for_each(|index| write(index, (0..1 << 18).map(|_| byte()).collect()));
         let before = engine.size_bytes().unwrap();
-        (0..100).for_each(|at| write(at, vec![0]));
+        (0..100).for_each(|index| write(index, vec![0]));
         // Retry, because some of the data may still be being flushed.
         let mut sizes = (0..10_000).map(|_| {
-            engine.inner.reclaim().unwrap();
+            engine.inner.reclaim_space().unwrap();
             std::thread::yield_now();
             engine.size_bytes().unwrap()
         });

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use rocksdb::DBRecoveryMode;
 
-use super::space::Room;
+use super::space::FreeSpace;
 use super::{Db, errors, log, options};
 use crate::{RocksOptions, StorageError};
 
@@ -22,23 +22,23 @@ const CURRENT_FILE: &str = "CURRENT";
 
 /// Opens the database, and returns it together with the locked file that guards its directory.
 pub(super) fn open(path: &Path, options: &RocksOptions) -> Result<(Db, File), StorageError> {
-    crate::create_folder(path).map_err(|error| errors::from_io("create", path, &error))?;
-    let lock = lock(path)?;
-    let options = &options.fitted(Room::of(path)?.total_bytes);
+    crate::create_dir_durably(path).map_err(|error| errors::from_io("create", path, &error))?;
+    let lock = lock_dir(path)?;
+    let options = &options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
     if path.join(CURRENT_FILE).exists() {
-        log::mend(path, options.accept_torn_log)?;
+        log::repair(path, options.accept_torn_log)?;
         check_families(path)?;
     } else {
-        check_unused(path)?;
+        check_no_data(path)?;
     }
-    let db_options = options::database(options, DBRecoveryMode::AbsoluteConsistency);
-    let families = options::families(options, &options::known_families());
+    let db_options = options::db_options(options, DBRecoveryMode::AbsoluteConsistency);
+    let families = options::family_descriptors(options, &options::known_families());
     let db = Db::open_cf_descriptors(&db_options, path, families)
-        .map_err(|error| errors::from_opening(path, &error))?;
+        .map_err(|error| errors::from_open_error(path, &error))?;
     Ok((db, lock))
 }
 
-fn lock(path: &Path) -> Result<File, StorageError> {
+fn lock_dir(path: &Path) -> Result<File, StorageError> {
     let name = path.join(LOCK_FILE);
     let file = File::options()
         .create(true)
@@ -58,11 +58,11 @@ fn lock(path: &Path) -> Result<File, StorageError> {
 /// Fails if the directory contains an unknown column family.
 fn check_families(path: &Path) -> Result<(), StorageError> {
     let stored = Db::list_cf(&rocksdb::Options::default(), path)
-        .map_err(|error| errors::from_opening(path, &error))?;
+        .map_err(|error| errors::from_open_error(path, &error))?;
     let known = options::known_families();
     match stored.iter().find(|name| !known.contains(&name.as_str())) {
-        Some(stranger) => Err(StorageError::Format {
-            detail: format!("unknown column family {stranger:?}"),
+        Some(unknown) => Err(StorageError::Format {
+            detail: format!("unknown column family {unknown:?}"),
         }),
         None => Ok(()),
     }
@@ -70,9 +70,9 @@ fn check_families(path: &Path) -> Result<(), StorageError> {
 
 /// Fails if a directory without `CURRENT` contains data, because RocksDB would create a new
 /// database in it.
-fn check_unused(path: &Path) -> Result<(), StorageError> {
+fn check_no_data(path: &Path) -> Result<(), StorageError> {
     let has_data = |name: &Path, len| {
-        len > 0 && (is_log(name) || name.extension().is_some_and(|ext| ext == "sst"))
+        len > 0 && (is_wal_file(name) || name.extension().is_some_and(|ext| ext == "sst"))
     };
     if has_files(path, has_data)? {
         return Err(StorageError::Corruption {
@@ -82,16 +82,16 @@ fn check_unused(path: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-fn is_log(name: &Path) -> bool {
+fn is_wal_file(name: &Path) -> bool {
     name.extension().is_some_and(|ext| ext == "log")
 }
 
-fn has_files(path: &Path, wanted: impl Fn(&Path, u64) -> bool) -> Result<bool, StorageError> {
+fn has_files(path: &Path, predicate: impl Fn(&Path, u64) -> bool) -> Result<bool, StorageError> {
     let fail = |error: &std::io::Error| errors::from_io("list", path, error);
     for entry in std::fs::read_dir(path).map_err(|error| fail(&error))? {
         let entry = entry.map_err(|error| fail(&error))?;
         let len = entry.metadata().map_err(|error| fail(&error))?.len();
-        if wanted(&entry.path(), len) {
+        if predicate(&entry.path(), len) {
             return Ok(true);
         }
     }

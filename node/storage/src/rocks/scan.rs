@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
 use super::family::Family;
-use super::{Db, Inner, errors};
+use super::{Db, SharedDb, errors};
 use crate::{StorageError, Visitor};
 
 type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, Db>;
@@ -13,22 +13,22 @@ type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 /// The order of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
-    Up,
-    Down,
+    Forward,
+    Backward,
 }
 
 /// A source of RocksDB iterators: the database or one of its snapshots.
-pub(super) trait Source {
+pub(super) trait IteratorSource {
     fn iterator<'a>(&'a self, family: &ColumnFamily, options: ReadOptions) -> RawIterator<'a>;
 }
 
-impl Source for Db {
+impl IteratorSource for Db {
     fn iterator<'a>(&'a self, family: &ColumnFamily, options: ReadOptions) -> RawIterator<'a> {
         self.raw_iterator_cf_opt(family, options)
     }
 }
 
-impl Source for SnapshotWithThreadMode<'_, Db> {
+impl IteratorSource for SnapshotWithThreadMode<'_, Db> {
     fn iterator<'a>(&'a self, family: &ColumnFamily, options: ReadOptions) -> RawIterator<'a> {
         self.raw_iterator_cf_opt(family, options)
     }
@@ -36,8 +36,8 @@ impl Source for SnapshotWithThreadMode<'_, Db> {
 
 /// Scans the latest state. A scan over both column families takes a snapshot, so that both halves
 /// are consistent. Within one family, the iterator is already an implicit snapshot.
-pub(super) fn newest(
-    inner: &Inner,
+pub(super) fn scan_latest(
+    inner: &SharedDb,
     range: (&[u8], &[u8]),
     direction: Direction,
     visit: &mut Visitor<'_>,
@@ -47,23 +47,23 @@ pub(super) fn newest(
         .iter()
         .all(|family| family.clip(from, to).is_some())
     {
-        walk(inner, &inner.db.snapshot(), range, direction, visit)
+        scan_source(inner, &inner.db.snapshot(), range, direction, visit)
     } else {
-        walk(inner, &inner.db, range, direction, visit)
+        scan_source(inner, &inner.db, range, direction, visit)
     }
 }
 
 /// Scans a range of `source`, visiting the column families in the order given by `direction`.
-pub(super) fn walk(
-    inner: &Inner,
-    source: &impl Source,
+pub(super) fn scan_source(
+    inner: &SharedDb,
+    source: &impl IteratorSource,
     (from, to): (&[u8], &[u8]),
     direction: Direction,
     visit: &mut Visitor<'_>,
 ) -> Result<(), StorageError> {
     inner.check_poison()?;
     let mut order = Family::ALL;
-    if direction == Direction::Down {
+    if direction == Direction::Backward {
         order.reverse();
     }
     for family in order {
@@ -74,30 +74,30 @@ pub(super) fn walk(
         options.set_verify_checksums(true);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
-        let entries = source.iterator(inner.family(family)?, options);
-        if run(entries, direction, visit)?.is_break() {
+        let entries = source.iterator(inner.family_handle(family)?, options);
+        if visit_entries(entries, direction, visit)?.is_break() {
             break;
         }
     }
     Ok(())
 }
 
-fn run(
+fn visit_entries(
     mut entries: RawIterator<'_>,
     direction: Direction,
     visit: &mut Visitor<'_>,
 ) -> Result<ControlFlow<()>, StorageError> {
     match direction {
-        Direction::Up => entries.seek_to_first(),
-        Direction::Down => entries.seek_to_last(),
+        Direction::Forward => entries.seek_to_first(),
+        Direction::Backward => entries.seek_to_last(),
     }
     while let Some((key, value)) = entries.item() {
         if visit(key, value).is_break() {
             return Ok(ControlFlow::Break(()));
         }
         match direction {
-            Direction::Up => entries.next(),
-            Direction::Down => entries.prev(),
+            Direction::Forward => entries.next(),
+            Direction::Backward => entries.prev(),
         }
     }
     // A failed iterator becomes invalid, just like one that has reached its end. Only the status

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::errors;
-use super::options::RESERVE_PART;
+use super::options::RESERVE_DIVISOR;
 use crate::{Batch, StorageError};
 
 /// The maximum number of bytes that may be written between two queries of the free space. Other
@@ -25,34 +25,34 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 /// Garbage collection of the value log aims to keep the file system's size divided by this number
 /// free. That is more than the 10 % below which operators are alerted.
-const HEADROOM_PART: u64 = 8;
+const HEADROOM_DIVISOR: u64 = 8;
 
 /// The directory in which earlier releases kept hard links to the database's files. Each link
 /// prevents the space of a deleted file from being freed.
-const SECOND_NAMES: &str = "deleted";
+const HARD_LINKS_DIR: &str = "deleted";
 
 /// Removes the hard links that earlier releases created, to free their space. After a failure, the
 /// next startup tries again.
-pub(super) fn drop_second_names(path: &Path) {
-    let folder = path.join(SECOND_NAMES);
-    if let Err(error) = std::fs::remove_dir_all(&folder)
+pub(super) fn remove_old_hard_links(path: &Path) {
+    let dir = path.join(HARD_LINKS_DIR);
+    if let Err(error) = std::fs::remove_dir_all(&dir)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, folder = %folder.display(), "cannot remove hard links to deleted store files; their disk space is not \
+        tracing::warn!(%error, folder = %dir.display(), "cannot remove hard links to deleted store files; their disk space is not \
         freed until the node restarts");
     }
 }
 
 /// The free and total space of a file system.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct FreeSpace {
     pub(super) free_bytes: u64,
     pub(super) total_bytes: u64,
 }
 
-impl Room {
+impl FreeSpace {
     /// Queries the file system that contains `path`.
-    pub(super) fn of(path: &Path) -> Result<Self, StorageError> {
+    pub(super) fn measure(path: &Path) -> Result<Self, StorageError> {
         let stat = rustix::fs::statvfs(path)
             .map_err(|errno| errors::from_io("statvfs", path, &errno.into()))?;
         Ok(Self {
@@ -63,15 +63,15 @@ impl Room {
 
     /// Returns the effective reserve: the `requested` reserve, limited to a fraction of this file
     /// system.
-    fn reserve_bytes(self, asked: u64) -> u64 {
-        asked.min(self.total_bytes / RESERVE_PART)
+    fn effective_reserve(self, requested: u64) -> u64 {
+        requested.min(self.total_bytes / RESERVE_DIVISOR)
     }
 
     /// Returns `true` if the free space is less than three times the reserve. Client writes are
     /// rejected slightly above twice the reserve, and are accepted again when a quarter more is
     /// free.
-    pub(super) fn is_short_of(self, reserve_bytes: u64) -> bool {
-        self.free_bytes < self.reserve_bytes(reserve_bytes).saturating_mul(3)
+    pub(super) fn is_low(self, reserve_bytes: u64) -> bool {
+        self.free_bytes < self.effective_reserve(reserve_bytes).saturating_mul(3)
     }
 
     /// Returns `true` if garbage collection must free the space of dead values.
@@ -79,14 +79,14 @@ impl Room {
     /// Dead values may fill the disk up to this threshold and keep it there. The database's
     /// temporary space (a compaction, the WAL) must therefore fit between this threshold and the
     /// point at which writes are rejected.
-    pub(super) fn lacks_headroom(self, reserve_bytes: u64) -> bool {
-        self.free_bytes < self.total_bytes / HEADROOM_PART || self.is_short_of(reserve_bytes)
+    pub(super) fn is_below_headroom(self, reserve_bytes: u64) -> bool {
+        self.free_bytes < self.total_bytes / HEADROOM_DIVISOR || self.is_low(reserve_bytes)
     }
 }
 
 /// Admits writes to one directory as long as they leave the reserve of disk space free.
 #[derive(Debug)]
-pub(super) struct Space {
+pub(super) struct SpaceBudget {
     path: PathBuf,
     reserve_bytes: u64,
     /// The assumed disk usage per byte written.
@@ -94,7 +94,7 @@ pub(super) struct Space {
     credit_bytes: AtomicU64,
 }
 
-impl Space {
+impl SpaceBudget {
     pub(super) fn new(path: &Path, reserve_bytes: u64, amplification: u64) -> Self {
         Self {
             path: path.to_path_buf(),
@@ -126,17 +126,17 @@ impl Space {
         {
             return Ok(());
         }
-        let (room, reserve_bytes) = (Room::of(&self.path)?, self.reserve_bytes);
-        let credit = grant(room, reserve_bytes, self.amplification, bytes)?;
+        let (disk, reserve_bytes) = (FreeSpace::measure(&self.path)?, self.reserve_bytes);
+        let credit = grant_credit(disk, reserve_bytes, self.amplification, bytes)?;
         self.credit_bytes.store(credit, Ordering::Relaxed);
         Ok(())
     }
 
     /// Returns the `DiskFull` error for a write that the operating system rejected for lack of
     /// space.
-    pub(super) fn full(&self) -> StorageError {
+    pub(super) fn disk_full_error(&self) -> StorageError {
         StorageError::DiskFull {
-            free_bytes: Room::of(&self.path).map_or(0, |room| room.free_bytes),
+            free_bytes: FreeSpace::measure(&self.path).map_or(0, |disk| disk.free_bytes),
             reserve_bytes: self.reserve_bytes,
         }
     }
@@ -144,17 +144,17 @@ impl Space {
 
 /// Returns the credit that remains after a write of `bytes`, or `DiskFull` if the write does not
 /// fit.
-fn grant(
-    room: Room,
+fn grant_credit(
+    disk: FreeSpace,
     reserve_bytes: u64,
     amplification: u64,
     bytes: u64,
 ) -> Result<u64, StorageError> {
-    let reserve_bytes = room.reserve_bytes(reserve_bytes);
-    let usable = room.free_bytes.saturating_sub(reserve_bytes) / amplification;
+    let reserve_bytes = disk.effective_reserve(reserve_bytes);
+    let usable = disk.free_bytes.saturating_sub(reserve_bytes) / amplification;
     if usable <= bytes {
         return Err(StorageError::DiskFull {
-            free_bytes: room.free_bytes,
+            free_bytes: disk.free_bytes,
             reserve_bytes,
         });
     }
@@ -167,71 +167,80 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn room(free_bytes: u64) -> Room {
-        Room {
+    fn disk_with_free(free_bytes: u64) -> FreeSpace {
+        FreeSpace {
             free_bytes,
             total_bytes: 100 * GIB,
         }
     }
 
     #[test]
-    fn a_roomy_disk_grants_the_largest_credit() {
+    fn disk_with_ample_space_grants_the_largest_credit() {
         assert_eq!(
-            grant(room(50 * GIB), GIB, AMPLIFICATION, 100),
+            grant_credit(disk_with_free(50 * GIB), GIB, AMPLIFICATION, 100),
             Ok(CREDIT_BYTES_MAX)
         );
     }
 
     #[test]
-    fn credit_shrinks_as_the_reserve_comes_near() {
-        assert_eq!(grant(room(GIB + 8_000), GIB, AMPLIFICATION, 100), Ok(900));
+    fn credit_shrinks_as_free_space_nears_the_reserve() {
+        assert_eq!(
+            grant_credit(disk_with_free(GIB + 8_000), GIB, AMPLIFICATION, 100),
+            Ok(900)
+        );
     }
 
     #[test]
-    fn a_write_into_the_reserve_is_refused_with_both_figures() {
+    fn write_into_the_reserve_is_rejected_with_free_and_reserve_bytes() {
         let full = StorageError::DiskFull {
             free_bytes: GIB + 80,
             reserve_bytes: GIB,
         };
-        assert_eq!(grant(room(GIB + 80), GIB, AMPLIFICATION, 100), Err(full));
-        assert!(grant(room(0), GIB, AMPLIFICATION, 1).is_err());
-        assert!(grant(room(0), 0, AMPLIFICATION, 1).is_err());
+        assert_eq!(
+            grant_credit(disk_with_free(GIB + 80), GIB, AMPLIFICATION, 100),
+            Err(full)
+        );
+        assert!(grant_credit(disk_with_free(0), GIB, AMPLIFICATION, 1).is_err());
+        assert!(grant_credit(disk_with_free(0), 0, AMPLIFICATION, 1).is_err());
     }
 
     #[test]
-    fn second_names_of_earlier_releases_go_and_the_files_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        let names = folder.path().join(SECOND_NAMES);
-        let table = folder.path().join("000001.sst");
-        std::fs::create_dir(&names).unwrap();
+    fn old_hard_links_are_removed_and_their_targets_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let links_dir = dir.path().join(HARD_LINKS_DIR);
+        let table = dir.path().join("000001.sst");
+        std::fs::create_dir(&links_dir).unwrap();
         std::fs::write(&table, "kept").unwrap();
-        std::fs::hard_link(&table, names.join("7")).unwrap();
-        drop_second_names(folder.path());
-        drop_second_names(folder.path());
-        assert!(!names.exists());
+        std::fs::hard_link(&table, links_dir.join("7")).unwrap();
+        remove_old_hard_links(dir.path());
+        remove_old_hard_links(dir.path());
+        assert!(!links_dir.exists());
         assert_eq!(std::fs::read(&table).unwrap(), b"kept");
     }
 
     #[test]
-    fn dead_values_go_well_before_the_disk_is_short_of_room() {
-        let mark = 100 * GIB / 8;
-        assert!(!room(mark).lacks_headroom(GIB));
-        assert!(room(mark - 1).lacks_headroom(GIB));
-        assert!(!room(mark - 1).is_short_of(GIB));
-        assert!(room(mark).lacks_headroom(5 * GIB), "it is short of room");
+    fn headroom_threshold_is_reached_well_before_space_is_low() {
+        let threshold = 100 * GIB / 8;
+        assert!(!disk_with_free(threshold).is_below_headroom(GIB));
+        assert!(disk_with_free(threshold - 1).is_below_headroom(GIB));
+        assert!(!disk_with_free(threshold - 1).is_low(GIB));
+        assert!(
+            disk_with_free(threshold).is_below_headroom(5 * GIB),
+            "it is short of room"
+        );
     }
 
     #[test]
-    fn a_small_file_system_keeps_an_eighth() {
-        let small = Room {
+    fn small_file_system_reserves_an_eighth() {
+        let small = FreeSpace {
             free_bytes: 40 << 20,
             total_bytes: 64 << 20,
         };
-        assert!(grant(small, GIB, AMPLIFICATION, 100).is_ok());
-        let nearly_full = Room {
+        assert!(grant_credit(small, GIB, AMPLIFICATION, 100).is_ok());
+        let nearly_full = FreeSpace {
             free_bytes: 8 << 20,
             total_bytes: 64 << 20,
         };
-        assert!(grant(nearly_full, GIB, AMPLIFICATION, 100).is_err());
+        assert!(grant_credit(nearly_full, GIB, AMPLIFICATION, 100).is_err());
     }
 }

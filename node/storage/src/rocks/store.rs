@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::background::{self, FailureLog};
-use super::space::Room;
+use super::space::FreeSpace;
 use super::values::DiskFiles;
 use super::{RocksEngine, RocksOptions};
-use crate::apart::{ApartEngine, Locate, PlantedValueBugs, ValueOptions};
+use crate::apart::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueOptions};
 use crate::{
     Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialVisitor, Read, StorageError,
     View, Visitor,
@@ -28,25 +28,25 @@ const WRITE_BYTES_MIN: usize = 32 << 10;
 /// The minimum size at which a write's only new value goes to the value log. A single client then
 /// waits for two fsyncs instead of one. From this size on, writing the value to the WAL takes
 /// longer than the second fsync.
-const ALONE_BYTES_MIN: usize = 256 << 10;
+const SINGLE_VALUE_BYTES_MIN: usize = 256 << 10;
 /// The size of a value file. Collecting a file temporarily needs up to this much free space.
 const FILE_BYTES: u64 = 64 << 20;
 /// On a small file system, a value file is limited to the file system's size divided by this
 /// number.
-const FILE_PART: u64 = 64;
+const FILE_DIVISOR: u64 = 64;
 
 /// The interval at which the garbage collection (GC) thread checks for work while it is idle.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum pause between two files. Without it, when space is low and nothing can be freed, the
 /// checks would occupy a CPU for as long as clients write.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// After each unit of work, the GC thread pauses for this multiple of the work's duration.
-const REST: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// The production [`Engine`]: RocksDB with a value log, which stores each large value only once.
 pub struct DiskEngine {
-    _collecting: Collecting,
-    engine: Arc<ApartEngine>,
+    _gc_thread: GcThread,
+    engine: Arc<ValueLogEngine>,
 }
 
 impl DiskEngine {
@@ -58,29 +58,33 @@ impl DiskEngine {
     pub fn open(
         path: impl AsRef<Path>,
         options: &RocksOptions,
-        locate: Locate,
+        locate: ValueLocator,
     ) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let records = Arc::new(RocksEngine::open(path, options)?);
-        let files = Arc::new(DiskFiles::of(path, options.reserve_bytes));
-        let values = ValueOptions {
+        let files = Arc::new(DiskFiles::new(path, options.reserve_bytes));
+        let value_options = ValueOptions {
             locate,
             value_bytes_min: VALUE_BYTES_MIN,
             write_bytes_min: WRITE_BYTES_MIN,
-            alone_bytes_min: ALONE_BYTES_MIN,
-            file_bytes: FILE_BYTES.min(Room::of(path)?.total_bytes / FILE_PART),
-            planted: PlantedValueBugs::default(),
+            single_value_bytes_min: SINGLE_VALUE_BYTES_MIN,
+            file_bytes: FILE_BYTES.min(FreeSpace::measure(path)?.total_bytes / FILE_DIVISOR),
+            injected_bugs: InjectedValueBugs::default(),
         };
-        let engine = Arc::new(ApartEngine::open(records, Arc::clone(&files) as _, values)?);
+        let engine = Arc::new(ValueLogEngine::open(
+            records,
+            Arc::clone(&files) as _,
+            value_options,
+        )?);
         // Create the directory only after the check for missing files. An empty directory would be
         // in the way of an operator who restores the missing one.
-        files.create_folder()?;
-        let is_short = {
+        files.create_dir()?;
+        let is_low_on_space = {
             let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
-            move || Room::of(&path).map(|room| room.lacks_headroom(reserve_bytes))
+            move || FreeSpace::measure(&path).map(|disk| disk.is_below_headroom(reserve_bytes))
         };
         Ok(Self {
-            _collecting: Collecting::start(&engine, is_short)?,
+            _gc_thread: GcThread::start(&engine, is_low_on_space)?,
             engine,
         })
     }
@@ -139,8 +143,8 @@ impl Engine for DiskEngine {
         self.engine.size_bytes()
     }
 
-    fn keep_values_apart(&self) {
-        self.engine.keep_values_apart();
+    fn enable_value_log(&self) {
+        self.engine.enable_value_log();
     }
 
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
@@ -149,19 +153,21 @@ impl Engine for DiskEngine {
 }
 
 /// A handle to the thread that garbage-collects value files. Dropping the handle stops the thread.
-struct Collecting {
+struct GcThread {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Collecting {
+impl GcThread {
     fn start(
-        engine: &Arc<ApartEngine>,
-        is_short: impl Fn() -> Result<bool, StorageError> + Send + 'static,
+        engine: &Arc<ValueLogEngine>,
+        is_low_on_space: impl Fn() -> Result<bool, StorageError> + Send + 'static,
     ) -> Result<Self, StorageError> {
         let (stop, stopped) = channel();
         let engine = Arc::downgrade(engine);
-        let thread = background::spawn("store-collect", move || run(&engine, &is_short, &stopped))?;
+        let thread = background::spawn("store-collect", move || {
+            run_gc(&engine, &is_low_on_space, &stopped)
+        })?;
         Ok(Self {
             stop: Some(stop),
             thread: Some(thread),
@@ -169,7 +175,7 @@ impl Collecting {
     }
 }
 
-impl Drop for Collecting {
+impl Drop for GcThread {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
@@ -178,36 +184,41 @@ impl Drop for Collecting {
     }
 }
 
-fn run(
-    engine: &Weak<ApartEngine>,
-    is_short: &dyn Fn() -> Result<bool, StorageError>,
+fn run_gc(
+    engine: &Weak<ValueLogEngine>,
+    is_low_on_space: &dyn Fn() -> Result<bool, StorageError>,
     stopped: &Receiver<()>,
 ) {
     // Waits for `duration`, and returns `true` if the thread was signalled to stop before then.
-    let passes = |time| !matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));
-    let mut pause = LOOK_EVERY;
-    let mut measuring = FailureLog::of("measuring the free disk space");
-    let mut collecting = FailureLog::of("collecting value files");
-    while !passes(pause) {
+    let wait_for_stop = |duration| {
+        !matches!(
+            stopped.recv_timeout(duration),
+            Err(RecvTimeoutError::Timeout)
+        )
+    };
+    let mut pause = CHECK_INTERVAL;
+    let mut measure_failures = FailureLog::new("measuring the free disk space");
+    let mut gc_failures = FailureLog::new("collecting value files");
+    while !wait_for_stop(pause) {
         let Some(engine) = engine.upgrade() else {
             return;
         };
-        let is_short = measuring.check(is_short()).unwrap_or(false);
-        let (mut began, mut ends) = (Instant::now(), false);
-        let rest = if is_short { 0 } else { REST };
-        let mut pause_within = || {
-            ends |= passes(began.elapsed() * rest);
+        let is_low_on_space = measure_failures.check(is_low_on_space()).unwrap_or(false);
+        let (mut began, mut should_stop) = (Instant::now(), false);
+        let pause_factor = if is_low_on_space { 0 } else { PAUSE_FACTOR };
+        let mut pause_between_chunks = || {
+            should_stop |= wait_for_stop(began.elapsed() * pause_factor);
             began = Instant::now();
         };
-        let collected = engine.collect(is_short, &mut pause_within);
-        let may_go_on = collecting.check(collected).unwrap_or(false);
-        if ends {
+        let collected = engine.collect_garbage(is_low_on_space, &mut pause_between_chunks);
+        let has_more_work = gc_failures.check(collected).unwrap_or(false);
+        if should_stop {
             return;
         }
-        pause = if may_go_on {
-            (began.elapsed() * REST).max(PAUSE_MIN)
+        pause = if has_more_work {
+            (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN)
         } else {
-            LOOK_EVERY
+            CHECK_INTERVAL
         };
     }
 }

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::errors;
-use super::space::Space;
-use crate::{Files, StorageError};
+use super::space::SpaceBudget;
+use crate::{FileBackend, StorageError};
 
 /// The name of the subdirectory, within the database's directory.
-const FOLDER: &str = "values";
+const DIR_NAME: &str = "values";
 const EXTENSION: &str = "values";
 
 /// The maximum number of cached open files. They share the process's file descriptor limit with its
@@ -29,8 +29,8 @@ const AMPLIFICATION: u64 = 2;
 
 /// The directory of value files on disk, with a cache of open file handles.
 pub(super) struct DiskFiles {
-    folder: PathBuf,
-    space: Space,
+    dir: PathBuf,
+    space: SpaceBudget,
     /// An LRU cache of open files. The most recently used file is last.
     open: Mutex<VecDeque<(u32, Arc<File>)>>,
     /// The most recently created files, oldest first.
@@ -40,52 +40,52 @@ pub(super) struct DiskFiles {
 impl DiskFiles {
     /// Creates the backend for the store in the directory `store`. A missing value directory is
     /// treated as empty until [`DiskFiles::create_dir`] is called.
-    pub(super) fn of(store: &Path, reserve_bytes: u64) -> Self {
-        let folder = store.join(FOLDER);
+    pub(super) fn new(store: &Path, reserve_bytes: u64) -> Self {
+        let dir = store.join(DIR_NAME);
         Self {
-            space: Space::new(&folder, reserve_bytes, AMPLIFICATION),
-            folder,
+            space: SpaceBudget::new(&dir, reserve_bytes, AMPLIFICATION),
+            dir,
             open: Mutex::default(),
             created: Mutex::default(),
         }
     }
 
     /// Creates the directory if it is missing.
-    pub(super) fn create_folder(&self) -> Result<(), StorageError> {
-        crate::create_folder(&self.folder)
-            .map_err(|error| self.write_error("create", &self.folder, &error))
+    pub(super) fn create_dir(&self) -> Result<(), StorageError> {
+        crate::create_dir_durably(&self.dir)
+            .map_err(|error| self.write_error("create", &self.dir, &error))
     }
 
     /// Converts the error of a write whose bytes no record points to yet. If the disk is full, such
     /// a write has had no effect, so it fails with `DiskFull`.
-    fn write_error(&self, what: &str, path: &Path, error: &std::io::Error) -> StorageError {
+    fn write_error(&self, action: &str, path: &Path, error: &std::io::Error) -> StorageError {
         if matches!(
             error.kind(),
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded
         ) {
-            self.space.full()
+            self.space.disk_full_error()
         } else {
-            errors::from_io(what, path, error)
+            errors::from_io(action, path, error)
         }
     }
 
     fn path(&self, number: u32) -> PathBuf {
-        self.folder.join(format!("{number:06}.{EXTENSION}"))
+        self.dir.join(format!("{number:06}.{EXTENSION}"))
     }
 
     /// Returns a handle to a file, and opens the file if it is not cached.
-    fn file(&self, number: u32) -> Result<Arc<File>, StorageError> {
-        if let Some((_, file)) = locked(&self.created)
+    fn file_handle(&self, number: u32) -> Result<Arc<File>, StorageError> {
+        if let Some((_, file)) = lock(&self.created)
             .iter()
-            .find(|(known, _)| *known == number)
+            .find(|(cached, _)| *cached == number)
         {
             return Ok(Arc::clone(file));
         }
-        let mut open = locked(&self.open);
-        let place = open.iter().position(|(known, _)| *known == number);
-        let file = match place.and_then(|place| open.remove(place)) {
+        let mut open = lock(&self.open);
+        let index = open.iter().position(|(cached, _)| *cached == number);
+        let file = match index.and_then(|index| open.remove(index)) {
             Some((_, file)) => file,
-            None => Arc::new(self.opened(number)?),
+            None => Arc::new(self.open_file(number)?),
         };
         open.push_back((number, Arc::clone(&file)));
         if open.len() > OPEN_MAX {
@@ -94,47 +94,51 @@ impl DiskFiles {
         Ok(file)
     }
 
-    fn opened(&self, number: u32) -> Result<File, StorageError> {
+    fn open_file(&self, number: u32) -> Result<File, StorageError> {
         let path = self.path(number);
         let file = File::options().read(true).write(true).open(&path);
-        file.map_err(|error| damaged_or("open", &path, &error))
+        file.map_err(|error| read_error("open", &path, &error))
     }
 }
 
 // Lock poisoning can be ignored, because nothing panics while a lock is held.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Converts the error of opening or reading a value file. A missing or truncated file and an
 /// unreadable sector are corruption. All other failures are I/O errors.
-fn damaged_or(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
+fn read_error(action: &str, path: &Path, error: &std::io::Error) -> StorageError {
     let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
     if !is_bad_sector && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
-        return errors::from_io(what, path, error);
+        return errors::from_io(action, path, error);
     }
     StorageError::Corruption {
-        detail: format!("cannot {what} {}: {error}", path.display()),
+        detail: format!("cannot {action} {}: {error}", path.display()),
     }
 }
 
 /// Parses the number from a file name such as `000012.values`.
-fn number_of(path: &Path) -> Option<u32> {
-    let is_ours = path.extension().is_some_and(|found| found == EXTENSION);
-    path.file_stem().filter(|_| is_ours)?.to_str()?.parse().ok()
+fn parse_file_number(path: &Path) -> Option<u32> {
+    let is_value_file = path.extension().is_some_and(|found| found == EXTENSION);
+    path.file_stem()
+        .filter(|_| is_value_file)?
+        .to_str()?
+        .parse()
+        .ok()
 }
 
-impl Files for DiskFiles {
+impl FileBackend for DiskFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        let fail = |error: std::io::Error| errors::from_io("list", &self.folder, &error);
+        let fail = |error: std::io::Error| errors::from_io("list", &self.dir, &error);
         let mut files = Vec::new();
-        let entries = match std::fs::read_dir(&self.folder) {
+        let entries = match std::fs::read_dir(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
             entries => entries.map_err(fail)?,
         };
         for entry in entries {
             let entry = entry.map_err(fail)?;
-            let Some(number) = number_of(&entry.path()) else {
+            let Some(number) = parse_file_number(&entry.path()) else {
                 continue;
             };
             match entry.metadata() {
@@ -151,12 +155,12 @@ impl Files for DiskFiles {
         let path = self.path(number);
         let fail = |error| self.write_error("create", &path, &error);
         let file = File::create_new(&path).map_err(fail)?;
-        if let Err(error) = File::open(&self.folder).and_then(|folder| folder.sync_all()) {
+        if let Err(error) = File::open(&self.dir).and_then(|dir| dir.sync_all()) {
             // The next attempt uses the same number.
             self.remove(number);
             return Err(fail(error));
         }
-        let mut created = locked(&self.created);
+        let mut created = lock(&self.created);
         created.push_back((number, Arc::new(file)));
         if created.len() > CREATED_MAX {
             created.pop_front();
@@ -164,26 +168,26 @@ impl Files for DiskFiles {
         Ok(())
     }
 
-    fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
+    fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.space.claim_bytes(len)?;
-        let written = self.file(number)?.write_all_at(bytes, at);
+        let written = self.file_handle(number)?.write_all_at(bytes, offset);
         written.map_err(|error| self.write_error("write", &self.path(number), &error))
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {
-        let synced = self.file(number)?.sync_data();
+        let synced = self.file_handle(number)?.sync_data();
         synced.map_err(|error| errors::from_io("sync", &self.path(number), &error))
     }
 
-    fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        let read = self.file(number)?.read_exact_at(into, at);
-        read.map_err(|error| damaged_or("read", &self.path(number), &error))
+    fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        let read = self.file_handle(number)?.read_exact_at(into, offset);
+        read.map_err(|error| read_error("read", &self.path(number), &error))
     }
 
     fn remove(&self, number: u32) {
         for files in [&self.created, &self.open] {
-            locked(files).retain(|(known, _)| *known != number);
+            lock(files).retain(|(cached, _)| *cached != number);
         }
         let path = self.path(number);
         if let Err(error) = std::fs::remove_file(&path)
@@ -201,9 +205,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_full_disk_or_quota_is_reported_as_disk_full() {
+    fn only_exhausted_disk_or_quota_is_reported_as_disk_full() {
         let store = tempfile::tempdir().unwrap();
-        let files = DiskFiles::of(store.path(), 0);
+        let files = DiskFiles::new(store.path(), 0);
         let error = |errno: Errno| files.write_error("create", store.path(), &errno.into());
         assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
         assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));
@@ -211,8 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_sector_is_damage_and_a_shortage_of_descriptors_is_not() {
-        let error = |errno: Errno| damaged_or("read", Path::new("file"), &errno.into());
+    fn bad_sector_is_corruption_but_descriptor_exhaustion_is_not() {
+        let error = |errno: Errno| read_error("read", Path::new("file"), &errno.into());
         assert!(matches!(error(Errno::IO), StorageError::Corruption { .. }));
         assert!(matches!(error(Errno::MFILE), StorageError::Io { .. }));
     }

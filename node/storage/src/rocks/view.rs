@@ -9,7 +9,7 @@ use self_cell::self_cell;
 
 use super::family::Family;
 use super::scan::{self, Direction};
-use super::{Db, Inner, errors};
+use super::{Db, SharedDb, errors};
 use crate::{Read, StorageError, View, Visitor};
 
 type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
@@ -18,7 +18,7 @@ self_cell!(
     /// A snapshot and the database that it borrows. The snapshot is always released first,
     /// regardless of the order in which the engine and its views are dropped.
     struct Pinned {
-        owner: Arc<Inner>,
+        owner: Arc<SharedDb>,
         #[covariant]
         dependent: Snapshot,
     }
@@ -30,7 +30,7 @@ pub(super) struct RocksView {
 }
 
 impl RocksView {
-    pub(super) fn take(inner: Arc<Inner>) -> Self {
+    pub(super) fn new(inner: Arc<SharedDb>) -> Self {
         Self {
             pinned: Pinned::new(inner, |inner| inner.db.snapshot()),
         }
@@ -43,21 +43,22 @@ impl Read for RocksView {
         inner.check_poison()?;
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
-        let value =
-            self.pinned
-                .borrow_dependent()
-                .get_cf_opt(inner.family(Family::of(key))?, key, options);
+        let value = self.pinned.borrow_dependent().get_cf_opt(
+            inner.family_handle(Family::for_key(key))?,
+            key,
+            options,
+        );
         Ok(value
             .map_err(|error| errors::from_rocksdb(&error))?
             .map(Bytes::from))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
-        scan::walk(
+        scan::scan_source(
             self.pinned.borrow_owner(),
             self.pinned.borrow_dependent(),
             (from, to),
-            Direction::Up,
+            Direction::Forward,
             visit,
         )
     }
@@ -68,11 +69,11 @@ impl Read for RocksView {
         to: &[u8],
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        scan::walk(
+        scan::scan_source(
             self.pinned.borrow_owner(),
             self.pinned.borrow_dependent(),
             (from, to),
-            Direction::Down,
+            Direction::Backward,
             visit,
         )
     }

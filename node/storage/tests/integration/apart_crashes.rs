@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use meridian_storage::{
-    ApartEngine, Batch, BugSwitch, Durability, Engine, Files, PlantedValueBugs, Read, StorageError,
-    prefix_end,
+    Batch, BugSwitch, Durability, Engine, FileBackend, InjectedValueBugs, Read, StorageError,
+    ValueLogEngine, prefix_end,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
@@ -25,7 +25,7 @@ enum Step {
     Crash(usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = Step> {
     let value = prop::option::weighted(0.8, prop::collection::vec(any::<u8>(), 0..12));
     let changes = prop::collection::vec((0..6_u8, value), 1..4);
     prop_oneof![
@@ -35,7 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn state_of(engine: &ApartEngine) -> Result<State, StorageError> {
+fn read_state(engine: &ValueLogEngine) -> Result<State, StorageError> {
     let mut state = State::new();
     engine.scan(&[], &prefix_end(&[]), &mut |key, value| {
         state.extend(key.first().map(|key| (*key, value.to_vec())));
@@ -46,10 +46,10 @@ fn state_of(engine: &ApartEngine) -> Result<State, StorageError> {
 
 /// Runs `steps`, and checks that every crash recovers a state that existed at or after the last
 /// sync, and that garbage collection never loses a live value.
-fn run(steps: &[Step], planted: PlantedValueBugs) -> Result<(), TestCaseError> {
-    let fails = |error: StorageError| TestCaseError::fail(error.to_string());
+fn run_steps(steps: &[Step], injected_bugs: InjectedValueBugs) -> Result<(), TestCaseError> {
+    let to_failure = |error: StorageError| TestCaseError::fail(error.to_string());
     let disk = Disk::default();
-    let mut engine = disk.open(planted);
+    let mut engine = disk.open(injected_bugs);
     let mut states = vec![State::new()];
     for step in steps {
         match step {
@@ -69,67 +69,71 @@ fn run(steps: &[Step], planted: PlantedValueBugs) -> Result<(), TestCaseError> {
                 } else {
                     Durability::Buffered
                 };
-                engine.write(&batch, durability).map_err(fails)?;
+                engine.write(&batch, durability).map_err(to_failure)?;
                 if *synced {
                     states.clear();
                 }
                 states.push(state);
             }
-            Step::Collect(is_short) => drop(engine.collect(*is_short, &mut || {}).map_err(fails)?),
+            Step::Collect(is_low_on_space) => drop(
+                engine
+                    .collect_garbage(*is_low_on_space, &mut || {})
+                    .map_err(to_failure)?,
+            ),
             Step::Crash(kept) => {
                 disk.crash(*kept);
-                engine = disk.open(planted);
-                let state = state_of(&engine).map_err(fails)?;
+                engine = disk.open(injected_bugs);
+                let state = read_state(&engine).map_err(to_failure)?;
                 prop_assert!(states.contains(&state), "{state:?} of {states:?}");
                 states = vec![state];
             }
         }
-        let state = state_of(&engine).map_err(fails)?;
+        let state = read_state(&engine).map_err(to_failure)?;
         prop_assert_eq!(Some(&state), states.last());
     }
     Ok(())
 }
 
-fn tried(planted: PlantedValueBugs) -> Result<(), impl std::fmt::Debug> {
+fn run_random_steps(injected_bugs: InjectedValueBugs) -> Result<(), impl std::fmt::Debug> {
     let config = Config {
         cases: 2_000,
         failure_persistence: None,
         ..Config::default()
     };
-    let steps = prop::collection::vec(step(), 0..40);
+    let steps = prop::collection::vec(arb_step(), 0..40);
     TestRunner::new_with_rng(
         config,
         proptest::test_runner::TestRng::deterministic_rng(
             proptest::test_runner::RngAlgorithm::ChaCha,
         ),
     )
-    .run(&steps, |steps| run(&steps, planted))
+    .run(&steps, |steps| run_steps(&steps, injected_bugs))
 }
 
 #[test]
-fn a_crash_loses_the_newest_writes_alone_and_no_value_of_what_is_left() {
-    tried(PlantedValueBugs::default()).unwrap();
+fn crash_loses_only_the_newest_writes_and_no_value_of_a_surviving_record() {
+    run_random_steps(InjectedValueBugs::default()).unwrap();
 }
 
 #[test]
-fn a_record_that_is_written_before_its_values_is_found() {
-    let planted = PlantedValueBugs {
-        early_record: BugSwitch::ON,
-        ..PlantedValueBugs::default()
+fn writing_a_record_before_its_values_is_detected() {
+    let injected_bugs = InjectedValueBugs {
+        record_before_value: BugSwitch::ON,
+        ..InjectedValueBugs::default()
     };
-    tried(planted).unwrap_err();
+    run_random_steps(injected_bugs).unwrap_err();
 }
 
 #[test]
-fn a_file_that_goes_while_records_name_it_is_found() {
-    let planted = PlantedValueBugs {
-        forgets_owners: BugSwitch::ON,
-        ..PlantedValueBugs::default()
+fn deleting_a_file_that_records_point_to_is_detected() {
+    let injected_bugs = InjectedValueBugs {
+        skip_back_refs: BugSwitch::ON,
+        ..InjectedValueBugs::default()
     };
-    tried(planted).unwrap_err();
+    run_random_steps(injected_bugs).unwrap_err();
 }
 
-fn put(engine: &ApartEngine, keys: &[u8], value: &[u8]) {
+fn put(engine: &ValueLogEngine, keys: &[u8], value: &[u8]) {
     let mut batch = Batch::new();
     for key in keys {
         batch.put(vec![*key], value.to_vec());
@@ -138,9 +142,9 @@ fn put(engine: &ApartEngine, keys: &[u8], value: &[u8]) {
 }
 
 #[test]
-fn a_value_that_many_records_hold_is_written_once() {
+fn value_shared_by_many_records_is_written_once() {
     let disk = Disk::default();
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1, 2, 3], b"what is said");
     put(&engine, &[4], b"what is said");
     let files = disk.files.list().unwrap();
@@ -148,9 +152,9 @@ fn a_value_that_many_records_hold_is_written_once() {
 }
 
 #[test]
-fn when_all_is_deleted_only_the_file_that_is_appended_to_stays() {
+fn only_the_active_file_remains_after_all_records_are_deleted() {
     let disk = Disk::default();
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     for round in 0..20 {
         put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
     }
@@ -158,44 +162,44 @@ fn when_all_is_deleted_only_the_file_that_is_appended_to_stays() {
     batch.delete(vec![1]);
     engine.write(&batch, Durability::Synced).unwrap();
     assert!(disk.files.list().unwrap().len() > 4);
-    while engine.collect(false, &mut || {}).unwrap() {}
+    while engine.collect_garbage(false, &mut || {}).unwrap() {}
     assert_eq!(disk.files.list().unwrap().len(), 1);
 }
 
 #[test]
-fn the_record_of_the_empty_key_keeps_its_file() {
-    let engine = Disk::default().open(PlantedValueBugs::default());
+fn record_with_the_empty_key_keeps_its_file_alive() {
+    let engine = Disk::default().open(InjectedValueBugs::default());
     let mut batch = Batch::new();
     batch.put(Vec::new(), b"what is said".to_vec());
     engine.write(&batch, Durability::Synced).unwrap();
     put(&engine, &[1], b"and all else");
-    engine.collect(false, &mut || {}).unwrap();
+    engine.collect_garbage(false, &mut || {}).unwrap();
     assert_eq!(engine.get(&[]).unwrap().unwrap(), "what is said");
 }
 
 #[test]
-fn a_view_reads_from_files_that_are_gone_for_everybody_else() {
+fn view_keeps_collected_files_readable_until_it_is_dropped() {
     let disk = Disk::default();
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1], b"what is said");
     let view = engine.view().unwrap();
     for round in 0..20 {
         put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
-        engine.collect(false, &mut || {}).unwrap();
+        engine.collect_garbage(false, &mut || {}).unwrap();
     }
-    let there = || disk.files.list().unwrap().first().copied().unwrap();
+    let oldest_file = || disk.files.list().unwrap().first().copied().unwrap();
     assert_eq!(view.get(&[1]).unwrap().unwrap(), "what is said");
-    assert_eq!(there().0, 0);
+    assert_eq!(oldest_file().0, 0);
     drop(view);
-    assert_ne!(there().0, 0);
+    assert_ne!(oldest_file().0, 0);
 }
 
 /// Files 0 and 1 hold two values each, and one record points into both. After a restart, garbage
 /// collection moves the record's value out of one file, and then collects the other file.
 #[test]
-fn who_names_a_file_is_known_after_a_restart_and_a_move() {
+fn back_references_survive_a_restart_and_a_relocation() {
     let disk = Disk::default();
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     for (key, value) in [
         (1, b"aaaaaacccccc"),
         (2, b"bbbbbbdddddd"),
@@ -205,19 +209,19 @@ fn who_names_a_file_is_known_after_a_restart_and_a_move() {
     }
     put(&engine, &[1], b"");
     drop(engine);
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     for round in 0..30 {
         put(&engine, &[4], format!("{round:06}{round:06x}").as_bytes());
-        engine.collect(true, &mut || {}).unwrap();
+        engine.collect_garbage(true, &mut || {}).unwrap();
     }
     assert_eq!(engine.get(&[2]).unwrap().unwrap(), "bbbbbbdddddd");
     assert_eq!(engine.get(&[3]).unwrap().unwrap(), "aaaaaabbbbbb");
 }
 
 #[test]
-fn damage_of_a_value_is_an_error_of_who_reads_it() {
+fn reading_a_damaged_value_returns_corruption() {
     let disk = Disk::default();
-    let engine = disk.open(PlantedValueBugs::default());
+    let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1], b"what is said");
     disk.files.corrupt(0, 3);
     let read = engine.get(&[1]);
@@ -225,27 +229,27 @@ fn damage_of_a_value_is_an_error_of_who_reads_it() {
         matches!(read, Err(StorageError::Corruption { .. })),
         "{read:?}"
     );
-    assert!(state_of(&engine).is_err());
+    assert!(read_state(&engine).is_err());
 }
 
 #[test]
-fn nothing_lies_apart_before_it_may() {
+fn values_stay_inline_until_the_value_log_is_enabled() {
     let disk = Disk::default();
     let records = disk.records.clone();
-    let before = disk.open(PlantedValueBugs::default());
+    let before = disk.open(InjectedValueBugs::default());
     drop(before);
     let options = meridian_storage::ValueOptions {
         locate: halves::locate,
         value_bytes_min: 2,
         write_bytes_min: 1,
-        alone_bytes_min: 1,
+        single_value_bytes_min: 1,
         file_bytes: 12,
-        planted: PlantedValueBugs::default(),
+        injected_bugs: InjectedValueBugs::default(),
     };
-    let engine = ApartEngine::open(records, disk.files.clone(), options).unwrap();
+    let engine = ValueLogEngine::open(records, disk.files.clone(), options).unwrap();
     put(&engine, &[1], b"what is said");
     assert_eq!(disk.records.get(&[1]).unwrap().unwrap(), "what is said");
-    engine.keep_values_apart();
+    engine.enable_value_log();
     put(&engine, &[1], b"what is meant");
     assert_ne!(disk.records.get(&[1]).unwrap().unwrap(), "what is meant");
     assert_eq!(engine.get(&[1]).unwrap().unwrap(), "what is meant");

@@ -20,16 +20,16 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 /// Runs `case` on a fresh engine of each kind.
 fn on_each_engine(case: impl Fn(&dyn Engine)) {
     case(&MemoryEngine::new());
-    let folder = tempfile::tempdir().unwrap();
-    case(&RocksEngine::open(folder.path(), &small()).unwrap());
-    case(&halves::apart());
-    let folder = tempfile::tempdir().unwrap();
-    let engine = DiskEngine::open(folder.path(), &small(), halves::locate).unwrap();
-    engine.keep_values_apart();
+    let dir = tempfile::tempdir().unwrap();
+    case(&RocksEngine::open(dir.path(), &small_options()).unwrap());
+    case(&halves::new_engine());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = DiskEngine::open(dir.path(), &small_options(), halves::locate).unwrap();
+    engine.enable_value_log();
     case(&engine);
 }
 
-fn small() -> RocksOptions {
+fn small_options() -> RocksOptions {
     RocksOptions {
         block_cache_bytes: 1 << 20,
         write_buffer_bytes: 1 << 16,
@@ -37,7 +37,7 @@ fn small() -> RocksOptions {
     }
 }
 
-fn puts(pairs: &[(&'static str, &'static str)]) -> Batch {
+fn batch_of_puts(pairs: &[(&'static str, &'static str)]) -> Batch {
     let mut batch = Batch::new();
     for (key, value) in pairs {
         batch.put(*key, *value);
@@ -45,23 +45,23 @@ fn puts(pairs: &[(&'static str, &'static str)]) -> Batch {
     batch
 }
 
-fn up(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
+fn scan_forward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
     let mut found = Pairs::new();
     source
-        .scan(from, to, &mut collect(&mut found, usize::MAX))
+        .scan(from, to, &mut collect_into(&mut found, usize::MAX))
         .unwrap();
     found
 }
 
-fn down(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
+fn scan_backward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
     let mut found = Pairs::new();
     source
-        .scan_back(from, to, &mut collect(&mut found, usize::MAX))
+        .scan_back(from, to, &mut collect_into(&mut found, usize::MAX))
         .unwrap();
     found
 }
 
-fn collect(found: &mut Pairs, limit: usize) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
+fn collect_into(found: &mut Pairs, limit: usize) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
     move |key, value| {
         found.push((key.to_vec(), value.to_vec()));
         if found.len() == limit {
@@ -77,10 +77,10 @@ fn keys(pairs: &Pairs) -> Vec<&[u8]> {
 }
 
 #[test]
-fn what_is_synced_is_counted_and_nothing_else() {
+fn synced_to_advances_only_with_synced_writes() {
     on_each_engine(|engine| {
         let first = engine.synced_to();
-        let batch = puts(&[("a", "1")]);
+        let batch = batch_of_puts(&[("a", "1")]);
         engine.write(&batch, Durability::Buffered).unwrap();
         assert_eq!(engine.synced_to(), first, "a crash would undo it");
         engine.write(&batch, Durability::Synced).unwrap();
@@ -89,10 +89,10 @@ fn what_is_synced_is_counted_and_nothing_else() {
 }
 
 #[test]
-fn a_written_key_is_read_and_an_absent_one_is_none() {
+fn get_returns_written_values_and_none_for_absent_keys() {
     on_each_engine(|engine| {
         engine
-            .write(&puts(&[("a", "1"), ("b", "")]), Durability::Synced)
+            .write(&batch_of_puts(&[("a", "1"), ("b", "")]), Durability::Synced)
             .unwrap();
         assert_eq!(engine.get(b"a").unwrap().unwrap(), "1");
         assert_eq!(engine.get(b"b").unwrap().unwrap(), "");
@@ -104,13 +104,13 @@ fn a_written_key_is_read_and_an_absent_one_is_none() {
 #[test]
 fn later_changes_of_a_batch_win_over_earlier_ones() {
     on_each_engine(|engine| {
-        let mut batch = puts(&[("a", "1"), ("a", "2"), ("b", "1"), ("c", "1")]);
+        let mut batch = batch_of_puts(&[("a", "1"), ("a", "2"), ("b", "1"), ("c", "1")]);
         batch.delete("b");
         batch.delete_range("c", "d");
         batch.put("cc", "3");
         engine.write(&batch, Durability::Buffered).unwrap();
         assert_eq!(
-            up(engine, b"a", b"z"),
+            scan_forward(engine, b"a", b"z"),
             [
                 (b"a".to_vec(), b"2".to_vec()),
                 (b"cc".to_vec(), b"3".to_vec())
@@ -124,40 +124,40 @@ fn scans_are_ordered_half_open_and_stop_where_the_visitor_breaks() {
     on_each_engine(|engine| {
         engine
             .write(
-                &puts(&[("b", "2"), ("a", "1"), ("d", "4"), ("c", "3")]),
+                &batch_of_puts(&[("b", "2"), ("a", "1"), ("d", "4"), ("c", "3")]),
                 Durability::Buffered,
             )
             .unwrap();
-        assert_eq!(keys(&up(engine, b"a", b"d")), [b"a", b"b", b"c"]);
-        assert_eq!(keys(&down(engine, b"a", b"d")), [b"c", b"b", b"a"]);
+        assert_eq!(keys(&scan_forward(engine, b"a", b"d")), [b"a", b"b", b"c"]);
+        assert_eq!(keys(&scan_backward(engine, b"a", b"d")), [b"c", b"b", b"a"]);
         let mut found = Pairs::new();
         engine
-            .scan(b"b", b"z", &mut collect(&mut found, 2))
+            .scan(b"b", b"z", &mut collect_into(&mut found, 2))
             .unwrap();
         assert_eq!(keys(&found), [b"b", b"c"]);
         let mut found = Pairs::new();
         engine
-            .scan_back(b"a", b"z", &mut collect(&mut found, 1))
+            .scan_back(b"a", b"z", &mut collect_into(&mut found, 1))
             .unwrap();
         assert_eq!(keys(&found), [b"d"]);
     });
 }
 
 #[test]
-fn empty_and_inverted_ranges_hold_nothing_and_delete_nothing() {
+fn empty_and_inverted_ranges_return_nothing_and_delete_nothing() {
     on_each_engine(|engine| {
-        let mut batch = puts(&[("a", "1"), ("b", "2")]);
+        let mut batch = batch_of_puts(&[("a", "1"), ("b", "2")]);
         batch.delete_range("b", "a");
         batch.delete_range("a", "a");
         engine.write(&batch, Durability::Synced).unwrap();
-        assert_eq!(keys(&up(engine, b"", b"z")), [b"a", b"b"]);
-        assert!(up(engine, b"b", b"a").is_empty());
-        assert!(down(engine, b"b", b"b").is_empty());
+        assert_eq!(keys(&scan_forward(engine, b"", b"z")), [b"a", b"b"]);
+        assert!(scan_forward(engine, b"b", b"a").is_empty());
+        assert!(scan_backward(engine, b"b", b"b").is_empty());
     });
 }
 
 #[test]
-fn ranges_over_the_border_of_the_families_are_one_range() {
+fn scans_and_range_deletes_span_both_column_families() {
     on_each_engine(|engine| {
         let mut batch = Batch::new();
         for first in [0x01, 0x7f, 0x80, 0x81] {
@@ -165,49 +165,61 @@ fn ranges_over_the_border_of_the_families_are_one_range() {
         }
         engine.write(&batch, Durability::Synced).unwrap();
         let all: [&[u8]; 4] = [&[0x01, 1], &[0x7f, 1], &[0x80, 1], &[0x81, 1]];
-        assert_eq!(keys(&up(engine, &[], &prefix_end(&[]))), all);
+        assert_eq!(keys(&scan_forward(engine, &[], &prefix_end(&[]))), all);
         let view = engine.view().unwrap();
         let mut reversed = all;
         reversed.reverse();
-        assert_eq!(keys(&down(&*view, &[], &prefix_end(&[]))), reversed);
+        assert_eq!(
+            keys(&scan_backward(&*view, &[], &prefix_end(&[]))),
+            reversed
+        );
 
         let mut batch = Batch::new();
         batch.delete_range(vec![0x7f], vec![0x81]);
         engine.write(&batch, Durability::Synced).unwrap();
-        assert_eq!(keys(&up(engine, &[], &prefix_end(&[]))), [all[0], all[3]]);
+        assert_eq!(
+            keys(&scan_forward(engine, &[], &prefix_end(&[]))),
+            [all[0], all[3]]
+        );
     });
 }
 
 #[test]
-fn a_view_does_not_change_and_outlives_deletions() {
+fn view_is_unaffected_by_later_writes_and_deletes() {
     on_each_engine(|engine| {
         engine
-            .write(&puts(&[("a", "1"), ("b", "2")]), Durability::Synced)
+            .write(
+                &batch_of_puts(&[("a", "1"), ("b", "2")]),
+                Durability::Synced,
+            )
             .unwrap();
         let view = engine.view().unwrap();
-        let mut batch = puts(&[("a", "9"), ("c", "3")]);
+        let mut batch = batch_of_puts(&[("a", "9"), ("c", "3")]);
         batch.delete("b");
         engine.write(&batch, Durability::Synced).unwrap();
 
         assert_eq!(view.get(b"a").unwrap().unwrap(), "1");
-        assert_eq!(keys(&up(&*view, b"", b"z")), [b"a", b"b"]);
-        assert_eq!(keys(&down(&*view, b"", b"z")), [b"b", b"a"]);
-        assert_eq!(keys(&up(engine, b"", b"z")), [b"a", b"c"]);
+        assert_eq!(keys(&scan_forward(&*view, b"", b"z")), [b"a", b"b"]);
+        assert_eq!(keys(&scan_backward(&*view, b"", b"z")), [b"b", b"a"]);
+        assert_eq!(keys(&scan_forward(engine, b"", b"z")), [b"a", b"c"]);
     });
 }
 
 #[test]
-fn a_visitor_may_use_the_engine_and_its_scan_still_sees_one_state() {
+fn visitor_can_use_the_engine_without_affecting_its_scan() {
     on_each_engine(|engine| {
         engine
-            .write(&puts(&[("a", "1"), ("b", "2")]), Durability::Synced)
+            .write(
+                &batch_of_puts(&[("a", "1"), ("b", "2")]),
+                Durability::Synced,
+            )
             .unwrap();
         let mut seen = 0;
         let visit = &mut |key: &[u8], _: &[u8]| {
             seen += 1;
             assert!(engine.get(key).unwrap().is_some());
             engine
-                .write(&puts(&[("c", "3")]), Durability::Buffered)
+                .write(&batch_of_puts(&[("c", "3")]), Durability::Buffered)
                 .unwrap();
             ControlFlow::Continue(())
         };
@@ -218,19 +230,19 @@ fn a_visitor_may_use_the_engine_and_its_scan_still_sees_one_state() {
 }
 
 #[test]
-fn an_empty_batch_is_a_sync_and_changes_nothing() {
+fn empty_batch_only_syncs_and_changes_nothing() {
     on_each_engine(|engine| {
         engine
-            .write(&puts(&[("a", "1")]), Durability::Buffered)
+            .write(&batch_of_puts(&[("a", "1")]), Durability::Buffered)
             .unwrap();
         engine.write(&Batch::new(), Durability::Buffered).unwrap();
         engine.write(&Batch::new(), Durability::Synced).unwrap();
-        assert_eq!(keys(&up(engine, b"", b"z")), [b"a"]);
+        assert_eq!(keys(&scan_forward(engine, b"", b"z")), [b"a"]);
     });
 }
 
 #[test]
-fn the_engine_grows_with_what_is_written() {
+fn size_grows_with_the_written_data() {
     on_each_engine(|engine| {
         let before = engine.size_bytes().unwrap();
         let mut batch = Batch::new();
@@ -258,25 +270,25 @@ enum Change {
 
 /// Generates keys from a small set, so that they often collide, on both sides of the column family
 /// boundary.
-fn key() -> impl Strategy<Value = Vec<u8>> {
+fn arb_key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(
         prop::sample::select(vec![0x00, 0x41, 0x7f, 0x80, 0x81, 0xfe]),
         0..4,
     )
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn arb_change() -> impl Strategy<Value = Change> {
     prop_oneof![
-        6 => (key(), prop::collection::vec(any::<u8>(), 0..6)).prop_map(|(key, value)| Change::Put(key, value)),
-        2 => key().prop_map(Change::Delete),
-        1 => (key(), key()).prop_map(|(from, to)| Change::DeleteRange(from, to)),
+        6 => (arb_key(), prop::collection::vec(any::<u8>(), 0..6)).prop_map(|(key, value)| Change::Put(key, value)),
+        2 => arb_key().prop_map(Change::Delete),
+        1 => (arb_key(), arb_key()).prop_map(|(from, to)| Change::DeleteRange(from, to)),
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (prop::collection::vec(change(), 0..8), any::<bool>()).prop_map(|(ops, sync)| Step::Write(ops, sync)),
-        3 => (key(), key(), 1_usize..6).prop_map(|(from, to, limit)| Step::Scan(from, to, limit)),
+        4 => (prop::collection::vec(arb_change(), 0..8), any::<bool>()).prop_map(|(ops, sync)| Step::Write(ops, sync)),
+        3 => (arb_key(), arb_key(), 1_usize..6).prop_map(|(from, to, limit)| Step::Scan(from, to, limit)),
         1 => Just(Step::TakeView),
         1 => Just(Step::ReadView),
     ]
@@ -314,23 +326,23 @@ fn apply(changes: &[Change], model: &mut Model) -> Batch {
     batch
 }
 
-fn same_content(source: &(impl Read + ?Sized), model: &Model) {
+fn assert_matches_model(source: &(impl Read + ?Sized), model: &Model) {
     let mut expected = model_range(model, &[], &prefix_end(&[]));
-    assert_eq!(up(source, &[], &prefix_end(&[])), expected);
+    assert_eq!(scan_forward(source, &[], &prefix_end(&[])), expected);
     for (key, value) in &expected {
         assert_eq!(source.get(key).unwrap().unwrap(), value);
     }
     expected.reverse();
-    assert_eq!(down(source, &[], &prefix_end(&[])), expected);
+    assert_eq!(scan_backward(source, &[], &prefix_end(&[])), expected);
 }
 
 /// Runs `steps` on the engine and on a model, and asserts that they agree. `before_step` runs the
 /// engine's background work before each step.
-fn compare_with_model(engine: &dyn Engine, steps: &[Step], between: &dyn Fn()) {
+fn compare_with_model(engine: &dyn Engine, steps: &[Step], before_step: &dyn Fn()) {
     let mut model = Model::new();
     let mut view = (engine.view().unwrap(), model.clone());
     for step in steps {
-        between();
+        before_step();
         match step {
             Step::Write(changes, sync) => {
                 let durability = if *sync {
@@ -347,21 +359,21 @@ fn compare_with_model(engine: &dyn Engine, steps: &[Step], between: &dyn Fn()) {
                 expected.truncate(*limit);
                 let mut found = Pairs::new();
                 engine
-                    .scan(from, to, &mut collect(&mut found, *limit))
+                    .scan(from, to, &mut collect_into(&mut found, *limit))
                     .unwrap();
                 assert_eq!(found, expected);
             }
             Step::TakeView => view = (engine.view().unwrap(), model.clone()),
-            Step::ReadView => same_content(&*view.0, &view.1),
+            Step::ReadView => assert_matches_model(&*view.0, &view.1),
         }
     }
-    same_content(engine, &model);
+    assert_matches_model(engine, &model);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
-    fn the_memory_engine_behaves_like_an_ordered_map(steps in prop::collection::vec(step(), 0..40)) {
+    fn memory_engine_behaves_like_an_ordered_map(steps in prop::collection::vec(arb_step(), 0..40)) {
         compare_with_model(&MemoryEngine::new(), &steps, &|| {});
     }
 }
@@ -369,20 +381,20 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn rocksdb_behaves_like_an_ordered_map(steps in prop::collection::vec(step(), 0..40)) {
+    fn rocksdb_behaves_like_an_ordered_map(steps in prop::collection::vec(arb_step(), 0..40)) {
         let folder = tempfile::tempdir().unwrap();
-        compare_with_model(&RocksEngine::open(folder.path(), &small()).unwrap(), &steps, &|| {});
+        compare_with_model(&RocksEngine::open(folder.path(), &small_options()).unwrap(), &steps, &|| {});
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
     #[test]
-    fn an_engine_that_keeps_values_apart_behaves_like_an_ordered_map_while_files_are_collected(
-        steps in prop::collection::vec(step(), 0..60), is_short: bool,
+    fn value_log_behaves_like_an_ordered_map_during_gc(
+        steps in prop::collection::vec(arb_step(), 0..60), is_short: bool,
     ) {
-        let engine = halves::apart();
-        let collect = || { engine.collect(is_short, &mut || {}).unwrap(); };
+        let engine = halves::new_engine();
+        let collect = || { engine.collect_garbage(is_short, &mut || {}).unwrap(); };
         compare_with_model(&engine, &steps, &collect);
     }
 }

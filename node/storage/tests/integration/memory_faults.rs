@@ -11,7 +11,7 @@ fn put(key: &'static str, value: &'static str) -> Batch {
     batch
 }
 
-fn content(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn read_all(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut found = Vec::new();
     let visit = &mut |key: &[u8], value: &[u8]| {
         found.push((key.to_vec(), value.to_vec()));
@@ -23,7 +23,7 @@ fn content(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// Returns an engine with a synced put of "a", followed by three buffered batches: a put of "b", a
 /// deletion of "a", and another put of "a".
-fn three_unsynced() -> MemoryEngine {
+fn engine_with_three_unsynced() -> MemoryEngine {
     let engine = MemoryEngine::new();
     engine
         .write(&put("a", "synced"), Durability::Synced)
@@ -37,7 +37,7 @@ fn three_unsynced() -> MemoryEngine {
 }
 
 #[test]
-fn a_crash_loses_a_suffix_of_the_unsynced_batches_and_nothing_synced() {
+fn crash_loses_only_a_suffix_of_the_unsynced_batches() {
     let expected: [&[(&str, &str)]; 5] = [
         &[("a", "synced")],
         &[("a", "synced"), ("b", "1")],
@@ -46,10 +46,10 @@ fn a_crash_loses_a_suffix_of_the_unsynced_batches_and_nothing_synced() {
         &[("a", "3"), ("b", "1")],
     ];
     for (keep, expected) in expected.iter().enumerate() {
-        let engine = three_unsynced();
+        let engine = engine_with_three_unsynced();
         assert_eq!(engine.unsynced(), 3);
         engine.crash(keep);
-        let found = content(&engine);
+        let found = read_all(&engine);
         let found: Vec<(&[u8], &[u8])> = found.iter().map(|(k, v)| (&k[..], &v[..])).collect();
         let expected: Vec<(&[u8], &[u8])> = expected
             .iter()
@@ -61,26 +61,26 @@ fn a_crash_loses_a_suffix_of_the_unsynced_batches_and_nothing_synced() {
 }
 
 #[test]
-fn behind_a_batch_that_is_torn_or_missing_nothing_is_left() {
+fn batches_after_a_torn_or_missing_batch_are_dropped() {
     for torn in 0..3 {
-        let (engine, expected) = (three_unsynced(), three_unsynced());
-        assert_eq!(engine.crash_scattered(|at| *at != torn), torn);
+        let (engine, expected) = (engine_with_three_unsynced(), engine_with_three_unsynced());
+        assert_eq!(engine.crash_scattered(|index| *index != torn), torn);
         expected.crash(torn);
-        assert_eq!(content(&engine), content(&expected));
+        assert_eq!(read_all(&engine), read_all(&expected));
     }
 }
 
 #[test]
-fn a_synced_write_makes_earlier_buffered_ones_durable() {
-    let engine = three_unsynced();
+fn synced_write_makes_earlier_buffered_writes_durable() {
+    let engine = engine_with_three_unsynced();
     engine.write(&Batch::new(), Durability::Synced).unwrap();
-    let before = content(&engine);
+    let before = read_all(&engine);
     engine.crash(0);
-    assert_eq!(content(&engine), before);
+    assert_eq!(read_all(&engine), before);
 }
 
 #[test]
-fn a_failed_write_poisons_until_restart_and_may_be_on_disk_or_not() {
+fn failed_write_poisons_until_restart_and_may_or_may_not_survive() {
     for keep in [0, 1] {
         let engine = MemoryEngine::new();
         engine.fail_next_write(StorageError::Io {
@@ -102,14 +102,14 @@ fn a_failed_write_poisons_until_restart_and_may_be_on_disk_or_not() {
 }
 
 #[test]
-fn a_full_disk_refuses_without_effect_and_serves_again_when_there_is_room() {
+fn full_disk_rejects_writes_without_effect_until_space_is_freed() {
     let engine = MemoryEngine::new();
     engine.write(&put("a", "1"), Durability::Synced).unwrap();
     engine.fill_disk(true);
-    let refused = engine
+    let error = engine
         .write(&put("b", "1"), Durability::Synced)
         .unwrap_err();
-    assert!(refused.has_no_effect() && refused.is_retryable());
+    assert!(error.has_no_effect() && error.is_retryable());
     assert_eq!(engine.get(b"a").unwrap().unwrap(), "1");
     assert_eq!(engine.get(b"b").unwrap(), None);
     engine.fill_disk(false);
@@ -118,8 +118,8 @@ fn a_full_disk_refuses_without_effect_and_serves_again_when_there_is_room() {
 }
 
 #[test]
-fn a_corrupt_key_is_an_error_for_its_readers_only_and_heals_when_written() {
-    let engine = three_unsynced();
+fn corrupt_key_fails_only_its_own_reads_until_it_is_overwritten() {
+    let engine = engine_with_three_unsynced();
     engine.corrupt(b"b");
     engine.corrupt(b"absent");
     assert!(matches!(
@@ -140,14 +140,14 @@ fn a_corrupt_key_is_an_error_for_its_readers_only_and_heals_when_written() {
 }
 
 #[test]
-fn a_fork_and_its_origin_do_not_see_each_other_and_a_durable_copy_holds_what_is_synced() {
-    let engine = three_unsynced();
+fn fork_is_independent_and_durable_copy_contains_only_synced_data() {
+    let engine = engine_with_three_unsynced();
     let durable = engine.durable_copy();
     let fork = engine.fork();
     fork.write(&put("c", "1"), Durability::Synced).unwrap();
     assert_eq!(engine.get(b"c").unwrap(), None);
     assert_eq!(fork.len(), 3);
-    assert_eq!(content(&durable), [(b"a".to_vec(), b"synced".to_vec())]);
+    assert_eq!(read_all(&durable), [(b"a".to_vec(), b"synced".to_vec())]);
     assert_eq!(engine.unsynced(), 3);
 }
 
@@ -155,7 +155,7 @@ proptest! {
     /// For any sequence of batches, a crash restores exactly the contents and the size that the
     /// engine had after the last surviving batch.
     #[test]
-    fn a_crash_returns_exactly_to_the_state_after_the_kept_batches(
+    fn crash_restores_exactly_the_state_after_the_kept_batches(
         batches in prop::collection::vec(prop::collection::vec((0_u8..6, 0_u8..6, 0_u8..4), 0..6), 1..12),
         synced in any::<prop::sample::Index>(),
         keep in any::<prop::sample::Index>(),
@@ -177,10 +177,10 @@ proptest! {
             }
             let durability = if at == synced { Durability::Synced } else { Durability::Buffered };
             engine.write(&batch, durability).unwrap();
-            states.push((content(&engine), engine.size_bytes().unwrap()));
+            states.push((read_all(&engine), engine.size_bytes().unwrap()));
         }
         let keep = keep.index(batches.len() - synced);
         engine.crash(keep);
-        prop_assert_eq!(&(content(&engine), engine.size_bytes().unwrap()), &states[synced + keep]);
+        prop_assert_eq!(&(read_all(&engine), engine.size_bytes().unwrap()), &states[synced + keep]);
     }
 }

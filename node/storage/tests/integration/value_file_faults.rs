@@ -5,28 +5,28 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_storage::{
-    ApartEngine, Batch, Durability, Engine, Files, MemoryFiles, Op, PartialRecord,
-    PlantedValueBugs, Read, StorageError, checksum, prefix_end,
+    Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryFiles, Op, PartialRecord,
+    Read, StorageError, ValueLogEngine, checksum, prefix_end,
 };
 
 use crate::halves::Disk;
 
-fn open(disk: &Disk) -> ApartEngine {
-    disk.open(PlantedValueBugs::default())
+fn open(disk: &Disk) -> ValueLogEngine {
+    disk.open(InjectedValueBugs::default())
 }
 
-fn try_put(engine: &ApartEngine, key: u8, value: &[u8]) -> Result<(), StorageError> {
+fn try_put(engine: &ValueLogEngine, key: u8, value: &[u8]) -> Result<(), StorageError> {
     let mut batch = Batch::new();
     batch.put(vec![key], value.to_vec());
     engine.write(&batch, Durability::Synced)
 }
 
 /// Writes a record that fills one file.
-fn put(engine: &ApartEngine, key: u8, value: &[u8]) {
+fn put(engine: &ValueLogEngine, key: u8, value: &[u8]) {
     try_put(engine, key, value).unwrap();
 }
 
-fn put_partial(engine: &ApartEngine, key: u8, record: PartialRecord) {
+fn put_partial(engine: &ValueLogEngine, key: u8, record: PartialRecord) {
     let (key, record) = (Bytes::from(vec![key]), Box::new(record));
     let mut batch = Batch::new();
     batch.push(Op::PutPartial { key, record });
@@ -34,14 +34,14 @@ fn put_partial(engine: &ApartEngine, key: u8, record: PartialRecord) {
 }
 
 /// Overwrites a few keys many times, and runs garbage collection to completion after each write.
-fn churn(engine: &ApartEngine) {
+fn churn(engine: &ValueLogEngine) {
     for round in 0..40 {
         put(
             engine,
             10 + round % 4,
             format!("{round:06}{round:>6x}").as_bytes(),
         );
-        while engine.collect(true, &mut || {}).unwrap() {}
+        while engine.collect_garbage(true, &mut || {}).unwrap() {}
     }
 }
 
@@ -60,19 +60,19 @@ fn file_numbers(disk: &Disk) -> Vec<u32> {
     files.into_iter().map(|(number, _)| number).collect()
 }
 
-fn damaged_keys(engine: &ApartEngine) -> Vec<Bytes> {
+fn damaged_keys(engine: &ValueLogEngine) -> Vec<Bytes> {
     let records = engine.damaged_records().unwrap();
     records.into_iter().map(|record| record.key).collect()
 }
 
 #[test]
-fn a_missing_file_that_a_record_refers_to_stops_the_start_without_a_write() {
+fn open_fails_without_writing_if_a_referenced_file_is_missing() {
     let disk = Disk::default();
     let engine = open(&disk);
     put(&engine, 1, b"first value!");
     put(&engine, 1, b"second entry");
     let before = stored_records(&disk);
-    let without_files = disk.open_over(Arc::new(MemoryFiles::default()));
+    let without_files = disk.open_with_files(Arc::new(MemoryFiles::default()));
     let missing = StorageError::MissingValueFiles { files: vec![1] };
     assert_eq!(without_files.err(), Some(missing));
     assert_eq!(stored_records(&disk), before);
@@ -83,12 +83,12 @@ fn a_missing_file_that_a_record_refers_to_stops_the_start_without_a_write() {
 }
 
 #[test]
-fn index_entries_of_a_file_that_was_collected_before_a_crash_are_dropped() {
+fn back_references_of_a_file_collected_before_a_crash_are_dropped() {
     let disk = Disk::default();
     let engine = open(&disk);
     put(&engine, 1, b"first value!");
     put(&engine, 1, b"second entry");
-    engine.collect(false, &mut || {}).unwrap();
+    engine.collect_garbage(false, &mut || {}).unwrap();
     disk.crash(0);
     assert_eq!(file_numbers(&disk), [1]);
     let before = stored_records(&disk).len();
@@ -97,7 +97,7 @@ fn index_entries_of_a_file_that_was_collected_before_a_crash_are_dropped() {
 }
 
 #[test]
-fn the_collector_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
+fn gc_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
     let disk = Disk::default();
     let engine = open(&disk);
     put(&engine, 1, b"aaaaaabbbbbb");
@@ -118,7 +118,7 @@ fn the_collector_skips_and_reports_a_damaged_file_until_the_record_is_replaced()
 
 /// Returns a store in which the first half of the record of key 1 is damaged, together with that
 /// partial record.
-fn half_damaged() -> (Disk, ApartEngine, PartialRecord) {
+fn half_damaged_store() -> (Disk, ValueLogEngine, PartialRecord) {
     let disk = Disk::default();
     let engine = open(&disk);
     put(&engine, 1, b"aaaaaabbbbbb");
@@ -130,8 +130,8 @@ fn half_damaged() -> (Disk, ApartEngine, PartialRecord) {
 }
 
 #[test]
-fn a_partial_record_has_the_intact_values_and_the_checksums_of_the_others() {
-    let (_, engine, record) = half_damaged();
+fn partial_record_has_intact_values_and_checksums_of_damaged_ones() {
+    let (_, engine, record) = half_damaged_store();
     assert_eq!(record.bytes.slice(6..), "bbbbbb");
     assert_eq!(record.checksum(), checksum(b"aaaaaabbbbbb"));
     let [damaged] = &record.damaged[..] else {
@@ -143,8 +143,8 @@ fn a_partial_record_has_the_intact_values_and_the_checksums_of_the_others() {
 }
 
 #[test]
-fn a_damaged_value_that_is_written_back_stays_damaged_until_its_file_is_restored() {
-    let (disk, engine, record) = half_damaged();
+fn damaged_value_written_back_stays_damaged_until_its_file_is_restored() {
+    let (disk, engine, record) = half_damaged_store();
     let changed = PartialRecord {
         bytes: [b"cccccc", &record.bytes[..6]].concat().into(),
         damaged: vec![record.damaged[0].moved_to(6)],
@@ -159,8 +159,8 @@ fn a_damaged_value_that_is_written_back_stays_damaged_until_its_file_is_restored
 }
 
 #[test]
-fn a_value_that_is_restored_and_moved_before_it_is_written_back_is_kept() {
-    let (disk, engine, record) = half_damaged();
+fn value_restored_and_relocated_before_its_write_back_is_kept() {
+    let (disk, engine, record) = half_damaged_store();
     disk.files.restore();
     put(&engine, 1, b"");
     churn(&engine);
@@ -179,34 +179,34 @@ struct HookedFiles {
     on_sync: Hook,
 }
 
-fn run(hook: &Hook) -> Result<(), StorageError> {
+fn run_hook(hook: &Hook) -> Result<(), StorageError> {
     let hook = hook.lock().unwrap().take();
     hook.map_or(Ok(()), |hook| hook())
 }
 
-fn set(hook: &Hook, run: impl FnOnce() -> Result<(), StorageError> + Send + 'static) {
+fn set_hook(hook: &Hook, run: impl FnOnce() -> Result<(), StorageError> + Send + 'static) {
     *hook.lock().unwrap() = Some(Box::new(run));
 }
 
-impl Files for HookedFiles {
+impl FileBackend for HookedFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         self.files.list()
     }
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
-        run(&self.on_create).and_then(|()| self.files.create(number))
+        run_hook(&self.on_create).and_then(|()| self.files.create(number))
     }
 
-    fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        run(&self.on_append).and_then(|()| self.files.append(number, at, bytes))
+    fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        run_hook(&self.on_append).and_then(|()| self.files.append(number, offset, bytes))
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {
-        run(&self.on_sync).and_then(|()| self.files.sync(number))
+        run_hook(&self.on_sync).and_then(|()| self.files.sync(number))
     }
 
-    fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        self.files.read(number, at, into)
+    fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        self.files.read(number, offset, into)
     }
 
     fn remove(&self, number: u32) {
@@ -215,16 +215,16 @@ impl Files for HookedFiles {
 }
 
 #[test]
-fn a_write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
+fn write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
     let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
-    let engine = Arc::new(disk.open_over(files.clone()).unwrap());
+    let engine = Arc::new(disk.open_with_files(files.clone()).unwrap());
     let (started, second) = std::sync::mpsc::channel();
     let (hooked, other) = (Arc::clone(&files), Arc::clone(&engine));
     // As on Linux, only the first fsync reports the error. It fails after a second writer has
     // appended to the same file.
-    set(&files.on_sync, move || {
+    set_hook(&files.on_sync, move || {
         let (appending, appended) = std::sync::mpsc::channel();
-        set(&hooked.on_append, move || {
+        set_hook(&hooked.on_append, move || {
             appending.send(()).unwrap();
             Ok(())
         });
@@ -244,16 +244,16 @@ fn a_write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
 }
 
 #[test]
-fn a_write_that_finds_the_disk_full_can_be_retried_and_wastes_no_file() {
+fn write_to_a_full_disk_can_be_retried_and_wastes_no_file() {
     let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
-    let engine = disk.open_over(files.clone()).unwrap();
+    let engine = disk.open_with_files(files.clone()).unwrap();
     let full = StorageError::DiskFull {
         free_bytes: 0,
         reserve_bytes: 1,
     };
     for hook in [&files.on_create, &files.on_append, &files.on_append] {
         let error = full.clone();
-        set(hook, move || Err(error));
+        set_hook(hook, move || Err(error));
         assert_eq!(try_put(&engine, 1, b"aaaaaabbbbbb"), Err(full.clone()));
     }
     put(&engine, 1, b"aaaaaabbbbbb");

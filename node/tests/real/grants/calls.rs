@@ -13,9 +13,9 @@ use tonic::{Code, Request, Status};
 
 /// A codec that sends already encoded requests and discards responses.
 #[derive(Clone, Copy, Default)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = ();
     type Encoder = Self;
@@ -30,22 +30,22 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
-    fn encode(&mut self, item: Bytes, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        into.put(item);
+    fn encode(&mut self, item: Bytes, buf: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buf.put(item);
         Ok(())
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = ();
     type Error = Status;
 
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<()>, Status> {
-        from.advance(from.remaining());
+    fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<()>, Status> {
+        buf.advance(buf.remaining());
         Ok(Some(()))
     }
 }
@@ -55,11 +55,11 @@ impl Decoder for Raw {
 pub(super) enum Needs {
     Nothing,
     /// Any authenticated identity.
-    Name,
+    Identity,
     /// At least one permission, on any resource.
-    Something,
+    AnyGrant,
     /// Permission to read at least some part of the keyspace `orders`.
-    Part,
+    ReadAny,
     /// Permission to read a key of `orders` with the prefix `eu/`, or a range of such keys.
     Read,
     Write,
@@ -133,10 +133,10 @@ pub(super) fn transact(stamp: Bytes) -> kv::TransactRequest {
 }
 
 /// An RPC's path, an encoded request, and the permission that the request requires.
-type Told = (&'static str, Vec<u8>, Needs);
+type CallCase = (&'static str, Vec<u8>, Needs);
 
 /// Returns the lease RPCs on `orders`. A lease's name is authorized like a key.
-fn about_leases() -> Vec<Told> {
+fn lease_calls() -> Vec<CallCase> {
     let acquire = kv::LeaseAcquireRequest {
         keyspace: orders(),
         name: key(),
@@ -169,7 +169,7 @@ fn about_leases() -> Vec<Told> {
 
 /// Returns the RPCs that modify an existing value. They also require read permission, because they
 /// reveal a counter's sum or whether the key exists.
-fn about_what_is_there() -> Vec<Told> {
+fn update_calls() -> Vec<CallCase> {
     let add = kv::AddRequest {
         keyspace: orders(),
         add: Some(kv::Add {
@@ -212,7 +212,7 @@ fn about_what_is_there() -> Vec<Told> {
 
 /// Returns the remaining key-value and admin RPCs on `orders`. RPCs that name no keyspace are in
 /// `EMPTY_CALLS`.
-fn told() -> Vec<Told> {
+fn keyspace_calls() -> Vec<CallCase> {
     let get = kv::Get {
         key: key(),
         ..kv::Get::default()
@@ -256,7 +256,7 @@ fn told() -> Vec<Told> {
             transact(vec![0].into()).encode_to_vec(),
             Needs::ReadAndWrite,
         ),
-        ("/kv.v1.Kv/ViewOpen", view.encode_to_vec(), Needs::Part),
+        ("/kv.v1.Kv/ViewOpen", view.encode_to_vec(), Needs::ReadAny),
         ("/kv.v1.Kv/Watch", watch("eu/").encode_to_vec(), Needs::Read),
         ("/kv.v1.Kv/Watch", watch("").encode_to_vec(), Needs::ReadAll),
         ("/admin.v1.Admin/KeyspaceAlter", named.clone(), Needs::Admin),
@@ -289,16 +289,16 @@ fn told() -> Vec<Told> {
 ///
 /// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
 /// any key.
-const UNTOLD: [(&str, &str, Needs); 11] = [
+const EMPTY_CALLS: [(&str, &str, Needs); 11] = [
     (
         "kv.v1.Kv",
         "Hello BatchGet BatchWrite Operate ViewClose",
-        Needs::Something,
+        Needs::AnyGrant,
     ),
     (
         "admin.v1.Admin",
         "Topology Status KeyspaceShow KeyspaceList ConsoleOpen",
-        Needs::Something,
+        Needs::AnyGrant,
     ),
     (
         "admin.v1.Admin",
@@ -315,7 +315,7 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
         "RestoreBegin RestoreWrite RestoreEnd",
         Needs::Admin,
     ),
-    ("admin.v1.Users", "Whoami", Needs::Name),
+    ("admin.v1.Users", "Whoami", Needs::Identity),
     (
         "admin.v1.Users",
         "Check List RoleCreate RoleDelete RoleGrant RoleRevoke UserCreate UserRoles UserPassword UserRevoke UserDelete Export Import",
@@ -330,13 +330,13 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
     (
         "grpc.reflection.v1.ServerReflection",
         "ServerReflectionInfo",
-        Needs::Something,
+        Needs::AnyGrant,
     ),
     // This row must be last, because the node leads no shards after `Rest`.
     ("admin.v1.Nodes", "Rest", Needs::Admin),
 ];
 
-fn of_readers() -> Vec<(&'static str, Vec<u8>, Needs)> {
+fn reader_calls() -> Vec<(&'static str, Vec<u8>, Needs)> {
     let named = pb::LagRequest { keyspace: orders() }.encode_to_vec();
     let part = |prefix: &'static str| kv::PartReadRequest {
         keyspace: orders(),
@@ -349,8 +349,8 @@ fn of_readers() -> Vec<(&'static str, Vec<u8>, Needs)> {
         ..kv::TouchedRequest::default()
     };
     vec![
-        ("/kv.v1.Readers/PartsOpen", named.clone(), Needs::Part),
-        ("/kv.v1.Readers/PartsKeep", named, Needs::Part),
+        ("/kv.v1.Readers/PartsOpen", named.clone(), Needs::ReadAny),
+        ("/kv.v1.Readers/PartsKeep", named, Needs::ReadAny),
         (
             "/kv.v1.Readers/PartRead",
             part("eu/").encode_to_vec(),
@@ -375,14 +375,20 @@ fn of_readers() -> Vec<(&'static str, Vec<u8>, Needs)> {
 }
 
 pub(super) fn calls() -> Vec<(String, Bytes, Needs)> {
-    let told = [told(), about_what_is_there(), about_leases(), of_readers()];
-    let told = told.into_iter().flatten();
-    let told = told.map(|(path, message, needs)| (path.to_owned(), message.into(), needs));
-    let untold = UNTOLD.iter().flat_map(|(service, methods, needs)| {
+    let with_body = [
+        keyspace_calls(),
+        update_calls(),
+        lease_calls(),
+        reader_calls(),
+    ];
+    let with_body = with_body.into_iter().flatten();
+    let with_body =
+        with_body.map(|(path, message, needs)| (path.to_owned(), message.into(), needs));
+    let empty = EMPTY_CALLS.iter().flat_map(|(service, methods, needs)| {
         let methods = methods.split(' ');
         methods.map(move |method| (format!("/{service}/{method}"), Bytes::new(), *needs))
     });
-    told.chain(untold).collect()
+    with_body.chain(empty).collect()
 }
 
 /// Sends `message` to the RPC at `path` and returns whether it was rejected as unauthenticated or
@@ -390,8 +396,8 @@ pub(super) fn calls() -> Vec<(String, Bytes, Needs)> {
 pub(super) async fn is_denied(channel: &Channel, path: &str, message: Bytes) -> bool {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
-    let asked = grpc.server_streaming(Request::new(message), path.parse().unwrap(), Raw);
-    match tokio::time::timeout(Duration::from_secs(10), asked).await {
+    let response = grpc.server_streaming(Request::new(message), path.parse().unwrap(), RawCodec);
+    match tokio::time::timeout(Duration::from_secs(10), response).await {
         Ok(Err(status)) => {
             assert_eq!(
                 std::error::Error::source(&status).map(ToString::to_string),

@@ -19,11 +19,11 @@ use tonic::{Request, Status};
 use tonic_types::StatusExt as _;
 
 use self::calls::{Needs, calls, is_denied, key, orders, put, scan, transact, watch};
-use crate::access::described;
-use crate::certs::{Certs, call};
+use crate::access::rpc_paths;
+use crate::certs::{Certs, connect};
 use crate::cluster::{Cluster, eventually};
 
-fn on(keyspace: &str, prefix: &'static str) -> pb::Scope {
+fn scope(keyspace: &str, prefix: &'static str) -> pb::Scope {
     pb::Scope {
         all: false,
         keyspace: keyspace.to_owned(),
@@ -31,13 +31,16 @@ fn on(keyspace: &str, prefix: &'static str) -> pb::Scope {
     }
 }
 
-fn grant(role: &str, rights: &[&str], on: pb::Scope) -> pb::RoleGrantRequest {
-    let rights = rights.iter().map(|right| (*right).to_owned()).collect();
+fn grant(role: &str, permissions: &[&str], scope: pb::Scope) -> pb::RoleGrantRequest {
+    let permissions = permissions
+        .iter()
+        .map(|permission| (*permission).to_owned())
+        .collect();
     pb::RoleGrantRequest {
         role: role.to_owned(),
         grant: Some(pb::Grant {
-            rights,
-            on: Some(on),
+            rights: permissions,
+            on: Some(scope),
         }),
     }
 }
@@ -58,12 +61,12 @@ const CALLERS: [(&str, &[&str]); 10] = [
 ];
 
 /// Admin clients with operator permissions, which come from a certificate if the cluster uses TLS.
-pub(crate) struct Root {
+pub(crate) struct Operator {
     pub(crate) users: UsersClient<Channel>,
     admin: pb::admin_client::AdminClient<Channel>,
 }
 
-impl Root {
+impl Operator {
     fn new(channel: Channel) -> Self {
         Self {
             users: UsersClient::new(channel.clone()),
@@ -71,39 +74,45 @@ impl Root {
         }
     }
 
-    async fn keyspace(&mut self, name: &str) {
+    async fn create_keyspace(&mut self, name: &str) {
         let request = pb::KeyspaceCreateRequest {
             name: name.to_owned(),
             ..pb::KeyspaceCreateRequest::default()
         };
         let (admin, request) = (&self.admin, &request);
-        let made = eventually(async || admin.clone().keyspace_create(request.clone()).await);
-        made.await.unwrap();
+        let created = eventually(async || admin.clone().keyspace_create(request.clone()).await);
+        created.await.unwrap();
         let role = name.to_owned();
         let create = pb::RoleCreateRequest { role };
         self.users.role_create(create).await.unwrap();
     }
 
     /// Creates a role with `permissions` on `scope`.
-    async fn role(&mut self, role: &str, rights: &[&str], on: pb::Scope) {
+    async fn create_role(&mut self, role: &str, permissions: &[&str], scope: pb::Scope) {
         let role = role.to_owned();
         let create = pb::RoleCreateRequest { role: role.clone() };
         self.users.role_create(create).await.unwrap();
-        let granted = self.users.role_grant(grant(&role, rights, on)).await;
+        let granted = self
+            .users
+            .role_grant(grant(&role, permissions, scope))
+            .await;
         assert_eq!(granted.unwrap().into_inner().behind, Vec::<String>::new());
     }
 
     /// Creates the keyspaces, the roles and all users in `CALLERS`. Then revokes the user
     /// `revoked`, and deletes and recreates the user `again`.
-    async fn invite(&mut self) {
-        self.keyspace("orders").await;
-        self.keyspace("other").await;
-        let both = ["read", "write"];
-        self.role("other", &both, on("other", "")).await;
-        self.role("prefix", &both, on("orders", "us/")).await;
-        self.role("shop", &both, on("orders", "eu/")).await;
+    async fn create_callers(&mut self) {
+        self.create_keyspace("orders").await;
+        self.create_keyspace("other").await;
+        let read_write = ["read", "write"];
+        self.create_role("other", &read_write, scope("other", ""))
+            .await;
+        self.create_role("prefix", &read_write, scope("orders", "us/"))
+            .await;
+        self.create_role("shop", &read_write, scope("orders", "eu/"))
+            .await;
         for (name, roles) in CALLERS {
-            self.user(name, roles).await;
+            self.create_user(name, roles).await;
         }
         let user = "revoked".to_owned();
         self.users
@@ -115,10 +124,10 @@ impl Root {
             .user_delete(pb::UserDeleteRequest { user })
             .await
             .unwrap();
-        self.user("again", &["operator"]).await;
+        self.create_user("again", &["operator"]).await;
     }
 
-    async fn user(&mut self, user: &str, roles: &[&str]) {
+    async fn create_user(&mut self, user: &str, roles: &[&str]) {
         let request = pb::UserCreateRequest {
             user: user.to_owned(),
             roles: roles.iter().map(|role| (*role).to_owned()).collect(),
@@ -128,24 +137,29 @@ impl Root {
 }
 
 /// Returns the requirements that `caller` meets, which determine the RPCs that it may call.
-fn allowed(caller: &str) -> BTreeSet<Needs> {
-    let mut needs = vec![Needs::Nothing, Needs::Name];
+fn met_requirements(caller: &str) -> BTreeSet<Needs> {
+    let mut needs = vec![Needs::Nothing, Needs::Identity];
     if !matches!(caller, "nobody" | "revoked" | "again") {
-        needs.push(Needs::Something);
+        needs.push(Needs::AnyGrant);
     }
     needs.extend(match caller {
-        "prefix" => [Needs::Part].as_slice(),
-        "shop" => &[Needs::Part, Needs::Read, Needs::Write, Needs::ReadAndWrite],
-        "reader" => &[Needs::Part, Needs::Read, Needs::ReadAll],
+        "prefix" => [Needs::ReadAny].as_slice(),
+        "shop" => &[
+            Needs::ReadAny,
+            Needs::Read,
+            Needs::Write,
+            Needs::ReadAndWrite,
+        ],
+        "reader" => &[Needs::ReadAny, Needs::Read, Needs::ReadAll],
         "writer" => &[
-            Needs::Part,
+            Needs::ReadAny,
             Needs::Read,
             Needs::Write,
             Needs::ReadAndWrite,
             Needs::ReadAll,
         ],
         "operator" => &[
-            Needs::Part,
+            Needs::ReadAny,
             Needs::Read,
             Needs::Write,
             Needs::ReadAndWrite,
@@ -158,29 +172,29 @@ fn allowed(caller: &str) -> BTreeSet<Needs> {
 }
 
 #[tokio::test]
-async fn every_call_is_done_for_those_whose_roles_allow_it_and_nobody_else() {
+async fn every_rpc_is_allowed_only_for_users_whose_roles_permit_it() {
     let calls = calls();
-    for path in described(FILE_DESCRIPTOR_SET) {
+    for path in rpc_paths(FILE_DESCRIPTOR_SET) {
         assert!(
-            calls.iter().any(|(known, ..)| *known == path),
+            calls.iter().any(|(row_path, ..)| *row_path == path),
             "{path} has no row"
         );
     }
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::beside(cluster.folder.path());
-    certs.nodes(1);
-    cluster.speak("required");
-    let cluster = cluster.started();
+    let certs = Certs::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(1);
+    cluster.set_tls("required");
+    let cluster = cluster.start_all();
     let ip = &cluster.nodes[0].ip;
     let (clients, peers) = (format!("{ip}:7400"), format!("{ip}:7401"));
-    let root = certs.make(Role::Operator, "root", Duration::ZERO);
-    let mut root = Root::new(call(&clients, root));
-    root.invite().await;
+    let root = certs.issue(Role::Operator, "root", Duration::ZERO);
+    let mut root = Operator::new(connect(&clients, root));
+    root.create_callers().await;
     for (name, _) in CALLERS {
         // The certificate has the operator role, but that grants nothing to a user whose roles are
         // in the catalog.
-        let files = certs.make(Role::Operator, name, Duration::ZERO);
-        let (clients, peers) = (call(&clients, files.clone()), call(&peers, files));
+        let files = certs.issue(Role::Operator, name, Duration::ZERO);
+        let (clients, peers) = (connect(&clients, files.clone()), connect(&peers, files));
         for (path, message, needs) in &calls {
             let port = if path.starts_with("/peer") {
                 &peers
@@ -190,7 +204,7 @@ async fn every_call_is_done_for_those_whose_roles_allow_it_and_nobody_else() {
             let denied = is_denied(port, path, message.clone()).await;
             assert_eq!(
                 denied,
-                !allowed(name).contains(needs),
+                !met_requirements(name).contains(needs),
                 "{path} by {name}, which needs {needs:?}"
             );
         }
@@ -199,9 +213,9 @@ async fn every_call_is_done_for_those_whose_roles_allow_it_and_nobody_else() {
     // one with the current revocation number is accepted.
     let again = Identity::new("test", Role::User, "again")
         .unwrap()
-        .of_life(1);
-    let ends = std::time::SystemTime::now() + Duration::from_hours(1);
-    let mut again = UsersClient::new(call(&clients, certs.signed(&again, ends)));
+        .with_life(1);
+    let expires_at = std::time::SystemTime::now() + Duration::from_hours(1);
+    let mut again = UsersClient::new(connect(&clients, certs.sign(&again, expires_at)));
     assert!(again.list(pb::UserListRequest {}).await.is_ok());
 }
 
@@ -217,18 +231,18 @@ fn reason(status: &Status) -> String {
 ///
 /// The cluster does not use TLS. Passwords are still accepted, because loopback traffic never
 /// leaves the machine.
-pub(crate) async fn with_user(cluster: &Cluster, roles: &[&str], password: &str) -> Root {
+pub(crate) async fn create_alice(cluster: &Cluster, roles: &[&str], password: &str) -> Operator {
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let channel = Channel::from_shared(address).unwrap().connect_lazy();
-    let mut root = Root::new(channel);
-    root.keyspace("orders").await;
-    root.user("alice", roles).await;
-    root.password(password).await;
+    let mut root = Operator::new(channel);
+    root.create_keyspace("orders").await;
+    root.create_user("alice", roles).await;
+    root.set_password(password).await;
     root
 }
 
-impl Root {
-    async fn password(&mut self, password: &str) {
+impl Operator {
+    async fn set_password(&mut self, password: &str) {
         let request = pb::UserPasswordRequest {
             user: "alice".to_owned(),
             password: password.to_owned(),
@@ -238,20 +252,20 @@ impl Root {
 }
 
 /// Wraps `message` in a request that authenticates as `alice` with `password`.
-fn by<T>(password: &str, message: T) -> Request<T> {
+fn auth<T>(password: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let named = format!("Basic {}", STANDARD.encode(format!("alice:{password}")));
+    let header = format!("Basic {}", STANDARD.encode(format!("alice:{password}")));
     request
         .metadata_mut()
-        .insert("authorization", named.parse().unwrap());
+        .insert("authorization", header.parse().unwrap());
     request
 }
 
 #[tokio::test]
-async fn a_right_that_is_taken_away_ends_what_is_under_way() {
+async fn revoking_a_permission_ends_scans_transactions_and_watches_in_progress() {
     let cluster = Cluster::start(&[3], &[]);
-    let mut root = with_user(&cluster, &[], "secret").await;
-    root.role("shop", &["read", "write"], on("orders", "eu/"))
+    let mut root = create_alice(&cluster, &[], "secret").await;
+    root.create_role("shop", &["read", "write"], scope("orders", "eu/"))
         .await;
     let roles = pb::UserRolesRequest {
         user: "alice".to_owned(),
@@ -267,15 +281,15 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
         // Retry, because the new keyspace may still be electing its leaders.
         let stored = eventually(async || {
             let mut alice = alice.clone();
-            alice.put(by("secret", put.clone())).await
+            alice.put(auth("secret", put.clone())).await
         });
         stored.await.unwrap();
     }
-    let watching = eventually(async || alice.clone().watch(by("secret", watch("eu/"))).await);
+    let watching = eventually(async || alice.clone().watch(auth("secret", watch("eu/"))).await);
     let mut changes = watching.await.unwrap().into_inner();
     changes.message().await.unwrap().unwrap();
     let page = alice
-        .scan(by("secret", scan("eu/")))
+        .scan(auth("secret", scan("eu/")))
         .await
         .unwrap()
         .into_inner();
@@ -288,9 +302,9 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
         keyspace: orders(),
         get: Some(get),
     };
-    let read = alice.get(by("secret", get)).await.unwrap().into_inner();
+    let read = alice.get(auth("secret", get)).await.unwrap().into_inner();
 
-    let pb::RoleGrantRequest { role, grant } = grant("shop", &["read"], on("orders", ""));
+    let pb::RoleGrantRequest { role, grant } = grant("shop", &["read"], scope("orders", ""));
     let revoked = root
         .users
         .role_revoke(pb::RoleRevokeRequest { role, grant })
@@ -299,9 +313,9 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
 
     let mut next = scan("eu/");
     next.scan.as_mut().unwrap().page_token = page.next_page_token;
-    let scanned = alice.scan(by("secret", next)).await.unwrap_err();
+    let scanned = alice.scan(auth("secret", next)).await.unwrap_err();
     let committed = alice
-        .transact(by("secret", transact(read.stamp)))
+        .transact(auth("secret", transact(read.stamp)))
         .await
         .unwrap_err();
     let watched = loop {
@@ -310,17 +324,17 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
             break ended;
         }
     };
-    for refused in [scanned, committed, watched] {
-        assert_eq!(reason(&refused), "PERMISSION_DENIED", "{refused}");
+    for error in [scanned, committed, watched] {
+        assert_eq!(reason(&error), "PERMISSION_DENIED", "{error}");
     }
-    let blind = alice.put(by("secret", put(kv::Intent::Blind))).await;
+    let blind = alice.put(auth("secret", put(kv::Intent::Blind))).await;
     assert!(blind.is_ok(), "the right to write is left");
 }
 
 #[tokio::test]
-async fn a_node_that_was_away_is_named_and_goes_by_the_change_once_it_is_back() {
+async fn stopped_node_is_reported_as_behind_and_enforces_the_change_after_restart() {
     let mut cluster = Cluster::start(&[3], &[]);
-    let mut root = with_user(&cluster, &["writer"], "secret").await;
+    let mut root = create_alice(&cluster, &["writer"], "secret").await;
     cluster.kill(2);
     let user = "alice".to_owned();
     let deleted = root
@@ -333,36 +347,36 @@ async fn a_node_that_was_away_is_named_and_goes_by_the_change_once_it_is_back() 
     cluster.wait_ready(2);
     let alice = cluster.kv(2).await;
     // The node enforces its old permissions until it has caught up with its peers.
-    let refused = eventually(async || {
+    let error = eventually(async || {
         let mut alice = alice.clone();
-        match alice.put(by("secret", put(kv::Intent::Blind))).await {
-            Err(refused) if reason(&refused) == "LOGIN_FAILED" => Ok(()),
+        match alice.put(auth("secret", put(kv::Intent::Blind))).await {
+            Err(error) if reason(&error) == "LOGIN_FAILED" => Ok(()),
             other => Err(other),
         }
     });
-    refused.await.unwrap();
+    error.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_password_counts_until_there_is_another_one() {
+async fn password_is_valid_until_it_is_changed() {
     let cluster = Cluster::start(&[1], &[]);
-    let mut root = with_user(&cluster, &["reader"], "secret").await;
+    let mut root = create_alice(&cluster, &["reader"], "secret").await;
     let mut alice: KvClient<Channel> = cluster.kv(0).await;
-    alice.scan(by("secret", scan(""))).await.unwrap();
-    let refused = alice
-        .put(by("secret", put(kv::Intent::Blind)))
+    alice.scan(auth("secret", scan(""))).await.unwrap();
+    let error = alice
+        .put(auth("secret", put(kv::Intent::Blind)))
         .await
         .unwrap_err();
-    assert_eq!(reason(&refused), "PERMISSION_DENIED", "{refused}");
-    let wrong = alice.scan(by("guessed", scan(""))).await.unwrap_err();
+    assert_eq!(reason(&error), "PERMISSION_DENIED", "{error}");
+    let wrong = alice.scan(auth("guessed", scan(""))).await.unwrap_err();
     assert_eq!(reason(&wrong), "LOGIN_FAILED");
-    root.password("newer").await;
-    let old = alice.scan(by("secret", scan(""))).await.unwrap_err();
+    root.set_password("newer").await;
+    let old = alice.scan(auth("secret", scan(""))).await.unwrap_err();
     assert_eq!(reason(&old), "LOGIN_FAILED");
-    alice.scan(by("newer", scan(""))).await.unwrap();
+    alice.scan(auth("newer", scan(""))).await.unwrap();
     let whoami = root
         .users
-        .whoami(by("newer", pb::WhoamiRequest {}))
+        .whoami(auth("newer", pb::WhoamiRequest {}))
         .await
         .unwrap()
         .into_inner();
@@ -373,23 +387,23 @@ async fn a_password_counts_until_there_is_another_one() {
 }
 
 #[tokio::test]
-async fn users_come_into_another_cluster_with_their_passwords_and_change_nobody_there() {
+async fn imported_users_keep_their_passwords_and_never_overwrite_existing_users() {
     let (old, new) = (Cluster::start(&[1], &[]), Cluster::start(&[1], &[]));
-    let mut there = with_user(&old, &["reader"], "secret").await;
-    let kept = there.users.export(pb::UserExportRequest {}).await.unwrap();
-    let alice = kept.into_inner().users.remove(0);
-    let mut here = with_user(&new, &["writer"], "other").await;
+    let mut source = create_alice(&old, &["reader"], "secret").await;
+    let exported = source.users.export(pb::UserExportRequest {}).await.unwrap();
+    let alice = exported.into_inner().users.remove(0);
+    let mut target = create_alice(&new, &["writer"], "other").await;
     let import = |user: &pb::KeptUser| pb::UserImportRequest {
         user: Some(user.clone()),
     };
-    let refused = here.users.import(import(&alice)).await.unwrap_err();
-    assert_eq!(reason(&refused), "INVALID_ARGUMENT", "{refused}");
+    let error = target.users.import(import(&alice)).await.unwrap_err();
+    assert_eq!(reason(&error), "INVALID_ARGUMENT", "{error}");
     let user = "alice".to_owned();
     let delete = pb::UserDeleteRequest { user };
-    here.users.user_delete(delete).await.unwrap();
-    here.users.import(import(&alice)).await.unwrap();
+    target.users.user_delete(delete).await.unwrap();
+    target.users.import(import(&alice)).await.unwrap();
     let mut client: KvClient<Channel> = new.kv(0).await;
-    client.scan(by("secret", scan(""))).await.unwrap();
-    let old_password = client.scan(by("other", scan(""))).await.unwrap_err();
+    client.scan(auth("secret", scan(""))).await.unwrap();
+    let old_password = client.scan(auth("other", scan(""))).await.unwrap_err();
     assert_eq!(reason(&old_password), "LOGIN_FAILED");
 }

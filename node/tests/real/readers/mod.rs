@@ -9,7 +9,7 @@ use meridian_proto::admin::v1 as admin;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 
-const NAME: &str = "much";
+const KEYSPACE: &str = "much";
 
 /// Opens the test keyspace with a new client that uses only the zone of `node`.
 async fn open(cluster: &Cluster, node: usize) -> Keyspace {
@@ -19,7 +19,7 @@ async fn open(cluster: &Cluster, node: usize) -> Keyspace {
         .stay_in_zone()
         .timeout(TIMEOUT);
     let client = eventually(async || builder.clone().connect().await).await;
-    client.unwrap().open(NAME)
+    client.unwrap().open(KEYSPACE)
 }
 
 fn policy(mode: &str) -> admin::Policy {
@@ -34,7 +34,7 @@ fn policy(mode: &str) -> admin::Policy {
 /// Creates the test keyspace with four shards, waits until every node knows it, and opens it.
 async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
     let request = admin::KeyspaceCreateRequest {
-        name: NAME.into(),
+        name: KEYSPACE.into(),
         mode: mode.into(),
         shards: 4,
         policy: Some(policy(mode)),
@@ -49,7 +49,9 @@ async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
     .await
     .unwrap();
     for node in 0..cluster.nodes.len() {
-        let show = || admin::KeyspaceShowRequest { name: NAME.into() };
+        let show = || admin::KeyspaceShowRequest {
+            name: KEYSPACE.into(),
+        };
         eventually(async || cluster.admin(node).await.keyspace_show(show()).await)
             .await
             .unwrap();
@@ -60,19 +62,25 @@ async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
 /// Changes the test keyspace's mode and waits until every node reports the new mode.
 async fn alter(cluster: &Cluster, mode: &str) {
     let request = || admin::KeyspaceAlterRequest {
-        name: NAME.into(),
+        name: KEYSPACE.into(),
         policy: Some(policy(mode)),
         ..admin::KeyspaceAlterRequest::default()
     };
     let altered = eventually(async || cluster.admin(0).await.keyspace_alter(request()).await);
     altered.await.unwrap();
     for node in 0..cluster.nodes.len() {
-        let has_it = eventually(async || {
-            let show = admin::KeyspaceShowRequest { name: NAME.into() };
-            let shown = cluster.admin(node).await.keyspace_show(show).await;
-            let now = shown.unwrap().into_inner().keyspace.unwrap().mode;
-            if now == mode { Ok(()) } else { Err(now) }
+        let applied = eventually(async || {
+            let show = admin::KeyspaceShowRequest {
+                name: KEYSPACE.into(),
+            };
+            let response = cluster.admin(node).await.keyspace_show(show).await;
+            let current = response.unwrap().into_inner().keyspace.unwrap().mode;
+            if current == mode {
+                Ok(())
+            } else {
+                Err(current)
+            }
         });
-        has_it.await.unwrap();
+        applied.await.unwrap();
     }
 }

@@ -8,13 +8,13 @@ use meridian_client::{Client, ClientBuilder};
 use serde::Deserialize;
 
 use super::engine::{self, Container};
-use super::{CALL_TIME_MAX, retried, text};
+use super::{ADMIN_TIMEOUT, error_text, retry};
 
 /// A cluster that runs in Docker containers.
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
     /// The directory with the cluster's files and the undo log of an experiment.
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) zones: Vec<Zone>,
     pub(super) containers: Vec<Container>,
 }
@@ -28,25 +28,25 @@ pub(super) struct Zone {
 
 #[derive(Deserialize)]
 struct ClusterFile {
-    zone: Vec<Named>,
-    node: Vec<Placed>,
+    zone: Vec<ZoneEntry>,
+    node: Vec<NodeEntry>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct ZoneEntry {
     name: String,
 }
 
 #[derive(Deserialize)]
-struct Placed {
+struct NodeEntry {
     name: String,
     zone: String,
 }
 
 /// Returns the directory in which `make up` keeps the files of its cluster.
-pub(super) fn folder() -> Result<PathBuf, String> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let state = match (set("XDG_STATE_HOME"), set("HOME")) {
+pub(super) fn cluster_dir() -> Result<PathBuf, String> {
+    let env_var = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let state = match (env_var("XDG_STATE_HOME"), env_var("HOME")) {
         (Some(state), _) => PathBuf::from(state),
         (None, Some(home)) => PathBuf::from(home).join(".local/state"),
         (None, None) => {
@@ -62,40 +62,45 @@ pub(super) fn folder() -> Result<PathBuf, String> {
 impl Cluster {
     /// Finds the cluster, whether or not its containers are healthy.
     pub(super) fn find() -> Result<Self, String> {
-        let folder = folder()?;
-        let none = "no container cluster is running; start one with `make up`";
-        let file = std::fs::read_to_string(folder.join("config/cluster.toml"));
-        let zones =
-            zones(&file.map_err(|error| format!("{none} ({}: {error})", folder.display()))?)?;
-        let found = Self {
-            containers: engine::containers(&folder.join("compose.yaml"))?,
-            folder,
+        let dir = cluster_dir()?;
+        let not_running = "no container cluster is running; start one with `make up`";
+        let file = std::fs::read_to_string(dir.join("config/cluster.toml"));
+        let zones = parse_zones(
+            &file.map_err(|error| format!("{not_running} ({}: {error})", dir.display()))?,
+        )?;
+        let cluster = Self {
+            containers: engine::list_containers(&dir.join("compose.yaml"))?,
+            dir,
             zones,
         };
-        if found.containers.is_empty() {
-            return Err(none.to_owned());
+        if cluster.containers.is_empty() {
+            return Err(not_running.to_owned());
         }
-        Ok(found)
+        Ok(cluster)
     }
 
     pub(super) fn compose_file(&self) -> PathBuf {
-        self.folder.join("compose.yaml")
+        self.dir.join("compose.yaml")
     }
 
     /// Returns the names of the nodes in `zone`.
-    pub(super) fn nodes_of(&self, zone: usize) -> Vec<String> {
+    pub(super) fn zone_nodes(&self, zone: usize) -> Vec<String> {
         let zone = self.zones.get(zone);
         zone.map_or_else(Vec::new, |zone| zone.nodes.clone())
     }
 
     /// Fails if any node is already stopped, paused or disconnected before the experiment starts.
-    pub(super) fn check_whole(&self) -> Result<(), String> {
+    pub(super) fn check_healthy(&self) -> Result<(), String> {
         let mut nodes = self.zones.iter().flat_map(|zone| &zone.nodes);
-        let is_whole = |node: &String| {
-            let mut containers = self.containers.iter().filter(|one| one.node == *node);
-            containers.any(|one| one.running && !one.paused && one.is_joined)
+        let is_healthy = |node: &String| {
+            let mut containers = self
+                .containers
+                .iter()
+                .filter(|container| container.node == *node);
+            containers
+                .any(|container| container.running && !container.paused && container.is_connected)
         };
-        match nodes.find(|node| !is_whole(node)) {
+        match nodes.find(|node| !is_healthy(node)) {
             None => Ok(()),
             Some(node) => Err(format!(
                 "node {node} is stopped, paused or disconnected, but an experiment needs a healthy cluster; repair it with `make up`"
@@ -105,38 +110,41 @@ impl Cluster {
 
     /// Connects a client to `zone`. The client never sends data requests to another zone.
     pub(super) async fn client(&self, zone: usize, timeout: Duration) -> Result<Client, String> {
-        let own = self.nodes_of(zone);
-        let is_own = |one: &&Container| own.contains(&one.node);
-        let near = self.containers.iter().filter(is_own);
-        let far = self.containers.iter().filter(|one| !is_own(one));
+        let local_nodes = self.zone_nodes(zone);
+        let is_local = |container: &&Container| local_nodes.contains(&container.node);
+        let local = self.containers.iter().filter(is_local);
+        let remote = self
+            .containers
+            .iter()
+            .filter(|container| !is_local(container));
         let name = self.zones.get(zone).map_or("", |zone| &zone.name);
-        let builder = self.builder(near.chain(far), timeout).zone(name);
-        builder.stay_in_zone().connect().await.map_err(text)
+        let builder = self.client_builder(local.chain(remote), timeout).zone(name);
+        builder.stay_in_zone().connect().await.map_err(error_text)
     }
 
-    fn builder<'a>(
+    fn client_builder<'a>(
         &self,
-        to: impl Iterator<Item = &'a Container>,
+        containers: impl Iterator<Item = &'a Container>,
         timeout: Duration,
     ) -> ClientBuilder {
         Client::builder()
-            .endpoints(to.map(|one| format!("{}={}", one.node, one.addr)))
-            .cert(self.folder.join("certs/admin.crt"))
+            .endpoints(containers.map(|container| format!("{}={}", container.node, container.addr)))
+            .cert(self.dir.join("certs/admin.crt"))
             .timeout(timeout)
     }
 
     /// Waits until the processes of `nodes` respond.
     pub(super) async fn wait_alive(&self, nodes: &[String]) -> Result<(), String> {
-        let is_meant = |one: &&Container| nodes.contains(&one.node);
-        for container in self.containers.iter().filter(is_meant) {
-            retried(|| self.lives(container)).await?;
+        let is_listed = |candidate: &&Container| nodes.contains(&candidate.node);
+        for container in self.containers.iter().filter(is_listed) {
+            retry(|| self.probe_liveness(container)).await?;
         }
         Ok(())
     }
 
-    async fn lives(&self, container: &Container) -> Result<(), String> {
-        let asked = self.builder(std::iter::once(container), CALL_TIME_MAX);
-        match asked.is_alive().await {
+    async fn probe_liveness(&self, container: &Container) -> Result<(), String> {
+        let probe = self.client_builder(std::iter::once(container), ADMIN_TIMEOUT);
+        match probe.is_alive().await {
             Ok(true) => Ok(()),
             Ok(false) => Err(format!("node {} is shutting down", container.node)),
             Err(error) => Err(format!("node {} does not respond: {error}", container.node)),
@@ -144,9 +152,9 @@ impl Cluster {
     }
 }
 
-fn zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
-    let file: ClusterFile = toml::from_str(cluster_file).map_err(text)?;
-    let zone = |zone: &Named| Zone {
+fn parse_zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
+    let file: ClusterFile = toml::from_str(cluster_file).map_err(error_text)?;
+    let zone = |zone: &ZoneEntry| Zone {
         name: zone.name.clone(),
         nodes: {
             let nodes = file.node.iter().filter(|node| node.zone == zone.name);
@@ -158,7 +166,7 @@ fn zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
 
 /// Creates a cluster description for tests, with `zones` zones of `nodes` nodes each.
 #[cfg(test)]
-pub(super) fn cluster_of(zones: usize, nodes: usize) -> Cluster {
+pub(super) fn fake_cluster(zones: usize, nodes: usize) -> Cluster {
     let zone = |zone: usize| Zone {
         name: format!("z{zone}"),
         nodes: (0..nodes)
@@ -166,7 +174,7 @@ pub(super) fn cluster_of(zones: usize, nodes: usize) -> Cluster {
             .collect(),
     };
     Cluster {
-        folder: PathBuf::new(),
+        dir: PathBuf::new(),
         zones: (0..zones).map(zone).collect(),
         containers: Vec::new(),
     }
@@ -177,10 +185,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zones_are_in_the_order_of_the_cluster_file_each_with_its_nodes() {
+    fn zones_and_their_nodes_are_parsed_in_file_order() {
         let file = "cluster = \"c\"\n[[zone]]\nname = \"us\"\n[[node]]\nname = \"n1\"\nid = 1\nzone = \"us\"\n\
                     [[zone]]\nname = \"eu\"\n[[node]]\nname = \"n2\"\nid = 2\nzone = \"eu\"";
-        let names: Vec<_> = zones(file)
+        let names: Vec<_> = parse_zones(file)
             .unwrap()
             .into_iter()
             .map(|zone| (zone.name, zone.nodes))
@@ -190,11 +198,16 @@ mod tests {
             names,
             expected.map(|(zone, node)| (zone.to_owned(), vec![node.to_owned()]))
         );
-        assert!(zones("cluster = 1").is_err());
+        assert!(parse_zones("cluster = 1").is_err());
     }
 
     #[test]
-    fn a_cluster_with_a_node_that_does_not_run_is_refused() {
-        assert!(cluster_of(1, 1).check_whole().unwrap_err().contains("n1"));
+    fn cluster_with_a_stopped_node_is_rejected() {
+        assert!(
+            fake_cluster(1, 1)
+                .check_healthy()
+                .unwrap_err()
+                .contains("n1")
+        );
     }
 }

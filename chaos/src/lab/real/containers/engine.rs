@@ -10,8 +10,8 @@ use std::process::{Command, Output};
 
 use serde::Deserialize;
 
-const PROJECT: &str = "com.docker.compose.project";
-const SERVICE: &str = "com.docker.compose.service";
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// The node's client port inside its container.
 const CLIENT_PORT: &str = "7400/tcp";
 
@@ -24,7 +24,7 @@ pub(super) struct Container {
     pub(super) addr: String,
     /// The Docker network that connects the zones.
     pub(super) network: String,
-    pub(super) is_joined: bool,
+    pub(super) is_connected: bool,
     pub(super) running: bool,
     pub(super) paused: bool,
     /// The number of times that Docker has restarted the container automatically.
@@ -32,13 +32,13 @@ pub(super) struct Container {
 }
 
 impl Container {
-    pub(super) fn disconnect(&self) -> [&str; 4] {
+    pub(super) fn disconnect_args(&self) -> [&str; 4] {
         ["network", "disconnect", &self.network, &self.name]
     }
 
     /// Returns the `docker` arguments that reconnect the container to the network between the
     /// zones. The alias lets other nodes find it by its node name.
-    pub(super) fn connect(&self) -> [&str; 6] {
+    pub(super) fn connect_args(&self) -> [&str; 6] {
         [
             "network",
             "connect",
@@ -52,7 +52,7 @@ impl Container {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Inspected {
+struct InspectOutput {
     name: String,
     restart_count: u64,
     state: State,
@@ -93,15 +93,15 @@ struct NetworkSettings {
     networks: BTreeMap<String, serde_json::Value>,
 }
 
-impl Inspected {
-    fn container(&self) -> Option<Container> {
+impl InspectOutput {
+    fn to_container(&self) -> Option<Container> {
         let port = self.host_config.port_bindings.get(CLIENT_PORT)?.first()?;
-        let network = format!("{}_zones", self.config.labels.get(PROJECT)?);
+        let network = format!("{}_zones", self.config.labels.get(PROJECT_LABEL)?);
         Some(Container {
             name: self.name.trim_start_matches('/').to_owned(),
-            node: self.config.labels.get(SERVICE)?.clone(),
+            node: self.config.labels.get(SERVICE_LABEL)?.clone(),
             addr: format!("{}:{}", port.host_ip, port.host_port),
-            is_joined: self.network_settings.networks.contains_key(&network),
+            is_connected: self.network_settings.networks.contains_key(&network),
             network,
             running: self.state.running,
             paused: self.state.paused,
@@ -111,30 +111,38 @@ impl Inspected {
 }
 
 /// Lists the containers created from `compose_file`, whether or not they are running.
-pub(super) fn containers(compose_file: &Path) -> Result<Vec<Container>, String> {
-    let label = format!("label={PROJECT}.config_files={}", compose_file.display());
+pub(super) fn list_containers(compose_file: &Path) -> Result<Vec<Container>, String> {
+    let label = format!(
+        "label={PROJECT_LABEL}.config_files={}",
+        compose_file.display()
+    );
     let ids = docker(&["ps", "--all", "--quiet", "--filter", &label])?;
     let ids: Vec<&str> = ids.split_whitespace().collect();
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    read(&docker(&[["inspect"].as_slice(), &ids].concat())?)
+    parse_inspect_output(&docker(&[["inspect"].as_slice(), &ids].concat())?)
 }
 
-fn read(inspected: &str) -> Result<Vec<Container>, String> {
-    let inspected: Vec<Inspected> = serde_json::from_str(inspected)
+fn parse_inspect_output(inspected: &str) -> Result<Vec<Container>, String> {
+    let inspected: Vec<InspectOutput> = serde_json::from_str(inspected)
         .map_err(|error| format!("cannot parse the output of `docker inspect`: {error}"))?;
-    Ok(inspected.iter().filter_map(Inspected::container).collect())
+    Ok(inspected
+        .iter()
+        .filter_map(InspectOutput::to_container)
+        .collect())
 }
 
 /// Runs one Docker command on the containers of all `nodes` together.
-pub(super) fn each(
+pub(super) fn run_on_nodes(
     containers: &[Container],
     nodes: &[String],
     command: &str,
 ) -> Result<(), String> {
-    let meant = containers.iter().filter(|one| nodes.contains(&one.node));
-    let names: Vec<&str> = meant.map(|one| one.name.as_str()).collect();
+    let selected = containers
+        .iter()
+        .filter(|container| nodes.contains(&container.node));
+    let names: Vec<&str> = selected.map(|container| container.name.as_str()).collect();
     if names.is_empty() {
         return Ok(());
     }
@@ -147,19 +155,19 @@ pub(super) fn docker(args: &[&str]) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     Err(format!(
         "`docker {}` failed: {}",
         args.join(" "),
-        said.trim()
+        stderr.trim()
     ))
 }
 
 /// Returns the log output of `container` since the Unix time `since_s`, in seconds.
-pub(super) fn log(container: &str, since_s: u64) -> String {
+pub(super) fn read_log(container: &str, since_s: u64) -> String {
     let output = run(&["logs", "--since", &since_s.to_string(), container]);
     output.map_or_else(
-        |why| why,
+        |error| error,
         |output| String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
     )
 }
@@ -184,21 +192,26 @@ mod tests {
     }]"#;
 
     #[test]
-    fn a_container_tells_its_node_and_that_it_was_taken_off_the_network_between_zones() {
-        let [container] = <[Container; 1]>::try_from(read(INSPECTED).unwrap()).unwrap();
+    fn inspect_output_gives_the_node_and_its_disconnected_state() {
+        let [container] =
+            <[Container; 1]>::try_from(parse_inspect_output(INSPECTED).unwrap()).unwrap();
         assert_eq!(
             (container.node.as_str(), container.addr.as_str()),
             ("n1", "127.0.0.1:7411")
         );
-        assert!(container.running && !container.is_joined);
+        assert!(container.running && !container.is_connected);
         let connect = "network connect --alias n1 meridian_zones meridian_n1_1";
-        assert_eq!(container.connect().join(" "), connect);
+        assert_eq!(container.connect_args().join(" "), connect);
     }
 
     #[test]
-    fn what_is_no_answer_of_the_engine_is_refused_and_what_is_no_node_left_out() {
-        assert!(read("{}").unwrap_err().contains("cannot parse"));
-        let stranger = INSPECTED.replace("7400/tcp", "80/tcp");
-        assert_eq!(read(&stranger).unwrap(), Vec::new());
+    fn invalid_output_is_rejected_and_unrelated_containers_are_skipped() {
+        assert!(
+            parse_inspect_output("{}")
+                .unwrap_err()
+                .contains("cannot parse")
+        );
+        let unrelated = INSPECTED.replace("7400/tcp", "80/tcp");
+        assert_eq!(parse_inspect_output(&unrelated).unwrap(), Vec::new());
     }
 }

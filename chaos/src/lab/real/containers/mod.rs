@@ -25,79 +25,84 @@ use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
 use super::keyspace::KEYSPACE;
-use super::site::Site;
-use super::timeline::{Step, steps};
-use super::{POLL, SERVES_WITHIN, Trial, text, until_interrupted};
+use super::site::Backend;
+use super::timeline::{Step, schedule_steps};
+use super::{POLL_INTERVAL, READY_TIMEOUT, Trial, error_text, until_interrupted};
 use crate::lab::outcome::Run;
 use cluster::Cluster;
-pub(in crate::lab) use fits::fitted;
-use notes::Notes;
+pub(in crate::lab) use fits::adapt_to_containers;
+use notes::UndoLog;
 
 /// Timeout of an admin call or a liveness probe.
-const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Trial<'_> {
     /// Runs the trial on the existing container cluster, and then restores the cluster's previous
     /// state.
-    pub(in crate::lab) fn on_containers(&self) -> Result<Run, String> {
-        let steps = steps(&self.experiment.faults)?;
-        undo::undo_left()?;
+    pub(in crate::lab) fn run_on_containers(&self) -> Result<Run, String> {
+        let steps = schedule_steps(&self.experiment.faults)?;
+        undo::restore_containers()?;
         let cluster = Cluster::find()?;
-        cluster.check_whole()?;
-        let zones = self.experiment.place.zones.len();
-        let notes = until_interrupted(noted(&cluster, fits::needs_faults(&steps, zones)))?;
-        notes.keep(&cluster.folder)?;
-        let made = until_interrupted(self.run_there(cluster.clone(), notes, steps));
-        if let Err(why) = undo::undo_left() {
-            self.say(&format!("{why}; run `kv-chaos heal` to retry"));
+        cluster.check_healthy()?;
+        let zones = self.experiment.topology.zones.len();
+        let undo_log = until_interrupted(prepare_undo_log(
+            &cluster,
+            fits::needs_fault_injection(&steps, zones),
+        ))?;
+        undo_log.save(&cluster.dir)?;
+        let result = until_interrupted(self.run_on_cluster(cluster.clone(), undo_log, steps));
+        if let Err(error) = undo::restore_containers() {
+            self.print_status(&format!("{error}; run `kv-chaos heal` to retry"));
         }
-        made
+        result
     }
 
-    async fn run_there(
+    async fn run_on_cluster(
         &self,
         cluster: Cluster,
-        notes: Notes,
+        undo_log: UndoLog,
         steps: Vec<(u64, Step)>,
     ) -> Result<Run, String> {
-        self.say("running on the container cluster");
-        if notes.faults.is_none() {
-            self.say("delays between zones are not applied, because the nodes run without --allow-fault-injection");
+        self.print_status("running on the container cluster");
+        if undo_log.faults.is_none() {
+            self.print_status("delays between zones are not applied, because the nodes run without --allow-fault-injection");
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).map_err(text)?;
-        let site = Containers {
-            zones: self.experiment.place.zones.len(),
+        let since = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_err(error_text)?;
+        let backend = ContainerBackend {
+            zone_count: self.experiment.topology.zones.len(),
             since_s: since.as_secs(),
-            apart: BTreeMap::new(),
+            isolations: BTreeMap::new(),
             down: BTreeSet::new(),
             cluster,
-            notes,
+            undo_log,
         };
-        self.run_on(site, steps).await
+        self.run_on(backend, steps).await
     }
 }
 
 /// Retries `attempt` until it succeeds or `READY_TIMEOUT` elapses. After a partition, it takes time
 /// to elect leaders and for all nodes to agree.
-async fn retried<T, F>(attempt: impl Fn() -> F) -> Result<T, String>
+async fn retry<T, F>(attempt: impl Fn() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, String>>,
 {
-    let until = tokio::time::Instant::now() + SERVES_WITHIN;
+    let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
     loop {
-        let tried = attempt().await;
-        if tried.is_ok() || tokio::time::Instant::now() >= until {
-            return tried;
+        let result = attempt().await;
+        if result.is_ok() || tokio::time::Instant::now() >= deadline {
+            return result;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Creates the undo log, which records the state needed to restore the cluster. Fails if the
 /// experiment cannot run on this cluster.
-async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
-    let admin = cluster.client(0, CALL_TIME_MAX).await?.admin();
-    if retried(|| undo::has_keyspace(&admin)).await? {
+async fn prepare_undo_log(cluster: &Cluster, needs_faults: bool) -> Result<UndoLog, String> {
+    let admin = cluster.client(0, ADMIN_TIMEOUT).await?.admin();
+    if retry(|| undo::has_keyspace(&admin)).await? {
         return Err(format!(
             "cannot create keyspace {KEYSPACE:?} for the experiment: the name is taken by a keyspace that kv-chaos did not \
              create; if you do not need its data, run `kv keyspace delete {KEYSPACE}`"
@@ -108,7 +113,7 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     let faults = match listed.await {
         Ok(listed) => Some(listed.faults),
         Err(error) if error.reason() == meridian_client::reason::FAULTS_DISABLED => None,
-        Err(error) => return Err(text(error)),
+        Err(error) => return Err(error_text(error)),
     };
     if needs_faults && faults.is_none() {
         return Err(
@@ -117,33 +122,33 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
                 .to_owned(),
         );
     }
-    Ok(Notes::new(faults.as_deref()))
+    Ok(UndoLog::new(faults.as_deref()))
 }
 
 /// The container cluster on which an experiment is running.
-struct Containers {
+struct ContainerBackend {
     cluster: Cluster,
-    notes: Notes,
+    undo_log: UndoLog,
     /// The number of the cluster's zones that take part in the experiment.
-    zones: usize,
+    zone_count: usize,
     since_s: u64,
     /// The number of active faults that isolate each zone.
-    apart: BTreeMap<usize, u32>,
+    isolations: BTreeMap<usize, u32>,
     down: BTreeSet<String>,
 }
 
-impl Containers {
+impl ContainerBackend {
     /// Runs a Docker command on the containers of `nodes`, after recording these nodes in the undo
     /// log.
-    fn strike(&mut self, nodes: &[String], command: &str) -> Result<(), String> {
-        self.notes.strike(nodes, &self.cluster.folder)?;
-        engine::each(&self.cluster.containers, nodes, command)
+    fn run_logged(&mut self, nodes: &[String], command: &str) -> Result<(), String> {
+        self.undo_log.record_nodes(nodes, &self.cluster.dir)?;
+        engine::run_on_nodes(&self.cluster.containers, nodes, command)
     }
 
-    fn take_off(&mut self, zone: usize, begins: bool) -> Result<(), String> {
-        let cuts = self.apart.entry(zone).or_default();
+    fn set_isolated(&mut self, zone: usize, is_start: bool) -> Result<(), String> {
+        let cuts = self.isolations.entry(zone).or_default();
         let before = *cuts;
-        *cuts = if begins {
+        *cuts = if is_start {
             before + 1
         } else {
             before.saturating_sub(1)
@@ -151,77 +156,85 @@ impl Containers {
         if (before == 0) == (*cuts == 0) {
             return Ok(());
         }
-        let nodes = self.cluster.nodes_of(zone);
-        self.notes.strike(&nodes, &self.cluster.folder)?;
+        let nodes = self.cluster.zone_nodes(zone);
+        self.undo_log.record_nodes(&nodes, &self.cluster.dir)?;
         let mut containers = self.cluster.containers.iter();
-        containers.try_for_each(|one| match nodes.contains(&one.node) {
-            true if begins => engine::docker(&one.disconnect()).map(drop),
-            true => engine::docker(&one.connect()).map(drop),
+        containers.try_for_each(|container| match nodes.contains(&container.node) {
+            true if is_start => engine::docker(&container.disconnect_args()).map(drop),
+            true => engine::docker(&container.connect_args()).map(drop),
             false => Ok(()),
         })
     }
 }
 
-impl Site for Containers {
+impl Backend for ContainerBackend {
     fn zones(&self) -> Vec<String> {
-        let zones = self.cluster.zones.iter().take(self.zones);
+        let zones = self.cluster.zones.iter().take(self.zone_count);
         zones.map(|zone| zone.name.clone()).collect()
     }
 
     fn nodes(&self) -> Vec<String> {
-        let zones = 0..self.zones;
-        zones.flat_map(|zone| self.cluster.nodes_of(zone)).collect()
+        let zones = 0..self.zone_count;
+        zones
+            .flat_map(|zone| self.cluster.zone_nodes(zone))
+            .collect()
     }
 
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String> {
-        let place = self.cluster.zones.iter().position(|one| one.name == zone);
-        self.cluster.client(place.unwrap_or(0), timeout).await
+        let index = self
+            .cluster
+            .zones
+            .iter()
+            .position(|candidate| candidate.name == zone);
+        self.cluster.client(index.unwrap_or(0), timeout).await
     }
 
     fn cut(
         &mut self,
         links: &[(usize, usize)],
-        begins: bool,
+        is_start: bool,
     ) -> Result<Vec<(usize, usize)>, String> {
-        let (whole, left) = fits::whole_zones(links, self.zones);
-        let mut whole = whole.into_iter();
-        whole.try_for_each(|zone| self.take_off(zone, begins))?;
-        Ok(left)
+        let (isolated, remaining) = fits::split_isolated_zones(links, self.zone_count);
+        let mut isolated = isolated.into_iter();
+        isolated.try_for_each(|zone| self.set_isolated(zone, is_start))?;
+        Ok(remaining)
     }
 
     fn kill(&mut self, nodes: &[String]) -> Result<(), String> {
         self.down.extend(nodes.iter().cloned());
-        self.strike(nodes, "kill")
+        self.run_logged(nodes, "kill")
     }
 
-    async fn start(&mut self, nodes: &[String], _empty: bool) -> Result<(), String> {
-        self.strike(nodes, "start")?;
+    async fn start(&mut self, nodes: &[String], _wipe_disks: bool) -> Result<(), String> {
+        self.run_logged(nodes, "start")?;
         self.down.retain(|node| !nodes.contains(node));
         self.cluster.wait_alive(nodes).await
     }
 
-    fn pause(&mut self, nodes: &[String], still: bool) -> Result<(), String> {
-        self.strike(nodes, if still { "pause" } else { "unpause" })
+    fn pause(&mut self, nodes: &[String], paused: bool) -> Result<(), String> {
+        self.run_logged(nodes, if paused { "pause" } else { "unpause" })
     }
 
-    fn ended(&mut self) -> Result<Vec<String>, String> {
-        let now = engine::containers(&self.cluster.compose_file())?;
-        let before = |node: &str| {
+    fn exited_nodes(&mut self) -> Result<Vec<String>, String> {
+        let current = engine::list_containers(&self.cluster.compose_file())?;
+        let restarts_before = |node: &str| {
             let mut containers = self.cluster.containers.iter();
             containers
-                .find(|one| one.node == node)
-                .map_or(0, |one| one.restarts)
+                .find(|container| container.node == node)
+                .map_or(0, |container| container.restarts)
         };
-        let ended = now.iter().filter(|one| {
-            let is_down = !one.running && !self.down.contains(&one.node);
-            is_down || one.restarts > before(&one.node)
+        let exited = current.iter().filter(|container| {
+            let is_down = !container.running && !self.down.contains(&container.node);
+            is_down || container.restarts > restarts_before(&container.node)
         });
-        Ok(ended.map(|one| one.node.clone()).collect())
+        Ok(exited.map(|container| container.node.clone()).collect())
     }
 
     fn log(&self, node: &str) -> String {
         let mut containers = self.cluster.containers.iter();
-        let container = containers.find(|one| one.node == node);
-        container.map_or_else(String::new, |one| engine::log(&one.name, self.since_s))
+        let container = containers.find(|candidate| candidate.node == node);
+        container.map_or_else(String::new, |candidate| {
+            engine::read_log(&candidate.name, self.since_s)
+        })
     }
 }

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use meridian_client::proto::admin::v1 as admin;
 use serde::{Deserialize, Serialize};
 
-use super::text;
+use super::error_text;
 
-const FILE: &str = "experiment.json";
+const FILE_NAME: &str = "experiment.json";
 
 /// The information needed to restore the cluster after an experiment. The file exists only from the
 /// start of an experiment until the cluster is restored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Notes {
+pub(super) struct UndoLog {
     /// The id of the process that runs the experiment.
     pub(super) owner: u32,
     /// The nodes whose containers the experiment has modified.
@@ -34,7 +34,7 @@ pub(super) struct Link {
     pub(super) loss: f64,
 }
 
-impl Notes {
+impl UndoLog {
     pub(super) fn new(faults: Option<&[admin::Fault]>) -> Self {
         // A fault with an expiry time is not recorded, because restoring it would make it
         // permanent.
@@ -61,46 +61,47 @@ impl Notes {
     }
 
     /// Reads the undo log in `dir`, or returns `None` if there is none.
-    pub(super) fn read(folder: &Path) -> Result<Option<Self>, String> {
-        let path = file(folder);
+    pub(super) fn read(dir: &Path) -> Result<Option<Self>, String> {
+        let path = log_path(dir);
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("{}: {error}", path.display())),
         };
-        let notes = serde_json::from_str(&text);
-        notes
+        let undo_log = serde_json::from_str(&text);
+        undo_log
             .map(Some)
             .map_err(|error| format!("{}: {error}", path.display()))
     }
 
     /// Writes the undo log to `dir` atomically.
-    pub(super) fn keep(&self, folder: &Path) -> Result<(), String> {
-        let path = file(folder);
-        let begun = path.with_extension("new");
-        std::fs::write(&begun, serde_json::to_string(self).map_err(text)?).map_err(text)?;
-        std::fs::rename(&begun, &path).map_err(text)
+    pub(super) fn save(&self, dir: &Path) -> Result<(), String> {
+        let path = log_path(dir);
+        let temp_path = path.with_extension("new");
+        std::fs::write(&temp_path, serde_json::to_string(self).map_err(error_text)?)
+            .map_err(error_text)?;
+        std::fs::rename(&temp_path, &path).map_err(error_text)
     }
 
     /// Records that the containers of `nodes` are about to be modified, and saves the log if it
     /// changed.
-    pub(super) fn strike(&mut self, nodes: &[String], folder: &Path) -> Result<(), String> {
+    pub(super) fn record_nodes(&mut self, nodes: &[String], dir: &Path) -> Result<(), String> {
         let before = self.struck.len();
         self.struck.extend(nodes.iter().cloned());
         if self.struck.len() == before {
             return Ok(());
         }
-        self.keep(folder)
+        self.save(dir)
     }
 
     /// Deletes the undo log. Call this once every change has been undone.
-    pub(super) fn remove(folder: &Path) -> Result<(), String> {
-        std::fs::remove_file(file(folder)).map_err(text)
+    pub(super) fn remove(dir: &Path) -> Result<(), String> {
+        std::fs::remove_file(log_path(dir)).map_err(error_text)
     }
 }
 
-fn file(folder: &Path) -> PathBuf {
-    folder.join(FILE)
+fn log_path(dir: &Path) -> PathBuf {
+    dir.join(FILE_NAME)
 }
 
 #[cfg(test)]
@@ -108,24 +109,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_that_stays_is_noted_and_one_that_ends_by_itself_is_not() {
+    fn permanent_fault_is_recorded_and_expiring_fault_is_not() {
         let faults = [40, 0].map(|delay_for_ms| admin::Fault {
             delay_ms: 30,
             delay_for_ms,
             ..admin::Fault::default()
         });
-        let noted = Notes::new(Some(&faults)).faults.unwrap();
-        assert_eq!((noted[0].delay_ms, noted[1].delay_ms), (0, 30));
+        let recorded = UndoLog::new(Some(&faults)).faults.unwrap();
+        assert_eq!((recorded[0].delay_ms, recorded[1].delay_ms), (0, 30));
     }
 
     #[test]
-    fn what_is_struck_is_on_the_disk_and_a_damaged_file_is_told() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(Notes::read(folder.path()).unwrap(), None);
-        let mut notes = Notes::new(Some(&[admin::Fault::default()]));
-        notes.strike(&["n1".to_owned()], folder.path()).unwrap();
-        assert_eq!(Notes::read(folder.path()).unwrap(), Some(notes));
-        std::fs::write(file(folder.path()), "{").unwrap();
-        assert!(Notes::read(folder.path()).unwrap_err().contains(FILE));
+    fn recorded_nodes_are_saved_and_a_corrupt_file_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(UndoLog::read(dir.path()).unwrap(), None);
+        let mut undo_log = UndoLog::new(Some(&[admin::Fault::default()]));
+        undo_log
+            .record_nodes(&["n1".to_owned()], dir.path())
+            .unwrap();
+        assert_eq!(UndoLog::read(dir.path()).unwrap(), Some(undo_log));
+        std::fs::write(log_path(dir.path()), "{").unwrap();
+        assert!(UndoLog::read(dir.path()).unwrap_err().contains(FILE_NAME));
     }
 }

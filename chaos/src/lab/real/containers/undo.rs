@@ -7,63 +7,66 @@ use std::collections::BTreeSet;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Admin, Error, NodeAdmin, ReadLevel, ReadOptions};
 
-use super::cluster::{Cluster, folder};
+use super::cluster::{Cluster, cluster_dir};
 use super::engine::{self, Container};
-use super::notes::{Link, Notes};
-use super::{CALL_TIME_MAX, KEYSPACE, retried, text, until_interrupted};
+use super::notes::{Link, UndoLog};
+use super::{ADMIN_TIMEOUT, KEYSPACE, error_text, retry, until_interrupted};
 use crate::lab::real::keyspace::OWNER_KEY;
 use crate::lab::real::left;
 
 /// Restores the cluster if there is an undo log, and returns whether there was one. Fails if the
 /// log belongs to another process that is still running.
-pub(in crate::lab) fn undo_left() -> Result<bool, String> {
-    let folder = folder()?;
-    let Some(notes) = Notes::read(&folder)? else {
+pub(in crate::lab) fn restore_containers() -> Result<bool, String> {
+    let dir = cluster_dir()?;
+    let Some(undo_log) = UndoLog::read(&dir)? else {
         return Ok(false);
     };
-    let owner = notes.owner;
-    if owner != std::process::id() && left::runs(&owner.to_string()) {
+    let owner = undo_log.owner;
+    if owner != std::process::id() && left::is_owner_running(&owner.to_string()) {
         return Err(format!(
             "another experiment (process {owner}) is running on these containers; wait until it finishes"
         ));
     }
-    let undone = Cluster::find().and_then(|cluster| {
-        for command in commands(&notes, &cluster.containers) {
+    let result = Cluster::find().and_then(|cluster| {
+        for command in restore_commands(&undo_log, &cluster.containers) {
             engine::docker(&command)?;
         }
-        until_interrupted(undo(&cluster, &notes))
+        until_interrupted(restore_cluster(&cluster, &undo_log))
     });
-    undone.map_err(|why| format!("cannot restore the containers after an experiment: {why}"))?;
-    Notes::remove(&folder)?;
+    result
+        .map_err(|cause| format!("cannot restore the containers after an experiment: {cause}"))?;
+    UndoLog::remove(&dir)?;
     Ok(true)
 }
 
 /// Returns the Docker commands that restore the modified containers from their current state.
-fn commands<'a>(notes: &Notes, containers: &'a [Container]) -> Vec<Vec<&'a str>> {
-    let struck = containers
+fn restore_commands<'a>(undo_log: &UndoLog, containers: &'a [Container]) -> Vec<Vec<&'a str>> {
+    let modified = containers
         .iter()
-        .filter(|one| notes.struck.contains(&one.node));
-    let of_one = |one: &'a Container| {
-        let unpause = one.paused.then(|| vec!["unpause", one.name.as_str()]);
-        let connect = (!one.is_joined).then(|| one.connect().to_vec());
-        let start = (!one.running).then(|| vec!["start", one.name.as_str()]);
+        .filter(|container| undo_log.struck.contains(&container.node));
+    let commands_for = |container: &'a Container| {
+        let unpause = container
+            .paused
+            .then(|| vec!["unpause", container.name.as_str()]);
+        let connect = (!container.is_connected).then(|| container.connect_args().to_vec());
+        let start = (!container.running).then(|| vec!["start", container.name.as_str()]);
         [unpause, connect, start].into_iter().flatten()
     };
-    struck.flat_map(of_one).collect()
+    modified.flat_map(commands_for).collect()
 }
 
-async fn undo(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
-    let nodes: Vec<String> = notes.struck.iter().cloned().collect();
+async fn restore_cluster(cluster: &Cluster, undo_log: &UndoLog) -> Result<(), String> {
+    let nodes: Vec<String> = undo_log.struck.iter().cloned().collect();
     cluster.wait_alive(&nodes).await?;
-    retried(|| undo_once(cluster, notes)).await
+    retry(|| try_restore_cluster(cluster, undo_log)).await
 }
 
-async fn undo_once(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
-    let admin = cluster.client(0, CALL_TIME_MAX).await?.admin();
-    if let Some(faults) = &notes.faults {
-        let links = links(cluster, faults);
-        for (node, told) in admin.each_node(|node| tell(node, &links)).await {
-            told.map_err(|error| {
+async fn try_restore_cluster(cluster: &Cluster, undo_log: &UndoLog) -> Result<(), String> {
+    let admin = cluster.client(0, ADMIN_TIMEOUT).await?.admin();
+    if let Some(faults) = &undo_log.faults {
+        let links = original_links(cluster, faults);
+        for (node, result) in admin.each_node(|node| restore_links(node, &links)).await {
+            result.map_err(|error| {
                 format!(
                     "cannot undo the network faults on node {}: {error}",
                     node.node
@@ -71,19 +74,19 @@ async fn undo_once(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
             })?;
         }
     }
-    let deleted = delete(cluster, &admin, notes.owner).await;
-    deleted.map_err(|why| format!("cannot delete keyspace {KEYSPACE}: {why}"))
+    let deleted = delete_keyspace(cluster, &admin, undo_log.owner).await;
+    deleted.map_err(|cause| format!("cannot delete keyspace {KEYSPACE}: {cause}"))
 }
 
 /// Returns the state of every link between zones before the experiment.
-fn links(cluster: &Cluster, faults: &[Link]) -> Vec<Link> {
+fn original_links(cluster: &Cluster, faults: &[Link]) -> Vec<Link> {
     let names = || cluster.zones.iter().map(|zone| &zone.name);
     let pairs = names().flat_map(|from| names().map(move |to| (from, to)));
     let link = |(from, to): (&String, &String)| {
-        let mut known = faults
+        let mut matching = faults
             .iter()
-            .filter(|one| one.from == *from && one.to == *to);
-        known.next().cloned().unwrap_or_else(|| Link {
+            .filter(|recorded| recorded.from == *from && recorded.to == *to);
+        matching.next().cloned().unwrap_or_else(|| Link {
             from: from.clone(),
             to: to.clone(),
             ..Link::default()
@@ -92,7 +95,7 @@ fn links(cluster: &Cluster, faults: &[Link]) -> Vec<Link> {
     pairs.filter(|(from, to)| from != to).map(link).collect()
 }
 
-async fn tell(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
+async fn restore_links(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
     for link in links {
         let (from, to) = (link.from.clone(), link.to.clone());
         let delay = admin::FaultDelayRequest {
@@ -123,8 +126,8 @@ async fn tell(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
 
 /// Deletes the experiment's keyspace if the process `owner` created it. Any other keyspace of the
 /// same name is kept.
-async fn delete(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), String> {
-    if !has_keyspace(admin).await? || !is_made_by(cluster, owner).await? {
+async fn delete_keyspace(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), String> {
+    if !has_keyspace(admin).await? || !is_created_by(cluster, owner).await? {
         return Ok(());
     }
     let deleted = admin.any_node(|node| async move {
@@ -132,7 +135,7 @@ async fn delete(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), Stri
         node.keyspace_delete(admin::KeyspaceDeleteRequest { name })
             .await
     });
-    deleted.await.map(drop).map_err(text)
+    deleted.await.map(drop).map_err(error_text)
 }
 
 /// Returns whether the cluster has a keyspace with the name that experiments use.
@@ -140,18 +143,19 @@ async fn delete(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), Stri
 /// Fails unless all nodes agree, because a node that was partitioned may still list a keyspace that
 /// has been deleted.
 pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
-    let ask = |node: NodeAdmin| async move { node.topology(admin::TopologyRequest {}).await };
-    let mut known = BTreeSet::new();
-    for (node, topology) in admin.each_node(ask).await {
+    let get_topology =
+        |node: NodeAdmin| async move { node.topology(admin::TopologyRequest {}).await };
+    let mut ids = BTreeSet::new();
+    for (node, topology) in admin.each_node(get_topology).await {
         let topology = topology.map_err(|error| {
             format!("cannot read the topology from node {}: {error}", node.node)
         })?;
         let mut keyspaces = topology.keyspaces.iter();
-        let found = keyspaces.find(|one| one.name == KEYSPACE);
-        known.insert(found.map(|one| one.id));
+        let found = keyspaces.find(|keyspace| keyspace.name == KEYSPACE);
+        ids.insert(found.map(|keyspace| keyspace.id));
     }
-    match known.len() {
-        1 => Ok(known.iter().any(Option::is_some)),
+    match ids.len() {
+        1 => Ok(ids.iter().any(Option::is_some)),
         _ => Err(
             "the nodes do not agree yet on whether the experiment's keyspace exists, or on its id"
                 .to_owned(),
@@ -161,27 +165,29 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
 
 /// Returns whether the keyspace's owner key contains `owner` in any zone. Every zone is checked
 /// because a mirror may not have received the key yet.
-async fn is_made_by(cluster: &Cluster, owner: u32) -> Result<bool, String> {
+async fn is_created_by(cluster: &Cluster, owner: u32) -> Result<bool, String> {
     let owner = owner.to_string();
-    let mut unread = None;
+    let mut read_error = None;
     for zone in 0..cluster.zones.len() {
         let client = cluster
-            .client(zone, CALL_TIME_MAX)
+            .client(zone, ADMIN_TIMEOUT)
             .await?
             .keyspace(KEYSPACE);
         let options = ReadOptions::level(ReadLevel::Eventual);
         match client.get(OWNER_KEY, &options).await {
-            Ok(read) if read.siblings.iter().any(|one| one.value == owner) => return Ok(true),
-            Ok(_of_another) => {}
-            Err(error) => unread = Some(text(error)),
+            Ok(read) if read.siblings.iter().any(|sibling| sibling.value == owner) => {
+                return Ok(true);
+            }
+            Ok(_other_owner) => {}
+            Err(error) => read_error = Some(error_text(error)),
         }
     }
-    unread.map_or(Ok(false), Err)
+    read_error.map_or(Ok(false), Err)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster::cluster_of;
+    use super::super::cluster::fake_cluster;
     use super::*;
 
     fn container(node: &str) -> Container {
@@ -190,7 +196,7 @@ mod tests {
             node: node.to_owned(),
             addr: String::new(),
             network: "m_zones".to_owned(),
-            is_joined: true,
+            is_connected: true,
             running: true,
             paused: false,
             restarts: 0,
@@ -198,32 +204,32 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_struck_is_brought_back_and_only_from_what_it_is_in() {
+    fn only_modified_containers_are_restored_with_only_the_needed_commands() {
         let stopped = |node| Container {
             running: false,
-            is_joined: false,
+            is_connected: false,
             ..container(node)
         };
-        let mut notes = Notes::new(None);
-        notes.struck.extend(["n1".to_owned(), "n2".to_owned()]);
+        let mut undo_log = UndoLog::new(None);
+        undo_log.struck.extend(["n1".to_owned(), "n2".to_owned()]);
         let containers = [stopped("n1"), container("n2"), stopped("n3")];
-        let told: Vec<String> = commands(&notes, &containers)
+        let lines: Vec<String> = restore_commands(&undo_log, &containers)
             .iter()
-            .map(|one| one.join(" "))
+            .map(|args| args.join(" "))
             .collect();
         let expected = ["network connect --alias n1 m_zones m_n1_1", "start m_n1_1"];
-        assert_eq!(told, expected);
+        assert_eq!(lines, expected);
     }
 
     #[test]
-    fn links_are_told_as_they_were_and_the_others_whole() {
+    fn recorded_links_are_restored_and_other_links_are_cleared() {
         let known = Link {
             from: "z0".to_owned(),
             to: "z1".to_owned(),
             delay_ms: 40,
             ..Link::default()
         };
-        let links = links(&cluster_of(2, 1), std::slice::from_ref(&known));
+        let links = original_links(&fake_cluster(2, 1), std::slice::from_ref(&known));
         assert_eq!(links.len(), 2);
         assert_eq!(links[0], known);
         assert_eq!(links[1].delay_ms, 0);

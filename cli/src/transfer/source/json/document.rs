@@ -34,39 +34,46 @@ pub(super) struct Element<'a> {
     pub(super) value: &'a RawValue,
 }
 
-type Take<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
+type ElementSink<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
 
 /// Passes each element that `layout` selects to `sink`, until the text ends or `sink` returns
 /// `Break`.
-pub(super) fn walk(text: impl BufRead, layout: &Layout, take: &mut Take<'_>) -> io::Result<()> {
-    let left = Cell::new(RECORD_BYTES_MAX);
-    let mut text = Bounded { text, left: &left };
-    while let Some(first) = text.next_value()? {
-        let mut walk = Walk {
+pub(super) fn walk(
+    text: impl BufRead,
+    layout: &Layout,
+    sink: &mut ElementSink<'_>,
+) -> io::Result<()> {
+    let remaining = Cell::new(RECORD_BYTES_MAX);
+    let mut text = BoundedReader {
+        text,
+        remaining: &remaining,
+    };
+    while let Some(first) = text.peek_value_start()? {
+        let mut visitor = DocumentVisitor {
             layout,
-            take: &mut *take,
-            left: &left,
-            is_over: false,
-            has_entered: false,
+            sink: &mut *sink,
+            remaining: &remaining,
+            is_stopped: false,
+            found_records: false,
         };
         let mut json = serde_json::Deserializer::from_reader(&mut text);
-        let walked = match (first, layout) {
+        let result = match (first, layout) {
             (b'{', Layout::Values) => {
                 let value = Box::<RawValue>::deserialize(&mut json);
-                value.and_then(|value| walk.hand_on(None, &value))
+                value.and_then(|value| visitor.emit(None, &value))
             }
-            (b'{' | b'[', _) => json.deserialize_any(&mut walk),
+            (b'{' | b'[', _) => json.deserialize_any(&mut visitor),
             (_, _) => {
                 return Err(io::Error::other(
                     "invalid JSON document: expected an object or an array at the top level",
                 ));
             }
         };
-        if walk.is_over {
+        if visitor.is_stopped {
             return Ok(());
         }
-        walked.map_err(broken)?;
-        if let (Layout::Under(name), false) = (layout, walk.has_entered) {
+        result.map_err(to_io_error)?;
+        if let (Layout::Under(name), false) = (layout, visitor.found_records) {
             return Err(io::Error::other(format!(
                 "the JSON document has no field {name:?} at the top level; check the value of --under"
             )));
@@ -75,7 +82,7 @@ pub(super) fn walk(text: impl BufRead, layout: &Layout, take: &mut Take<'_>) -> 
     Ok(())
 }
 
-fn broken(error: serde_json::Error) -> io::Error {
+fn to_io_error(error: serde_json::Error) -> io::Error {
     if error.is_io() {
         return error.into();
     }
@@ -83,22 +90,22 @@ fn broken(error: serde_json::Error) -> io::Error {
 }
 
 /// A reader that fails if a single element exceeds `RECORD_BYTES_MAX`.
-struct Bounded<'l, R> {
+struct BoundedReader<'l, R> {
     text: R,
-    left: &'l Cell<usize>,
+    remaining: &'l Cell<usize>,
 }
 
-impl<R: BufRead> Bounded<'_, R> {
+impl<R: BufRead> BoundedReader<'_, R> {
     /// Skips whitespace and commas, and returns the first byte of the next value without consuming
     /// it. Returns `None` at the end of the text.
-    fn next_value(&mut self) -> io::Result<Option<u8>> {
+    fn peek_value_start(&mut self) -> io::Result<Option<u8>> {
         loop {
             let available = self.text.fill_buf()?;
-            let is_between = |byte: &&u8| byte.is_ascii_whitespace() || **byte == b',';
-            let between = available.iter().take_while(is_between).count();
-            let next = available.get(between).copied();
+            let is_separator = |byte: &&u8| byte.is_ascii_whitespace() || **byte == b',';
+            let separators = available.iter().take_while(is_separator).count();
+            let next = available.get(separators).copied();
             let is_end = available.is_empty();
-            self.text.consume(between);
+            self.text.consume(separators);
             if next.is_some() || is_end {
                 return Ok(next);
             }
@@ -106,39 +113,41 @@ impl<R: BufRead> Bounded<'_, R> {
     }
 }
 
-impl<R: Read> Read for Bounded<'_, R> {
+impl<R: Read> Read for BoundedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.text.read(buffer)?;
-        let left = self.left.get().checked_sub(read);
-        self.left.set(left.ok_or_else(|| {
-            let most = RECORD_BYTES_MAX >> 20;
-            io::Error::other(format!("a JSON record exceeds the limit of {most} MiB"))
+        let remaining = self.remaining.get().checked_sub(read);
+        self.remaining.set(remaining.ok_or_else(|| {
+            let limit_mib = RECORD_BYTES_MAX >> 20;
+            io::Error::other(format!(
+                "a JSON record exceeds the limit of {limit_mib} MiB"
+            ))
         })?);
         Ok(read)
     }
 }
 
-struct Walk<'s, 't> {
+struct DocumentVisitor<'s, 't> {
     layout: &'s Layout,
-    take: &'s mut Take<'t>,
-    left: &'s Cell<usize>,
-    is_over: bool,
+    sink: &'s mut ElementSink<'t>,
+    remaining: &'s Cell<usize>,
+    is_stopped: bool,
     /// Whether the field that contains the records has been found.
-    has_entered: bool,
+    found_records: bool,
 }
 
-impl Walk<'_, '_> {
-    fn hand_on<E: Error>(&mut self, name: Option<&str>, value: &RawValue) -> Result<(), E> {
-        self.left.set(RECORD_BYTES_MAX);
-        if (self.take)(Element { name, value }).is_break() {
-            self.is_over = true;
+impl DocumentVisitor<'_, '_> {
+    fn emit<E: Error>(&mut self, name: Option<&str>, value: &RawValue) -> Result<(), E> {
+        self.remaining.set(RECORD_BYTES_MAX);
+        if (self.sink)(Element { name, value }).is_break() {
+            self.is_stopped = true;
             return Err(E::custom("enough"));
         }
         Ok(())
     }
 }
 
-impl<'de> Visitor<'de> for &mut Walk<'_, '_> {
+impl<'de> Visitor<'de> for &mut DocumentVisitor<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -151,7 +160,7 @@ impl<'de> Visitor<'de> for &mut Walk<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         while let Some(value) = array.next_element::<Box<RawValue>>()? {
-            self.hand_on(None, &value)?;
+            self.emit(None, &value)?;
         }
         Ok(())
     }
@@ -159,25 +168,25 @@ impl<'de> Visitor<'de> for &mut Walk<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
         let under = match self.layout {
             Layout::Kvs => Some("kvs"),
-            Layout::Under(name) if !self.has_entered => Some(name.as_str()),
+            Layout::Under(name) if !self.found_records => Some(name.as_str()),
             Layout::Under(_) | Layout::Values | Layout::Map => None,
         };
         while let Some(name) = object.next_key::<String>()? {
             if under == Some(&name) {
-                self.has_entered = true;
+                self.found_records = true;
                 object.next_value_seed(&mut *self)?;
                 continue;
             }
             let value: Box<RawValue> = object.next_value()?;
             if under.is_none() || *self.layout == Layout::Kvs {
-                self.hand_on(Some(&name), &value)?;
+                self.emit(Some(&name), &value)?;
             }
         }
         Ok(())
     }
 }
 
-impl<'de> DeserializeSeed<'de> for &mut Walk<'_, '_> {
+impl<'de> DeserializeSeed<'de> for &mut DocumentVisitor<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -191,17 +200,17 @@ mod tests {
 
     fn read(text: &str, layout: &Layout) -> Result<String, String> {
         let mut found = Vec::new();
-        let walked = walk(text.as_bytes(), layout, &mut |element| {
+        let result = walk(text.as_bytes(), layout, &mut |element| {
             let name = element.name.unwrap_or_default();
             found.push(format!("{name}{}", element.value.get()));
             ControlFlow::Continue(())
         });
-        walked.map_err(|error| error.to_string())?;
+        result.map_err(|error| error.to_string())?;
         Ok(found.join(" "))
     }
 
     #[test]
-    fn elements_are_found_wherever_they_stand() {
+    fn elements_are_found_in_every_layout() {
         for text in ["[{},{}]", " {}\n{} ", "{},{}", "[{}]\n[{}]"] {
             assert_eq!(
                 read(text, &Layout::Values).as_deref(),
@@ -209,8 +218,8 @@ mod tests {
                 "{text}"
             );
         }
-        let answer = r#"{"header":1,"kvs":[{},2],"count":2}"#;
-        assert_eq!(read(answer, &Layout::Kvs).unwrap(), "header1 {} 2 count2");
+        let response = r#"{"header":1,"kvs":[{},2],"count":2}"#;
+        assert_eq!(read(response, &Layout::Kvs).unwrap(), "header1 {} 2 count2");
         assert_eq!(
             read(r#"{"a":1.50,"b":"x"}"#, &Layout::Map).unwrap(),
             "a1.50 b\"x\""
@@ -223,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_is_broken_is_an_error_with_its_line() {
+    fn malformed_document_fails_with_its_line_number() {
         for text in ["[{}\n,{}", "[{},\n]", "[{}\n{}]", "[{}]\nx"] {
             assert!(read(text, &Layout::Values).is_err(), "{text}");
         }
@@ -235,10 +244,10 @@ mod tests {
     }
 
     #[test]
-    fn an_element_without_an_end_is_refused_before_it_fills_the_memory() {
+    fn oversized_element_is_rejected_before_it_exhausts_memory() {
         let endless = io::repeat(b'x').take(RECORD_BYTES_MAX as u64 * 2);
         let text = io::BufReader::new(b"[\"".as_slice().chain(endless));
-        let walked = walk(text, &Layout::Values, &mut |_| ControlFlow::Continue(()));
-        assert!(walked.unwrap_err().to_string().contains("MiB"));
+        let result = walk(text, &Layout::Values, &mut |_| ControlFlow::Continue(()));
+        assert!(result.unwrap_err().to_string().contains("MiB"));
     }
 }

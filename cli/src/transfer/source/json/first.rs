@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 
 use super::object::Object;
-use crate::transfer::source::dialect::{Role, usual};
+use crate::transfer::source::dialect::{Role, common_role};
 use crate::transfer::source::rules::Rules;
 
 /// Returns the first non-blank line of `sample`, trimmed.
@@ -18,7 +18,7 @@ pub(super) fn first_line(sample: &[u8]) -> &[u8] {
 ///
 /// A first line that starts like JSON but is malformed also counts, unless `is_table` indicates
 /// that the file has a CSV or TSV extension.
-pub(in crate::transfer::source) fn begins(sample: &[u8], is_table: bool) -> bool {
+pub(in crate::transfer::source) fn is_json(sample: &[u8], is_table: bool) -> bool {
     let line = first_line(sample);
     if !line.starts_with(b"{") && !line.starts_with(b"[") {
         return false;
@@ -32,12 +32,12 @@ pub(in crate::transfer::source) fn begins(sample: &[u8], is_table: bool) -> bool
 
 /// Returns whether the first line is a complete record. If so, the import of a stream can start
 /// before the stream ends.
-pub(in crate::transfer::source) fn begins_with_record(sample: &[u8], rules: &Rules) -> bool {
+pub(in crate::transfer::source) fn starts_with_record(sample: &[u8], rules: &Rules) -> bool {
     let line = std::str::from_utf8(first_line(sample)).unwrap_or_default();
     Object::parse(line).is_ok_and(|object| has_key(object.names(), rules))
 }
 
 pub(super) fn has_key<'a>(mut names: impl Iterator<Item = &'a str>, rules: &Rules) -> bool {
-    let is_key = |name: &str| matches!(usual(name), Some(Role::Key | Role::KeyBase64));
-    rules.is_choice() || names.any(is_key)
+    let is_key = |name: &str| matches!(common_role(name), Some(Role::Key | Role::KeyBase64));
+    rules.has_selection() || names.any(is_key)
 }

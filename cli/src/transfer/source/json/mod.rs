@@ -12,16 +12,16 @@ use std::ops::ControlFlow;
 use serde::de::IgnoredAny;
 
 use self::document::{Element, Layout, walk};
-pub(super) use self::first::{begins, begins_with_record};
-pub(super) use self::judge::judge;
-use self::object::{Object, content};
+pub(super) use self::first::{is_json, starts_with_record};
+pub(super) use self::judge::detect;
+use self::object::{Object, parse_content};
 use super::dialect::{Dialect, Role};
-use super::doubt::Doubt;
-use super::entry::{Entry, Fault, Sink};
-use super::fields::Fields;
+use super::doubt::Ambiguity;
+use super::entry::{Entry, ParseError, Sink};
+use super::fields::RecordBuilder;
 use super::lines::Lines;
 use super::rules::Rules;
-use super::text::Text;
+use super::text::TextReader;
 use crate::transfer::records::Record;
 
 /// The settings for parsing a JSON file.
@@ -35,11 +35,11 @@ pub(in crate::transfer) struct Json {
     rules: Rules,
 }
 
-type Found = Result<Option<Record>, Fault>;
+type RecordResult = Result<Option<Record>, ParseError>;
 
 impl Json {
     /// Returns the word that messages use for a position in the file: "line" or "record".
-    pub(super) const fn place(&self) -> &'static str {
+    pub(super) const fn position_unit(&self) -> &'static str {
         if self.layout.is_some() {
             "record"
         } else {
@@ -48,7 +48,7 @@ impl Json {
     }
 
     /// Returns the value of `--format` that selects this layout.
-    pub(super) const fn form(&self) -> &'static str {
+    pub(super) const fn format_name(&self) -> &'static str {
         match self.layout {
             None => "jsonl",
             Some(Layout::Values | Layout::Kvs | Layout::Under(_)) => "json",
@@ -56,7 +56,7 @@ impl Json {
         }
     }
 
-    pub(super) const fn is_of_etcd(&self) -> bool {
+    pub(super) const fn is_etcd(&self) -> bool {
         matches!(self.layout, Some(Layout::Kvs))
     }
 
@@ -64,14 +64,14 @@ impl Json {
         self.rules.options()
     }
 
-    pub(super) fn read(&self, lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub(super) fn read(&self, lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
         match &self.layout {
             None => self.read_lines(lines, sink),
             Some(layout) => self.read_document(layout, lines.into_text(), sink),
         }
     }
 
-    fn read_lines(&self, mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
+    fn read_lines(&self, mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut line = Vec::new();
         while lines.read(&mut line)?.is_some() {
             // Concatenated files can have a byte order mark at the start of any line.
@@ -81,7 +81,7 @@ impl Json {
             let text = text.strip_suffix(b",").unwrap_or(text);
             let number = lines.number();
             if !text.is_empty() {
-                let record = self.line(text);
+                let record = self.parse_line(text);
                 if sink(Entry { number, record }).is_break() {
                     break;
                 }
@@ -91,100 +91,110 @@ impl Json {
         Ok(())
     }
 
-    fn line(&self, line: &[u8]) -> Found {
+    fn parse_line(&self, line: &[u8]) -> RecordResult {
         let Ok(text) = std::str::from_utf8(line) else {
-            let why = "the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252";
-            return Err(Fault::File(why.into()));
+            let message = "the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252";
+            return Err(ParseError::File(message.into()));
         };
         match Object::parse(text) {
-            Ok(object) => object.record(&self.rules).map_err(Fault::File),
+            Ok(object) => object.to_record(&self.rules).map_err(ParseError::File),
             Err(_) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-                Err(Fault::File(NO_OBJECT.into()))
+                Err(ParseError::File(NOT_AN_OBJECT.into()))
             }
             Err(error) => {
-                let why = error.to_string();
-                let why = why.split(" at line ").next().unwrap_or_default();
+                let message = error.to_string();
+                let message = message.split(" at line ").next().unwrap_or_default();
                 let column = error.column();
-                Err(Fault::Record(format!(
-                    "invalid JSON at column {column}: {why}"
+                Err(ParseError::Record(format!(
+                    "invalid JSON at column {column}: {message}"
                 )))
             }
         }
     }
 
-    fn read_document(&self, layout: &Layout, text: Text, sink: &mut Sink<'_>) -> io::Result<()> {
+    fn read_document(
+        &self,
+        layout: &Layout,
+        text: TextReader,
+        sink: &mut Sink<'_>,
+    ) -> io::Result<()> {
         let mut number = 0;
-        let mut hand_on = |record: Found| {
+        let mut emit = |record: RecordResult| {
             number += 1;
             sink(Entry { number, record })
         };
         walk(text, layout, &mut |element| match (layout, element.name) {
-            (Layout::Map | Layout::Under(_), Some(name)) => hand_on(self.member(name, &element)),
-            (Layout::Map, None) => self.members(&element, &mut hand_on),
+            (Layout::Map | Layout::Under(_), Some(name)) => emit(self.parse_member(name, &element)),
+            (Layout::Map, None) => self.parse_members(&element, &mut emit),
             (Layout::Values | Layout::Kvs | Layout::Under(_), None) => {
-                hand_on(self.element(&element))
+                emit(self.parse_element(&element))
             }
-            (Layout::Values | Layout::Kvs, Some(name)) => match self.around(name, &element) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(why) => hand_on(Err(Fault::File(why))),
-            },
+            (Layout::Values | Layout::Kvs, Some(name)) => {
+                match self.check_etcd_field(name, &element) {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(message) => emit(Err(ParseError::File(message))),
+                }
+            }
         })
     }
 
-    fn element(&self, element: &Element<'_>) -> Found {
+    fn parse_element(&self, element: &Element<'_>) -> RecordResult {
         let object = Object::parse(element.value.get());
-        let object = object.map_err(|_other| Fault::File(NO_OBJECT.into()))?;
-        object.record(&self.rules).map_err(Fault::File)
+        let object = object.map_err(|_other| ParseError::File(NOT_AN_OBJECT.into()))?;
+        object.to_record(&self.rules).map_err(ParseError::File)
     }
 
     /// Checks a top-level field of an etcd response other than the array of records. Fails if the
     /// field is unknown or indicates that the response is incomplete.
-    fn around(&self, name: &str, element: &Element<'_>) -> Result<(), Doubt> {
+    fn check_etcd_field(&self, name: &str, element: &Element<'_>) -> Result<(), Ambiguity> {
         let role = self.rules.role(name, Dialect::Etcd);
         let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
         let role = role.ok_or_else(|| {
-            let why = format!("the etcd output has an unknown top-level field {name}; use --ignore {name} to ignore this field");
-            Doubt::new(why).or(&["--ignore", name])
+            let message = format!("the etcd output has an unknown top-level field {name}; use --ignore {name} to ignore this field");
+            Ambiguity::new(message).or(&["--ignore", name])
         })?;
-        let added =
-            Fields::new(&self.rules, Dialect::Etcd).add(role, name, content(element.value)?);
+        let added = RecordBuilder::new(&self.rules, Dialect::Etcd).add(
+            role,
+            name,
+            parse_content(element.value)?,
+        );
         added.map_err(|_not_zero| {
-            let why = format!(
+            let message = format!(
                 "the etcd output may be incomplete: its field {name} indicates that etcd did not return all matching keys; use \
                  --ignore {name} to import only the keys in the file"
             );
-            Doubt::new(why).or(&["--ignore", name])
+            Ambiguity::new(message).or(&["--ignore", name])
         })
     }
 
     /// Parses a member of a JSON object as a record whose key is the member's name.
-    fn member(&self, name: &str, element: &Element<'_>) -> Found {
+    fn parse_member(&self, name: &str, element: &Element<'_>) -> RecordResult {
         let json = element.value.get();
-        let of_redis = Object::parse(json).ok().filter(Object::is_of_redis);
-        let record = match of_redis {
-            Some(object) => object.with_key(Some(name), &self.rules),
-            None => content(element.value)
-                .map_err(Doubt::new)
+        let redis_value = Object::parse(json).ok().filter(Object::is_redis_value);
+        let record = match redis_value {
+            Some(object) => object.to_record_with_key(Some(name), &self.rules),
+            None => parse_content(element.value)
+                .map_err(Ambiguity::new)
                 .and_then(|value| {
-                    let rules = self.rules.of_member();
-                    let mut fields = Fields::new(&rules, Dialect::Plain);
-                    fields.add(Role::Key, "key", name.into())?;
-                    fields.add(Role::Value, name, value)?;
-                    fields.record()
+                    let rules = self.rules.for_member();
+                    let mut builder = RecordBuilder::new(&rules, Dialect::Plain);
+                    builder.add(Role::Key, "key", name.into())?;
+                    builder.add(Role::Value, name, value)?;
+                    builder.build()
                 }),
         };
-        record.map_err(|doubt| Fault::File(doubt.at(format!("{name:?}"))))
+        record.map_err(|ambiguity| ParseError::File(ambiguity.at(format!("{name:?}"))))
     }
 
     /// Parses each member of an object that is an array element as a record, and passes it to
     /// `emit`.
-    fn members(
+    fn parse_members(
         &self,
         element: &Element<'_>,
-        hand_on: &mut dyn FnMut(Found) -> ControlFlow<()>,
+        emit: &mut dyn FnMut(RecordResult) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let Ok(object) = Object::parse(element.value.get()) else {
-            return hand_on(Err(Fault::File(NO_OBJECT.into())));
+            return emit(Err(ParseError::File(NOT_AN_OBJECT.into())));
         };
         object.0.iter().try_for_each(|(name, value)| {
             let name = name.as_str();
@@ -192,9 +202,10 @@ impl Json {
                 name: Some(name),
                 value,
             };
-            hand_on(self.member(name, &member))
+            emit(self.parse_member(name, &member))
         })
     }
 }
 
-const NO_OBJECT: &str = "the record is not a JSON object such as {\"key\":\"a\",\"value\":\"1\"}";
+const NOT_AN_OBJECT: &str =
+    "the record is not a JSON object such as {\"key\":\"a\",\"value\":\"1\"}";

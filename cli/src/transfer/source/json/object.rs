@@ -5,10 +5,10 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::transfer::records::Record;
-use crate::transfer::source::content::Content;
-use crate::transfer::source::dialect::{Dialect, OTHERS, Role, TEXTS};
-use crate::transfer::source::doubt::Doubt;
-use crate::transfer::source::fields::Fields;
+use crate::transfer::source::content::FieldContent;
+use crate::transfer::source::dialect::{Dialect, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, Role};
+use crate::transfer::source::doubt::Ambiguity;
+use crate::transfer::source::fields::RecordBuilder;
 use crate::transfer::source::rules::Rules;
 
 /// The names and raw values of a JSON object's fields. Unlike a map, it preserves duplicate names.
@@ -16,13 +16,13 @@ pub(super) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
     fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Self, D::Error> {
-        json.deserialize_map(Members)
+        json.deserialize_map(ObjectVisitor)
     }
 }
 
-struct Members;
+struct ObjectVisitor;
 
-impl<'de> Visitor<'de> for Members {
+impl<'de> Visitor<'de> for ObjectVisitor {
     type Value = Object<'de>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -48,86 +48,89 @@ impl<'a> Object<'a> {
     }
 
     /// Converts the object into a record. Returns `None` if the options exclude the record.
-    pub(super) fn record(&self, rules: &Rules) -> Result<Option<Record>, Doubt> {
-        self.with_key(None, rules)
+    pub(super) fn to_record(&self, rules: &Rules) -> Result<Option<Record>, Ambiguity> {
+        self.to_record_with_key(None, rules)
     }
 
     /// Like `to_record`, but accepts the key separately, for an object that is the value of a
     /// member named after the key.
-    pub(super) fn with_key(
+    pub(super) fn to_record_with_key(
         &self,
         key: Option<&'a str>,
         rules: &Rules,
-    ) -> Result<Option<Record>, Doubt> {
-        let dialect = Dialect::of_object(self.names());
-        let mut fields = Fields::new(rules, dialect);
+    ) -> Result<Option<Record>, Ambiguity> {
+        let dialect = Dialect::detect_object(self.names());
+        let mut builder = RecordBuilder::new(rules, dialect);
         if let Some(key) = key {
-            fields.add(Role::Key, "key", key.into())?;
+            builder.add(Role::Key, "key", key.into())?;
         }
         let mut unknown = Vec::new();
         for (name, value) in &self.0 {
             match rules.role(name, dialect) {
-                Some(role) => fields.add(role, name, content(value)?)?,
+                Some(role) => builder.add(role, name, parse_content(value)?)?,
                 None => unknown.push(name.as_str()),
             }
         }
-        if !fields.has_key() || !fields.has_value() {
-            let lacks = if fields.has_key() { "value" } else { "key" };
-            return Err(self.lacks(lacks, rules));
+        if !builder.has_key() || !builder.has_value() {
+            let missing = if builder.has_key() { "value" } else { "key" };
+            return Err(self.missing_field_error(missing, rules));
         }
         if !unknown.is_empty() {
             let unknown = unknown.join(",");
-            let why = format!(
+            let message = format!(
                 "the record has unknown fields ({unknown}); use --ignore {unknown} to import the records without them"
             );
-            return Err(Doubt::new(why).or(&["--ignore", &unknown]));
+            return Err(Ambiguity::new(message).or(&["--ignore", &unknown]));
         }
-        fields.record()
+        builder.build()
     }
 
-    fn lacks(&self, what: &str, rules: &Rules) -> Doubt {
-        let wanted = if what == "key" {
+    fn missing_field_error(&self, missing: &str, rules: &Rules) -> Ambiguity {
+        let selected = if missing == "key" {
             &rules.key
         } else {
             &rules.value
         };
-        let field = wanted.as_deref().unwrap_or(what);
+        let field = selected.as_deref().unwrap_or(missing);
         let names: Vec<_> = self.names().take(12).collect();
-        let there = match names.as_slice() {
+        let available = match names.as_slice() {
             [] => "the object is empty".to_owned(),
             names => format!("available fields: {}", names.join(", ")),
         };
-        let why = format!(
-            "the record has no field {field:?} ({there}); select the fields with --key FIELD --value FIELD, or use --format map to \
+        let message = format!(
+            "the record has no field {field:?} ({available}); select the fields with --key FIELD --value FIELD, or use --format map to \
              import each field as a separate key"
         );
-        Doubt::new(why).pairs(&names).or(&["--format", "map"])
+        Ambiguity::new(message)
+            .or_field_pairs(&names)
+            .or(&["--format", "map"])
     }
 
     /// Returns whether the object is a Redis value in the form that dump tools write under its key:
     /// `{"type":"string","value":…,"ttl":…}`.
-    pub(super) fn is_of_redis(&self) -> bool {
+    pub(super) fn is_redis_value(&self) -> bool {
         let is_known = |name: &str| ["type", "value", "ttl"].contains(&name);
-        let kind = self.0.iter().find(|(name, _)| name == "type");
-        let kind = kind.map(|(_, kind)| kind.get().trim_matches('"'));
-        let kinds = || TEXTS.iter().chain(&OTHERS);
-        self.names().all(is_known) && kind.is_some_and(|kind| kinds().any(|known| *known == kind))
+        let redis_type = self.0.iter().find(|(name, _)| name == "type");
+        let redis_type = redis_type.map(|(_, redis_type)| redis_type.get().trim_matches('"'));
+        let known_types = || REDIS_STRING_TYPES.iter().chain(&REDIS_OTHER_TYPES);
+        self.names().all(is_known)
+            && redis_type.is_some_and(|redis_type| known_types().any(|known| *known == redis_type))
     }
 }
 
 /// Converts a raw JSON value into `FieldContent`, decoding it if it is a string.
-pub(super) fn content(value: &RawValue) -> Result<Content<'_>, String> {
+pub(super) fn parse_content(value: &RawValue) -> Result<FieldContent<'_>, String> {
     let json = value.get();
     Ok(match json.as_bytes().first() {
         Some(b'"') => {
             let text = serde_json::from_str::<String>(json);
             let text = text
                 .map_err(|error| format!("the record contains an invalid JSON string: {error}"))?;
-            Content::Text(text.into_bytes().into())
+            FieldContent::Text(text.into_bytes().into())
         }
-        Some(b'{' | b'[') => Content::Nested(json),
-        Some(b'n') => Content::Null,
-        Some(_) | None => Content::Bare(json),
+        Some(b'{' | b'[') => FieldContent::Nested(json),
+        Some(b'n') => FieldContent::Null,
+        Some(_) | None => FieldContent::Literal(json),
     })
 }
 
@@ -136,20 +139,20 @@ mod tests {
     use super::*;
 
     fn read(json: &str, rules: &Rules) -> Result<String, String> {
-        let record = Object::parse(json).unwrap().record(rules);
-        let record = record.map_err(|doubt| doubt.why)?;
+        let record = Object::parse(json).unwrap().to_record(rules);
+        let record = record.map_err(|error| error.message)?;
         Ok(record.map_or_else(String::new, |record| {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             format!("{}={}", text(&record.key), text(&record.value))
         }))
     }
 
-    fn plain(json: &str) -> Result<String, String> {
+    fn read_default(json: &str) -> Result<String, String> {
         read(json, &Rules::default())
     }
 
     #[test]
-    fn records_of_other_stores_become_the_same_keys_and_values() {
+    fn records_from_other_stores_yield_the_same_key_and_value() {
         for json in [
             r#"{"key":"a","value":"1"}"#,
             r#"{"Value":1,"Key":"a"}"#,
@@ -160,14 +163,14 @@ mod tests {
             r#"{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}"#,
             r#"{"key":"a","value":"1","deleted":false,"expired":false,"dot":"a.1:2","revision":"x"}"#,
         ] {
-            assert_eq!(plain(json).as_deref(), Ok("a=1"), "{json}");
+            assert_eq!(read_default(json).as_deref(), Ok("a=1"), "{json}");
         }
         let empty = r#"{"key":"YQ==","create_revision":2,"mod_revision":3,"version":2}"#;
-        assert_eq!(plain(empty).as_deref(), Ok("a="));
+        assert_eq!(read_default(empty).as_deref(), Ok("a="));
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_with_the_option_that_decides() {
+    fn unsupported_record_is_rejected_with_the_option_that_resolves_it() {
         for (json, option) in [
             (r#"{"key":"a","value":"1","note":"x"}"#, "--ignore note"),
             (r#"{"key":"a","value":"1","ttl":60}"#, "--ttl-unit"),
@@ -189,41 +192,41 @@ mod tests {
             (r#"{"id":1,"name":"x"}"#, "--key"),
             ("{}", "--key"),
         ] {
-            let why = plain(json).unwrap_err();
-            assert!(why.contains(option), "{json}: {why}");
+            let message = read_default(json).unwrap_err();
+            assert!(message.contains(option), "{json}: {message}");
         }
         let lease = r#"{"key":"YQ==","create_revision":2,"mod_revision":3,"lease":77}"#;
-        assert!(plain(lease).unwrap_err().contains("--ignore lease"));
+        assert!(read_default(lease).unwrap_err().contains("--ignore lease"));
     }
 
     #[test]
-    fn maps_of_exports_and_hashes_of_redis_become_maps() {
+    fn exported_maps_and_redis_hashes_are_imported_as_maps() {
         for json in [
             r#"{"key":"a","fields":{"n":"1.50"}}"#,
             r#"{"key":"a","fields_base64":{"bg==":"MS41MA=="}}"#,
             r#"{"key":"a","type":"hash","value":{"n":1.50}}"#,
         ] {
-            let record = Object::parse(json).unwrap().record(&Rules::default());
+            let record = Object::parse(json).unwrap().to_record(&Rules::default());
             let fields = record.unwrap().unwrap().fields;
             assert_eq!(fields, Some([("n".into(), "1.50".into())].into()), "{json}");
         }
     }
 
     #[test]
-    fn fields_may_be_chosen_and_passed_over() {
-        use crate::args::ReadingArgs;
-        let chosen = Rules::of(&ReadingArgs {
+    fn fields_can_be_selected_and_ignored() {
+        use crate::args::ParseArgs;
+        let chosen = Rules::from_args(&ParseArgs {
             key: Some("id".to_owned()),
             value: Some("city".to_owned()),
-            ..ReadingArgs::default()
+            ..ParseArgs::default()
         });
         assert_eq!(
             read(r#"{"id":7,"name":"ann","city":"rome"}"#, &chosen).unwrap(),
             "7=rome"
         );
-        let ignoring = Rules::of(&ReadingArgs {
+        let ignoring = Rules::from_args(&ParseArgs {
             ignore: vec!["note".to_owned(), "deleted".to_owned()],
-            ..ReadingArgs::default()
+            ..ParseArgs::default()
         });
         assert_eq!(
             read(r#"{"key":"a","value":"1","note":2}"#, &ignoring).unwrap(),

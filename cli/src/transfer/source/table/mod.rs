@@ -9,24 +9,24 @@ mod words;
 use std::borrow::Cow;
 use std::io;
 
-use super::content::Content;
+use super::content::FieldContent;
 use super::dialect::{Dialect, Role};
-use super::doubt::Doubt;
-use super::entry::{Entry, Fault, Sink};
+use super::doubt::Ambiguity;
+use super::entry::{Entry, ParseError, Sink};
 use super::escapes::unescape;
 use super::facts::END_OF_EXPORT;
-use super::fields::Fields;
+use super::fields::RecordBuilder;
 use super::lines::Lines;
-use super::rows::{Field, Row, Rows, Writing};
+use super::rows::{Field, Row, RowReader, Writing};
 use super::rules::Rules;
-use super::text::Text;
+use super::text::TextReader;
 use crate::transfer::records::Record;
 
 use columns::Column;
-pub(super) use judge::judge;
-use words::{delimiter, quoted, uneven};
+pub(super) use judge::detect;
+use words::{field_count_error, quoted_delimiter, shell_quote};
 
-const NULL: &[u8] = b"\\N";
+const NULL_MARKER: &[u8] = b"\\N";
 
 /// The settings for parsing a delimited table.
 ///
@@ -56,7 +56,7 @@ pub(in crate::transfer) struct Table {
 }
 
 impl Table {
-    pub(super) const fn form(&self) -> &'static str {
+    pub(super) const fn format_name(&self) -> &'static str {
         if self.writing.delimiter == b'\t' && !self.writing.quotes {
             "tsv"
         } else {
@@ -66,19 +66,19 @@ impl Table {
 
     /// Returns the command-line options that explicitly select these settings.
     pub(super) fn options(&self) -> Vec<String> {
-        let yes_or_no = |is: bool| if is { "yes" } else { "no" };
+        let yes_no = |flag: bool| if flag { "yes" } else { "no" };
         let mut options = vec![
-            format!("--delimiter {}", delimiter(self.writing.delimiter)),
-            format!("--quotes {}", yes_or_no(self.writing.quotes)),
-            format!("--header {}", yes_or_no(self.has_header)),
+            format!("--delimiter {}", quoted_delimiter(self.writing.delimiter)),
+            format!("--quotes {}", yes_no(self.writing.quotes)),
+            format!("--header {}", yes_no(self.has_header)),
         ];
         for (role, option) in [(Role::Key, "--key"), (Role::Value, "--value")] {
             let column = self.columns.iter().position(|column| column.role == role);
-            options.extend(column.map(|at| format!("{option} {}", self.name(at))));
+            options.extend(column.map(|at| format!("{option} {}", self.column_argument(at))));
         }
         options.extend(self.rest.map(|from| format!("--value {}-", from + 1)));
         if self.writing.delimiter == b'\t' {
-            options.push(format!("--escapes {}", yes_or_no(self.escapes)));
+            options.push(format!("--escapes {}", yes_no(self.escapes)));
         }
         if self.trims {
             options.push("--trim yes".to_owned());
@@ -88,25 +88,25 @@ impl Table {
 
     /// Returns the argument of `--key` or `--value` that selects `column`: its name if it has a
     /// usable one, and otherwise its 1-based number.
-    fn name(&self, column: usize) -> String {
+    fn column_argument(&self, column: usize) -> String {
         let named = self.columns.get(column).filter(|_| self.has_header);
         let name = named.map(|column| column.name.as_str());
         let name = name.filter(|name| !name.is_empty() && name.parse::<usize>().is_err());
-        name.map_or_else(|| (column + 1).to_string(), quoted)
+        name.map_or_else(|| (column + 1).to_string(), shell_quote)
     }
 
-    pub(super) fn read(&self, lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
-        let mut rows = Rows::new(lines, self.writing);
-        let mut is_heading = self.has_header;
+    pub(super) fn read(&self, lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+        let mut rows = RowReader::new(lines, self.writing);
+        let mut skip_header = self.has_header;
         while let Some(row) = rows.read()? {
-            if std::mem::take(&mut is_heading) {
+            if std::mem::take(&mut skip_header) {
                 continue;
             }
             let (number, record) = match row {
-                Ok(row) => (row.line, self.record(&row)),
-                Err((line, why)) => (line, Err(why.into())),
+                Ok(row) => (row.line, self.parse_row(&row)),
+                Err((line, message)) => (line, Err(message.into())),
             };
-            let record = record.map_err(Fault::File);
+            let record = record.map_err(ParseError::File);
             if sink(Entry { number, record }).is_break() {
                 break;
             }
@@ -114,25 +114,33 @@ impl Table {
         Ok(())
     }
 
-    fn record(&self, row: &Row) -> Result<Option<Record>, Doubt> {
-        self.check(row)?;
-        let mut fields = Fields::new(&self.rules, Dialect::Plain);
+    fn parse_row(&self, row: &Row) -> Result<Option<Record>, Ambiguity> {
+        self.check_row(row)?;
+        let mut builder = RecordBuilder::new(&self.rules, Dialect::Plain);
         for (column, field) in self.columns.iter().zip(&row.fields) {
             if column.role != Role::Nothing {
-                fields.add(column.role, &column.name, self.content(column.role, field)?)?;
+                builder.add(
+                    column.role,
+                    &column.name,
+                    self.field_content(column.role, field)?,
+                )?;
             }
         }
         if let Some(from) = self.rest {
             let rest = row.fields.get(from..).unwrap_or_default();
             let texts: Vec<_> = rest.iter().map(|field| field.text.as_slice()).collect();
             let text = texts.join(&self.writing.delimiter);
-            let text = self.text(&text)?.into_owned();
-            fields.add(Role::Value, "value", Content::Text(text.into()))?;
+            let text = self.decode_field(&text)?.into_owned();
+            builder.add(Role::Value, "value", FieldContent::Text(text.into()))?;
         }
-        fields.record()
+        builder.build()
     }
 
-    fn content<'f>(&self, role: Role, field: &'f Field) -> Result<Content<'f>, Doubt> {
+    fn field_content<'f>(
+        &self,
+        role: Role,
+        field: &'f Field,
+    ) -> Result<FieldContent<'f>, Ambiguity> {
         let is_trimmed = self.trims && !field.is_quoted;
         let text = if is_trimmed {
             field.text.trim_ascii()
@@ -140,24 +148,26 @@ impl Table {
             &field.text
         };
         let is_value = matches!(role, Role::Value | Role::ValueBase64);
-        if text == NULL && !field.is_quoted && role != Role::Key {
+        if text == NULL_MARKER && !field.is_quoted && role != Role::Key {
             let is_null = self.has_nulls || !is_value;
             return Ok(if is_null {
-                Content::Null
+                FieldContent::Null
             } else {
-                Content::Text(text.into())
+                FieldContent::Text(text.into())
             });
         }
         if text.is_empty() && role == Role::ExpiresAt {
-            return Ok(Content::Null);
+            return Ok(FieldContent::Null);
         }
-        Ok(Content::Text(self.text(self.plain(text, field)?)?))
+        Ok(FieldContent::Text(
+            self.decode_field(self.strip_formula(text, field)?)?,
+        ))
     }
 
     /// Removes the formula syntax (`="007"`) that stops a spreadsheet from converting text to a
     /// number, if `--formulas yes` was given. Without that option, an unquoted formula in a CSV
     /// file is ambiguous.
-    fn plain<'f>(&self, text: &'f [u8], field: &Field) -> Result<&'f [u8], Doubt> {
+    fn strip_formula<'f>(&self, text: &'f [u8], field: &Field) -> Result<&'f [u8], Ambiguity> {
         let inner = text
             .strip_prefix(b"=\"")
             .and_then(|rest| rest.strip_suffix(b"\""));
@@ -165,9 +175,9 @@ impl Table {
             (Some(inner), Some(true)) => Ok(inner),
             // `kv export` would have quoted such a field, so this file is not an export.
             (Some(_), None) if self.writing.quotes && !field.is_quoted => {
-                let why = "a field is written as a spreadsheet formula, such as =\"007\"; use --formulas yes to import only the \
+                let message = "a field is written as a spreadsheet formula, such as =\"007\"; use --formulas yes to import only the \
                     quoted text (007), or --formulas no to import the field unchanged";
-                Err(Doubt::new(why).either("--formulas", &["yes", "no"]))
+                Err(Ambiguity::new(message).or_each("--formulas", &["yes", "no"]))
             }
             _ => Ok(text),
         }
@@ -175,12 +185,12 @@ impl Table {
 
     /// Checks that `row` belongs to this table: it has the expected number of fields, and is
     /// neither a repeated header nor the start of another export.
-    fn check(&self, row: &Row) -> Result<(), Doubt> {
+    fn check_row(&self, row: &Row) -> Result<(), Ambiguity> {
         let (width, found) = (self.columns.len(), row.fields.len());
-        let least = self.rest.map_or(width, |from| from + 1);
-        let mut more = row.fields.iter().skip(width);
-        if found < least || (self.rest.is_none() && more.any(|field| !field.is_blank())) {
-            return Err(uneven(found, width, self.writing.delimiter));
+        let min_fields = self.rest.map_or(width, |from| from + 1);
+        let mut extra = row.fields.iter().skip(width);
+        if found < min_fields || (self.rest.is_none() && extra.any(|field| !field.is_blank())) {
+            return Err(field_count_error(found, width, self.writing.delimiter));
         }
         let first = row.fields.first().filter(|field| !field.is_quoted);
         if first.is_some_and(|first| first.text.starts_with(&[END_OF_EXPORT])) {
@@ -189,7 +199,7 @@ impl Table {
                     .into(),
             );
         }
-        if self.has_header && self.repeats_header(row) {
+        if self.has_header && self.is_repeated_header(row) {
             return Err("the line repeats the header; remove the line or, if it is real data, put its first field in double \
                 quotes".into());
         }
@@ -197,7 +207,7 @@ impl Table {
     }
 
     /// Returns whether `row` repeats the header, as happens when files are concatenated.
-    fn repeats_header(&self, row: &Row) -> bool {
+    fn is_repeated_header(&self, row: &Row) -> bool {
         let is_same = |(column, field): (&Column, &Field)| {
             let text = field.text.strip_prefix("\u{feff}".as_bytes());
             let text = text.unwrap_or(&field.text).trim_ascii();
@@ -206,14 +216,14 @@ impl Table {
         self.columns.iter().zip(&row.fields).all(is_same)
     }
 
-    fn text<'f>(&self, text: &'f [u8]) -> Result<Cow<'f, [u8]>, Doubt> {
+    fn decode_field<'f>(&self, text: &'f [u8]) -> Result<Cow<'f, [u8]>, Ambiguity> {
         if !self.takes_bytes && std::str::from_utf8(text).is_err() {
             return Err("the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252, or use \
                 --encoding bytes to import the bytes unchanged".into());
         }
         Ok(if self.escapes {
-            let letters = |why| Doubt::new(why).or(&["--escapes", "no"]);
-            Cow::Owned(unescape(text, false).map_err(letters)?)
+            let to_ambiguity = |message| Ambiguity::new(message).or(&["--escapes", "no"]);
+            Cow::Owned(unescape(text, false).map_err(to_ambiguity)?)
         } else {
             Cow::Borrowed(text)
         })

@@ -2,40 +2,40 @@
 
 use std::io;
 
-use crate::transfer::source::escapes::Backslashes;
-use crate::transfer::source::heading::{Heading, names_columns};
-use crate::transfer::source::input::is_beyond;
-use crate::transfer::source::opened::Opened;
-use crate::transfer::source::rows::{Field, Row, Rows, Writing};
+use crate::transfer::source::escapes::BackslashUsage;
+use crate::transfer::source::heading::{HeaderDetector, is_header_like};
+use crate::transfer::source::input::is_end_of_buffer;
+use crate::transfer::source::opened::RewindableInput;
+use crate::transfer::source::rows::{Field, Row, RowReader, Writing};
 
 /// Number of leading rows that are kept and searched for a header.
-const ROWS_KEPT: usize = 20;
+const SAMPLE_ROWS: usize = 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Survey {
-    pub(super) first: Vec<Row>,
+pub(super) struct TableStats {
+    pub(super) first_rows: Vec<Row>,
     pub(super) rows: u64,
     /// The line number and field count of the first row whose field count differs from that of the
     /// first row.
-    pub(super) uneven: Option<(u64, usize)>,
+    pub(super) width_mismatch: Option<(u64, usize)>,
     /// The line number and error message of the first misplaced quote.
-    pub(super) broken: Option<(u64, String)>,
+    pub(super) quote_error: Option<(u64, String)>,
     /// If blank lines appear to separate two tables: the number of the first blank line, and the
     /// number of the second table's first line.
-    pub(super) second: Option<(u64, u64)>,
+    pub(super) second_table: Option<(u64, u64)>,
     /// Whether the first row looks like a header.
-    is_named: bool,
+    starts_with_header: bool,
     /// Whether a field starts with a quote that was parsed as a literal character.
-    pub(super) has_quote: bool,
-    pub(super) has_doubled: bool,
-    pub(super) backslashes: Backslashes,
-    pub(super) columns: Vec<Column>,
-    pub(super) heading: Heading,
+    pub(super) has_literal_quote: bool,
+    pub(super) has_doubled_quote: bool,
+    pub(super) backslashes: BackslashUsage,
+    pub(super) columns: Vec<ColumnStats>,
+    pub(super) header: HeaderDetector,
 }
 
 /// Statistics about one column, excluding the first row.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Column {
+pub(super) struct ColumnStats {
     pub(super) filled: u64,
     /// The number of non-blank fields that start with a space.
     padded: u64,
@@ -44,7 +44,7 @@ pub(super) struct Column {
 }
 
 /// The pairs of opening and closing quotes that word processors and databases put around text.
-const QUOTES: [(&str, &str); 6] = [
+const NON_CSV_QUOTES: [(&str, &str); 6] = [
     ("'", "'"),
     ("\u{2018}", "\u{2019}"),
     ("\u{201c}", "\u{201d}"),
@@ -55,14 +55,14 @@ const QUOTES: [(&str, &str); 6] = [
 
 fn is_enclosed(text: &[u8]) -> bool {
     let text = text.trim_ascii();
-    let is_in = |(open, close): &(&str, &str)| {
+    let is_between = |(open, close): &(&str, &str)| {
         let inner = text.strip_prefix(open.as_bytes());
         inner.is_some_and(|inner| inner.ends_with(close.as_bytes()))
     };
-    QUOTES.iter().any(is_in)
+    NON_CSV_QUOTES.iter().any(is_between)
 }
 
-impl Column {
+impl ColumnStats {
     fn add(&mut self, field: &Field) {
         self.filled += u64::from(!field.is_blank());
         self.padded += u64::from(field.is_padded && !field.is_blank());
@@ -78,78 +78,82 @@ impl Column {
     }
 }
 
-impl Survey {
+impl TableStats {
     /// Parses the available text with `syntax`, and collects the statistics. Stops at the first
     /// malformed row unless `continue_on_error` is true.
-    pub(super) fn of(opened: &Opened, writing: Writing, is_patient: bool) -> io::Result<Self> {
-        let mut survey = Self::default();
-        let mut rows = Rows::new(opened.text()?, writing);
-        while is_patient || !survey.is_over() {
+    pub(super) fn collect(
+        input: &RewindableInput,
+        syntax: Writing,
+        continue_on_error: bool,
+    ) -> io::Result<Self> {
+        let mut stats = Self::default();
+        let mut rows = RowReader::new(input.peek_lines()?, syntax);
+        while continue_on_error || !stats.has_error() {
             match rows.read() {
-                Ok(Some(Ok(row))) => survey.add(row),
-                Ok(Some(Err(broken))) => {
-                    survey.broken.get_or_insert(broken);
+                Ok(Some(Ok(row))) => stats.add(row),
+                Ok(Some(Err(quote_error))) => {
+                    stats.quote_error.get_or_insert(quote_error);
                 }
                 Ok(None) => break,
-                Err(error) if is_beyond(&error) => break,
+                Err(error) if is_end_of_buffer(&error) => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(survey)
+        Ok(stats)
     }
 
-    const fn is_over(&self) -> bool {
-        self.uneven.is_some() || self.broken.is_some()
+    const fn has_error(&self) -> bool {
+        self.width_mismatch.is_some() || self.quote_error.is_some()
     }
 
     /// Returns whether the text is a well-formed table with at least two columns.
-    pub(super) const fn is_even(&self) -> bool {
-        self.columns.len() >= 2 && !self.is_over()
+    pub(super) const fn is_consistent(&self) -> bool {
+        self.columns.len() >= 2 && !self.has_error()
     }
 
     /// Returns the field count of the first row or of the first row that differs from it, whichever
     /// is larger.
     pub(super) fn width(&self) -> usize {
-        let uneven = self.uneven.map_or(0, |(_, fields)| fields);
-        self.columns.len().max(uneven)
+        let mismatched = self.width_mismatch.map_or(0, |(_, fields)| fields);
+        self.columns.len().max(mismatched)
     }
 
     fn add(&mut self, row: Row) {
         self.rows += 1;
-        if self.first.is_empty() {
-            self.columns = vec![Column::default(); row.fields.len()];
+        if self.first_rows.is_empty() {
+            self.columns = vec![ColumnStats::default(); row.fields.len()];
         } else {
-            self.compare(&row);
+            self.add_later_row(&row);
         }
         if let [key, value, ..] = row.fields.as_slice() {
-            self.heading.add([&key.text, &value.text]);
-            self.is_named |= self.rows == 1 && names_columns([&key.text, &value.text]);
+            self.header.add([&key.text, &value.text]);
+            self.starts_with_header |= self.rows == 1 && is_header_like([&key.text, &value.text]);
         }
         for field in &row.fields {
-            self.has_quote |= !field.is_quoted && field.text.starts_with(b"\"");
-            self.backslashes = self.backslashes.max(Backslashes::of(&field.text));
+            self.has_literal_quote |= !field.is_quoted && field.text.starts_with(b"\"");
+            self.backslashes = self.backslashes.max(BackslashUsage::classify(&field.text));
         }
-        self.has_doubled |= row.has_doubled;
-        if self.first.len() < ROWS_KEPT {
-            self.first.push(row);
+        self.has_doubled_quote |= row.has_doubled_quote;
+        if self.first_rows.len() < SAMPLE_ROWS {
+            self.first_rows.push(row);
         }
     }
 
-    fn compare(&mut self, row: &Row) {
+    fn add_later_row(&mut self, row: &Row) {
         let (width, found) = (self.columns.len(), row.fields.len());
-        let mut more = row.fields.iter().skip(width);
-        let is_uneven = found < width || more.any(|field| !field.is_blank());
-        if is_uneven {
-            self.uneven.get_or_insert((row.line, found));
+        let mut extra = row.fields.iter().skip(width);
+        let is_mismatch = found < width || extra.any(|field| !field.is_blank());
+        if is_mismatch {
+            self.width_mismatch.get_or_insert((row.line, found));
         }
-        let is_heading = || match row.fields.as_slice() {
-            [key, value, ..] => self.is_named && names_columns([&key.text, &value.text]),
+        let is_header = || match row.fields.as_slice() {
+            [key, value, ..] => self.starts_with_header && is_header_like([&key.text, &value.text]),
             _ => false,
         };
         let gap = row
-            .gap
-            .filter(|_| self.rows > 2 && (is_uneven || is_heading()));
-        self.second = self.second.or(gap.map(|gap| (gap, row.line)));
+            .gap_start
+            .filter(|_| self.rows > 2 && (is_mismatch || is_header()));
+        self.second_table = self.second_table.or(gap.map(|gap| (gap, row.line)));
         for (column, field) in self.columns.iter_mut().zip(&row.fields) {
             column.add(field);
         }

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use serde::{Deserialize, Serialize};
 
-use crate::api::backup::ChangedPage;
-use crate::api::count::Count;
+use crate::api::backup::BackupPage;
+use crate::api::count::KeyCount;
 use crate::api::lease::LeaseRecord;
-use crate::api::levels::Shown;
+use crate::api::levels::AnnotatedRead;
 use crate::api::mirror::MirrorStamp;
-use crate::api::returned::{ReturnedCounts, ReturnedWrite};
-use crate::api::touched::TouchedKeys;
+use crate::api::returned::{RecoveredCounts, RecoveredWrite};
+use crate::api::touched::InvalidatedKeys;
 use crate::api::transaction::Stamp;
 
 /// The result of a read. Each kind of `Query` returns its own variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum ReadResult {
     /// The sibling set of the key. Empty if the key is absent.
     Key(SiblingSet),
     /// One page of a scan, sorted by key. With `keys_only`, the values are empty.
@@ -28,7 +28,7 @@ pub enum Answer {
     /// The shard's digest.
     Digest(ShardDigest),
     /// The sibling set of a key, with the stamp that a transaction can validate.
-    Examined {
+    StampedKey {
         /// The sibling set. Empty if the key is absent.
         set: SiblingSet,
         /// The key's stamp.
@@ -38,7 +38,7 @@ pub enum Answer {
         ///
         /// If no stamp of several keys of one shard exceeds the smallest of their indexes, all
         /// those keys had the returned states at the same time.
-        held_through: u64,
+        unchanged_through: u64,
     },
     /// The live keys of a range in sorted order, with the stamp of `[from, end)`.
     Range {
@@ -53,63 +53,67 @@ pub enum Answer {
         more: bool,
     },
     /// Whether all comparisons hold.
-    Holds(bool),
+    Validated(bool),
     /// For each requested name, the lease if it is held.
     Leases(Vec<Option<LeaseRecord>>),
     /// One page of the keys that have recovered writes.
-    Returned {
+    RecoveredWrites {
         /// The totals for the entire shard.
-        counts: ReturnedCounts,
+        counts: RecoveredCounts,
         /// The keys with their recovered writes, sorted by key.
-        rows: Vec<ReturnedRow>,
+        rows: Vec<RecoveredRow>,
         /// The first key of the next page, if there is one.
         next: Option<Bytes>,
     },
     /// A result with metadata about the state from which it was read.
-    Shown(Box<Shown>),
+    Annotated(Box<AnnotatedRead>),
     /// A result that a mirror served, with the generation from which it was read.
-    Mirrored(Box<Answer>, MirrorStamp),
+    Mirrored(Box<ReadResult>, MirrorStamp),
     /// One page of the changes to a shard, for a backup.
-    Changed(Box<ChangedPage>),
+    BackupDelta(Box<BackupPage>),
     /// The result of a count query.
-    Count(Count),
+    Count(KeyCount),
     /// The keys that may have changed, for a client-side cache.
-    Touched(TouchedKeys),
+    Invalidation(InvalidatedKeys),
 }
 
 /// A key with the writes to it that were recovered from a deposed home zone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ReturnedRow {
+pub struct RecoveredRow {
     /// The key.
     pub key: Bytes,
     /// The recovered writes, oldest first.
-    pub writes: Vec<ReturnedWrite>,
+    pub writes: Vec<RecoveredWrite>,
 }
 
-impl Answer {
+impl ReadResult {
     /// Returns the result without the `Mirrored` wrapper, if it has one.
-    pub fn unwrapped(self) -> Self {
+    pub fn without_mirror_stamp(self) -> Self {
         match self {
-            Self::Mirrored(answer, _) => *answer,
+            Self::Mirrored(result, _) => *result,
             Self::Key(_)
             | Self::Page { .. }
             | Self::Digest(_)
             | Self::Count(_)
-            | Self::Touched(_)
-            | Self::Examined { .. }
+            | Self::Invalidation(_)
+            | Self::StampedKey { .. }
             | Self::Range { .. }
-            | Self::Holds(_)
-            | Self::Shown(_)
+            | Self::Validated(_)
+            | Self::Annotated(_)
             | Self::Leases(_)
-            | Self::Changed(_)
-            | Self::Returned { .. } => self,
+            | Self::BackupDelta(_)
+            | Self::RecoveredWrites { .. } => self,
         }
     }
 
     /// Records in a `StampedKey` result that the state that was read had applied the log at least
     /// up to `index`. Other results are unchanged.
-    pub(crate) fn held_through(mut self, index: u64) -> Self {
-        if let Self::Examined { held_through, .. } = &mut self {
+    pub(crate) fn with_unchanged_through(mut self, index: u64) -> Self {
+        if let Self::StampedKey {
+            unchanged_through: held_through,
+            ..
+        } = &mut self
+        {
             *held_through = index;
         }
         self

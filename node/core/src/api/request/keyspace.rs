@@ -3,8 +3,8 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{Policy, PolicyChange};
 
 /// A request to create a keyspace.
@@ -17,7 +17,7 @@ pub struct KeyspaceCreate {
     /// The replication policy.
     pub policy: Policy,
     /// The zone of the node that received the request.
-    pub near: ZoneId,
+    pub local_zone: ZoneId,
 }
 
 /// A request to change how a keyspace is replicated.
@@ -26,9 +26,9 @@ pub struct KeyspaceAlter {
     /// The keyspace's name.
     pub name: String,
     /// The requested change.
-    pub ask: AlterAsk,
+    pub request: AlterRequest,
     /// The zone of the node that received the request.
-    pub near: ZoneId,
+    pub local_zone: ZoneId,
 }
 
 /// A request to set the conflict policy of a keyspace, optionally combined with another request for
@@ -38,14 +38,14 @@ pub struct KeyspaceConflicts {
     /// The keyspace's name.
     pub name: String,
     /// The new conflict policy.
-    pub conflicts: Conflicts,
+    pub conflicts: ConflictPolicy,
     /// A request to apply before the conflict policy is set.
-    pub with: Option<KeyspaceAsk>,
+    pub combined_with: Option<KeyspaceRequest>,
 }
 
 /// A request that can be combined with setting a keyspace's conflict policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyspaceAsk {
+pub enum KeyspaceRequest {
     /// Creates the keyspace.
     Create(KeyspaceCreate),
     /// Alters the keyspace.
@@ -56,23 +56,27 @@ pub enum KeyspaceAsk {
 
 impl KeyspaceConflicts {
     /// Sets the number of shards of the keyspace to be created, unless the request specifies it.
-    pub(crate) fn fill_in(&mut self, shards: u16) {
-        if let Some(KeyspaceAsk::Create(create) | KeyspaceAsk::Restore(create)) = &mut self.with {
+    pub(crate) fn set_default_shards(&mut self, shards: u16) {
+        if let Some(KeyspaceRequest::Create(create) | KeyspaceRequest::Restore(create)) =
+            &mut self.combined_with
+        {
             create.shards.get_or_insert(shards);
         }
     }
 
-    pub(super) fn level(&self) -> Level {
-        match self.with {
-            Some(KeyspaceAsk::Restore(_)) => Level::AGREED_TIME,
-            Some(KeyspaceAsk::Create(_) | KeyspaceAsk::Alter(_)) | None => Level::COUNTS,
+    pub(super) fn required_level(&self) -> FeatureLevel {
+        match self.combined_with {
+            Some(KeyspaceRequest::Restore(_)) => FeatureLevel::AGREED_TIME,
+            Some(KeyspaceRequest::Create(_) | KeyspaceRequest::Alter(_)) | None => {
+                FeatureLevel::COUNTERS
+            }
         }
     }
 }
 
 /// The change that a `KeyspaceAlter` requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlterAsk {
+pub enum AlterRequest {
     /// Changes the replication policy.
     Change(PolicyChange),
     /// Cancels an alter or a promotion that is in progress.
@@ -87,7 +91,7 @@ pub enum AlterAsk {
     },
     /// Stops waiting for the last writes of a deposed home zone. Writes that have not been
     /// recovered yet are lost.
-    GiveUpReturn,
+    AbandonRecovery,
     /// Ends the grace period of groups that lost their lease records, so that they grant leases
     /// again. The operator asserts that no client holds one of those leases. The response is
     /// [`Response::LeasesFreed`](super::Response::LeasesFreed).

@@ -13,24 +13,26 @@ use bytes::Bytes;
 use meridian_causal::{Content, Incarnation, OpId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::backup::BackupAsk;
-use crate::api::inner::InnerRequest;
+use crate::api::backup::BackupRequest;
+use crate::api::inner::InternalRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
-use crate::api::mirror::MirrorWant;
-use crate::api::node::NodeAsk;
+use crate::api::mirror::MirrorRequest;
+use crate::api::node::NodeRequest;
 use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Action, OpenView, Transaction};
-use crate::api::users::UsersAsk;
+use crate::api::users::UsersRequest;
 use crate::api::write::WriteIntent;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 use crate::catalog::{AlterReport, Catalog};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-pub use answer::{Answer, ReturnedRow, ShardDigest};
-pub use keyspace::{AlterAsk, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate};
+pub use answer::{ReadResult, RecoveredRow, ShardDigest};
+pub use keyspace::{
+    AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
+};
 pub use read::{Filter, Query, Read, ReadLevel};
 pub use response::{Receipt, Response};
-pub use status::{GroupStatus, Refused, ShardCounts, ZoneLag};
+pub use status::{GroupStatus, RejectReasons, ShardCounts, ZoneLag};
 
 /// A request to a core. Any node accepts any request. A core that is not the leader forwards the
 /// request, at most once.
@@ -52,7 +54,7 @@ pub enum Request {
         /// The report.
         report: AlterReport,
         /// Whether a node that does not lead the control group has already forwarded the request.
-        passed: bool,
+        forwarded: bool,
     },
     /// Deletes a keyspace and all its data. Handled by the control group.
     KeyspaceDelete {
@@ -78,7 +80,7 @@ pub enum Request {
         /// different one.
         incarnation: Incarnation,
         /// Whether a node that does not lead the control group has already forwarded the request.
-        passed: bool,
+        forwarded: bool,
     },
     /// A transaction. It is routed to its anchor shard ([`Transaction::anchor`]).
     Transact(Box<Transaction>),
@@ -94,7 +96,7 @@ pub enum Request {
         view: OpenView,
     },
     /// A request that is sent only between cores, never by a driver.
-    Inner(Box<InnerRequest>),
+    Internal(Box<InternalRequest>),
     /// Acquires a lease, optionally waiting for it until shortly before the deadline.
     LeaseAcquire(LeaseAcquire),
     /// Renews a lease for its full TTL, starting now. This writes nothing to the log.
@@ -135,57 +137,59 @@ pub enum Request {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The operation to perform.
-        want: MirrorWant,
+        request: MirrorRequest,
     },
     /// Raises the cluster's feature level to that of the new release, which every node must run
     /// from now on. Handled by the control group.
     UpgradeFinish,
     /// Adds, changes, drains or removes a node or a zone. Handled by the control group.
-    Nodes(Box<NodeAsk>),
+    Nodes(Box<NodeRequest>),
     /// Returns this core's report on which replicas are present. Handled immediately and never
     /// forwarded.
-    Copies,
+    ReplicaHealth,
     /// A request from a backup or a restore.
-    Backup(BackupAsk),
+    Backup(BackupRequest),
     /// Changes users or roles. Handled by the control group.
-    Users(Box<UsersAsk>),
+    Users(Box<UsersRequest>),
     /// Changes the conflict policy of a keyspace. Handled by the control group.
-    Conflicts(Box<KeyspaceConflicts>),
+    SetConflictPolicy(Box<KeyspaceConflicts>),
 }
 
 impl Request {
     /// Returns the feature level that this request requires. Nodes of earlier releases would not
     /// understand the request.
-    pub(crate) fn level(&self) -> Level {
-        if let Self::Nodes(ask) = self {
-            return ask.level();
+    pub(crate) fn required_level(&self) -> FeatureLevel {
+        if let Self::Nodes(request) = self {
+            return request.required_level();
         }
         if matches!(self, Self::Users(_)) {
-            return Level::USERS;
+            return FeatureLevel::USERS;
         }
-        let frees = |ask: &AlterAsk| matches!(ask, AlterAsk::FreeLeases { .. });
-        if matches!(self, Self::KeyspaceAlter(alter) if frees(&alter.ask)) {
-            return Level::AGREED_TIME;
+        let frees_leases =
+            |request: &AlterRequest| matches!(request, AlterRequest::FreeLeases { .. });
+        if matches!(self, Self::KeyspaceAlter(alter) if frees_leases(&alter.request)) {
+            return FeatureLevel::AGREED_TIME;
         }
-        if let Self::Conflicts(ask) = self {
-            return ask.level();
+        if let Self::SetConflictPolicy(request) = self {
+            return request.required_level();
         }
         if self.has_put_then_add() {
-            return Level::PUT_THEN_ADD;
+            return FeatureLevel::PUT_THEN_ADD;
         }
-        if self.writes(|content| content.fields().is_some()) {
-            return Level::MAPS;
+        if self.writes_content(|content| content.fields().is_some()) {
+            return FeatureLevel::MAPS;
         }
-        if self.writes(|content| !matches!(content, Content::Value(_) | Content::Tombstone)) {
-            return Level::COUNTS;
+        if self.writes_content(|content| !matches!(content, Content::Value(_) | Content::Tombstone))
+        {
+            return FeatureLevel::COUNTERS;
         }
         if let Self::Read(read) = self {
-            return read.query.level();
+            return read.query.required_level();
         }
-        if let Self::Backup(ask) = self {
-            ask.level()
+        if let Self::Backup(request) = self {
+            request.required_level()
         } else {
-            Level::FIRST
+            FeatureLevel::FIRST
         }
     }
 
@@ -199,7 +203,7 @@ impl Request {
 
     /// Returns whether the request writes content that matches `is_new`, which selects content that
     /// older releases do not understand.
-    fn writes(&self, is_new: fn(&Content) -> bool) -> bool {
+    fn writes_content(&self, is_new: fn(&Content) -> bool) -> bool {
         let is_new_action = |action: &Action| match action {
             Action::Write { content, .. } => is_new(content),
             Action::Get { .. } => false,
@@ -212,7 +216,7 @@ impl Request {
                 let mut actions = transaction.then.iter().chain(&transaction.otherwise);
                 actions.any(is_new_action)
             }
-            Self::AtHome(inner) => inner.writes(is_new),
+            Self::AtHome(inner) => inner.writes_content(is_new),
             Self::Read(_)
             | Self::KeyspaceCreate(_)
             | Self::KeyspaceAlter(_)
@@ -223,17 +227,17 @@ impl Request {
             | Self::Reincarnate { .. }
             | Self::ViewOpen { .. }
             | Self::ViewClose { .. }
-            | Self::Inner(_)
+            | Self::Internal(_)
             | Self::LeaseAcquire(_)
             | Self::LeaseRenew { .. }
             | Self::LeaseEnd { .. }
             | Self::Mirrors { .. }
             | Self::UpgradeFinish
             | Self::Nodes(_)
-            | Self::Copies
+            | Self::ReplicaHealth
             | Self::Backup(_)
             | Self::Users(_)
-            | Self::Conflicts(_) => false,
+            | Self::SetConflictPolicy(_) => false,
         }
     }
 
@@ -242,18 +246,22 @@ impl Request {
     /// Requests for the control group or for the entire node map to shard 0, which is on the first
     /// core.
     pub fn shard(&self, catalog: &Catalog) -> ShardId {
-        let of = |keyspace: KeyspaceId, key: &[u8]| {
+        let shard_of_key = |keyspace: KeyspaceId, key: &[u8]| {
             let keyspace = catalog.keyspaces.get(&keyspace);
             keyspace.map_or(ShardId(0), |keyspace| keyspace.shard_of(key))
         };
         match self {
-            Self::Write(write) => of(write.keyspace, &write.key),
-            Self::Read(read) => read.query.shard(|key| of(read.keyspace, key)),
-            Self::Backup(ask) => ask.place().map_or(ShardId(0), |(_, shard)| shard),
+            Self::Write(write) => shard_of_key(write.keyspace, &write.key),
+            Self::Read(read) => read.query.shard(|key| shard_of_key(read.keyspace, key)),
+            Self::Backup(request) => request
+                .target_shard()
+                .map_or(ShardId(0), |(_, shard)| shard),
             Self::Lag { shard, .. } => *shard,
             Self::AtHome(inner) => inner.shard(catalog),
-            Self::Inner(inner) => inner.place().1,
-            Self::Transact(transaction) => transaction.anchor(|key| of(transaction.keyspace, key)),
+            Self::Internal(inner) => inner.target_shard().1,
+            Self::Transact(transaction) => {
+                transaction.anchor(|key| shard_of_key(transaction.keyspace, key))
+            }
             Self::KeyspaceCreate(_)
             | Self::KeyspaceAlter(_)
             | Self::AlterReport { .. }
@@ -265,15 +273,15 @@ impl Request {
             | Self::UpgradeFinish
             | Self::Nodes(_)
             | Self::Users(_)
-            | Self::Conflicts(_)
+            | Self::SetConflictPolicy(_)
             | Self::Groups
-            | Self::Copies => ShardId(0),
-            Self::LeaseAcquire(acquire) => of(acquire.keyspace, &acquire.name),
+            | Self::ReplicaHealth => ShardId(0),
+            Self::LeaseAcquire(acquire) => shard_of_key(acquire.keyspace, &acquire.name),
             Self::LeaseRenew { keyspace, lease } | Self::LeaseEnd { keyspace, lease } => {
-                of(*keyspace, &lease.name)
+                shard_of_key(*keyspace, &lease.name)
             }
             Self::LeasedWrite { write, .. } | Self::WriteAt { write, .. } => {
-                of(write.keyspace, &write.key)
+                shard_of_key(write.keyspace, &write.key)
             }
         }
     }

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::api::backup::Changed;
-use crate::api::count::Counted;
+use crate::api::backup::BackupQuery;
+use crate::api::count::CountKind;
 use crate::api::levels::Session;
-use crate::api::touched::Touched;
+use crate::api::touched::Invalidation;
 use crate::api::transaction::Compare;
-use crate::catalog::level::Level;
-use crate::catalog::policy::DefaultLevel;
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
 /// A read of one shard.
@@ -64,9 +64,9 @@ pub enum ReadLevel {
     },
 }
 
-impl DefaultLevel {
+impl DefaultReadLevel {
     /// Returns the corresponding `ReadLevel`.
-    pub const fn level(self) -> ReadLevel {
+    pub const fn to_read_level(self) -> ReadLevel {
         match self {
             Self::Linearizable => ReadLevel::Linearizable,
             Self::Session => ReadLevel::Session,
@@ -108,7 +108,7 @@ pub enum Query {
     },
     /// Reads one key with its stamp, with which a transaction can check that the key has not
     /// changed. Returns [`ReadResult::StampedKey`](super::ReadResult::StampedKey).
-    Examine {
+    StampedGet {
         /// The key.
         key: Bytes,
     },
@@ -141,7 +141,7 @@ pub enum Query {
     },
     /// Lists the writes that one shard has recovered from a deposed home zone. Returns
     /// [`ReadResult::RecoveredWrites`](super::ReadResult::RecoveredWrites).
-    Returned {
+    RecoveredWrites {
         /// The shard.
         shard: ShardId,
         /// The first key of the page.
@@ -149,18 +149,18 @@ pub enum Query {
     },
     /// Reads the changes to one shard since an earlier view. Valid only in a read of a view.
     /// Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
-    Changed(Changed),
+    BackupDelta(BackupQuery),
     /// Counts the keys or the expiry times in one shard. Mirrors do not support this query, because
     /// they keep no counts. Returns [`ReadResult::Count`](super::ReadResult::Count).
     Count {
         /// The shard.
         shard: ShardId,
         /// The kind of item to count.
-        of: Counted,
+        kind: CountKind,
     },
     /// Lists the keys of one shard that may have changed. Returns
     /// [`ReadResult::Invalidation`](super::ReadResult::Invalidation).
-    Touched(Touched),
+    Invalidation(Invalidation),
     /// Like [`Query::StampedGet`], but omits long values and the fields of maps (see
     /// [`crate::reads::metadata`]).
     Metadata {
@@ -171,40 +171,40 @@ pub enum Query {
 
 impl Query {
     /// Returns the lowest feature level at which all nodes understand this query.
-    pub(super) const fn level(&self) -> Level {
+    pub(super) const fn required_level(&self) -> FeatureLevel {
         match self {
             Self::Count { .. }
             | Self::Scan {
-                filter: Filter::Folders { .. },
+                filter: Filter::Directories { .. },
                 ..
-            } => Level::SURVEYS,
-            Self::Changed(_) => Level::BACKUPS,
-            Self::Touched(_) => Level::CACHES,
-            Self::Metadata { .. } => Level::METADATA_READS,
+            } => FeatureLevel::KEY_COUNTS,
+            Self::BackupDelta(_) => FeatureLevel::BACKUPS,
+            Self::Invalidation(_) => FeatureLevel::CACHES,
+            Self::Metadata { .. } => FeatureLevel::METADATA_READS,
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Digest { .. }
-            | Self::Examine { .. }
+            | Self::StampedGet { .. }
             | Self::Range { .. }
             | Self::Validate { .. }
             | Self::Leases { .. }
-            | Self::Returned { .. } => Level::FIRST,
+            | Self::RecoveredWrites { .. } => FeatureLevel::FIRST,
         }
     }
 
     /// Returns the shard that the query reads. `shard_of` maps a key to its shard.
-    pub fn shard(&self, of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
+    pub fn shard(&self, shard_of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
         match self {
-            Self::Get { key } | Self::Examine { key } | Self::Metadata { key } => of(key),
+            Self::Get { key } | Self::StampedGet { key } | Self::Metadata { key } => shard_of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
             | Self::Count { shard, .. }
             | Self::Range { shard, .. }
             | Self::Validate { shard, .. }
             | Self::Leases { shard, .. }
-            | Self::Returned { shard, .. } => *shard,
-            Self::Changed(asked) => asked.shard,
-            Self::Touched(asked) => asked.shard,
+            | Self::RecoveredWrites { shard, .. } => *shard,
+            Self::BackupDelta(query) => query.shard,
+            Self::Invalidation(query) => query.shard,
         }
     }
 }
@@ -219,8 +219,8 @@ pub enum Filter {
     /// Keys with a live version, grouped like a directory listing. All keys in one subdirectory are
     /// returned as a single entry under its prefix, which ends at the next `/` or `:` (see
     /// `reads::scan`).
-    Folders {
+    Directories {
         /// The length in bytes of the prefix of the directory that is listed.
-        within: usize,
+        prefix_len: usize,
     },
 }

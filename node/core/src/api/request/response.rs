@@ -3,13 +3,13 @@
 use meridian_causal::{CausalContext, Dot, OpId, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, GroupStatus, ZoneLag};
-use crate::api::backup::Received;
-use crate::api::copies::Copies;
-use crate::api::inner::InnerResponse;
-use crate::api::lease::Holding;
+use super::{GroupStatus, ReadResult, ZoneLag};
+use crate::api::backup::RestoreProgress;
+use crate::api::copies::ReplicaHealth;
+use crate::api::inner::InternalResponse;
+use crate::api::lease::LeaseGrant;
 use crate::api::mirror::{MirrorStamp, MirrorStatus};
-use crate::api::transaction::{OpenView, Transacted};
+use crate::api::transaction::{OpenView, TransactionResult};
 use crate::ids::{KeyspaceId, NodeId};
 
 /// The response to a successful `Request`.
@@ -19,7 +19,7 @@ pub enum Response {
     Written(Receipt),
     /// The result of a forwarded read, which the core served itself. For a read from its own
     /// driver, the core outputs a [`ReleasedRead`](crate::api::output::ReleasedRead) instead.
-    Read(Answer),
+    Read(ReadResult),
     /// The keyspace was created.
     KeyspaceCreated(KeyspaceId),
     /// The alter is recorded in the log.
@@ -36,34 +36,34 @@ pub enum Response {
     /// The status of each group on this core.
     Groups(Vec<GroupStatus>),
     /// The transaction is committed.
-    Transacted(Box<Transacted>),
+    Transacted(Box<TransactionResult>),
     /// The view is open.
     ViewOpened(OpenView),
     /// The view is closed, or never existed.
     ViewClosed,
     /// A response that is sent only between cores, never to a driver.
-    Inner(Box<InnerResponse>),
+    Internal(Box<InternalResponse>),
     /// The lease is held, and is valid for its full TTL from now.
-    LeaseHeld(Holding),
+    LeaseHeld(LeaseGrant),
     /// The lease was released.
     LeaseEnded,
     /// The status of a keyspace's mirrors.
     Mirror(Box<MirrorStatus>),
     /// The generation that this node serves of a mirrored keyspace, or `None` if the node serves
     /// the keyspace itself rather than a mirror.
-    MirrorShown(Option<MirrorStamp>),
+    MirrorGeneration(Option<MirrorStamp>),
     /// The requested change to the node is complete or in progress.
     NodeChanged(NodeId),
     /// The zone exists.
     ZoneAdded(ZoneId),
     /// The core's report on which replicas are present.
-    Copies(Box<Copies>),
+    ReplicaHealth(Box<ReplicaHealth>),
     /// The request from a backup or a restore was recorded.
-    Backup(Received),
+    Backup(RestoreProgress),
     /// The requested change to users or roles is in effect from this revision on.
     UsersChanged(u64),
     /// The receipt of a counter increment, with the counter's new value. Used only between nodes.
-    Counted(Receipt, i64),
+    CounterWritten(Receipt, i64),
     /// The zones that now grant leases again. Empty if no zone was in a grace period.
     /// [`ZoneId::GLOBAL`] denotes the groups that span all zones.
     LeasesFreed(Vec<ZoneId>),
@@ -72,18 +72,18 @@ pub enum Response {
 impl Response {
     /// Converts the response to the form that is sent to another node. `Receipt::number` is not
     /// serialized, so a receipt that has one becomes a `CounterWritten`.
-    pub(crate) fn packed(self) -> Self {
+    pub(crate) fn into_wire_form(self) -> Self {
         if let Self::Written(receipt) = &self
             && let Some(number) = receipt.number
         {
-            return Self::Counted(receipt.clone(), number);
+            return Self::CounterWritten(receipt.clone(), number);
         }
         self
     }
 
     /// Restores a response that was received from another node. This reverses `into_wire_form`.
-    pub(crate) fn unpacked(self) -> Self {
-        if let Self::Counted(receipt, number) = self {
+    pub(crate) fn into_local_form(self) -> Self {
+        if let Self::CounterWritten(receipt, number) = self {
             return Self::Written(Receipt {
                 number: Some(number),
                 ..receipt

@@ -23,22 +23,26 @@ pub struct ZoneLag {
 impl ZoneLag {
     /// The value of `bytes` that marks the lag as unreported. No effect is this small, and nodes of
     /// earlier releases read the value as an ordinary size.
-    const UNTOLD: u64 = 1;
+    const UNREPORTED_BYTES: u64 = 1;
 
     /// Marks the lag as an upper bound, because the other zone has not reported its progress since
     /// the current leader was elected.
     #[must_use]
-    pub const fn untold(self) -> Self {
+    pub const fn into_unreported(self) -> Self {
         Self {
-            bytes: if self.entries == 0 { 0 } else { Self::UNTOLD },
+            bytes: if self.entries == 0 {
+                0
+            } else {
+                Self::UNREPORTED_BYTES
+            },
             ..self
         }
     }
 
     /// Returns whether the other zone has reported its progress, so that the lag is more than an
     /// upper bound.
-    pub const fn is_told(&self) -> bool {
-        self.bytes != Self::UNTOLD
+    pub const fn is_reported(&self) -> bool {
+        self.bytes != Self::UNREPORTED_BYTES
     }
 }
 
@@ -50,7 +54,7 @@ pub struct GroupStatus {
     /// The group's leader, as far as this replica knows.
     pub leader: Option<NodeId>,
     /// Whether this node leads the group.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The Raft term.
     pub term: u64,
     /// The commit index.
@@ -66,7 +70,7 @@ pub struct GroupStatus {
     /// The number of stored op ids.
     pub op_ids: u64,
     /// Whether the shard is catching up by anti-entropy.
-    pub comparing: bool,
+    pub in_anti_entropy: bool,
     /// Whether the shard has lost its disk and has not yet recovered the writes that it had
     /// acknowledged.
     pub disk_lost: bool,
@@ -78,19 +82,19 @@ pub struct GroupStatus {
     /// The reasons for which this node would reject a client's writes or reads. Never sent to
     /// another node.
     #[serde(skip)]
-    pub refused: Refused,
+    pub rejections: RejectReasons,
     /// The time of the cut of the last complete backup, in milliseconds since 1970, or 0 if none is
     /// known. Never sent to another node.
     #[serde(skip)]
     pub backup_ms: u64,
     /// The shard's key and write counts. Never sent to another node.
     #[serde(skip)]
-    pub holds: ShardCounts,
+    pub counts: ShardCounts,
     /// The end of the lease grace period, in milliseconds since 1970. Until then this leader grants
     /// no lease, because clients may hold leases of which it has no record. Never sent to another
     /// node.
     #[serde(skip)]
-    pub leases_from_ms: Option<u64>,
+    pub lease_grace_until_ms: Option<u64>,
 }
 
 /// The key and write counts of a shard.
@@ -107,14 +111,14 @@ pub struct ShardCounts {
 /// The reasons why a group currently rejects writes or reads, as returned by
 /// [`Error::reason`](crate::Error::reason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectReasons {
     /// The reason for rejecting writes that put a value.
     pub writes: Option<&'static str>,
     /// The reason for rejecting linearizable reads.
     pub reads: Option<&'static str>,
 }
 
-impl Refused {
+impl RejectReasons {
     /// Returns a value that rejects both writes and reads with the reason of `error`.
     pub const fn both(error: &Error) -> Self {
         let reason = Some(error.reason());

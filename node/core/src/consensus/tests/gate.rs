@@ -6,117 +6,142 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 
 use super::*;
-use crate::api::fitness::Fitness;
+use crate::api::fitness::NodeCondition;
 use crate::api::write::WriteIntent;
 use crate::calls::writable::check_writable;
-use crate::consensus::gate::{Asked, Refusal};
+use crate::consensus::gate::{AccessKind, RejectReason};
 use crate::core::Core;
 
-const BLIND: Asked = Asked::Write {
-    takes_room: true,
-    heeds_past: false,
+const BLIND: AccessKind = AccessKind::Write {
+    needs_space: true,
+    depends_on_prior_state: false,
 };
-const DELETE: Asked = Asked::Write {
-    takes_room: false,
-    heeds_past: false,
+const DELETE: AccessKind = AccessKind::Write {
+    needs_space: false,
+    depends_on_prior_state: false,
 };
-const TRANSACTION: Asked = Asked::Write {
-    takes_room: true,
-    heeds_past: true,
+const TRANSACTION: AccessKind = AccessKind::Write {
+    needs_space: true,
+    depends_on_prior_state: true,
 };
-const FORETOLD: Asked = Asked::Foretold { held_back: true };
+const PROBE: AccessKind = AccessKind::StatusProbe { throttled: true };
 
 impl Replica {
     /// Creates a replica that is the only voter and the leader of its group.
-    fn alone() -> Self {
+    fn only_voter() -> Self {
         let mut replica = Self::new(1, voters(&[1]), &[]);
         replica.group.campaign(&mut replica.rng);
-        replica.turns();
-        assert!(replica.group.established());
+        replica.run_turns();
+        assert!(replica.group.has_committed_in_term());
         replica
     }
 
-    fn turns(&mut self) {
+    fn run_turns(&mut self) {
         for _ in 0..4 {
             self.turn();
         }
     }
 
-    fn logs(&mut self, op: Op) {
+    fn commit_op(&mut self, op: Op) {
         self.group.enqueue(op);
-        self.turns();
+        self.run_turns();
     }
 
     /// Marks the replica's disk as having space for deletes only.
-    fn runs_full(&mut self) {
-        let unfit = BTreeMap::from([(self.group.replica.node(), Fitness::Low)]);
-        self.group.unfit = Arc::new(unfit);
+    fn fill_disk(&mut self) {
+        let ineligible = BTreeMap::from([(self.group.replica.node(), NodeCondition::DiskLow)]);
+        self.group.ineligible_nodes = Arc::new(ineligible);
     }
 
-    fn refuses(&self, asked: &[Asked], reason: impl Into<Option<Refusal>>) {
+    fn assert_reason(&self, access: &[AccessKind], reason: impl Into<Option<RejectReason>>) {
         let reason = reason.into();
-        for asked in asked {
-            assert_eq!(self.group.refusal(*asked), reason, "{asked:?}");
+        for access in access {
+            assert_eq!(self.group.reject_reason(*access), reason, "{access:?}");
         }
     }
 }
 
 #[test]
-fn what_refuses_most_is_told_first_and_then_what_passes_by_itself() {
-    let mut replica = Replica::alone();
-    replica.logs(Op::Seal { round: 1 });
-    replica.runs_full();
+fn broadest_reason_is_reported_first_and_then_transient_ones() {
+    let mut replica = Replica::only_voter();
+    replica.commit_op(Op::Seal { round: 1 });
+    replica.fill_disk();
     replica.group.disk_lost = true;
-    replica.group.history.contradicted = true;
-    let heeding = [Asked::Newest, TRANSACTION, Asked::Lease, FORETOLD];
-    replica.refuses(&[Asked::Held], Refusal::DiskLost);
-    replica.refuses(&heeding, Refusal::DiskLost);
-    replica.refuses(&[BLIND, DELETE], Refusal::Sealed);
+    replica.group.rollback_detector.is_rolled_back = true;
+    let state_dependent = [
+        AccessKind::LinearizableRead,
+        TRANSACTION,
+        AccessKind::Lease,
+        PROBE,
+    ];
+    replica.assert_reason(&[AccessKind::LocalRead], RejectReason::DiskLost);
+    replica.assert_reason(&state_dependent, RejectReason::DiskLost);
+    replica.assert_reason(&[BLIND, DELETE], RejectReason::Sealed);
 
     replica.group.disk_lost = false;
-    replica.refuses(&[Asked::Held], None);
-    replica.refuses(&heeding, Refusal::Sealed);
+    replica.assert_reason(&[AccessKind::LocalRead], None);
+    replica.assert_reason(&state_dependent, RejectReason::Sealed);
 
-    replica.logs(Op::Unseal { revision: 2 });
-    replica.refuses(&[Asked::Held, Asked::Newest], None);
-    let new = [BLIND, DELETE, TRANSACTION, Asked::Lease, FORETOLD];
-    replica.refuses(&new, Refusal::Quarantined);
+    replica.commit_op(Op::Unseal { revision: 2 });
+    replica.assert_reason(&[AccessKind::LocalRead, AccessKind::LinearizableRead], None);
+    let writes = [BLIND, DELETE, TRANSACTION, AccessKind::Lease, PROBE];
+    replica.assert_reason(&writes, RejectReason::Quarantined);
 
-    replica.group.history.contradicted = false;
-    replica.refuses(&[BLIND, TRANSACTION, Asked::Lease], Refusal::NoRoom);
-    replica.refuses(&[FORETOLD], Refusal::HeldBack);
-    replica.refuses(&[Asked::Foretold { held_back: false }], Refusal::NoRoom);
-    replica.refuses(&[Asked::Held, Asked::Newest, DELETE], None);
+    replica.group.rollback_detector.is_rolled_back = false;
+    replica.assert_reason(
+        &[BLIND, TRANSACTION, AccessKind::Lease],
+        RejectReason::DiskFull,
+    );
+    replica.assert_reason(&[PROBE], RejectReason::Throttled);
+    replica.assert_reason(
+        &[AccessKind::StatusProbe { throttled: false }],
+        RejectReason::DiskFull,
+    );
+    replica.assert_reason(
+        &[AccessKind::LocalRead, AccessKind::LinearizableRead, DELETE],
+        None,
+    );
 }
 
 #[test]
-fn a_leader_that_gives_way_sends_writes_on_unless_no_leader_would_take_them() {
+fn transferring_leader_redirects_writes_unless_no_leader_would_accept_them() {
     let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[]);
     replica.group.campaign(&mut replica.rng);
     replica.turn();
-    replica.hear(2, MessageType::MsgRequestPreVoteResponse);
-    replica.hear(2, MessageType::MsgRequestVoteResponse);
-    replica.hear(2, MessageType::MsgAppendResponse);
-    replica.refuses(&[BLIND, TRANSACTION, Asked::Lease, Asked::Newest], None);
-
-    replica.runs_full();
-    replica.refuses(
-        &[BLIND, DELETE, TRANSACTION, Asked::Lease],
-        Refusal::GivesWay,
+    replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
+    replica.receive_and_turn(2, MessageType::MsgRequestVoteResponse);
+    replica.receive_and_turn(2, MessageType::MsgAppendResponse);
+    replica.assert_reason(
+        &[
+            BLIND,
+            TRANSACTION,
+            AccessKind::Lease,
+            AccessKind::LinearizableRead,
+        ],
+        None,
     );
-    replica.refuses(&[Asked::Foretold { held_back: false }], Refusal::NoRoom);
-    replica.refuses(&[Asked::Newest], None);
 
-    replica.group.history.contradicted = true;
-    replica.refuses(
-        &[BLIND, DELETE, TRANSACTION, Asked::Lease],
-        Refusal::Quarantined,
+    replica.fill_disk();
+    replica.assert_reason(
+        &[BLIND, DELETE, TRANSACTION, AccessKind::Lease],
+        RejectReason::LeaderTransfer,
+    );
+    replica.assert_reason(
+        &[AccessKind::StatusProbe { throttled: false }],
+        RejectReason::DiskFull,
+    );
+    replica.assert_reason(&[AccessKind::LinearizableRead], None);
+
+    replica.group.rollback_detector.is_rolled_back = true;
+    replica.assert_reason(
+        &[BLIND, DELETE, TRANSACTION, AccessKind::Lease],
+        RejectReason::Quarantined,
     );
 }
 
 /// Returns the error with which a core rejects a write of `key` to `group`, or `None` if it accepts
 /// the write.
-fn said(group: &Group, key: &'static str) -> Option<Error> {
+fn write_error(group: &Group, key: &'static str) -> Option<Error> {
     let engine = Arc::new(MemoryEngine::new());
     let core = Core::open(config(), engine, Now::default()).unwrap();
     let write = crate::api::request::Write {
@@ -131,17 +156,17 @@ fn said(group: &Group, key: &'static str) -> Option<Error> {
 }
 
 #[test]
-fn a_write_that_makes_no_sense_is_told_so_whatever_its_group_refuses() {
+fn invalid_argument_is_reported_before_the_group_preconditions() {
     let full = || {
-        let mut replica = Replica::alone();
-        replica.runs_full();
+        let mut replica = Replica::only_voter();
+        replica.fill_disk();
         replica.group
     };
-    assert_eq!(said(&full(), "k"), Some(Error::DiskFull));
-    let refused = said(&full(), "");
+    assert_eq!(write_error(&full(), "k"), Some(Error::DiskFull));
+    let error = write_error(&full(), "");
     assert!(
-        matches!(refused, Some(Error::InvalidArgument { .. })),
-        "{refused:?}"
+        matches!(error, Some(Error::InvalidArgument { .. })),
+        "{error:?}"
     );
-    assert_eq!(said(&Replica::alone().group, "k"), None);
+    assert_eq!(write_error(&Replica::only_voter().group, "k"), None);
 }

@@ -9,12 +9,12 @@ use raft::eraftpb::{Entry, EntryType, Snapshot, SnapshotMetadata};
 use rand::SeedableRng;
 
 use super::log::is_member;
-use super::members::Change;
+use super::members::MemberChange;
 use super::*;
 use crate::Outputs;
 use crate::catalog::Policy;
-use crate::catalog::level::Announcement;
-use crate::config::{Bounds, ClusterSeed, PlantedBugs, Timing};
+use crate::catalog::level::VersionAnnouncement;
+use crate::config::{Bounds, ClusterSeed, InjectedBugs, Timing};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::store::workspace::Workspace;
 
@@ -33,7 +33,7 @@ fn config() -> CoreConfig {
             zones: Vec::new(),
             nodes: Vec::new(),
         },
-        joins: false,
+        is_joining: false,
         core_index: 0,
         core_count: 1,
         entropy: [1; 32],
@@ -41,9 +41,9 @@ fn config() -> CoreConfig {
         default_policy: Policy::default(),
         timing: Timing::default(),
         bounds: Bounds::default(),
-        announcement: Announcement::default(),
+        announcement: VersionAnnouncement::default(),
         observe: false,
-        planted: PlantedBugs::default(),
+        injected_bugs: InjectedBugs::default(),
     }
 }
 
@@ -56,10 +56,10 @@ struct Replica {
 impl Replica {
     /// Creates the replica `id` of a group with the members in `conf`. Its log contains the
     /// uncommitted membership `changes`.
-    fn new(id: u64, conf: ConfState, changes: &[Change]) -> Self {
+    fn new(id: u64, conf: ConfState, changes: &[MemberChange]) -> Self {
         let engine = MemoryEngine::new();
         let mut log = GroupLog::create(GROUP, conf);
-        let first = log.last() + 1;
+        let first = log.last_entry_index() + 1;
         let entry = |(index, change)| Entry {
             entry_type: EntryType::EntryConfChangeV2.into(),
             term: 1,
@@ -76,9 +76,9 @@ impl Replica {
         let shard = Shard::create(
             GROUP,
             Incarnation::new(ZoneId(1), 1),
-            PlantedBugs::default(),
+            InjectedBugs::default(),
         );
-        let machine = Machine::Data(Box::new(shard));
+        let machine = StateMachine::Data(Box::new(shard));
         let group = Group::open(GROUP, ReplicaId(id), log, machine, &config()).unwrap();
         Self {
             engine,
@@ -91,34 +91,34 @@ impl Replica {
         let (mut work, mut out) = (Workspace::new(&self.engine, false), Outputs::default());
         let mut context = TurnContext {
             now: Now::default(),
-            is_certain: false,
+            is_clock_agreed: false,
             bounds: &Bounds::default(),
             observe: false,
             work: &mut work,
             out: &mut out,
             merge_bytes: 0,
-            only_answers: false,
+            respond_only: false,
         };
-        self.group.collect(&mut context).unwrap();
+        self.group.begin_turn(&mut context).unwrap();
         let batch = work.into_batch();
         self.engine.write(&batch, Durability::Synced).unwrap();
-        self.group.settle(&mut out);
+        self.group.finish_turn(&mut out);
     }
 
     /// Delivers a positive response from the voter `from`, and runs a turn.
-    fn hear(&mut self, from: u64, kind: MessageType) {
+    fn receive_and_turn(&mut self, from: u64, kind: MessageType) {
         self.receive(from, kind);
         self.turn();
     }
 
     /// Delivers a positive response from the voter `from`.
     fn receive(&mut self, from: u64, kind: MessageType) {
-        let is_asked_first = kind == MessageType::MsgRequestPreVoteResponse;
+        let is_pre_vote = kind == MessageType::MsgRequestPreVoteResponse;
         let mut message = Message {
             from,
             to: self.group.replica.0,
-            term: self.group.term() + u64::from(is_asked_first),
-            index: self.group.log().last(),
+            term: self.group.term() + u64::from(is_pre_vote),
+            index: self.group.log().last_entry_index(),
             ..Message::default()
         };
         message.set_msg_type(kind);
@@ -136,21 +136,21 @@ fn voters(voters: &[u64]) -> ConfState {
 /// The first change makes the leader send a message to the new voter, and the second ends its
 /// leadership. Both are applied in one turn.
 #[test]
-fn a_leader_that_its_log_takes_out_says_nothing_more_as_leader() {
-    let joint = Change::EnterJoint {
+fn leader_removed_by_its_own_log_sends_no_more_leader_messages() {
+    let joint = MemberChange::EnterJoint {
         voters: vec![ReplicaId(4)],
         learners: Vec::new(),
-        gone: vec![ReplicaId(1)],
+        removed: vec![ReplicaId(1)],
         revision: 1,
     };
-    let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[joint, Change::LeaveJoint]);
+    let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[joint, MemberChange::LeaveJoint]);
     replica.group.campaign(&mut replica.rng);
     replica.turn();
-    replica.hear(2, MessageType::MsgRequestPreVoteResponse);
-    replica.hear(2, MessageType::MsgRequestVoteResponse);
-    assert!(replica.group.leads());
-    replica.hear(2, MessageType::MsgAppendResponse);
-    assert!(!replica.group.leads());
+    replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
+    replica.receive_and_turn(2, MessageType::MsgRequestVoteResponse);
+    assert!(replica.group.is_leader());
+    replica.receive_and_turn(2, MessageType::MsgAppendResponse);
+    assert!(!replica.group.is_leader());
     assert_eq!(replica.group.log().conf().voters.len(), 3);
     assert!(!is_member(replica.group.log().conf(), 1));
     replica.turn();
@@ -159,23 +159,23 @@ fn a_leader_that_its_log_takes_out_says_nothing_more_as_leader() {
 /// Otherwise the other groups of the core would be blocked, because a response-only turn runs only
 /// the groups that claim to have responses.
 #[test]
-fn a_leader_answers_what_is_committed_unless_a_raft_snapshot_is_under_way() {
+fn leader_responds_without_sync_unless_it_is_installing_a_snapshot() {
     for is_installing in [false, true] {
         let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[]);
         replica.group.campaign(&mut replica.rng);
         replica.turn();
-        replica.hear(2, MessageType::MsgRequestPreVoteResponse);
-        replica.hear(2, MessageType::MsgRequestVoteResponse);
-        assert!(replica.group.leads() && !replica.group.may_answer());
+        replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
+        replica.receive_and_turn(2, MessageType::MsgRequestVoteResponse);
+        assert!(replica.group.is_leader() && !replica.group.can_respond_without_sync());
         let log = replica.group.raft.mut_store();
         log.set_installing(is_installing);
         replica.receive(2, MessageType::MsgAppendResponse);
-        assert_eq!(replica.group.may_answer(), !is_installing);
+        assert_eq!(replica.group.can_respond_without_sync(), !is_installing);
     }
 }
 
 #[test]
-fn a_voter_that_leaves_and_lags_gets_a_raft_snapshot_while_its_vote_is_needed() {
+fn lagging_outgoing_voter_gets_a_snapshot_during_joint_consensus() {
     let conf = ConfState {
         voters: vec![1, 2, 4],
         voters_outgoing: vec![1, 2, 3],
@@ -203,6 +203,6 @@ fn a_voter_that_leaves_and_lags_gets_a_raft_snapshot_while_its_vote_is_needed() 
         ..Message::default()
     };
     message.set_msg_type(MessageType::MsgSnapshot);
-    let asked = lagging.group.begin_install(message, Now::default());
-    assert!(asked.is_some());
+    let request = lagging.group.begin_install(message, Now::default());
+    assert!(request.is_some());
 }

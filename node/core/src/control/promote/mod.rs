@@ -19,9 +19,9 @@
 //! * the groups of a deposed keyspace are removed only when the successor has all writes that they
 //!   ever made, or an operator has abandoned those writes.
 
-use super::alter::{altered, end, refused, succeed};
+use super::alter::{altered_response, create_successor, drop_old_groups, invalid_argument};
 use crate::api::request::Response;
-use crate::catalog::{Catalog, Keyspace, Mode, PolicyChange, Promotion, Returned};
+use crate::catalog::{Catalog, Keyspace, Mode, PolicyChange, Promotion, RecoveryStatus};
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use meridian_causal::ZoneId;
@@ -34,14 +34,14 @@ pub(super) fn promote(
     force: bool,
     nonce: u64,
 ) -> Result<Response, Error> {
-    if let Some(done) = asked_again(old, zone) {
-        return Ok(done);
+    if let Some(response) = response_to_retry(old, zone) {
+        return Ok(response);
     }
-    check(catalog, old, zone)?;
+    check_promotable(catalog, old, zone)?;
     if !force {
         let name = &old.name;
         let to = catalog.zones.get(&zone).map_or("ZONE", String::as_str);
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "promotion requires --force, because the cluster cannot verify that the home zone has stopped. That zone may still be \
              accepting writes. Writes that have not reached zone {to} will be lost or reappear later as conflicting values. If the \
              home zone is reachable, fail over without data loss: kv failover {name} --to {to}. To promote anyway: kv promote {name} \
@@ -53,43 +53,43 @@ pub(super) fn promote(
         ..PolicyChange::default()
     };
     let policy = change.apply(&old.policy, catalog, zone)?;
-    let successor = succeed(catalog, old, policy, nonce)?;
+    let successor = create_successor(catalog, old, policy, nonce)?;
     let alter = catalog.keyspaces.get_mut(&old.id);
     if let Some(alter) = alter.and_then(|keyspace| keyspace.alter.as_mut()) {
-        alter.promotion = Some(Promotion { zone, shown: None });
+        alter.promotion = Some(Promotion { zone, point: None });
     }
-    Ok(altered(old.id, Some(successor)))
+    Ok(altered_response(old.id, Some(successor)))
 }
 
 /// Returns the response for a retried request, if the same promotion is already in progress or
 /// finished.
-fn asked_again(old: &Keyspace, zone: ZoneId) -> Option<Response> {
-    let under_way = old.alter.as_ref().filter(|alter| {
+fn response_to_retry(old: &Keyspace, zone: ZoneId) -> Option<Response> {
+    let in_progress = old.alter.as_ref().filter(|alter| {
         let promotion = alter.promotion.as_ref();
         promotion.is_some_and(|promotion| promotion.zone == zone)
     });
     let done = old.divergence.is_some() && old.policy.home == Some(zone);
-    let successor = under_way.map(|alter| alter.successor);
-    (done || successor.is_some()).then(|| altered(old.id, successor))
+    let successor = in_progress.map(|alter| alter.successor);
+    (done || successor.is_some()).then(|| altered_response(old.id, successor))
 }
 
-fn check(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
+fn check_promotable(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
     let policy = &old.policy;
     let name = || catalog.zones.get(&zone).cloned().unwrap_or_default();
     if policy.mode != Mode::Snapshot {
         let mode = policy.mode.name();
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "only snapshot keyspaces have mirrors to promote; a keyspace in {mode} mode keeps serving from its remaining zones"
         )));
     }
     if policy.home == Some(zone) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {} is already the home zone of the keyspace; specify a zone that mirrors it",
             name()
         )));
     }
     if !policy.zones.contains(&zone) {
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "zone {} does not mirror the keyspace; to list its zones: kv keyspace show {}",
             name(),
             old.name
@@ -97,7 +97,7 @@ fn check(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
     }
     if old.alter.is_some() {
         let name = &old.name;
-        return Err(refused(format!(
+        return Err(invalid_argument(format!(
             "keyspace {name} is already being altered or promoted; wait for that to finish, or cancel it: kv keyspace alter {name} \
              --cancel"
         )));
@@ -107,23 +107,29 @@ fn check(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
 
 /// Stops waiting for the deposed predecessors of `current`. Their groups are removed, and the
 /// writes that they have not handed over are lost.
-pub(super) fn give_up_return(catalog: &mut Catalog, current: &Keyspace) -> Result<Response, Error> {
+pub(super) fn abandon_recovery(
+    catalog: &mut Catalog,
+    current: &Keyspace,
+) -> Result<Response, Error> {
     let mut deposed: Vec<KeyspaceId> = Vec::new();
-    let mut next = current.before;
+    let mut next = current.predecessor;
     while let Some(id) = next {
         deposed.push(id);
-        next = catalog.keyspaces.get(&id).and_then(|found| found.before);
+        next = catalog
+            .keyspaces
+            .get(&id)
+            .and_then(|keyspace| keyspace.predecessor);
     }
     if deposed.is_empty() {
-        return Err(refused(
+        return Err(invalid_argument(
             "nothing to give up: the keyspace is not waiting for unreplicated writes from a former home zone; --give-up applies only \
              after kv promote",
         ));
     }
     for id in deposed {
-        end(catalog, id, Returned::GivenUp);
+        drop_old_groups(catalog, id, RecoveryStatus::Abandoned);
     }
-    Ok(altered(current.id, None))
+    Ok(altered_response(current.id, None))
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 use meridian_causal::{VersionVector, ZoneId};
 
 use super::super::{alter, placement};
-use crate::api::request::{AlterAsk, KeyspaceAlter, Response};
-use crate::catalog::{AlterReport, Catalog, Keyspace, Mode, Policy, PolicyChange, Returned, Shown};
+use crate::api::request::{AlterRequest, KeyspaceAlter, Response};
+use crate::catalog::{
+    AlterReport, Catalog, Keyspace, Mode, Policy, PolicyChange, PromotionPoint, RecoveryStatus,
+};
 use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId};
@@ -30,24 +32,24 @@ fn catalog(mode: Mode) -> Catalog {
         mode,
         ..Policy::default()
     };
-    placement::found(&seed, 2, policy, 7, [0; 32], 9).unwrap()
+    placement::initial_catalog(&seed, 2, policy, 7, [0; 32], 9).unwrap()
 }
 
-fn ask(catalog: &mut Catalog, ask: AlterAsk) -> Result<Response, Error> {
-    let asked = KeyspaceAlter {
+fn request_alter(catalog: &mut Catalog, action: AlterRequest) -> Result<Response, Error> {
+    let request = KeyspaceAlter {
         name: "default".to_owned(),
-        ask,
-        near: ZoneId(1),
+        request: action,
+        local_zone: ZoneId(1),
     };
-    alter::alter(catalog, asked, 1)
+    alter::alter_keyspace(catalog, request, 1)
 }
 
 fn promote(catalog: &mut Catalog, zone: u16) -> Result<Response, Error> {
     let (zone, force) = (ZoneId(zone), true);
-    ask(catalog, AlterAsk::Promote { zone, force })
+    request_alter(catalog, AlterRequest::Promote { zone, force })
 }
 
-fn serving(catalog: &Catalog) -> &Keyspace {
+fn serving_keyspace(catalog: &Catalog) -> &Keyspace {
     catalog.keyspace_named("default").unwrap()
 }
 
@@ -58,15 +60,15 @@ fn groups(catalog: &Catalog, id: KeyspaceId) -> Vec<GroupId> {
 
 /// Reports that the mirror is frozen at `generation` and that all groups of the successor are
 /// filled, which opens the successor.
-fn open(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
-    let after = groups(catalog, new);
-    let shown = Shown {
+fn open_successor(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
+    let new_groups = groups(catalog, new);
+    let point = PromotionPoint {
         generation,
-        ..Shown::default()
+        ..PromotionPoint::default()
     };
-    alter::report(catalog, after[0], AlterReport::Shown(shown));
-    for group in after {
-        alter::report(catalog, group, AlterReport::Filled);
+    alter::apply_report(catalog, new_groups[0], AlterReport::MirrorFrozen(point));
+    for group in new_groups {
+        alter::apply_report(catalog, group, AlterReport::Filled);
     }
 }
 
@@ -76,79 +78,79 @@ fn hand_over(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) {
     let round = catalog.keyspaces[&old].alter.as_ref().unwrap().sealing;
     for group in groups(catalog, old) {
         let received = VersionVector::new();
-        alter::report(catalog, group, AlterReport::Final { round, received });
+        alter::apply_report(catalog, group, AlterReport::Final { round, received });
     }
     for group in groups(catalog, new) {
-        alter::report(catalog, group, AlterReport::Ready { round });
+        alter::apply_report(catalog, group, AlterReport::Ready { round });
     }
 }
 
 #[test]
-fn a_promoted_mirror_is_home_before_the_old_one_is_back_and_has_a_later_epoch() {
+fn promoted_mirror_becomes_home_with_a_higher_epoch_before_the_old_home_returns() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
-    assert_eq!(serving(&catalog).id, OLD, "it is not filled yet");
-    open(&mut catalog, KeyspaceId(2), 5);
-    let new = serving(&catalog);
+    assert_eq!(serving_keyspace(&catalog).id, OLD, "it is not filled yet");
+    open_successor(&mut catalog, KeyspaceId(2), 5);
+    let new = serving_keyspace(&catalog);
     assert_eq!(new.policy.home, Some(ZoneId(2)));
     assert!(new.policy.epoch == 1 && new.groups.iter().all(|group| group.id.epoch == 1));
     let divergence = new.divergence.clone().unwrap();
     assert_eq!(
-        (divergence.old_home, divergence.shown.generation),
+        (divergence.old_home, divergence.point.generation),
         (ZoneId(1), 5)
     );
-    assert_eq!(divergence.returned, Returned::Awaited);
+    assert_eq!(divergence.recovery, RecoveryStatus::Pending);
     assert!(catalog.keyspaces[&OLD].is_deposed());
 }
 
 #[test]
-fn the_first_stand_of_a_mirror_counts() {
+fn first_reported_mirror_generation_is_kept() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
     let group = groups(&catalog, KeyspaceId(2))[0];
     for generation in [4, 5] {
-        let shown = Shown {
+        let point = PromotionPoint {
             generation,
-            ..Shown::default()
+            ..PromotionPoint::default()
         };
-        alter::report(&mut catalog, group, AlterReport::Shown(shown));
+        alter::apply_report(&mut catalog, group, AlterReport::MirrorFrozen(point));
     }
     let promotion = catalog.keyspaces[&OLD].promotion().unwrap();
-    assert_eq!(promotion.shown.as_ref().unwrap().generation, 4);
+    assert_eq!(promotion.point.as_ref().unwrap().generation, 4);
 }
 
 #[test]
-fn the_old_home_stays_on_record_until_its_last_writes_are_handed_over() {
+fn old_home_stays_in_the_catalog_until_its_last_writes_are_handed_over() {
     let mut catalog = catalog(Mode::Snapshot);
     let new = KeyspaceId(2);
     promote(&mut catalog, 2).unwrap();
-    open(&mut catalog, new, 5);
+    open_successor(&mut catalog, new, 5);
     let round = catalog.keyspaces[&OLD].alter.as_ref().unwrap().sealing;
-    alter::give_up_sealing(&mut catalog, OLD, round);
+    alter::abandon_sealing(&mut catalog, OLD, round);
     let alter = catalog.keyspaces[&OLD].alter.clone().unwrap();
     assert_eq!(alter.sealing, round, "it stays sealed for good");
-    let planned = AlterAsk::Change(PolicyChange {
+    let planned = AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(1)),
         ..PolicyChange::default()
     });
-    assert!(ask(&mut catalog, planned.clone()).is_err());
+    assert!(request_alter(&mut catalog, planned.clone()).is_err());
     assert!(
-        ask(&mut catalog, AlterAsk::Cancel).is_err(),
+        request_alter(&mut catalog, AlterRequest::Cancel).is_err(),
         "it has happened"
     );
     hand_over(&mut catalog, OLD, new);
-    let divergence = serving(&catalog).divergence.clone().unwrap();
-    assert_eq!(divergence.returned, Returned::Whole);
+    let divergence = serving_keyspace(&catalog).divergence.clone().unwrap();
+    assert_eq!(divergence.recovery, RecoveryStatus::Complete);
     assert!(
         !catalog.keyspaces[&OLD].groups.is_empty(),
         "what the old home has need not be shipped to its mirror"
     );
     let mut mirrored = catalog.clone();
     let first = groups(&mirrored, new)[0];
-    alter::report(&mut mirrored, first, AlterReport::Mirrored);
+    alter::apply_report(&mut mirrored, first, AlterReport::Mirrored);
     assert!(mirrored.keyspaces[&OLD].groups.is_empty());
-    assert_eq!(serving(&mirrored).before, None);
-    ask(&mut catalog, planned).unwrap();
+    assert_eq!(serving_keyspace(&mirrored).predecessor, None);
+    request_alter(&mut catalog, planned).unwrap();
     assert!(
         catalog.keyspaces[&OLD].groups.is_empty(),
         "nor is it in the way"
@@ -158,122 +160,132 @@ fn the_old_home_stays_on_record_until_its_last_writes_are_handed_over() {
 /// In a planned failover, the old home zone's groups are kept until that zone mirrors the new home.
 /// Reports keep arriving during that time.
 #[test]
-fn a_name_that_has_moved_stays_where_it_is_when_a_report_is_repeated() {
+fn duplicate_report_does_not_transfer_the_name_again() {
     let mut catalog = catalog(Mode::Snapshot);
     let (old, new) = (OLD, KeyspaceId(2));
-    let failover = AlterAsk::Change(PolicyChange {
+    let failover = AlterRequest::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     });
-    ask(&mut catalog, failover).unwrap();
+    request_alter(&mut catalog, failover).unwrap();
     for group in groups(&catalog, new) {
-        alter::report(&mut catalog, group, AlterReport::Filled);
+        alter::apply_report(&mut catalog, group, AlterReport::Filled);
     }
     hand_over(&mut catalog, old, new);
-    assert_eq!(serving(&catalog).id, new);
+    assert_eq!(serving_keyspace(&catalog).id, new);
     hand_over(&mut catalog, old, new);
-    assert_eq!(serving(&catalog).id, new);
+    assert_eq!(serving_keyspace(&catalog).id, new);
     assert!(!catalog.keyspaces[&old].groups.is_empty());
 }
 
 #[test]
-fn a_second_home_may_be_lost_before_the_first_is_back() {
+fn second_home_can_be_lost_before_the_first_returns() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
-    open(&mut catalog, KeyspaceId(2), 5);
+    open_successor(&mut catalog, KeyspaceId(2), 5);
     promote(&mut catalog, 3).unwrap();
-    open(&mut catalog, KeyspaceId(3), 2);
-    assert_eq!(serving(&catalog).policy.home, Some(ZoneId(3)));
+    open_successor(&mut catalog, KeyspaceId(3), 2);
+    assert_eq!(serving_keyspace(&catalog).policy.home, Some(ZoneId(3)));
     hand_over(&mut catalog, OLD, KeyspaceId(2));
-    assert_eq!(catalog.keyspaces[&KeyspaceId(2)].before, None);
+    assert_eq!(catalog.keyspaces[&KeyspaceId(2)].predecessor, None);
     assert!(catalog.keyspaces[&KeyspaceId(2)].is_deposed());
     hand_over(&mut catalog, KeyspaceId(2), KeyspaceId(3));
     let first = groups(&catalog, KeyspaceId(3))[0];
-    alter::report(&mut catalog, first, AlterReport::Mirrored);
-    let last = serving(&catalog);
-    assert_eq!(last.before, None);
-    assert_eq!(last.divergence.as_ref().unwrap().returned, Returned::Whole);
+    alter::apply_report(&mut catalog, first, AlterReport::Mirrored);
+    let last = serving_keyspace(&catalog);
+    assert_eq!(last.predecessor, None);
+    assert_eq!(
+        last.divergence.as_ref().unwrap().recovery,
+        RecoveryStatus::Complete
+    );
 }
 
 /// The first home zone has returned and handed over all writes, but does not mirror the second home
 /// yet. When the second home is also lost, no zone will ever mirror it, so the first home's groups
 /// are dropped.
 #[test]
-fn a_home_that_waits_to_mirror_one_that_is_lost_goes() {
+fn old_home_waiting_to_mirror_a_lost_home_is_dropped() {
     let mut catalog = catalog(Mode::Snapshot);
     let (second, third) = (KeyspaceId(2), KeyspaceId(3));
     promote(&mut catalog, 2).unwrap();
-    open(&mut catalog, second, 5);
+    open_successor(&mut catalog, second, 5);
     promote(&mut catalog, 3).unwrap();
     hand_over(&mut catalog, OLD, second);
     assert!(!groups(&catalog, OLD).is_empty());
-    open(&mut catalog, third, 2);
+    open_successor(&mut catalog, third, 2);
     assert!(!catalog.keyspaces.contains_key(&OLD));
-    assert_eq!(catalog.keyspaces[&second].before, None);
+    assert_eq!(catalog.keyspaces[&second].predecessor, None);
     assert!(catalog.keyspaces[&second].is_deposed());
 }
 
 #[test]
-fn a_mirror_that_shows_nothing_is_not_promoted() {
+fn mirror_without_a_visible_generation_is_not_promoted() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
     let group = groups(&catalog, KeyspaceId(2))[0];
-    alter::report(&mut catalog, group, AlterReport::NothingShown);
-    assert!(serving(&catalog).id == OLD && serving(&catalog).alter.is_none());
+    alter::apply_report(&mut catalog, group, AlterReport::MirrorEmpty);
+    assert!(serving_keyspace(&catalog).id == OLD && serving_keyspace(&catalog).alter.is_none());
     assert!(!catalog.keyspaces.contains_key(&KeyspaceId(2)));
     promote(&mut catalog, 3).unwrap();
     let group = groups(
         &catalog,
-        serving(&catalog).alter.as_ref().unwrap().successor,
+        serving_keyspace(&catalog).alter.as_ref().unwrap().successor,
     )[0];
-    alter::report(&mut catalog, group, AlterReport::Shown(Shown::default()));
-    alter::report(&mut catalog, group, AlterReport::NothingShown);
-    assert!(serving(&catalog).promotion().is_some(), "it stands already");
+    alter::apply_report(
+        &mut catalog,
+        group,
+        AlterReport::MirrorFrozen(PromotionPoint::default()),
+    );
+    alter::apply_report(&mut catalog, group, AlterReport::MirrorEmpty);
+    assert!(
+        serving_keyspace(&catalog).promotion().is_some(),
+        "it stands already"
+    );
 }
 
 #[test]
-fn what_does_not_come_back_can_be_given_up() {
+fn recovery_from_a_home_that_never_returns_can_be_abandoned() {
     let mut catalog = catalog(Mode::Snapshot);
-    assert!(ask(&mut catalog, AlterAsk::GiveUpReturn).is_err());
+    assert!(request_alter(&mut catalog, AlterRequest::AbandonRecovery).is_err());
     promote(&mut catalog, 2).unwrap();
-    open(&mut catalog, KeyspaceId(2), 5);
+    open_successor(&mut catalog, KeyspaceId(2), 5);
     promote(&mut catalog, 3).unwrap();
-    open(&mut catalog, KeyspaceId(3), 2);
-    ask(&mut catalog, AlterAsk::GiveUpReturn).unwrap();
+    open_successor(&mut catalog, KeyspaceId(3), 2);
+    request_alter(&mut catalog, AlterRequest::AbandonRecovery).unwrap();
     let old = |id: KeyspaceId| catalog.keyspaces[&id].groups.len();
     assert_eq!((old(OLD), old(KeyspaceId(2))), (0, 0));
-    let divergence = serving(&catalog).divergence.clone().unwrap();
-    assert_eq!(divergence.returned, Returned::GivenUp);
+    let divergence = serving_keyspace(&catalog).divergence.clone().unwrap();
+    assert_eq!(divergence.recovery, RecoveryStatus::Abandoned);
 }
 
 #[test]
-fn a_promotion_is_cancelled_until_the_name_has_moved() {
+fn promotion_can_be_cancelled_until_the_name_is_transferred() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
     assert!(promote(&mut catalog, 3).is_err(), "one at a time");
-    let again = promote(&mut catalog, 2).unwrap();
-    assert_eq!(again, alter::altered(OLD, Some(KeyspaceId(2))));
-    ask(&mut catalog, AlterAsk::Cancel).unwrap();
+    let retried = promote(&mut catalog, 2).unwrap();
+    assert_eq!(retried, alter::altered_response(OLD, Some(KeyspaceId(2))));
+    request_alter(&mut catalog, AlterRequest::Cancel).unwrap();
     assert_eq!(catalog.keyspaces.len(), 1);
     promote(&mut catalog, 3).unwrap();
 }
 
 #[test]
-fn what_is_no_mirror_is_not_promoted_and_none_without_force() {
+fn promotion_requires_a_mirror_and_force() {
     let mut snapshot = catalog(Mode::Snapshot);
     assert!(promote(&mut snapshot, 1).is_err(), "home already");
     assert!(promote(&mut snapshot, 9).is_err(), "no such mirror");
     let (zone, force) = (ZoneId(2), false);
-    assert!(ask(&mut snapshot, AlterAsk::Promote { zone, force }).is_err());
+    assert!(request_alter(&mut snapshot, AlterRequest::Promote { zone, force }).is_err());
     assert!(promote(&mut catalog(Mode::Async), 2).is_err());
     assert!(promote(&mut catalog(Mode::Sync), 2).is_err());
 }
 
 #[test]
-fn deleting_a_keyspace_deletes_what_it_came_from() {
+fn deleting_a_keyspace_deletes_its_predecessors() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
-    open(&mut catalog, KeyspaceId(2), 5);
+    open_successor(&mut catalog, KeyspaceId(2), 5);
     let name = "default".to_owned();
     super::super::apply::apply(
         &mut catalog,

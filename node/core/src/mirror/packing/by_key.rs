@@ -5,14 +5,14 @@ use ::bytes::Bytes;
 use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag};
 
 use super::bytes::{Reader, put_len, put_varint};
-use super::plain::Plain;
-use super::{Incarnations, Packed};
-use crate::limits::NAME_SIZE_BYTES_MAX;
+use super::plain::SimpleRecord;
+use super::{IncarnationTable, PageRecord};
+use crate::limits::SUBKEY_SIZE_BYTES_MAX;
 use crate::store::record::{Header, RecordError};
 
 /// The bits of a record's first byte that contain the length of the prefix shared with the previous
 /// key. The other two bits indicate that a new shape or new lengths follow.
-const SHARED: u8 = 0x3f;
+const PREFIX_LEN_MASK: u8 = 0x3f;
 const NEW_SHAPE: u8 = 0x40;
 const NEW_LENGTHS: u8 = 0x80;
 
@@ -20,16 +20,16 @@ const NEW_LENGTHS: u8 = 0x80;
 mod shape {
     pub(super) const TOMBSTONE: u8 = 1 << 0;
     pub(super) const EXPIRES: u8 = 1 << 1;
-    pub(super) const OPERATION: u8 = 1 << 2;
+    pub(super) const OP_ID: u8 = 1 << 2;
     pub(super) const TRANSACTION: u8 = 1 << 3;
     /// The version's write time differs from the time of the log entry that last changed the
     /// record.
     pub(super) const OTHER_TIME: u8 = 1 << 4;
     /// The key's context contains other incarnations than the dot's.
-    pub(super) const OTHERS: u8 = 1 << 5;
+    pub(super) const CONTEXT: u8 = 1 << 5;
     /// The dot's incarnation is not the first one in the page's table.
     pub(super) const OTHER_INCARNATION: u8 = 1 << 6;
-    pub(super) const WHOLE: u8 = 1 << 7;
+    pub(super) const VERBATIM: u8 = 1 << 7;
 }
 
 /// Encodes the section of a page that is sorted by key. The fields describe the previous record.
@@ -45,19 +45,21 @@ impl KeyWriter {
     pub(super) fn write(
         &mut self,
         key: &[u8],
-        packed: &Packed,
-        incarnations: &Incarnations,
+        entry: &PageRecord,
+        incarnations: &IncarnationTable,
         out: &mut Vec<u8>,
     ) {
         let same = self.key.iter().zip(key).take_while(|(a, b)| a == b);
         let shared = same.count();
-        let (shape, payload_bytes) = (shape_of(packed, incarnations), packed.payload_bytes());
+        let (shape, payload_bytes) = (shape_of(entry, incarnations), entry.payload_bytes());
         let new_shape = shape != self.shape;
         let new_lengths = (key.len(), payload_bytes) != (self.key.len(), self.payload_bytes);
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
-        let brief = u8::try_from(shared).unwrap_or(SHARED).min(SHARED);
-        out.push(brief | flag(new_shape, NEW_SHAPE) | flag(new_lengths, NEW_LENGTHS));
-        if brief == SHARED {
+        let inline_len = u8::try_from(shared)
+            .unwrap_or(PREFIX_LEN_MASK)
+            .min(PREFIX_LEN_MASK);
+        out.push(inline_len | flag(new_shape, NEW_SHAPE) | flag(new_lengths, NEW_LENGTHS));
+        if inline_len == PREFIX_LEN_MASK {
             put_len(out, shared);
         }
         if new_shape {
@@ -69,9 +71,9 @@ impl KeyWriter {
         }
         let (_, suffix) = key.split_at_checked(shared).unwrap_or((key, &[]));
         out.extend_from_slice(suffix);
-        match packed {
-            Packed::Plain(plain) => put_plain(plain, shape, incarnations, out),
-            Packed::Whole(record) => out.extend_from_slice(record),
+        match entry {
+            PageRecord::Simple(simple) => put_simple(simple, shape, incarnations, out),
+            PageRecord::Verbatim(record) => out.extend_from_slice(record),
         }
         self.key.clear();
         self.key.extend_from_slice(key);
@@ -79,44 +81,52 @@ impl KeyWriter {
     }
 }
 
-fn shape_of(packed: &Packed, incarnations: &Incarnations) -> u8 {
-    let Packed::Plain(plain) = packed else {
-        return shape::WHOLE;
+fn shape_of(entry: &PageRecord, incarnations: &IncarnationTable) -> u8 {
+    let PageRecord::Simple(simple) = entry else {
+        return shape::VERBATIM;
     };
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
-    flag(plain.content.value().is_none(), shape::TOMBSTONE)
-        | flag(plain.expires_at_ms.is_some(), shape::EXPIRES)
-        | flag(plain.op_id.is_some(), shape::OPERATION)
-        | flag(plain.transaction.is_some(), shape::TRANSACTION)
-        | flag(plain.written_at.is_some(), shape::OTHER_TIME)
-        | flag(!plain.others.is_empty(), shape::OTHERS)
+    flag(simple.content.value().is_none(), shape::TOMBSTONE)
+        | flag(simple.expires_at_ms.is_some(), shape::EXPIRES)
+        | flag(simple.op_id.is_some(), shape::OP_ID)
+        | flag(simple.transaction.is_some(), shape::TRANSACTION)
+        | flag(simple.written_at.is_some(), shape::OTHER_TIME)
+        | flag(!simple.other_incarnations.is_empty(), shape::CONTEXT)
         | flag(
-            incarnations.place(plain.dot.incarnation) != 0,
+            incarnations.index_of(simple.dot.incarnation) != 0,
             shape::OTHER_INCARNATION,
         )
 }
 
-fn put_plain(plain: &Plain, shape: u8, incarnations: &Incarnations, out: &mut Vec<u8>) {
-    let place = incarnations.place(plain.dot.incarnation);
+fn put_simple(
+    simple: &SimpleRecord,
+    shape: u8,
+    incarnations: &IncarnationTable,
+    out: &mut Vec<u8>,
+) {
+    let index = incarnations.index_of(simple.dot.incarnation);
     if shape & shape::OTHER_INCARNATION != 0 {
-        put_len(out, place);
+        put_len(out, index);
     }
-    let least = incarnations.0.get(place).map_or(0, |(_, least)| *least);
-    put_varint(out, plain.dot.counter.wrapping_sub(least));
-    if shape & shape::OTHERS != 0 {
-        put_len(out, plain.others.len());
-        for (incarnation, counter) in &plain.others {
-            put_len(out, incarnations.place(*incarnation));
+    let min_counter = incarnations
+        .0
+        .get(index)
+        .map_or(0, |(_, min_counter)| *min_counter);
+    put_varint(out, simple.dot.counter.wrapping_sub(min_counter));
+    if shape & shape::CONTEXT != 0 {
+        put_len(out, simple.other_incarnations.len());
+        for (incarnation, counter) in &simple.other_incarnations {
+            put_len(out, incarnations.index_of(*incarnation));
             put_varint(out, *counter);
         }
     }
-    if let Some(expires_at_ms) = plain.expires_at_ms {
+    if let Some(expires_at_ms) = simple.expires_at_ms {
         put_varint(out, expires_at_ms);
     }
-    if let Some(written_at) = plain.written_at {
+    if let Some(written_at) = simple.written_at {
         out.extend_from_slice(&written_at.0.to_be_bytes());
     }
-    if let Some(value) = plain.content.value() {
+    if let Some(value) = simple.content.value() {
         out.extend_from_slice(value);
     }
 }
@@ -135,11 +145,11 @@ impl KeyReader {
     pub(super) fn read(
         &mut self,
         reader: &mut Reader<'_>,
-        incarnations: &Incarnations,
-    ) -> Result<(Bytes, Packed), RecordError> {
+        incarnations: &IncarnationTable,
+    ) -> Result<(Bytes, PageRecord), RecordError> {
         let head = reader.byte()?;
-        let mut shared = usize::from(head & SHARED);
-        if head & SHARED == SHARED {
+        let mut shared = usize::from(head & PREFIX_LEN_MASK);
+        if head & PREFIX_LEN_MASK == PREFIX_LEN_MASK {
             shared = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
         }
         if head & NEW_SHAPE != 0 {
@@ -150,36 +160,36 @@ impl KeyReader {
             key_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
             self.payload_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
         }
-        if shared > self.key.len().min(key_bytes) || key_bytes > NAME_SIZE_BYTES_MAX {
+        if shared > self.key.len().min(key_bytes) || key_bytes > SUBKEY_SIZE_BYTES_MAX {
             return Err(RecordError::body("invalid key length"));
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(reader.take(key_bytes - shared)?);
-        let packed = if self.shape == shape::WHOLE {
-            Packed::Whole(Bytes::copy_from_slice(reader.take(self.payload_bytes)?))
+        let entry = if self.shape == shape::VERBATIM {
+            PageRecord::Verbatim(Bytes::copy_from_slice(reader.take(self.payload_bytes)?))
         } else {
-            Packed::Plain(Box::new(self.read_plain(reader, incarnations)?))
+            PageRecord::Simple(Box::new(self.read_simple(reader, incarnations)?))
         };
-        Ok((Bytes::copy_from_slice(&self.key), packed))
+        Ok((Bytes::copy_from_slice(&self.key), entry))
     }
 
-    fn read_plain(
+    fn read_simple(
         &self,
         reader: &mut Reader<'_>,
-        incarnations: &Incarnations,
-    ) -> Result<Plain, RecordError> {
+        incarnations: &IncarnationTable,
+    ) -> Result<SimpleRecord, RecordError> {
         let has = |bit: u8| self.shape & bit != 0;
-        if has(shape::WHOLE) || (has(shape::TOMBSTONE) && self.payload_bytes != 0) {
+        if has(shape::VERBATIM) || (has(shape::TOMBSTONE) && self.payload_bytes != 0) {
             return Err(RecordError::body("invalid record flags"));
         }
-        let place = if has(shape::OTHER_INCARNATION) {
-            reader.len()?
+        let index = if has(shape::OTHER_INCARNATION) {
+            reader.length()?
         } else {
             0
         };
-        let dot = read_dot(reader, incarnations.at(place)?)?;
-        let others = if has(shape::OTHERS) {
-            read_others(reader, incarnations, dot.incarnation)?
+        let dot = read_dot(reader, incarnations.entry_at(index)?)?;
+        let others = if has(shape::CONTEXT) {
+            read_context(reader, incarnations, dot.incarnation)?
         } else {
             Vec::new()
         };
@@ -188,13 +198,13 @@ impl KeyReader {
         let written_at = has(shape::OTHER_TIME)
             .then(|| reader.array().map(u64::from_be_bytes))
             .transpose()?;
-        Ok(Plain {
+        Ok(SimpleRecord {
             header: Header::default(),
             dot,
-            others,
+            other_incarnations: others,
             written_at: written_at.map(Hlc),
             expires_at_ms,
-            op_id: has(shape::OPERATION).then_some(OpId { stamp_ms: 0, id: 0 }),
+            op_id: has(shape::OP_ID).then_some(OpId { stamp_ms: 0, id: 0 }),
             transaction: has(shape::TRANSACTION).then_some(TransactionTag { id: 0, parts: 0 }),
             content: if has(shape::TOMBSTONE) {
                 Content::Tombstone
@@ -205,25 +215,28 @@ impl KeyReader {
     }
 }
 
-fn read_dot(reader: &mut Reader<'_>, (of, least): (Incarnation, u64)) -> Result<Dot, RecordError> {
-    let counter = least.wrapping_add(reader.varint()?);
+fn read_dot(
+    reader: &mut Reader<'_>,
+    (incarnation, min_counter): (Incarnation, u64),
+) -> Result<Dot, RecordError> {
+    let counter = min_counter.wrapping_add(reader.varint()?);
     if counter == 0 {
         return Err(RecordError::body(
             "a write id has the invalid sequence number 0",
         ));
     }
-    Ok(Dot::new(of, counter))
+    Ok(Dot::new(incarnation, counter))
 }
 
-fn read_others(
+fn read_context(
     reader: &mut Reader<'_>,
-    incarnations: &Incarnations,
+    incarnations: &IncarnationTable,
     own: Incarnation,
 ) -> Result<Vec<(Incarnation, u64)>, RecordError> {
     let mut others = Vec::new();
-    for _ in 0..reader.len()? {
-        let place = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
-        let (incarnation, _) = incarnations.at(place)?;
+    for _ in 0..reader.length()? {
+        let index = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+        let (incarnation, _) = incarnations.entry_at(index)?;
         let counter = reader.varint()?;
         if counter == 0 || incarnation == own {
             return Err(RecordError::body(

@@ -6,14 +6,14 @@ use crate::store::record::RecordError;
 /// Appends `value` as a LEB128 varint, seven bits per byte.
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
-        out.push(low(value) | 0x80);
+        out.push(low_byte(value) | 0x80);
         value >>= 7;
     }
-    out.push(low(value));
+    out.push(low_byte(value));
 }
 
 /// Returns the lowest eight bits of `value`.
-pub(super) fn low(value: u64) -> u8 {
+pub(super) fn low_byte(value: u64) -> u8 {
     let [.., low] = value.to_be_bytes();
     low
 }
@@ -25,9 +25,9 @@ pub(super) fn put_len(out: &mut Vec<u8>, len: usize) {
 
 /// Appends the difference from `previous` to `value`. A small difference in either direction takes
 /// few bytes.
-pub(super) fn put_step(out: &mut Vec<u8>, before: u64, value: u64) {
-    let step = value.wrapping_sub(before).cast_signed();
-    put_varint(out, ((step << 1) ^ (step >> 63)).cast_unsigned());
+pub(super) fn put_delta(out: &mut Vec<u8>, previous: u64, value: u64) {
+    let delta = value.wrapping_sub(previous).cast_signed();
+    put_varint(out, ((delta << 1) ^ (delta >> 63)).cast_unsigned());
 }
 
 /// A bounds-checked reader for the encodings of this module.
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn left(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -83,17 +83,17 @@ impl<'a> Reader<'a> {
         Err(RecordError::body("an integer exceeds 64 bits"))
     }
 
-    pub(super) fn step(&mut self, before: u64) -> Result<u64, RecordError> {
-        let coded = self.varint()?;
-        let step = (coded >> 1) ^ (coded & 1).wrapping_neg();
-        Ok(before.wrapping_add(step))
+    pub(super) fn delta(&mut self, previous: u64) -> Result<u64, RecordError> {
+        let zigzag = self.varint()?;
+        let delta = (zigzag >> 1) ^ (zigzag & 1).wrapping_neg();
+        Ok(previous.wrapping_add(delta))
     }
 
     /// Reads the number of following bytes, or of following items that take at least one byte each.
     /// Fails if it exceeds the remaining input.
-    pub(super) fn len(&mut self) -> Result<usize, RecordError> {
+    pub(super) fn length(&mut self) -> Result<usize, RecordError> {
         let len = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
-        if len > self.left() {
+        if len > self.remaining() {
             return Err(RecordError::Truncated { len: self.len });
         }
         Ok(len)
@@ -107,21 +107,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_and_steps_read_back(before: u64, value: u64) {
+        fn varints_and_deltas_round_trip(before: u64, value: u64) {
             let mut out = Vec::new();
             put_varint(&mut out, value);
-            put_step(&mut out, before, value);
+            put_delta(&mut out, before, value);
             let mut reader = Reader::new(&out);
             prop_assert_eq!(reader.varint(), Ok(value));
-            prop_assert_eq!(reader.step(before), Ok(value));
-            prop_assert_eq!(reader.left(), 0);
+            prop_assert_eq!(reader.delta(before), Ok(value));
+            prop_assert_eq!(reader.remaining(), 0);
         }
     }
 
     #[test]
-    fn a_length_beyond_what_is_there_is_refused() {
-        assert_eq!(Reader::new(&[2, 0, 0]).len(), Ok(2));
-        assert!(Reader::new(&[3, 0, 0]).len().is_err());
+    fn length_beyond_the_input_is_rejected() {
+        assert_eq!(Reader::new(&[2, 0, 0]).length(), Ok(2));
+        assert!(Reader::new(&[3, 0, 0]).length().is_err());
         assert!(Reader::new(&[0xff; 12]).varint().is_err());
     }
 }

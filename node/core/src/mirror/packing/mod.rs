@@ -38,7 +38,7 @@ use crate::store::record::RecordError;
 use by_dot::{DotReader, DotWriter};
 use by_key::{KeyReader, KeyWriter};
 use bytes::{Reader, put_len, put_varint};
-use plain::Plain;
+use plain::SimpleRecord;
 
 const FORMAT: u8 = 1;
 
@@ -47,122 +47,126 @@ pub(super) type Records = Vec<(Bytes, Bytes)>;
 
 /// A record as it is represented in a page: either split into fields, or as its stored bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Packed {
-    Plain(Box<Plain>),
-    Whole(Bytes),
+enum PageRecord {
+    Simple(Box<SimpleRecord>),
+    Verbatim(Bytes),
 }
 
 /// The incarnations that occur in a page, most used first, each with the minimum counter of its
 /// dots.
 #[derive(Debug, Default)]
-struct Incarnations(Vec<(Incarnation, u64)>);
+struct IncarnationTable(Vec<(Incarnation, u64)>);
 
-impl Incarnations {
-    fn of<'p>(plain: impl Iterator<Item = &'p Plain>) -> Self {
+impl IncarnationTable {
+    fn from_records<'p>(simple: impl Iterator<Item = &'p SimpleRecord>) -> Self {
         let mut uses: BTreeMap<Incarnation, (usize, u64)> = BTreeMap::new();
-        for record in plain {
-            let of_dot = uses.entry(record.dot.incarnation).or_insert((0, u64::MAX));
-            *of_dot = (of_dot.0 + 1, of_dot.1.min(record.dot.counter));
-            for (other, _) in &record.others {
+        for record in simple {
+            let usage = uses.entry(record.dot.incarnation).or_insert((0, u64::MAX));
+            *usage = (usage.0 + 1, usage.1.min(record.dot.counter));
+            for (other, _) in &record.other_incarnations {
                 uses.entry(*other).or_insert((0, u64::MAX));
             }
         }
         let mut uses: Vec<_> = uses.into_iter().collect();
         uses.sort_by_key(|(incarnation, (count, _))| (Reverse(*count), *incarnation));
-        let least = |counter: u64| if counter == u64::MAX { 0 } else { counter };
+        let min_counter = |counter: u64| if counter == u64::MAX { 0 } else { counter };
         Self(
             uses.into_iter()
-                .map(|(incarnation, (_, counter))| (incarnation, least(counter)))
+                .map(|(incarnation, (_, counter))| (incarnation, min_counter(counter)))
                 .collect(),
         )
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         put_len(out, self.0.len());
-        for (incarnation, least) in &self.0 {
+        for (incarnation, min_counter) in &self.0 {
             out.extend_from_slice(&incarnation.raw().to_be_bytes());
-            put_varint(out, *least);
+            put_varint(out, *min_counter);
         }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let mut found = Vec::new();
-        for _ in 0..reader.len()? {
+        for _ in 0..reader.length()? {
             let incarnation = Incarnation::from_raw(u64::from_be_bytes(reader.array()?));
             found.push((incarnation, reader.varint()?));
         }
         Ok(Self(found))
     }
 
-    fn place(&self, incarnation: Incarnation) -> usize {
-        let known = self.0.iter().position(|(of, _)| *of == incarnation);
+    fn index_of(&self, incarnation: Incarnation) -> usize {
+        let known = self
+            .0
+            .iter()
+            .position(|(candidate, _)| *candidate == incarnation);
         known.unwrap_or(self.0.len())
     }
 
-    fn at(&self, place: usize) -> Result<(Incarnation, u64), RecordError> {
+    fn entry_at(&self, index: usize) -> Result<(Incarnation, u64), RecordError> {
         let unknown = || {
             RecordError::body(
                 "invalid batch of mirror data: a record refers to a writer id that the batch does not define",
             )
         };
-        self.0.get(place).copied().ok_or_else(unknown)
+        self.0.get(index).copied().ok_or_else(unknown)
     }
 }
 
 /// Returns the indexes of the simple records, sorted by dot.
-fn by_dot(records: &[(Bytes, Packed)], incarnations: &Incarnations) -> Vec<usize> {
-    let plain = records
+fn indexes_by_dot(records: &[(Bytes, PageRecord)], incarnations: &IncarnationTable) -> Vec<usize> {
+    let simple = records
         .iter()
         .enumerate()
-        .filter_map(|(place, (_, packed))| match packed {
-            Packed::Plain(plain) => Some((place, plain)),
-            Packed::Whole(_) => None,
+        .filter_map(|(index, (_, entry))| match entry {
+            PageRecord::Simple(simple) => Some((index, simple)),
+            PageRecord::Verbatim(_) => None,
         });
-    let mut order: Vec<(usize, u64, usize)> = plain
-        .map(|(place, plain)| {
-            let dot = plain.dot;
-            (incarnations.place(dot.incarnation), dot.counter, place)
+    let mut order: Vec<(usize, u64, usize)> = simple
+        .map(|(index, simple)| {
+            let dot = simple.dot;
+            (incarnations.index_of(dot.incarnation), dot.counter, index)
         })
         .collect();
     order.sort_unstable();
-    order.into_iter().map(|(_, _, place)| place).collect()
+    order.into_iter().map(|(_, _, index)| index).collect()
 }
 
 /// Encodes `records`, which must be sorted by key, as a page.
-pub(super) fn pack(records: &[(Bytes, Bytes)]) -> Bytes {
-    let records: Vec<(Bytes, Packed)> = records
+pub(super) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
+    let records: Vec<(Bytes, PageRecord)> = records
         .iter()
         .map(|(key, record)| {
-            let plain = Plain::of(record).map(Box::new);
-            let packed = plain.map_or_else(|| Packed::Whole(record.clone()), Packed::Plain);
-            (key.clone(), packed)
+            let simple = SimpleRecord::parse(record).map(Box::new);
+            let entry =
+                simple.map_or_else(|| PageRecord::Verbatim(record.clone()), PageRecord::Simple);
+            (key.clone(), entry)
         })
         .collect();
-    let plain = || {
-        records.iter().filter_map(|(_, packed)| match packed {
-            Packed::Plain(plain) => Some(&**plain),
-            Packed::Whole(_) => None,
+    let simple = || {
+        records.iter().filter_map(|(_, entry)| match entry {
+            PageRecord::Simple(simple) => Some(&**simple),
+            PageRecord::Verbatim(_) => None,
         })
     };
-    let incarnations = Incarnations::of(plain());
+    let incarnations = IncarnationTable::from_records(simple());
     let mut out = vec![FORMAT];
     put_len(&mut out, records.len());
     incarnations.write(&mut out);
-    let mut log = DotWriter::begin(plain(), &mut out);
+    let mut dots = DotWriter::begin(simple(), &mut out);
     let mut keys = KeyWriter::default();
-    for (key, packed) in &records {
-        keys.write(key, packed, &incarnations, &mut out);
+    for (key, entry) in &records {
+        keys.write(key, entry, &incarnations, &mut out);
     }
-    for place in by_dot(&records, &incarnations) {
-        if let Some((_, Packed::Plain(plain))) = records.get(place) {
-            log.write(plain, &mut out);
+    for index in indexes_by_dot(&records, &incarnations) {
+        if let Some((_, PageRecord::Simple(simple))) = records.get(index) {
+            dots.write(simple, &mut out);
         }
     }
     Bytes::from(out)
 }
 
 /// Decodes a page that `encode_page` produced.
-pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
+pub(super) fn decode_page(bytes: &[u8]) -> Result<Records, RecordError> {
     let mut reader = Reader::new(bytes);
     let found = reader.byte()?;
     if found != FORMAT {
@@ -177,8 +181,8 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
             "too many records in one batch of mirror data: {count}"
         )));
     }
-    let incarnations = Incarnations::read(&mut reader)?;
-    let mut log = DotReader::begin(&mut reader)?;
+    let incarnations = IncarnationTable::read(&mut reader)?;
+    let mut dots = DotReader::begin(&mut reader)?;
     let mut keys = KeyReader::default();
     let (mut records, mut size) = (Vec::new(), 0_usize);
     for _ in 0..count {
@@ -187,41 +191,41 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
                 "a batch of mirror data exceeds the size limit",
             ));
         }
-        let (key, packed) = keys.read(&mut reader, &incarnations)?;
+        let (key, entry) = keys.read(&mut reader, &incarnations)?;
         size = size
             .saturating_add(key.len())
-            .saturating_add(packed.payload_bytes());
-        records.push((key, packed));
+            .saturating_add(entry.payload_bytes());
+        records.push((key, entry));
     }
-    for place in by_dot(&records, &incarnations) {
-        if let Some((_, Packed::Plain(plain))) = records.get_mut(place) {
-            log.read(plain, &mut reader)?;
+    for index in indexes_by_dot(&records, &incarnations) {
+        if let Some((_, PageRecord::Simple(simple))) = records.get_mut(index) {
+            dots.read(simple, &mut reader)?;
         }
     }
-    if reader.left() > 0 {
+    if reader.remaining() > 0 {
         return Err(RecordError::body(format!(
             "{} unexpected trailing bytes",
-            reader.left()
+            reader.remaining()
         )));
     }
     Ok(records
         .into_iter()
-        .map(|(key, packed)| (key, packed.record()))
+        .map(|(key, entry)| (key, entry.into_bytes()))
         .collect())
 }
 
-impl Packed {
+impl PageRecord {
     fn payload_bytes(&self) -> usize {
         match self {
-            Self::Plain(plain) => plain.content.value().map_or(0, Bytes::len),
-            Self::Whole(record) => record.len(),
+            Self::Simple(simple) => simple.content.value().map_or(0, Bytes::len),
+            Self::Verbatim(record) => record.len(),
         }
     }
 
-    fn record(self) -> Bytes {
+    fn into_bytes(self) -> Bytes {
         match self {
-            Self::Plain(plain) => plain.record(),
-            Self::Whole(record) => record,
+            Self::Simple(simple) => simple.to_bytes(),
+            Self::Verbatim(record) => record,
         }
     }
 }

@@ -17,11 +17,11 @@ use crate::store::record::Header;
 
 /// The fields of a record that has exactly one sibling and a context without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Plain {
+pub(super) struct SimpleRecord {
     pub(super) header: Header,
     pub(super) dot: Dot,
     /// The context's entries for incarnations other than the dot's, in ascending order.
-    pub(super) others: Vec<(Incarnation, u64)>,
+    pub(super) other_incarnations: Vec<(Incarnation, u64)>,
     /// The version's write time, if it differs from the time of the log entry that last changed the
     /// record.
     pub(super) written_at: Option<Hlc>,
@@ -31,9 +31,9 @@ pub(super) struct Plain {
     pub(super) content: Content,
 }
 
-impl Plain {
+impl SimpleRecord {
     /// Splits a stored record into fields. Returns `None` if the record is not simple.
-    pub(super) fn of(record: &Bytes) -> Option<Self> {
+    pub(super) fn parse(record: &Bytes) -> Option<Self> {
         let (header, set) = VersionKey::decode_record(&[], record).ok()?;
         let [sibling] = set.siblings() else {
             return None;
@@ -46,11 +46,13 @@ impl Plain {
         if !context.dots().is_empty() || seen.get(dot.incarnation) != dot.counter {
             return None;
         }
-        let others = seen.iter().filter(|(of, _)| *of != dot.incarnation);
-        let plain = Self {
+        let others = seen
+            .iter()
+            .filter(|(incarnation, _)| *incarnation != dot.incarnation);
+        let simple = Self {
             header,
             dot,
-            others: others.collect(),
+            other_incarnations: others.collect(),
             written_at: Some(sibling.written_at).filter(|at| *at != header.hlc),
             expires_at_ms: sibling.expires_at_ms,
             op_id: sibling.op_id,
@@ -59,16 +61,16 @@ impl Plain {
         };
         // Each record has exactly one encoding. If that ever changes, a record that does not
         // round-trip is sent verbatim.
-        (plain.record() == *record).then_some(plain)
+        (simple.to_bytes() == *record).then_some(simple)
     }
 
     /// Encodes the fields as a stored record.
     ///
     /// The dot's counter must not be 0, and `other_incarnations` must contain neither the dot's
     /// incarnation nor a zero counter. The page decoder checks these conditions.
-    pub(super) fn record(&self) -> Bytes {
+    pub(super) fn to_bytes(&self) -> Bytes {
         let mut others = VersionVector::new();
-        for (incarnation, counter) in &self.others {
+        for (incarnation, counter) in &self.other_incarnations {
             others.advance(*incarnation, *counter);
         }
         let mut seen = VersionVector::new();

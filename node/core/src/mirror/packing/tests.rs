@@ -8,7 +8,7 @@ use meridian_causal::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::mirror::PAGE_BYTES;
+use crate::api::mirror::PAGE_OVERHEAD_BYTES;
 use crate::store::keys::VersionKey;
 use crate::store::record::Header;
 
@@ -43,7 +43,7 @@ fn record(sibling: Sibling, others: &[(Incarnation, u64)]) -> Bytes {
     VersionKey::encode_record(header, &set)
 }
 
-fn conflict() -> Bytes {
+fn conflict_record() -> Bytes {
     let mut set = SiblingSet::new();
     for counter in [3, 9] {
         set.apply(
@@ -56,9 +56,9 @@ fn conflict() -> Bytes {
     VersionKey::encode_record(Header::default(), &set)
 }
 
-fn check(records: &[(Bytes, Bytes)]) {
-    let packed = pack(records);
-    assert_eq!(unpack(&packed).as_deref(), Ok(records));
+fn assert_round_trip(records: &[(Bytes, Bytes)]) {
+    let encoded = encode_page(records);
+    assert_eq!(decode_page(&encoded).as_deref(), Ok(records));
 }
 
 fn any_sibling() -> impl Strategy<Value = Sibling> {
@@ -79,9 +79,16 @@ fn any_sibling() -> impl Strategy<Value = Sibling> {
         prop::option::of(any::<u64>()),
     )
         .prop_map(
-            |((of, counter), (time, near, far), op_id, transaction, value, expires_at_ms)| {
+            |(
+                (incarnation_id, counter),
+                (time, near, far),
+                op_id,
+                transaction,
+                value,
+                expires_at_ms,
+            )| {
                 Sibling {
-                    dot: Dot::new(incarnation(of), counter),
+                    dot: Dot::new(incarnation(incarnation_id), counter),
                     content: value.map_or(Content::Tombstone, |value| Content::Value(value.into())),
                     written_at: Hlc(if near { time } else { far }),
                     expires_at_ms,
@@ -123,73 +130,73 @@ fn any_records() -> impl Strategy<Value = Vec<(Bytes, Bytes)>> {
 
 proptest! {
     #[test]
-    fn any_records_are_unpacked_as_they_were_packed(records in any_records()) {
-        let packed = pack(&records);
-        prop_assert_eq!(unpack(&packed), Ok(records));
+    fn arbitrary_records_round_trip(records in any_records()) {
+        let packed = encode_page(&records);
+        prop_assert_eq!(decode_page(&packed), Ok(records));
     }
 
     #[test]
-    fn a_page_cut_short_is_refused(records in any_records()) {
-        let packed = pack(&records);
+    fn truncated_page_is_rejected(records in any_records()) {
+        let packed = encode_page(&records);
         for end in 0..packed.len() {
-            prop_assert!(unpack(&packed[..end]).is_err());
+            prop_assert!(decode_page(&packed[..end]).is_err());
         }
     }
 
     #[test]
-    fn a_damaged_page_never_panics(records in any_records(), at: prop::sample::Index, byte: u8) {
-        let mut packed = pack(&records).to_vec();
+    fn corrupt_page_never_panics(records in any_records(), at: prop::sample::Index, byte: u8) {
+        let mut packed = encode_page(&records).to_vec();
         let at = at.index(packed.len());
         packed[at] = byte;
-        let _refused_or_other_records = unpack(&packed).is_ok();
+        let _refused_or_other_records = decode_page(&packed).is_ok();
     }
 
     #[test]
-    fn foreign_bytes_never_panic(mut bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(mut bytes: Vec<u8>) {
         bytes.insert(0, FORMAT);
-        let _refused_or_records = unpack(&bytes).is_ok();
+        let _refused_or_records = decode_page(&bytes).is_ok();
     }
 }
 
 #[test]
-fn records_of_every_kind_travel_together() {
+fn page_with_every_kind_of_record_round_trips() {
     let mut expired = sibling(4, b"");
     expired.content = Content::Tombstone;
     expired.expires_at_ms = Some(1_800_000_000_000);
-    let mut of_transaction = sibling(6, b"t");
-    of_transaction.transaction = Some(TransactionTag { id: 5, parts: 2 });
+    let mut in_transaction = sibling(6, b"t");
+    in_transaction.transaction = Some(TransactionTag { id: 5, parts: 2 });
     let seen_before = [(incarnation(0), 3), (incarnation(9), 8)];
     let records = [
         ("a", record(sibling(5, b"one"), &[])),
         ("ab", record(expired, &[])),
-        ("b", conflict()),
+        ("b", conflict_record()),
         (
             "b\0",
             VersionKey::encode_record(Header::default(), &SiblingSet::new()),
         ),
-        ("c", record(of_transaction, &seen_before)),
+        ("c", record(in_transaction, &seen_before)),
     ];
-    check(&records.map(|(key, record)| (Bytes::from_static(key.as_bytes()), record)));
-    check(&[]);
+    assert_round_trip(&records.map(|(key, record)| (Bytes::from_static(key.as_bytes()), record)));
+    assert_round_trip(&[]);
 }
 
 #[test]
-fn a_conflict_travels_as_the_bytes_it_is_and_one_version_does_not() {
-    assert!(Plain::of(&conflict()).is_none());
-    assert!(Plain::of(&record(sibling(5, b"one"), &[])).is_some());
+fn single_version_is_a_simple_record_and_conflict_is_not() {
+    assert!(SimpleRecord::parse(&conflict_record()).is_none());
+    assert!(SimpleRecord::parse(&record(sibling(5, b"one"), &[])).is_some());
 }
 
 #[test]
-fn a_page_of_another_format_or_with_bytes_behind_it_is_refused() {
-    let good = pack(&[(Bytes::from_static(b"k"), record(sibling(1, b"v"), &[]))]);
-    assert!(unpack(&good).is_ok());
-    assert!(unpack(&[good.as_ref(), &[0]].concat()).is_err());
-    assert!(unpack(&[&[FORMAT + 1], &good[1..]].concat()).is_err());
-    assert!(unpack(&[]).is_err());
+fn page_with_unknown_format_or_trailing_bytes_is_rejected() {
+    let good = encode_page(&[(Bytes::from_static(b"k"), record(sibling(1, b"v"), &[]))]);
+    assert!(decode_page(&good).is_ok());
+    assert!(decode_page(&[good.as_ref(), &[0]].concat()).is_err());
+    assert!(decode_page(&[&[FORMAT + 1], &good[1..]].concat()).is_err());
+    assert!(decode_page(&[]).is_err());
 }
 
 #[test]
-fn a_page_whose_keys_would_unpack_to_more_than_a_page_is_refused() {
+fn page_whose_decoded_keys_exceed_the_size_limit_is_rejected() {
     let mut key = vec![b'k'; KEY_BYTES];
     let records: Vec<(Bytes, Bytes)> = (0..2_000_u64)
         .map(|number| {
@@ -201,20 +208,20 @@ fn a_page_whose_keys_would_unpack_to_more_than_a_page_is_refused() {
             )
         })
         .collect();
-    let packed = pack(&records);
-    assert!(packed.len() < MIRROR_PAGE_BYTES / 10);
-    assert!(unpack(&packed).is_err());
+    let encoded = encode_page(&records);
+    assert!(encoded.len() < MIRROR_PAGE_BYTES / 10);
+    assert!(decode_page(&encoded).is_err());
     let half = records.len() / 10;
-    assert!(unpack(&pack(&records[..half])).is_ok());
+    assert!(decode_page(&encode_page(&records[..half])).is_ok());
 }
 
 const KEY_BYTES: usize = crate::limits::KEY_SIZE_BYTES_MAX;
 
 /// The number of keys in the shard whose encoded size is measured.
-const MEASURED: u64 = 6_250;
+const MEASURED_KEYS: u64 = 6_250;
 
 /// Returns `len` pseudo-random bytes that depend only on `seed`.
-fn noise(seed: u64, len: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut out = vec![0; len];
     blake3::Hasher::new()
         .update(&seed.to_be_bytes())
@@ -225,15 +232,15 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 
 /// Returns the encoded size as a percentage of the size of the keys and values. The workload is
 /// sequential puts to random keys by one client.
-fn measured(value_bytes: usize, op_id: impl Fn(u64) -> u128) -> u64 {
-    let mut records: Vec<(Bytes, Bytes)> = (1..=MEASURED)
+fn encoded_size_percent(value_bytes: usize, op_id: impl Fn(u64) -> u128) -> u64 {
+    let mut records: Vec<(Bytes, Bytes)> = (1..=MEASURED_KEYS)
         .map(|counter| {
-            let mut sibling = sibling(counter, &noise(counter, value_bytes));
+            let mut sibling = sibling(counter, &random_bytes(counter, value_bytes));
             let stamp_ms = 1_700_000_000_000 + counter;
             let id = op_id(counter);
             sibling.op_id = Some(OpId { stamp_ms, id });
             (
-                noise(counter, 40)[24..].to_vec().into(),
+                random_bytes(counter, 40)[24..].to_vec().into(),
                 record(sibling, &[]),
             )
         })
@@ -244,31 +251,31 @@ fn measured(value_bytes: usize, op_id: impl Fn(u64) -> u128) -> u64 {
     let shipped: usize = records
         .chunks(page)
         .map(|records| {
-            let packed = pack(records);
-            assert!(unpack(&packed).as_deref() == Ok(records));
-            packed.len() + PAGE_BYTES
+            let encoded = encode_page(records);
+            assert!(decode_page(&encoded).as_deref() == Ok(records));
+            encoded.len() + PAGE_OVERHEAD_BYTES
         })
         .sum();
     u64::try_from(shipped * 100 / changed).unwrap()
 }
 
 #[test]
-fn values_of_16_bytes_ship_within_a_fifth_of_what_changed_where_clients_number_their_operations() {
+fn overhead_is_at_most_20_percent_for_16_byte_values_with_sequential_op_ids() {
     let numbered = |counter: u64| 0xfeed << 100 | u128::from(counter);
     for value_bytes in [16, 64, 100, 256, 1024] {
-        let percent = measured(value_bytes, numbered);
+        let percent = encoded_size_percent(value_bytes, numbered);
         assert!(percent <= 120, "{value_bytes} bytes: {percent} %");
     }
 }
 
 #[test]
-fn values_of_100_bytes_ship_within_a_fifth_of_what_changed_whatever_the_op_ids() {
-    let by_chance = |counter: u64| {
-        let bytes = noise(counter + MEASURED, 16);
+fn overhead_is_at_most_20_percent_for_100_byte_values_with_random_op_ids() {
+    let random_op_id = |counter: u64| {
+        let bytes = random_bytes(counter + MEASURED_KEYS, 16);
         u128::from_be_bytes(bytes.try_into().unwrap())
     };
     for value_bytes in [100, 256, 1024] {
-        let percent = measured(value_bytes, by_chance);
+        let percent = encoded_size_percent(value_bytes, random_op_id);
         assert!(percent <= 120, "{value_bytes} bytes: {percent} %");
     }
 }

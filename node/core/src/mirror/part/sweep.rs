@@ -5,26 +5,28 @@
 
 use std::ops::ControlFlow;
 
-use meridian_causal::key_of;
+use meridian_causal::parent_key;
 use meridian_storage::Read;
 
-use super::Part;
+use super::MirrorShard;
 use crate::error::Error;
 use crate::limits::MIRROR_SWEEP_KEYS;
-use crate::shard::whole::is_counted;
-use crate::store::keys::{MirrorChangeKey, MirrorPart, MirrorVersionKey, Place, VersionKey};
+use crate::shard::whole::is_live_key;
+use crate::store::keys::{
+    MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix, VersionKey,
+};
 use crate::store::workspace::Workspace;
 
-impl Part {
+impl MirrorShard {
     /// Deletes the received records of an abandoned generation, up to one turn's limit. Returns the
     /// new shard state.
-    pub(super) fn take_back(
+    pub(super) fn roll_back_partial(
         &self,
-        place: Place,
+        place: ShardPrefix,
         work: &mut Workspace<'_>,
-    ) -> Result<Option<MirrorPart>, Error> {
-        let first = self.newest().map_or(0, |held| held.generation) + 1;
-        let changes = changes_in(work, place, (first, u64::MAX))?;
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let first = self.newest().map_or(0, |complete| complete.generation) + 1;
+        let changes = load_changes(work, place, (first, u64::MAX))?;
         for (stored, generation, key) in &changes {
             work.delete(MirrorVersionKey::encode(place, key, *generation));
             work.delete(stored.clone());
@@ -41,24 +43,26 @@ impl Part {
     ///
     /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
     /// finds them once they can be dropped.
-    pub(super) fn sweep(
+    pub(super) fn collect_garbage(
         &self,
-        place: Place,
+        place: ShardPrefix,
         work: &mut Workspace<'_>,
-    ) -> Result<Option<MirrorPart>, Error> {
-        let floor = self.floor();
-        if floor <= self.state.swept {
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let floor = self.oldest_retained();
+        if floor <= self.state.swept_through {
             return Ok(None);
         }
         let mut state = self.state.clone();
-        state.have.retain(|held| held.generation >= floor);
-        let first = u64::from(self.keeps_deletes);
-        let changes = changes_in(work, place, (first, floor))?;
+        state
+            .complete
+            .retain(|complete| complete.generation >= floor);
+        let first = u64::from(self.keeps_tombstones);
+        let changes = load_changes(work, place, (first, floor))?;
         for (stored, _, key) in &changes {
-            let deleted = sweep_key(place, key, floor, work)?;
+            let removable = prune_versions(place, key, floor, work)?;
             work.delete(stored.clone());
-            if let Some(newest) = deleted {
-                if self.keeps_deletes {
+            if let Some(newest) = removable {
+                if self.keeps_tombstones {
                     let kept = MirrorChangeKey::encode(place, 0, key);
                     work.put(kept, MirrorChangeKey::encode_record());
                 } else {
@@ -67,7 +71,7 @@ impl Part {
             }
         }
         if changes.len() < MIRROR_SWEEP_KEYS {
-            state.swept = floor;
+            state.swept_through = floor;
         }
         Ok(Some(state))
     }
@@ -75,15 +79,15 @@ impl Part {
 
 /// An entry of a generation's list of changed keys: its storage key, the generation and the user
 /// key.
-type Change = (Vec<u8>, u64, Vec<u8>);
+type ChangeEntry = (Vec<u8>, u64, Vec<u8>);
 
 /// Returns the first changed-key entries of the generations `first` to `last`, as many as one turn
 /// may process.
-fn changes_in(
+fn load_changes(
     read: &dyn Read,
-    place: Place,
+    place: ShardPrefix,
     (first, last): (u64, u64),
-) -> Result<Vec<Change>, Error> {
+) -> Result<Vec<ChangeEntry>, Error> {
     let (from, to) = MirrorChangeKey::range(place, first, last);
     let mut changes = Vec::new();
     let mut outcome = Ok(());
@@ -101,19 +105,19 @@ fn changes_in(
 
 /// Deletes all versions of a key up to generation `floor` except the newest. If the newest has no
 /// effect on reads, returns its storage key so that the caller can delete it too.
-fn sweep_key(
-    place: Place,
+fn prune_versions(
+    place: ShardPrefix,
     key: &[u8],
     floor: u64,
     work: &mut Workspace<'_>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let (from, to) = MirrorVersionKey::versions(place, key, floor);
+    let (from, to) = MirrorVersionKey::versions_range(place, key, floor);
     let mut older: Vec<Vec<u8>> = Vec::new();
     let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
     work.scan_partial(&from, &to, &mut |stored, record, _| {
         if newest.is_none() {
-            let matters = matters(key, stored, record);
-            newest = Some(matters.map(|matters| (!matters).then(|| stored.to_vec())));
+            let is_needed = affects_reads(key, stored, record);
+            newest = Some(is_needed.map(|is_needed| (!is_needed).then(|| stored.to_vec())));
         } else {
             older.push(stored.to_vec());
         }
@@ -127,8 +131,8 @@ fn sweep_key(
 
 /// Returns whether reads would give a different result without this record. Apart from live data,
 /// that is true of a map's expiry record whose time has passed, because it hides the map's fields.
-fn matters(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
-    let (_, set) = VersionKey::decode_visited(stored, record)?;
-    let hides = key_of(name) != name && set.over_before_ms() > 0;
-    Ok(hides || is_counted(stored, record, &set)?)
+fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
+    let (_, set) = VersionKey::decode_borrowed(stored, record)?;
+    let hides_fields = parent_key(name) != name && set.expiry_cutoff_ms() > 0;
+    Ok(hides_fields || is_live_key(stored, record, &set)?)
 }

@@ -10,30 +10,30 @@ use meridian_storage::TolerantRead;
 
 use super::super::packing::Records;
 use super::super::reading::MirrorRead;
-use super::{Arrived, Part};
+use super::{MirrorShard, ReceivedPage};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
 use crate::shard::versions;
 use crate::store::keys::{
-    HeldGeneration, MirrorChangeKey, MirrorPart, MirrorVersionKey, PartialGeneration, Place,
-    VersionKey,
+    CompleteGeneration, MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, PartialGeneration,
+    ShardPrefix, VersionKey,
 };
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
-impl Part {
+impl MirrorShard {
     /// Adds this turn's writes for the shard to the batch: a page, a rollback or garbage
     /// collection. Returns the resulting state, or `None` if there is nothing to write.
-    pub(in crate::mirror) fn next_state(
+    pub(in crate::mirror) fn write_turn(
         &self,
-        place: Place,
-        page: Option<Arrived>,
+        place: ShardPrefix,
+        page: Option<ReceivedPage>,
         work: &mut Workspace<'_>,
-    ) -> Result<Option<MirrorPart>, Error> {
+    ) -> Result<Option<MirrorShardRecord>, Error> {
         match page {
             Some(page) => self.write_page(place, page, work),
-            None if self.is_stray() => self.take_back(place, work),
-            None => self.sweep(place, work),
+            None if self.has_stale_partial() => self.roll_back_partial(place, work),
+            None => self.collect_garbage(place, work),
         }
     }
 
@@ -41,11 +41,11 @@ impl Part {
     /// effect as writing it once.
     fn write_page(
         &self,
-        place: Place,
-        Arrived { page, records }: Arrived,
+        place: ShardPrefix,
+        ReceivedPage { page, records }: ReceivedPage,
         work: &mut Workspace<'_>,
-    ) -> Result<Option<MirrorPart>, Error> {
-        let Some(order) = self.open_order() else {
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let Some(order) = self.pending_order() else {
             return Ok(None);
         };
         let mut state = self.state.clone();
@@ -56,20 +56,20 @@ impl Part {
             bytes: 0,
             keys: 0,
         });
-        let ahead = page.next.as_ref().is_none_or(|next| *next > partial.from);
-        if page.from != partial.from || !ahead {
+        let advances = page.next.as_ref().is_none_or(|next| *next > partial.from);
+        if page.from != partial.from || !advances {
             return Ok(None);
         }
         let generation = partial.generation;
         // Validate the entire page before writing any of it. Nothing would track a partly written
         // invalid page, so it would never be rolled back.
-        let Some(same) = self.same(&page, work)? else {
+        let Some(copied) = self.read_equal_ranges(&page, work)? else {
             return Ok(None);
         };
         if page.full {
-            self.lay_absent(place, &page, &records, generation, work)?;
+            self.mark_absent_keys(place, &page, &records, generation, work)?;
         }
-        for (key, record) in same {
+        for (key, record) in copied {
             put_version(place, generation, &key, record, work);
         }
         partial.bytes += u64::try_from(page.shipped_bytes()).unwrap_or(u64::MAX);
@@ -81,7 +81,7 @@ impl Part {
             partial.from = next;
             state.partial = Some(partial);
         } else {
-            state.have.push(HeldGeneration {
+            state.complete.push(CompleteGeneration {
                 generation,
                 view: partial.view,
                 cut_ms: order.cut.time_ms,
@@ -97,14 +97,18 @@ impl Part {
 
     /// Reads the local records of the ranges that the page lists as equal. Returns `None` if a
     /// range no longer matches the hash that was sent.
-    fn same(&self, page: &MirrorPage, work: &Workspace<'_>) -> Result<Option<Records>, Error> {
+    fn read_equal_ranges(
+        &self,
+        page: &MirrorPage,
+        work: &Workspace<'_>,
+    ) -> Result<Option<Records>, Error> {
         let mut all = Records::new();
-        for (from, to) in &page.same {
-            let told = self.known.iter().find(|(end, _)| end == to);
-            let Some(((_, hash), base)) = told.zip(self.base.as_ref()) else {
+        for (from, to) in &page.unchanged {
+            let sent = self.sent_hashes.iter().find(|(end, _)| end == to);
+            let Some(((_, hash), base)) = sent.zip(self.base.as_ref()) else {
                 return Ok(None);
             };
-            match base.same(work, (from, to), *hash) {
+            match base.read_if_unchanged(work, (from, to), *hash) {
                 Ok(Some(records)) => all.extend(records),
                 // The next request omits the hash of a corrupt range, so its records are sent in
                 // full.
@@ -117,9 +121,9 @@ impl Part {
 
     /// Marks as absent every existing key in the range of a full page that the page does not
     /// contain.
-    fn lay_absent(
+    fn mark_absent_keys(
         &self,
-        place: Place,
+        place: ShardPrefix,
         page: &MirrorPage,
         records: &Records,
         generation: u64,
@@ -128,15 +132,15 @@ impl Part {
         let Some(base) = self.newest() else {
             return Ok(());
         };
-        let there: BTreeSet<&[u8]> = records.iter().map(|(key, _)| key.as_ref()).collect();
-        let mut gone: Vec<Vec<u8>> = Vec::new();
+        let present: BTreeSet<&[u8]> = records.iter().map(|(key, _)| key.as_ref()).collect();
+        let mut removed: Vec<Vec<u8>> = Vec::new();
         let tolerant = TolerantRead(&*work);
-        let shown = MirrorRead::new(&tolerant, base.generation);
+        let previous = MirrorRead::new(&tolerant, base.generation);
         let range = (page.from.as_ref(), page.next.as_deref());
-        versions::scan(&shown, place, range, &mut |stored, _| {
+        versions::scan(&previous, place, range, &mut |stored, _| {
             let key = VersionKey::user_key(stored)?;
-            if !there.contains(key) {
-                gone.push(key.to_vec());
+            if !present.contains(key) {
+                removed.push(key.to_vec());
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -145,14 +149,20 @@ impl Part {
             ..Header::default()
         };
         let absent = VersionKey::encode_record(header, &SiblingSet::new());
-        for key in gone {
+        for key in removed {
             put_version(place, generation, &key, absent.clone(), work);
         }
         Ok(())
     }
 }
 
-fn put_version(place: Place, generation: u64, key: &[u8], record: Bytes, work: &mut Workspace<'_>) {
+fn put_version(
+    place: ShardPrefix,
+    generation: u64,
+    key: &[u8],
+    record: Bytes,
+    work: &mut Workspace<'_>,
+) {
     work.put(MirrorVersionKey::encode(place, key, generation), record);
     work.put(
         MirrorChangeKey::encode(place, generation, key),

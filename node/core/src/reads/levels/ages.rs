@@ -18,45 +18,54 @@ use crate::ids::GroupId;
 /// Interval between probes while no read is waiting, in milliseconds. A replica that is suddenly
 /// partitioned can misjudge its age by this much. The probes amount to a tenth of the traffic of
 /// idle replication.
-const IDLE_MS: u64 = 1_000;
+const IDLE_PROBE_MS: u64 = 1_000;
 
 /// Maximum number of replicas per core that send idle probes in one second. On a core with more
 /// replicas, each one probes less often, unless it has received a `bounded` read.
-const IDLE_GROUPS: u64 = 128;
+const IDLE_PROBES_PER_S_MAX: u64 = 128;
 
 /// Returns the interval between a replica's idle probes on a core with `groups` replicas.
-fn idle_ms(groups: usize) -> u64 {
+fn idle_probe_interval_ms(groups: usize) -> u64 {
     let groups = u64::try_from(groups).unwrap_or(u64::MAX);
-    IDLE_MS.max(IDLE_MS.saturating_mul(groups) / IDLE_GROUPS)
+    IDLE_PROBE_MS.max(IDLE_PROBE_MS.saturating_mul(groups) / IDLE_PROBES_PER_S_MAX)
 }
 
 /// Minimum interval between two probes to one origin, in milliseconds, regardless of how many reads
 /// are waiting.
-pub(super) const ASK_MS: u64 = 10;
+pub(super) const PROBE_INTERVAL_MS_MIN: u64 = 10;
 
 impl Core {
     /// Sends a probe from the replica of group `id` to every origin that has no probe in flight and
     /// was not probed in the last `after_ms`.
-    pub(super) fn measure(&mut self, id: GroupId, after_ms: u64) {
-        let questions = self.in_group(id, |replica, node, _| {
-            replica.ages.measure(&replica.group, node, after_ms)
+    pub(super) fn probe_staleness(&mut self, id: GroupId, after_ms: u64) {
+        let calls = self.with_group(id, |replica, node, _| {
+            replica
+                .staleness
+                .start_probes(&replica.group, node, after_ms)
         });
-        self.ask_all(questions);
+        self.send_all_internal(calls);
     }
 
     /// Sends the probes that are due: frequently for groups with waiting reads, and at the idle
     /// interval for other awake groups, to prepare for future reads.
-    pub(super) fn measure_due(&mut self, awake: &[GroupId]) {
-        for group in self.awaited() {
-            self.measure(group, ASK_MS);
+    pub(super) fn send_due_staleness_probes(&mut self, awake: &[GroupId]) {
+        for group in self.groups_with_waiting_reads() {
+            self.probe_staleness(group, PROBE_INTERVAL_MS_MIN);
         }
-        let idle_ms = idle_ms(self.groups.len());
+        let idle_ms = idle_probe_interval_ms(self.groups.len());
         for group in awake {
-            let is_wanted = self
+            let has_bounded_reads = self
                 .groups
                 .get(group)
-                .is_some_and(|replica| replica.ages.is_wanted);
-            self.measure(*group, if is_wanted { IDLE_MS } else { idle_ms });
+                .is_some_and(|replica| replica.staleness.has_bounded_readers);
+            self.probe_staleness(
+                *group,
+                if has_bounded_reads {
+                    IDLE_PROBE_MS
+                } else {
+                    idle_ms
+                },
+            );
         }
     }
 }
@@ -66,8 +75,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_with_many_replicas_asks_no_more_often_than_one_with_some() {
-        assert_eq!((idle_ms(1), idle_ms(128)), (1_000, 1_000));
-        assert_eq!(idle_ms(1_280), 10_000);
+    fn idle_probe_rate_per_core_is_capped() {
+        assert_eq!(
+            (idle_probe_interval_ms(1), idle_probe_interval_ms(128)),
+            (1_000, 1_000)
+        );
+        assert_eq!(idle_probe_interval_ms(1_280), 10_000);
     }
 }

@@ -13,36 +13,40 @@ impl Core {
         for record in bounded.flat_map(|keyspace| &keyspace.groups) {
             if let Some(replica) = self.groups.get_mut(&record.id) {
                 let progress = ZoneProgress::new(&self.node, &replica.group, &replica.replication);
-                replica.lead.backpressure.look_at_lag(&progress);
+                replica.leader_state.backpressure.sample_lag(&progress);
             }
         }
         let groups = self.groups.values();
-        let held_back = groups.filter(|replica| !replica.lead.backpressure.is_idle());
-        let held_back: Vec<GroupId> = held_back.map(|replica| replica.group.id).collect();
-        for id in held_back {
-            self.let_through(id);
+        let throttled = groups.filter(|replica| !replica.leader_state.backpressure.is_idle());
+        let throttled: Vec<GroupId> = throttled.map(|replica| replica.group.id).collect();
+        for id in throttled {
+            self.release_throttled_writes(id);
         }
     }
 
-    fn let_through(&mut self, id: GroupId) {
+    fn release_throttled_writes(&mut self, id: GroupId) {
         let now = self.node.now;
         let Some(replica) = self.groups.get_mut(&id) else {
             return;
         };
         if lag_bound(&replica.group, &self.node).is_none() {
-            replica.lead.backpressure.end();
+            replica.leader_state.backpressure.clear_breach();
         }
-        let breached = replica.lead.backpressure.breach_ms.is_some();
-        for (routed, request) in replica.lead.backpressure.let_through(now, &mut self.desk) {
+        let breached = replica.leader_state.backpressure.breach_ms.is_some();
+        for (routed, request) in replica
+            .leader_state
+            .backpressure
+            .release_queued(now, &mut self.tracker)
+        {
             if breached {
-                self.dispatch_now(routed, request);
+                self.dispatch_at_leader(routed, request);
             } else {
                 // Another node may have become the leader while the request was waiting.
                 self.dispatch(routed, request);
             }
         }
         if let Some(replica) = self.groups.get_mut(&id) {
-            replica.lead.backpressure.settle();
+            replica.leader_state.backpressure.reset_if_idle();
         }
     }
 }

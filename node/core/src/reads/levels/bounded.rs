@@ -5,8 +5,8 @@
 //! immediately, and the read waits for the result. Concurrent reads share one probe. If the bound
 //! is still not met after a short time, the read fails and reports the known age.
 
-use super::ages::ASK_MS;
-use super::is_ready;
+use super::ages::PROBE_INTERVAL_MS_MIN;
+use super::can_serve;
 use crate::api::request::Read;
 use crate::core::Core;
 use crate::desk::Routed;
@@ -20,17 +20,19 @@ impl Core {
     /// sends a staleness probe. This node must have a complete replica.
     pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
         let group = routed.group;
-        let ready = self.in_group(group, |replica, node, desk| {
-            replica.ages.is_wanted = true;
-            if is_ready(replica, node, &read) {
+        let ready = self.with_group(group, |replica, node, tracker| {
+            replica.staleness.has_bounded_readers = true;
+            if can_serve(replica, node, &read) {
                 return Some(read);
             }
-            replica.readers.wait_for_replica(node, desk, routed, read);
+            replica
+                .waiting_reads
+                .wait_for_replica(node, tracker, routed, read);
             None
         });
         match ready {
-            Some(read) => self.serve((routed.origin, read, (None, 0))),
-            None => self.measure(group, ASK_MS),
+            Some(read) => self.execute_read((routed.origin, read, (None, 0))),
+            None => self.probe_staleness(group, PROBE_INTERVAL_MS_MIN),
         }
     }
 }

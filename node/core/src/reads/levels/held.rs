@@ -14,25 +14,25 @@
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, VersionVector};
 
-use crate::api::inner::InnerResponse;
-use crate::api::levels::Held;
+use crate::api::inner::InternalResponse;
+use crate::api::levels::ZoneKeyState;
 use crate::api::origin::Requester;
-use crate::api::request::{Answer, Query, Read, ReadLevel, Response};
+use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::consensus::Group;
-use crate::consensus::gate::Asked;
+use crate::consensus::gate::AccessKind;
 use crate::core::Core;
 use crate::desk::Routed;
 use crate::desk::pending::LevelWait;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::node::Node;
-use crate::shard::whole::Whole;
-use crate::store::keys::Place;
+use crate::node::NodeContext;
+use crate::shard::whole::LogicalKeyReader;
+use crate::store::keys::ShardPrefix;
 
 impl Core {
     /// Handles another zone's request for this node's state of a key. On a mirror, an empty key
     /// requests only the current cut.
-    pub(crate) fn held_asked(
+    pub(crate) fn handle_key_state_request(
         &mut self,
         Requester {
             origin,
@@ -42,13 +42,13 @@ impl Core {
         shard: ShardId,
         key: Bytes,
     ) {
-        if self.node.mirrors(keyspace) && key.is_empty() {
+        if self.node.has_mirror_of(keyspace) && key.is_empty() {
             self.mirrors
-                .say_shown(&self.node, &mut self.desk, origin, keyspace);
+                .report_current_cut(&self.node, &mut self.tracker, origin, keyspace);
             return;
         }
-        if self.node.mirrors(keyspace) {
-            self.held_by_mirror(
+        if self.node.has_mirror_of(keyspace) {
+            self.read_key_state_from_mirror(
                 Requester {
                     origin,
                     deadline_ns,
@@ -59,34 +59,37 @@ impl Core {
             );
             return;
         }
-        let group = match self.node.group_at(keyspace, shard) {
+        let group = match self.node.group_for_shard(keyspace, shard) {
             Ok(group) if self.groups.contains_key(&group) => group,
             Ok(_) => {
                 return self
-                    .desk
-                    .answer(origin, Err(Error::NotLeader { leader: None }));
+                    .tracker
+                    .respond(origin, Err(Error::NotLeader { leader: None }));
             }
-            Err(error) => return self.desk.answer(origin, Err(error)),
+            Err(error) => return self.tracker.respond(origin, Err(error)),
         };
         let routed = Routed {
             origin,
-            deadline_ns: Node::answer_by(self.node.now, deadline_ns),
-            bounded: false,
+            deadline_ns: NodeContext::respond_by_ns(self.node.now, deadline_ns),
+            deadline_capped: false,
             group,
         };
-        self.in_group(group, |replica, node, desk| {
-            let wait = LevelWait::Held(routed.group, key, replica.group.log().last());
-            match held(&replica.group, node, &wait) {
-                Some(answer) => desk.answer(origin, answer),
-                None => replica
-                    .readers
-                    .wait_at_level(desk, &routed, routed.deadline_ns, wait),
+        self.with_group(group, |replica, node, tracker| {
+            let wait =
+                LevelWait::KeyState(routed.group, key, replica.group.log().last_entry_index());
+            match key_state_response(&replica.group, node, &wait) {
+                Some(response) => tracker.respond(origin, response),
+                None => {
+                    replica
+                        .waiting_reads
+                        .wait_at_level(tracker, &routed, routed.deadline_ns, wait)
+                }
             }
         });
     }
 
     /// Responds with the state of the key in the mirror's current generation.
-    fn held_by_mirror(
+    fn read_key_state_from_mirror(
         &mut self,
         Requester {
             origin,
@@ -105,52 +108,53 @@ impl Core {
         let routed = Routed {
             origin,
             deadline_ns,
-            bounded: false,
+            deadline_capped: false,
             group: self.node.home_group(keyspace, shard),
         };
-        if let Err(error) = self
-            .mirrors
-            .read(&self.node, &mut self.desk, &routed, shard, read)
+        if let Err(error) =
+            self.mirrors
+                .route_read(&self.node, &mut self.tracker, &routed, shard, read)
         {
-            self.desk.answer(origin, Err(error));
+            self.tracker.respond(origin, Err(error));
         }
     }
 }
 
 /// Returns the replica's response to another zone's request for the state of a key, or `None` if
 /// the replica has not yet applied enough entries.
-pub(super) fn held(
+pub(super) fn key_state_response(
     group: &Group,
-    node: &Node,
+    node: &NodeContext,
     wait: &LevelWait,
 ) -> Option<Result<Response, Error>> {
-    let LevelWait::Held(_, key, through) = wait else {
+    let LevelWait::KeyState(_, key, through) = wait else {
         return None;
     };
-    let meta = group.whole()?.meta();
-    if let Err(error) = group.gate(node, Asked::Newest) {
+    let meta = group.complete_shard()?.meta();
+    if let Err(error) = group.check_preconditions(node, AccessKind::LinearizableRead) {
         return Some(Err(error));
     }
     (meta.applied >= *through).then(|| {
-        let set = Whole::logged(&*node.engine, Place::from(group.id)).load(key)?;
-        let held = Held {
+        let set =
+            LogicalKeyReader::as_logged(&*node.engine, ShardPrefix::from(group.id)).load(key)?;
+        let state = ZoneKeyState {
             rank: meta.applied,
             set,
             seen: meta.observed(),
             mirror: None,
         };
-        Ok(InnerResponse::Held(Box::new(held)).into())
+        Ok(InternalResponse::ZoneKeyState(Box::new(state)).into())
     })
 }
 
-impl Held {
+impl ZoneKeyState {
     /// Converts the result of a mirror read, ranked by the timestamp of its cut. Returns `None` for
     /// any other kind of result.
-    pub(crate) fn of_mirror(answer: Answer) -> Option<Self> {
-        let Answer::Mirrored(answer, stamp) = answer else {
+    pub(crate) fn from_mirror(result: ReadResult) -> Option<Self> {
+        let ReadResult::Mirrored(result, stamp) = result else {
             return None;
         };
-        let Answer::Key(set) = *answer else {
+        let ReadResult::Key(set) = *result else {
             return None;
         };
         Some(Self {
@@ -163,7 +167,7 @@ impl Held {
 
     /// Wraps a state that was read through a group's leader. It has the highest rank, because the
     /// home zone is never behind its mirrors.
-    pub(crate) fn of_home(set: SiblingSet, seen: VersionVector) -> Self {
+    pub(crate) fn from_home(set: SiblingSet, seen: VersionVector) -> Self {
         Self {
             rank: u64::MAX,
             set,

@@ -31,16 +31,16 @@ mod zones;
 
 use bounded::BOUNDED_WAIT_MS_MAX;
 
-use crate::api::levels::{Shown, ShownOf};
-use crate::api::request::{Answer, Read, ReadLevel, Request};
+use crate::api::levels::{AnnotatedRead, ReadMetadata};
+use crate::api::request::{Read, ReadLevel, ReadResult, Request};
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::desk::Routed;
-use crate::desk::pending::{LevelWait, What};
+use crate::desk::pending::{LevelWait, WaitReason};
 use crate::desk::waiting::Waiter;
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::replica::Replica;
 use crate::shard;
 
@@ -49,7 +49,7 @@ pub(crate) use zones::ZoneReads;
 impl ReadLevel {
     /// Returns whether the level is `session`, `bounded` or `zones(n)`, which this module
     /// implements.
-    pub(crate) const fn is_leveled(self) -> bool {
+    pub(crate) const fn needs_level_check(self) -> bool {
         match self {
             Self::Linearizable | Self::Eventual | Self::View { .. } | Self::Mirror { .. } => false,
             Self::Session | Self::Bounded { .. } | Self::Zones { .. } => true,
@@ -59,23 +59,27 @@ impl ReadLevel {
 
 impl Core {
     /// Starts a read at level `session`, `bounded` or `zones(n)`.
-    pub(crate) fn read_leveled(&mut self, mut routed: Routed, read: Read) {
+    pub(crate) fn start_leveled_read(&mut self, mut routed: Routed, read: Read) {
         if matches!(read.level, ReadLevel::Bounded { .. }) {
             let latest_ns = self.node.now.after_ms(BOUNDED_WAIT_MS_MAX);
             routed.deadline_ns = routed.deadline_ns.min(latest_ns);
         }
-        let whole = self.groups.group(routed.group).and_then(Group::whole);
+        let local_shard = self
+            .groups
+            .group(routed.group)
+            .and_then(Group::complete_shard);
         match read.level {
-            ReadLevel::Session | ReadLevel::Bounded { .. } if whole.is_none() => {
+            ReadLevel::Session | ReadLevel::Bounded { .. } if local_shard.is_none() => {
                 // This node has no complete replica. The leader applies the same check, and its
                 // response is passed on to the client.
-                let what = What::Level(Box::new(LevelWait::Forwarded(routed.group)));
+                let reason = WaitReason::Level(Box::new(LevelWait::Forwarded(routed.group)));
                 let read = Request::Read(read);
-                self.desk.forward_to_leader(&self.node, &routed, what, read);
+                self.tracker
+                    .forward_to_leader(&self.node, &routed, reason, read);
             }
-            ReadLevel::Session => self.read_here(&routed, read),
+            ReadLevel::Session => self.read_local_replica(&routed, read),
             ReadLevel::Bounded { .. } => self.read_bounded(&routed, read),
-            ReadLevel::Zones { count } => self.read_zones(&routed, read, count),
+            ReadLevel::Zones { count } => self.start_multi_zone_read(&routed, read, count),
             ReadLevel::Linearizable
             | ReadLevel::Eventual
             | ReadLevel::View { .. }
@@ -85,63 +89,63 @@ impl Core {
 
     /// Serves a read from the complete local replica, once the replica has every write that the
     /// read's session has seen.
-    pub(crate) fn read_here(&mut self, routed: &Routed, read: Read) {
-        if let Some(read) = self.heed_session(routed, read) {
-            self.serve((routed.origin, read, (None, 0)));
+    pub(crate) fn read_local_replica(&mut self, routed: &Routed, read: Read) {
+        if let Some(read) = self.enforce_session(routed, read) {
+            self.execute_read((routed.origin, read, (None, 0)));
         }
     }
 
     /// Serves the waiting reads of group `id` whose condition is now met. Called when the replica
     /// may have applied more entries or measured its age.
-    pub(crate) fn level_reads(&mut self, id: GroupId) {
-        let waiting = self.in_group(id, |replica, node, _| {
-            replica.ages.settle_ages(&replica.group, node);
-            replica.readers.tickets()
+    pub(crate) fn serve_waiting_reads(&mut self, id: GroupId) {
+        let waiting = self.with_group(id, |replica, node, _| {
+            replica.staleness.update_freshness(&replica.group, node);
+            replica.waiting_reads.tickets()
         });
         for ticket in waiting {
-            if let Some((waiter, read)) = self.let_go(id, ticket) {
-                self.serve_ready(waiter, id, read);
+            if let Some((waiter, read)) = self.release_waiting_read(id, ticket) {
+                self.resume_waiting_read(waiter, id, read);
             }
         }
     }
 
     /// Ends the wait of `ticket` if its condition is met. A request from another zone gets its
     /// response here. A client's read is returned for the caller to serve.
-    fn let_go(&mut self, id: GroupId, ticket: RequestId) -> Option<(Waiter, Read)> {
+    fn release_waiting_read(&mut self, id: GroupId, ticket: RequestId) -> Option<(Waiter, Read)> {
         let replica = self.groups.get_mut(&id)?;
-        let (node, desk) = (&self.node, &mut self.desk);
-        let waiting = desk.waiting.get(ticket).map(|waiter| &waiter.what);
-        let Some(What::Level(wait)) = waiting else {
-            replica.readers.remove(ticket);
+        let (node, tracker) = (&self.node, &mut self.tracker);
+        let waiting = tracker.waiters.get(ticket).map(|waiter| &waiter.reason);
+        let Some(WaitReason::Level(wait)) = waiting else {
+            replica.waiting_reads.remove(ticket);
             return None;
         };
-        let answer = held::held(&replica.group, node, wait);
+        let response = held::key_state_response(&replica.group, node, wait);
         let read = match &**wait {
-            LevelWait::Read(_, read) if is_ready(replica, node, read) => Some((**read).clone()),
-            LevelWait::Read(..) | LevelWait::Held(..) | LevelWait::Forwarded(_) => None,
+            LevelWait::Read(_, read) if can_serve(replica, node, read) => Some((**read).clone()),
+            LevelWait::Read(..) | LevelWait::KeyState(..) | LevelWait::Forwarded(_) => None,
         };
-        if answer.is_none() && read.is_none() {
+        if response.is_none() && read.is_none() {
             return None;
         }
-        replica.readers.remove(ticket);
-        let waiter = desk.waiting.take(ticket)?;
-        if let Some(answer) = answer {
-            desk.answer(waiter.origin, answer);
+        replica.waiting_reads.remove(ticket);
+        let waiter = tracker.waiters.take(ticket)?;
+        if let Some(response) = response {
+            tracker.respond(waiter.origin, response);
         }
         Some((waiter, read?))
     }
 
     /// Continues a read whose replica has caught up. A linearizable read is dispatched again as if
     /// it had just arrived, and any other read is served directly.
-    fn serve_ready(&mut self, waiter: Waiter, group: GroupId, read: Read) {
+    fn resume_waiting_read(&mut self, waiter: Waiter, group: GroupId, read: Read) {
         if read.level != ReadLevel::Linearizable {
-            self.serve((waiter.origin, read, (None, 0)));
+            self.execute_read((waiter.origin, read, (None, 0)));
             return;
         }
         let routed = Routed {
             origin: waiter.origin,
             deadline_ns: waiter.deadline_ns,
-            bounded: waiter.bounded,
+            deadline_capped: waiter.deadline_capped,
             group,
         };
         self.dispatch(routed, Request::Read(read));
@@ -149,29 +153,29 @@ impl Core {
 
     /// Runs the periodic work of the read levels: measures ages, times out multi-zone reads, serves
     /// waiting reads and updates backpressure.
-    pub(crate) fn tick_levels(&mut self, awake: &[GroupId]) {
+    pub(crate) fn tick_read_levels(&mut self, awake: &[GroupId]) {
         for replica in self.groups.values_mut() {
-            replica.readers.remove_answered(&self.desk);
+            replica.waiting_reads.remove_finished(&self.tracker);
         }
-        self.measure_due(awake);
-        self.zone_reads.expire(&self.node, &mut self.desk);
-        for group in self.awaited() {
-            self.level_reads(group);
+        self.send_due_staleness_probes(awake);
+        self.zone_reads.expire(&self.node, &mut self.tracker);
+        for group in self.groups_with_waiting_reads() {
+            self.serve_waiting_reads(group);
         }
         self.tick_backpressure();
     }
 
     /// Returns the groups whose local replica has waiting reads.
-    fn awaited(&self) -> Vec<GroupId> {
+    fn groups_with_waiting_reads(&self) -> Vec<GroupId> {
         let groups = self.groups.values();
-        let awaited = groups.filter(|replica| !replica.readers.is_empty());
-        awaited.map(|replica| replica.group.id).collect()
+        let waiting = groups.filter(|replica| !replica.waiting_reads.is_empty());
+        waiting.map(|replica| replica.group.id).collect()
     }
 
     /// Returns the metadata to attach to the result of `read`. Only reads with a session or with
     /// one of this module's levels get metadata.
-    pub(crate) fn shown(&self, read: &Read) -> Option<ShownOf> {
-        if read.session.is_none() && !read.level.is_leveled() {
+    pub(crate) fn read_metadata(&self, read: &Read) -> Option<ReadMetadata> {
+        if read.session.is_none() && !read.level.needs_level_check() {
             return None;
         }
         let group = self.node.group_for_read(read).ok()?;
@@ -183,82 +187,86 @@ impl Core {
             ReadLevel::Eventual
             | ReadLevel::Session
             | ReadLevel::Bounded { .. }
-            | ReadLevel::Zones { .. } => self.age_ms(group),
+            | ReadLevel::Zones { .. } => self.replica_age_ms(group),
         };
-        Some(ShownOf {
+        Some(ReadMetadata {
             group,
-            by: self.node.config.node,
+            served_by: self.node.config.node,
             age_ms,
         })
     }
 
-    fn age_ms(&self, id: GroupId) -> Option<u64> {
+    fn replica_age_ms(&self, id: GroupId) -> Option<u64> {
         self.groups.get(&id)?.age_ms(&self.node)
     }
 
     /// Returns the error for a waiter whose awaited result will not arrive.
-    pub(crate) fn unseen(&mut self, waiter: &Waiter) -> Error {
-        if let What::Level(wait) = &waiter.what {
+    pub(crate) fn error_for_unresolved_wait(&mut self, waiter: &Waiter) -> Error {
+        if let WaitReason::Level(wait) = &waiter.reason {
             Error::Stale {
-                behind_ms: self.age_ms(wait.group()),
+                behind_ms: self.replica_age_ms(wait.group()),
                 node: None,
             }
-        } else if let What::Reach(reach) = &waiter.what {
-            match self.groups.get(&reach.group) {
-                Some(replica) => replica.zone_progress(&self.node).not_reached(reach),
-                None => reach.not_reached(reach.group.own_zone().collect(), reach.zones),
+        } else if let WaitReason::ZoneAcks(ack_wait) = &waiter.reason {
+            match self.groups.get(&ack_wait.group) {
+                Some(replica) => replica
+                    .zone_progress(&self.node)
+                    .not_reached_error(ack_wait),
+                None => ack_wait
+                    .not_reached_error(ack_wait.group.local_zone().collect(), ack_wait.zones),
             }
-        } else if matches!(waiter.what, What::Measure(_)) {
+        } else if matches!(waiter.reason, WaitReason::StalenessProbe(_)) {
             // A staleness probe must detect an unresponsive leader, regardless of which error a
             // client would get.
-            waiter.what.unseen()
+            waiter.reason.timeout_error()
         } else {
-            self.desk.late(&self.node, waiter)
+            self.tracker.on_timeout(&self.node, waiter)
         }
     }
 
     /// Starts a read that is sent to several zones.
-    fn read_zones(&mut self, routed: &Routed, read: Read, count: u16) {
+    fn start_multi_zone_read(&mut self, routed: &Routed, read: Read, count: u16) {
         match self.zone_reads.begin(&self.node, routed, read, count) {
-            Ok(questions) => self.ask_all(questions),
-            Err(error) => self.desk.answer(routed.origin, Err(error)),
+            Ok(calls) => self.send_all_internal(calls),
+            Err(error) => self.tracker.respond(routed.origin, Err(error)),
         }
     }
 }
 
 /// Returns whether the replica satisfies the read's session token and its staleness bound.
-fn is_ready(replica: &Replica, node: &Node, read: &Read) -> bool {
+fn can_serve(replica: &Replica, node: &NodeContext, read: &Read) -> bool {
     let session = read.session.as_deref();
-    let seen = replica
+    let has_session_writes = replica
         .group
-        .whole()
-        .is_some_and(|shard| node.has_seen(shard, session));
-    seen && match read.level {
-        ReadLevel::Session | ReadLevel::Linearizable | ReadLevel::Eventual => true,
-        ReadLevel::Bounded { max_age_ms } => {
-            let age_ms = replica.age_ms(node);
-            age_ms.is_some_and(|age_ms| age_ms <= max_age_ms)
+        .complete_shard()
+        .is_some_and(|shard| node.has_session_writes(shard, session));
+    has_session_writes
+        && match read.level {
+            ReadLevel::Session | ReadLevel::Linearizable | ReadLevel::Eventual => true,
+            ReadLevel::Bounded { max_age_ms } => {
+                let age_ms = replica.age_ms(node);
+                age_ms.is_some_and(|age_ms| age_ms <= max_age_ms)
+            }
+            ReadLevel::View { .. } | ReadLevel::Mirror { .. } | ReadLevel::Zones { .. } => false,
         }
-        ReadLevel::View { .. } | ReadLevel::Mirror { .. } | ReadLevel::Zones { .. } => false,
-    }
 }
 
-impl ShownOf {
+impl ReadMetadata {
     /// Attaches this metadata and the replica's version vector to `result`. The result must have
     /// been read from `state` before this call, so that the vector covers every write in it.
-    pub(crate) fn around(
+    pub(crate) fn annotate(
         &self,
-        answer: Answer,
+        result: ReadResult,
         state: &dyn meridian_storage::Read,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ReadResult, Error> {
         let meta = shard::load_meta(state, self.group)?;
-        Ok(Answer::Shown(Box::new(Shown {
-            answer,
-            by: self.by,
+        Ok(ReadResult::Annotated(Box::new(AnnotatedRead {
+            result,
+            served_by: self.served_by,
             seen: meta.map(|meta| meta.observed()).unwrap_or_default(),
             age_ms: self.age_ms,
             zones: Vec::new(),
-            held: Vec::new(),
+            sibling_zones: Vec::new(),
             mirrors: Vec::new(),
         })))
     }

@@ -18,19 +18,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 
-use crate::api::inner::{InnerRequest, InnerResponse};
-use crate::api::levels::{Held, Session, Shown};
+use crate::api::inner::{InternalRequest, InternalResponse};
+use crate::api::levels::{AnnotatedRead, Session, ZoneKeyState};
 use crate::api::origin::Origin;
-use crate::api::request::{Answer, Query, Read, ReadLevel, Response};
+use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::policy::Mode;
 use crate::catalog::{Policy, ends};
-use crate::desk::pending::{Asked, Own, ZoneAnswer};
-use crate::desk::{Desk, Question, Routed, To};
+use crate::desk::pending::{InternalWait, ZoneReadCall, ZoneTarget};
+use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
-use crate::node::Node;
+use crate::node::NodeContext;
 
 /// Maximum number of requests to one zone for one read. A request is repeated each time that it
 /// reaches a node that is not the leader.
@@ -39,8 +39,8 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The `zones(n)` reads that are in progress on this core.
 #[derive(Default)]
 pub(crate) struct ZoneReads {
-    open: BTreeMap<u64, ZoneRead>,
-    next: u64,
+    reads: BTreeMap<u64, ZoneRead>,
+    next_id: u64,
 }
 
 struct ZoneRead {
@@ -50,76 +50,83 @@ struct ZoneRead {
     deadline_ns: u64,
     read: Read,
     key: Bytes,
-    need: usize,
+    required: usize,
     /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
-    one_log: bool,
+    single_log: bool,
     /// The number of zones that may still respond.
-    open: usize,
-    found: Found,
+    outstanding: usize,
+    responses: ZoneResponses,
 }
 
 /// The zones to query for one read, each with the target of its request, and the key to read.
-struct Zones {
-    asked: Vec<(ZoneId, Asked)>,
+struct ZoneReadPlan {
+    targets: Vec<(ZoneId, ZoneTarget)>,
     /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
-    one_log: bool,
+    single_log: bool,
     key: Bytes,
 }
 
 /// The state of the key in each zone that has responded.
-type Found = BTreeMap<ZoneId, Held>;
+type ZoneResponses = BTreeMap<ZoneId, ZoneKeyState>;
 
 impl ZoneRead {
     /// Returns whether enough zones have responded, and their responses cover every write that the
     /// read's session has seen.
-    fn is_enough(&self) -> bool {
+    fn is_satisfied(&self) -> bool {
         let session = self.read.session.as_deref();
-        let heeded = session.is_none_or(|session| {
-            session.after.is_empty() || seen_by(&self.found, self.one_log).includes(&session.after)
+        let covers_session = session.is_none_or(|session| {
+            session.after.is_empty()
+                || combined_vector(&self.responses, self.single_log).includes(&session.after)
         });
-        self.found.len() >= self.need && heeded
+        self.responses.len() >= self.required && covers_session
     }
 
-    fn question(&self, answer: ZoneAnswer) -> Question {
-        let (to, request) = match answer.asked {
-            Asked::Leader(group) => {
+    fn build_call(&self, call: ZoneReadCall) -> InternalCall {
+        let (to, request) = match call.target {
+            ZoneTarget::Leader(group) => {
                 let read = Read {
                     level: ReadLevel::Linearizable,
                     session: Some(Box::<Session>::default()),
                     ..self.read.clone()
                 };
-                let request = InnerRequest::Read {
+                let request = InternalRequest::Read {
                     shard: group.shard,
                     read: Box::new(read),
                 };
-                (To::Leader(group), request)
+                (CallTarget::Leader(group), request)
             }
-            Asked::Holder(node, shard) => {
-                let request = InnerRequest::Held {
+            ZoneTarget::Holder(node, shard) => {
+                let request = InternalRequest::ZoneKeyState {
                     keyspace: self.read.keyspace,
                     shard,
                     key: self.key.clone(),
                 };
-                (To::Node(node), request)
+                (CallTarget::Node(node), request)
             }
         };
-        Question::new(to, request, (Own::ZoneRead(answer), self.deadline_ns))
+        InternalCall::new(
+            to,
+            request,
+            (InternalWait::ZoneRead(call), self.deadline_ns),
+        )
     }
 }
 
 impl ZoneReads {
     /// Cancels the reads that were routed to `group`, which is being removed from this core.
     /// Returns their origins so that the caller can respond.
-    pub(crate) fn give_up(&mut self, group: GroupId) -> Vec<Origin> {
-        let ended = self.open.extract_if(.., |_, one| one.group == group);
-        ended.map(|(_, one)| one.origin).collect()
+    pub(crate) fn cancel_for_group(&mut self, group: GroupId) -> Vec<Origin> {
+        let cancelled = self
+            .reads
+            .extract_if(.., |_, pending| pending.group == group);
+        cancelled.map(|(_, pending)| pending.origin).collect()
     }
 
     /// Cancels all reads because the core has stopped serving requests. Returns their origins so
     /// that the caller can respond.
-    pub(crate) fn give_up_all(&mut self) -> impl Iterator<Item = Origin> {
-        let ended = std::mem::take(&mut self.open);
-        ended.into_values().map(|one| one.origin)
+    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = Origin> {
+        let cancelled = std::mem::take(&mut self.reads);
+        cancelled.into_values().map(|pending| pending.origin)
     }
 }
 
@@ -127,110 +134,116 @@ impl ZoneReads {
     /// Starts a read of `count` zones. Returns one call for each zone of the keyspace.
     pub(super) fn begin(
         &mut self,
-        node: &Node,
+        node: &NodeContext,
         routed: &Routed,
         read: Read,
         count: u16,
-    ) -> Result<Vec<Question>, Error> {
-        let Zones {
-            asked,
-            one_log,
+    ) -> Result<Vec<InternalCall>, Error> {
+        let ZoneReadPlan {
+            targets,
+            single_log,
             key,
-        } = node.zones_to_ask(routed.group, &read, count)?;
-        if self.open.len() >= ZONE_READS_MAX {
+        } = node.plan_zone_read(routed.group, &read, count)?;
+        if self.reads.len() >= ZONE_READS_MAX {
             let what = "the table of pending multi-zone reads".to_owned();
             return Err(Error::Overloaded { what });
         }
-        self.next = self.next.saturating_add(1);
-        let one = ZoneRead {
+        self.next_id = self.next_id.saturating_add(1);
+        let pending = ZoneRead {
             origin: routed.origin,
             group: routed.group,
-            deadline_ns: Node::answer_by(node.now, routed.deadline_ns),
+            deadline_ns: NodeContext::respond_by_ns(node.now, routed.deadline_ns),
             read,
             key,
-            need: usize::from(count),
-            one_log,
-            open: asked.len(),
-            found: Found::new(),
+            required: usize::from(count),
+            single_log,
+            outstanding: targets.len(),
+            responses: ZoneResponses::new(),
         };
-        let questions = asked.into_iter().map(|(zone, asked)| {
-            one.question(ZoneAnswer {
-                id: self.next,
+        let calls = targets.into_iter().map(|(zone, targets)| {
+            pending.build_call(ZoneReadCall {
+                id: self.next_id,
                 zone,
-                asked,
+                target: targets,
                 attempts: 1,
             })
         });
-        let questions = questions.collect();
-        self.open.insert(self.next, one);
-        Ok(questions)
+        let calls = calls.collect();
+        self.reads.insert(self.next_id, pending);
+        Ok(calls)
     }
 
     /// Handles one zone's response or failure, and completes the read if possible. Returns a retry
     /// if the request reached a node that is not the leader.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
-        answer: ZoneAnswer,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        call: ZoneReadCall,
         result: Result<Response, Error>,
-    ) -> Option<Question> {
-        let is_named = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
-        let asks_leader = matches!(answer.asked, Asked::Leader(_));
-        let asked_again = is_named && asks_leader && answer.attempts < ATTEMPTS_MAX;
-        let one = self.open.get_mut(&answer.id)?;
-        if asked_again && node.now.mono_ns < one.deadline_ns {
-            return Some(one.question(ZoneAnswer {
-                attempts: answer.attempts.saturating_add(1),
-                ..answer
+    ) -> Option<InternalCall> {
+        let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
+        let targets_leader = matches!(call.target, ZoneTarget::Leader(_));
+        let can_retry = names_leader && targets_leader && call.attempts < ATTEMPTS_MAX;
+        let pending = self.reads.get_mut(&call.id)?;
+        if can_retry && node.now.mono_ns < pending.deadline_ns {
+            return Some(pending.build_call(ZoneReadCall {
+                attempts: call.attempts.saturating_add(1),
+                ..call
             }));
         }
-        one.open = one.open.saturating_sub(1);
-        if let Some(held) = result.ok().and_then(held_of) {
-            one.found.insert(answer.zone, held);
+        pending.outstanding = pending.outstanding.saturating_sub(1);
+        if let Some(state) = result.ok().and_then(extract_key_state) {
+            pending.responses.insert(call.zone, state);
         }
-        if one.is_enough() || one.open == 0 {
-            self.finish(node, desk, answer.id);
+        if pending.is_satisfied() || pending.outstanding == 0 {
+            self.finish(node, tracker, call.id);
         }
         None
     }
 
-    fn finish(&mut self, node: &Node, desk: &mut Desk, id: u64) {
-        let Some(one) = self.open.remove(&id) else {
+    fn finish(&mut self, node: &NodeContext, tracker: &mut RequestTracker, id: u64) {
+        let Some(pending) = self.reads.remove(&id) else {
             return;
         };
-        let result = if one.is_enough() {
-            let shown = put_together(one.found, one.one_log, node.config.node);
-            Ok(Response::Read(Answer::Shown(Box::new(shown))))
-        } else if one.found.len() >= one.need {
+        let result = if pending.is_satisfied() {
+            let combined =
+                combine_responses(pending.responses, pending.single_log, node.config.node);
+            Ok(Response::Read(ReadResult::Annotated(Box::new(combined))))
+        } else if pending.responses.len() >= pending.required {
             Err(Error::Stale {
                 behind_ms: None,
                 node: None,
             })
         } else {
             Err(Error::ZonesShort {
-                zones: one.found.into_keys().collect(),
-                need: u16::try_from(one.need).unwrap_or(u16::MAX),
+                zones: pending.responses.into_keys().collect(),
+                need: u16::try_from(pending.required).unwrap_or(u16::MAX),
             })
         };
-        desk.answer(one.origin, result);
+        tracker.respond(pending.origin, result);
     }
 
     /// Completes the reads whose deadline has passed, using the responses received so far.
-    pub(super) fn expire(&mut self, node: &Node, desk: &mut Desk) {
-        let late = self.open.iter();
-        let late = late.filter(|(_, one)| one.deadline_ns <= node.now.mono_ns);
+    pub(super) fn expire(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+        let late = self.reads.iter();
+        let late = late.filter(|(_, pending)| pending.deadline_ns <= node.now.mono_ns);
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
-            self.finish(node, &mut *desk, id);
+            self.finish(node, &mut *tracker, id);
         }
     }
 }
 
-impl Node {
+impl NodeContext {
     /// Validates a `zones(n)` read, and determines the target to query in each zone of the
     /// keyspace.
-    fn zones_to_ask(&self, group: GroupId, read: &Read, count: u16) -> Result<Zones, Error> {
+    fn plan_zone_read(
+        &self,
+        group: GroupId,
+        read: &Read,
+        count: u16,
+    ) -> Result<ZoneReadPlan, Error> {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         let Query::Get { key } = &read.query else {
@@ -238,10 +251,10 @@ impl Node {
                 format!("the read level zones:{count} can be used only to read a single key");
             return Err(Error::LevelUnsupported { level });
         };
-        let asked = match policy.mode {
-            Mode::Async => self.zones_of_groups(group),
-            Mode::Sync => self.zones_of_replicas(group, policy),
-            Mode::Snapshot => self.zones_of_mirrors(group, policy),
+        let targets = match policy.mode {
+            Mode::Async => self.async_zone_targets(group),
+            Mode::Sync => self.sync_zone_targets(group, policy),
+            Mode::Snapshot => self.snapshot_zone_targets(group, policy),
         };
         if count == 0 || usize::from(count) > policy.zones.len() {
             let message = format!(
@@ -250,26 +263,28 @@ impl Node {
             );
             return Err(Error::InvalidArgument { message });
         }
-        Ok(Zones {
-            asked,
-            one_log: policy.mode != Mode::Async,
+        Ok(ZoneReadPlan {
+            targets,
+            single_log: policy.mode != Mode::Async,
             key: key.clone(),
         })
     }
 
     /// Returns the shard's group leader in each zone of an `async` keyspace, starting with this
     /// zone.
-    fn zones_of_groups(&self, own: GroupId) -> Vec<(ZoneId, Asked)> {
-        let others = ends::others(&self.catalog, own).map(|other| other.id);
+    fn async_zone_targets(&self, own: GroupId) -> Vec<(ZoneId, ZoneTarget)> {
+        let others = ends::other_zone_groups(&self.catalog, own).map(|other| other.id);
         std::iter::once(own)
             .chain(others)
-            .map(|group| (group.zone, Asked::Leader(group)))
+            .map(|group| (group.zone, ZoneTarget::Leader(group)))
             .collect()
     }
 
-    fn zones_of_replicas(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, Asked)> {
-        let voters = self.placed(group).map_or(&[][..], |record| &record.voters);
-        let mut zones: BTreeMap<ZoneId, Asked> = BTreeMap::new();
+    fn sync_zone_targets(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, ZoneTarget)> {
+        let voters = self
+            .group_record(group)
+            .map_or(&[][..], |record| &record.voters);
+        let mut zones: BTreeMap<ZoneId, ZoneTarget> = BTreeMap::new();
         for node in voters.iter().map(|voter| voter.node()) {
             let record = self.catalog.nodes.get(&node);
             if let Some(zone) = record.map(|record| record.zone)
@@ -277,91 +292,98 @@ impl Node {
             {
                 zones
                     .entry(zone)
-                    .or_insert(Asked::Holder(node, group.shard));
+                    .or_insert(ZoneTarget::Holder(node, group.shard));
             }
         }
         zones.into_iter().collect()
     }
 
-    fn zones_of_mirrors(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, Asked)> {
-        let home = policy.home.map(|home| (home, Asked::Leader(group)));
+    fn snapshot_zone_targets(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, ZoneTarget)> {
+        let home = policy.home.map(|home| (home, ZoneTarget::Leader(group)));
         let mirrors = mirror_zones(&self.catalog, group.keyspace).into_iter();
         let mirrors = mirrors.filter_map(|zone| {
             let node = mirror_node(&self.catalog, (group.keyspace, group.shard), zone)?;
-            Some((zone, Asked::Holder(node, group.shard)))
+            Some((zone, ZoneTarget::Holder(node, group.shard)))
         });
         home.into_iter().chain(mirrors).collect()
     }
 }
 
 /// Extracts the state of the key from a zone's response.
-fn held_of(response: Response) -> Option<Held> {
-    if let Response::Inner(inner) = response {
-        let InnerResponse::Held(held) = *inner else {
+fn extract_key_state(response: Response) -> Option<ZoneKeyState> {
+    if let Response::Internal(inner) = response {
+        let InternalResponse::ZoneKeyState(state) = *inner else {
             return None;
         };
-        return Some(*held);
+        return Some(*state);
     }
-    let Response::Read(answer) = response else {
+    let Response::Read(result) = response else {
         return None;
     };
-    let Answer::Shown(shown) = answer else {
-        return Held::of_mirror(answer);
+    let ReadResult::Annotated(combined) = result else {
+        return ZoneKeyState::from_mirror(result);
     };
-    let Answer::Key(set) = shown.answer else {
+    let ReadResult::Key(set) = combined.result else {
         return None;
     };
-    Some(Held::of_home(set, shown.seen))
+    Some(ZoneKeyState::from_home(set, combined.seen))
 }
 
-fn latest(found: &Found) -> Option<&Held> {
-    found.values().max_by_key(|held| held.rank)
+fn latest_response(responses: &ZoneResponses) -> Option<&ZoneKeyState> {
+    responses.values().max_by_key(|state| state.rank)
 }
 
 /// Returns the version vector of the responses that make up the result: the latest one with a
 /// single log, and otherwise the join of all.
-fn seen_by(found: &Found, one_log: bool) -> VersionVector {
-    if one_log {
-        return latest(found).map_or_else(VersionVector::new, |held| held.seen.clone());
+fn combined_vector(responses: &ZoneResponses, single_log: bool) -> VersionVector {
+    if single_log {
+        return latest_response(responses)
+            .map_or_else(VersionVector::new, |state| state.seen.clone());
     }
     let mut seen = VersionVector::new();
-    for held in found.values() {
-        seen.join(&held.seen);
+    for state in responses.values() {
+        seen.join(&state.seen);
     }
     seen
 }
 
 /// Combines the zones' responses into one result. With a single log, the latest response is used.
 /// Otherwise all responses are joined.
-fn put_together(found: Found, one_log: bool, by: NodeId) -> Shown {
-    let seen = seen_by(&found, one_log);
+fn combine_responses(responses: ZoneResponses, single_log: bool, by: NodeId) -> AnnotatedRead {
+    let seen = combined_vector(&responses, single_log);
     let mut set = SiblingSet::new();
-    if one_log {
-        if let Some(latest) = latest(&found) {
+    if single_log {
+        if let Some(latest) = latest_response(&responses) {
             set.clone_from(&latest.set);
         }
     } else {
-        for held in found.values() {
-            set.merge(&held.set);
+        for state in responses.values() {
+            set.merge(&state.set);
         }
     }
-    let holders = |dot: Dot| {
-        let holds = |held: &Held| held.set.siblings().iter().any(|sibling| sibling.dot == dot);
-        let zones = found.iter().filter(|(_, held)| holds(held));
+    let zones_with = |dot: Dot| {
+        let has_dot = |state: &ZoneKeyState| {
+            state
+                .set
+                .siblings()
+                .iter()
+                .any(|sibling| sibling.dot == dot)
+        };
+        let zones = responses.iter().filter(|(_, state)| has_dot(state));
         zones.map(|(zone, _)| *zone).collect()
     };
     let dots = set.siblings().iter().map(|sibling| sibling.dot);
-    let mirrors = found
+    let mirrors = responses
         .iter()
-        .filter_map(|(zone, held)| Some((*zone, held.mirror?)));
-    Shown {
-        by,
+        .filter_map(|(zone, state)| Some((*zone, state.mirror?)));
+    AnnotatedRead {
+        served_by: by,
         seen,
         age_ms: None,
-        zones: found.keys().copied().collect(),
-        held: dots.map(|dot| (dot, holders(dot))).collect(),
+        zones: responses.keys().copied().collect(),
+        sibling_zones: dots.map(|dot| (dot, zones_with(dot))).collect(),
         mirrors: mirrors.collect(),
-        answer: Answer::Key(set),
+        result: ReadResult::Key(set),
     }
 }
 
@@ -371,7 +393,7 @@ mod tests {
     use crate::ids::NodeId;
     use meridian_causal::{CausalContext, Content, Hlc, Incarnation, Sibling};
 
-    fn wrote(set: &mut SiblingSet, zone: u16, replaced: &CausalContext) -> Dot {
+    fn write_in_zone(set: &mut SiblingSet, zone: u16, replaced: &CausalContext) -> Dot {
         let dot = Dot::new(Incarnation::new(ZoneId(zone), 1), 1);
         let sibling = Sibling {
             dot,
@@ -385,54 +407,66 @@ mod tests {
         dot
     }
 
-    fn found(sets: Vec<SiblingSet>) -> Found {
-        let held = (1..).zip(sets).map(|(rank, set)| Held {
+    fn zone_responses(sets: Vec<SiblingSet>) -> ZoneResponses {
+        let state = (1..).zip(sets).map(|(rank, set)| ZoneKeyState {
             rank,
             set,
             seen: VersionVector::new(),
             mirror: None,
         });
-        (1..).map(ZoneId).zip(held).collect()
+        (1..).map(ZoneId).zip(state).collect()
     }
 
     #[test]
-    fn every_sibling_is_shown_with_the_zones_that_hold_it() {
+    fn result_lists_the_zones_that_have_each_sibling() {
         let (mut one, mut two) = (SiblingSet::new(), SiblingSet::new());
-        let a = wrote(&mut one, 1, &CausalContext::new());
+        let a = write_in_zone(&mut one, 1, &CausalContext::new());
         two.merge(&one);
-        let b = wrote(&mut two, 2, &CausalContext::new());
-        let shown = put_together(found(vec![one, two]), false, NodeId(1));
+        let b = write_in_zone(&mut two, 2, &CausalContext::new());
+        let combined = combine_responses(zone_responses(vec![one, two]), false, NodeId(1));
         let (first, second) = (ZoneId(1), ZoneId(2));
         assert_eq!(
-            shown.held,
+            combined.sibling_zones,
             vec![(a, vec![first, second]), (b, vec![second])]
         );
     }
 
     #[test]
-    fn what_a_zone_has_seen_superseded_does_not_come_back() {
+    fn version_superseded_in_one_zone_does_not_reappear() {
         let (mut one, mut two) = (SiblingSet::new(), SiblingSet::new());
-        let a = wrote(&mut one, 1, &CausalContext::new());
+        let a = write_in_zone(&mut one, 1, &CausalContext::new());
         two.merge(&one);
-        let b = wrote(&mut two, 2, &CausalContext::from_dot(a));
-        let shown = put_together(found(vec![one, two]), false, NodeId(1));
-        assert_eq!(shown.held, vec![(b, vec![ZoneId(2)])]);
+        let b = write_in_zone(&mut two, 2, &CausalContext::from_dot(a));
+        let combined = combine_responses(zone_responses(vec![one, two]), false, NodeId(1));
+        assert_eq!(combined.sibling_zones, vec![(b, vec![ZoneId(2)])]);
     }
 
     #[test]
-    fn in_one_log_the_latest_answer_is_shown_and_what_it_has_dropped_does_not_come_back() {
+    fn with_a_single_log_the_latest_response_wins_and_dropped_versions_stay_dropped() {
         let (mut one, mut two) = (SiblingSet::new(), SiblingSet::new());
-        let a = wrote(&mut one, 1, &CausalContext::new());
+        let a = write_in_zone(&mut one, 1, &CausalContext::new());
         two.merge(&one);
-        let shown = put_together(found(vec![SiblingSet::new(), two]), true, NodeId(1));
-        assert_eq!(shown.held, vec![(a, vec![ZoneId(2)])], "it came later");
-        let shown = put_together(found(vec![one, SiblingSet::new()]), true, NodeId(1));
-        assert_eq!(shown.held, vec![], "it has gone since");
-        assert_eq!(shown.zones, vec![ZoneId(1), ZoneId(2)]);
+        let combined = combine_responses(
+            zone_responses(vec![SiblingSet::new(), two]),
+            true,
+            NodeId(1),
+        );
+        assert_eq!(
+            combined.sibling_zones,
+            vec![(a, vec![ZoneId(2)])],
+            "it came later"
+        );
+        let combined = combine_responses(
+            zone_responses(vec![one, SiblingSet::new()]),
+            true,
+            NodeId(1),
+        );
+        assert_eq!(combined.sibling_zones, vec![], "it has gone since");
+        assert_eq!(combined.zones, vec![ZoneId(1), ZoneId(2)]);
     }
 
     #[test]
-    fn a_mirror_is_named_with_what_it_shows_and_the_home_is_ahead_of_it() {
+    fn result_has_the_stamp_of_each_mirror_and_prefers_the_home_zone() {
         let stamp = crate::api::mirror::MirrorStamp {
             generation: 4,
             view: 9,
@@ -440,18 +474,19 @@ mod tests {
             age_ms: 5,
         };
         let mut old = SiblingSet::new();
-        let a = wrote(&mut old, 1, &CausalContext::new());
+        let a = write_in_zone(&mut old, 1, &CausalContext::new());
         let mut new = old.clone();
         new.merge(&old);
-        let mirrored = Answer::Mirrored(Box::new(Answer::Key(old)), stamp);
-        let mirror = held_of(Response::Read(mirrored)).unwrap();
-        let home = Held::of_home(SiblingSet::new(), VersionVector::new());
-        let found = Found::from([(ZoneId(1), home), (ZoneId(2), mirror.clone())]);
-        let shown = put_together(found, true, NodeId(1));
-        assert_eq!(shown.held, vec![]);
-        assert_eq!(shown.mirrors, vec![(ZoneId(2), stamp)]);
-        let shown = put_together(Found::from([(ZoneId(2), mirror)]), true, NodeId(1));
-        assert_eq!(shown.held, vec![(a, vec![ZoneId(2)])]);
-        assert!(held_of(Response::ViewClosed).is_none());
+        let mirrored = ReadResult::Mirrored(Box::new(ReadResult::Key(old)), stamp);
+        let mirror = extract_key_state(Response::Read(mirrored)).unwrap();
+        let home = ZoneKeyState::from_home(SiblingSet::new(), VersionVector::new());
+        let found = ZoneResponses::from([(ZoneId(1), home), (ZoneId(2), mirror.clone())]);
+        let combined = combine_responses(found, true, NodeId(1));
+        assert_eq!(combined.sibling_zones, vec![]);
+        assert_eq!(combined.mirrors, vec![(ZoneId(2), stamp)]);
+        let combined =
+            combine_responses(ZoneResponses::from([(ZoneId(2), mirror)]), true, NodeId(1));
+        assert_eq!(combined.sibling_zones, vec![(a, vec![ZoneId(2)])]);
+        assert!(extract_key_state(Response::ViewClosed).is_none());
     }
 }

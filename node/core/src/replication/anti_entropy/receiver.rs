@@ -22,63 +22,63 @@ use rand::Rng;
 
 use crate::api::message::Replication;
 use crate::api::output::Notice;
-use crate::catalog::ends::{ends, peer};
+use crate::catalog::ends::{find_peer, peer_groups};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
-use crate::ids::Side;
-use crate::limits::COMPARE_FETCH_RANGES;
-use crate::log::command::{JoinAt, Op};
+use crate::ids::ReplicationSide;
+use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
+use crate::log::command::{JoinAtOp, Op};
 use crate::replication::ReplicationContext;
-use crate::replication::compared::Compared;
-use crate::replication::ended::{Ended, revives};
+use crate::replication::compared::CompletedRounds;
+use crate::replication::ended::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::Receiver;
-use crate::replication::seeding::{Seeding, seed_of};
+use crate::replication::seeding::{Seeding, seed_mirror};
 use crate::shard::anti_entropy;
 use crate::time::Now;
-use crate::time::clocks::APART_MS;
+use crate::time::clocks::CLOCK_SKEW_MS_MAX;
 
 /// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;
 
 /// If a proposed step has not been applied after this long, the round restarts.
-const LOG_MS: u64 = 10_000;
+const APPLY_TIMEOUT_MS: u64 = 10_000;
 
 /// The number of times that a request is sent before the round restarts.
-const ASKED_MAX: u32 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 
 /// The receiving side of anti-entropy for one shard: the current round, the completed rounds, and
 /// the reasons to start one.
 #[derive(Default)]
 pub(in crate::replication) struct AntiEntropy {
-    comparing: Option<Comparing>,
-    pub(in crate::replication) compared: Compared,
+    round: Option<AntiEntropyRound>,
+    pub(in crate::replication) completed: CompletedRounds,
     pub(in crate::replication) seeding: Seeding,
-    ended: Ended,
+    early_expiry: EarlyExpiryRepair,
 }
 
 /// The state of one anti-entropy round on the receiving leader.
-struct Comparing {
-    side: Side,
+struct AntiEntropyRound {
+    side: ReplicationSide,
     session: u64,
     phase: Phase,
     /// The sender's ranges that have not been compared yet, each as start key, end key and hash.
     ranges: VecDeque<(Bytes, Bytes, u128)>,
-    asked_at: Now,
-    asked: u32,
+    requested_at: Now,
+    attempts: u32,
 }
 
 /// The complete key states that the sender returned for the range `[from, to)`.
-struct Fetched {
+struct FetchedStates {
     from: Bytes,
     to: Bytes,
     states: Vec<(Bytes, Bytes)>,
 }
 
-impl Comparing {
+impl AntiEntropyRound {
     /// Queues consecutive ranges, starting at `from`, for comparison. Returns the end key of the
     /// last range.
-    fn look_at(&mut self, from: Bytes, ranges: Vec<(Bytes, u128)>) -> Bytes {
-        self.asked = 0;
+    fn queue_ranges(&mut self, from: Bytes, ranges: Vec<(Bytes, u128)>) -> Bytes {
+        self.attempts = 0;
         let mut start = from;
         for (end, hash) in ranges {
             self.ranges.push_back((start, end.clone(), hash));
@@ -95,11 +95,11 @@ enum Phase {
     /// Waiting for the proposed `CompareBegin` to be applied.
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
-    Hashing(Bytes),
+    FetchingHashes(Bytes),
     /// Waiting for the key states of this range.
-    Fetching(Bytes, Bytes),
+    FetchingStates(Bytes, Bytes),
     /// Waiting for the op ids that the view stores, starting at this position.
-    Recalling(Bytes),
+    FetchingOpIds(Bytes),
     /// Waiting for the proposed `CompareEnd` to be applied.
     Ending,
 }
@@ -107,12 +107,12 @@ enum Phase {
 impl AntiEntropy {
     /// Returns whether a round is in progress.
     pub(in crate::replication) const fn is_running(&self) -> bool {
-        self.comparing.is_some()
+        self.round.is_some()
     }
 
     /// Drops the current round. If its `CompareBegin` is logged, the next tick starts it again.
     pub(in crate::replication) fn cancel_round(&mut self) {
-        self.comparing = None;
+        self.round = None;
     }
 
     /// Starts the round that a successor group needs for its initial data, if any.
@@ -122,9 +122,9 @@ impl AntiEntropy {
         receiver: &mut Receiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        let gives_up = |side| gives_up_opening(&mut self.comparing, group, side);
-        if let Some(side) = self.seeding.seed_tick(group, context, gives_up) {
-            self.compare_start(group, receiver, side, context);
+        let try_cancel = |side| try_cancel_unopened(&mut self.round, group, side);
+        if let Some(side) = self.seeding.next_source(group, context, try_cancel) {
+            self.start_round(group, receiver, side, context);
         }
     }
 
@@ -136,40 +136,40 @@ impl AntiEntropy {
         receiver: &mut Receiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        if let Some(side) = self.ended.seek_ended(group, receiver, context) {
-            self.compare_start(group, receiver, side, context);
+        if let Some(side) = self.early_expiry.next_peer(group, receiver, context) {
+            self.start_round(group, receiver, side, context);
         }
     }
 
     /// Starts a round with `side`, unless a round is in progress.
-    pub(in crate::replication) fn compare_start(
+    pub(in crate::replication) fn start_round(
         &mut self,
         group: &Group,
         receiver: &mut Receiver,
-        side: Side,
+        side: ReplicationSide,
         context: &mut ReplicationContext<'_>,
     ) {
-        if self.comparing.is_some() {
+        if self.round.is_some() {
             return;
         }
-        self.compared.begins(context.catalog);
-        self.comparing = Some(Comparing {
+        self.completed.record_start(context.catalog);
+        self.round = Some(AntiEntropyRound {
             side,
             session: context.rng.random(),
             phase: Phase::Opening,
             ranges: VecDeque::new(),
-            asked_at: context.now,
-            asked: 0,
+            requested_at: context.now,
+            attempts: 0,
         });
         context
             .out
             .notices
             .push(Notice::Comparing { group: group.id });
-        self.compare_ask(group, receiver, context);
+        self.send_request(group, receiver, context);
     }
 
     /// Sends the request whose response the current phase waits for.
-    fn compare_ask(
+    fn send_request(
         &mut self,
         group: &Group,
         receiver: &mut Receiver,
@@ -177,21 +177,21 @@ impl AntiEntropy {
     ) {
         let received = group.shard().map(|shard| shard.meta().received.clone());
         let received = received.unwrap_or_default();
-        let recalls_all = self.seeding.recalls_all();
-        let Some(comparing) = self.comparing.as_mut() else {
+        let needs_all = self.seeding.needs_all_op_ids();
+        let Some(round) = self.round.as_mut() else {
             return;
         };
-        comparing.asked_at = context.now;
-        comparing.asked = comparing.asked.saturating_add(1);
-        let (side, session) = (comparing.side, comparing.session);
-        let body = match comparing.phase.clone() {
-            Phase::Opening => Replication::CompareOpen { session },
-            Phase::Hashing(from) => Replication::CompareHashes { session, from },
-            Phase::Fetching(from, to) => Replication::CompareFetch { session, from, to },
-            Phase::Recalling(from) => Replication::CompareRecall {
+        round.requested_at = context.now;
+        round.attempts = round.attempts.saturating_add(1);
+        let (side, session) = (round.side, round.session);
+        let body = match round.phase.clone() {
+            Phase::Opening => Replication::AntiEntropyOpen { session },
+            Phase::FetchingHashes(from) => Replication::AntiEntropyHashes { session, from },
+            Phase::FetchingStates(from, to) => Replication::AntiEntropyFetch { session, from, to },
+            Phase::FetchingOpIds(from) => Replication::AntiEntropyFetchOpIds {
                 session,
                 from,
-                received: if recalls_all {
+                received: if needs_all {
                     VersionVector::new()
                 } else {
                     received
@@ -199,86 +199,82 @@ impl AntiEntropy {
             },
             Phase::Beginning(_) | Phase::Ending => return,
         };
-        let mirror = seed_of(context.catalog, group.id).filter(|(seed, _)| *seed == side);
+        let mirror = seed_mirror(context.catalog, group.id).filter(|(seed, _)| *seed == side);
         let node = mirror.map(|(_, node)| node);
-        if let Some(node) = node.or_else(|| receiver.node_of(group.id, side, context)) {
+        if let Some(node) = node.or_else(|| receiver.target_node(group.id, side, context)) {
             context.send(group.id, side, node, body);
         }
     }
 
     /// Handles an anti-entropy response, or a `MustCompare`, from the peer `side`.
-    pub(in crate::replication) fn compare_answered(
+    pub(in crate::replication) fn handle_response(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
-        side: Side,
+        side: ReplicationSide,
         body: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
-        if self.compare_turned(proposer.group(), receiver, side, &body, context) {
+        if self.try_start_or_skip(proposer.group(), receiver, side, &body, context) {
             return;
         }
-        let Some(comparing) = self
-            .comparing
-            .as_mut()
-            .filter(|comparing| comparing.side == side)
-        else {
+        let Some(round) = self.round.as_mut().filter(|round| round.side == side) else {
             return;
         };
-        let session = comparing.session;
-        match (body, comparing.phase.clone()) {
+        let session = round.session;
+        match (body, round.phase.clone()) {
             (
-                Replication::CompareOpened {
-                    session: of,
+                Replication::AntiEntropyOpened {
+                    session: id,
                     snapshot,
                 },
                 Phase::Opening,
-            ) if of == session => {
-                comparing.phase = Phase::Beginning(snapshot.clone());
+            ) if id == session => {
+                round.phase = Phase::Beginning(snapshot.clone());
                 receiver.forget_proposed();
-                proposer.enqueue(Op::CompareBegin {
+                proposer.enqueue(Op::AntiEntropyBegin {
                     source: side.zone,
                     snapshot,
                 });
             }
             (
-                Replication::CompareRanges {
-                    session: of,
+                Replication::AntiEntropyRanges {
+                    session: id,
                     from,
                     ranges,
                 },
-                Phase::Hashing(asked),
-            ) if of == session && from == asked => {
-                let end = comparing.look_at(from, ranges);
-                self.compare_next(proposer.group(), receiver, &end, context);
+                Phase::FetchingHashes(expected),
+            ) if id == session && from == expected => {
+                let end = round.queue_ranges(from, ranges);
+                self.compare_ranges(proposer.group(), receiver, &end, context);
             }
             (
-                Replication::CompareStates {
-                    session: of,
+                Replication::AntiEntropyStates {
+                    session: id,
                     from,
                     to,
                     states,
                 },
-                Phase::Fetching(asked, end),
-            ) if of == session && from == asked => {
-                comparing.asked = 0;
-                self.compare_joined(
+                Phase::FetchingStates(expected, end),
+            ) if id == session && from == expected => {
+                round.attempts = 0;
+                self.propose_join(
                     proposer,
                     receiver,
-                    Fetched { from, to, states },
+                    FetchedStates { from, to, states },
                     end,
                     context,
                 );
             }
-            (answer @ Replication::CompareRecalled { .. }, Phase::Recalling(asked)) => {
-                self.compare_recalled(proposer, receiver, &asked, answer, context);
+            (response @ Replication::AntiEntropyOpIds { .. }, Phase::FetchingOpIds(expected)) => {
+                self.handle_op_ids(proposer, receiver, &expected, response, context);
             }
             // The sender has no capacity for a view yet, or the view is no longer needed.
-            (Replication::CompareLost { .. }, Phase::Opening | Phase::Ending) => {}
-            (Replication::CompareLost { session: of }, _) if of == session => {
+            (Replication::AntiEntropyLost { .. }, Phase::Opening | Phase::Ending) => {}
+            (Replication::AntiEntropyLost { session: id }, _) if id == session => {
                 // The next tick restarts the round if it is logged. Otherwise the next
                 // `MustCompare` does.
-                self.comparing = None;
+                self.round = None;
             }
             // Ignore duplicate and outdated responses.
             (_, _) => {}
@@ -287,48 +283,48 @@ impl AntiEntropy {
 
     /// Handles the messages that start a round (`MustCompare`) or show that it is unnecessary (a
     /// mirror's view that this group already holds). Returns whether the message was one of these.
-    fn compare_turned(
+    fn try_start_or_skip(
         &mut self,
         group: &Group,
         receiver: &mut Receiver,
-        side: Side,
+        side: ReplicationSide,
         body: &Replication,
         context: &mut ReplicationContext<'_>,
     ) -> bool {
-        if *body == Replication::MustCompare {
-            self.compare_start(group, receiver, side, context);
+        if *body == Replication::NeedsAntiEntropy {
+            self.start_round(group, receiver, side, context);
             return true;
         }
-        let Replication::CompareOpened { snapshot, .. } = body else {
+        let Replication::AntiEntropyOpened { snapshot, .. } = body else {
             return false;
         };
-        let needless = self
+        let is_unnecessary = self
             .seeding
-            .has_seed(group, side, snapshot, context.catalog);
-        if needless {
-            self.comparing = None;
+            .try_complete_seed(group, side, snapshot, context.catalog);
+        if is_unnecessary {
+            self.round = None;
         }
-        needless
+        is_unnecessary
     }
 
     /// Proposes to join the fetched key states, and continues with the rest of the range or with
     /// the next ranges.
-    fn compare_joined(
+    fn propose_join(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
-        fetched: Fetched,
+        fetched: FetchedStates,
         end: Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
-        let Fetched { from, to, states } = fetched;
-        let Some(snapshot) = snapshot(proposer.group()) else {
+        let FetchedStates { from, to, states } = fetched;
+        let Some(snapshot) = logged_snapshot(proposer.group()) else {
             // An applied entry has already ended this round.
-            self.comparing = None;
+            self.round = None;
             return;
         };
-        if !anti_entropy::states_are_valid(&states) {
-            self.comparing = None;
+        if !anti_entropy::are_states_valid(&states) {
+            self.round = None;
             let detail = format!(
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
                 proposer.id()
@@ -336,37 +332,37 @@ impl AntiEntropy {
             context.out.notices.push(Notice::Damaged { detail });
             return;
         }
-        proposer.enqueue(if revives(proposer.group()) {
-            Op::CompareJoinAt(Box::new(JoinAt {
-                ends_after_ms: ends_after_ms(context),
+        proposer.enqueue(if can_revive_versions(proposer.group()) {
+            Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+                expires_after_ms: revival_threshold_ms(context),
                 snapshot,
                 from,
                 to: to.clone(),
                 states,
             }))
         } else {
-            Op::CompareJoin {
+            Op::AntiEntropyJoin {
                 snapshot,
                 from,
                 to: to.clone(),
                 states,
             }
         });
-        let Some(comparing) = self.comparing.as_mut() else {
+        let Some(round) = self.round.as_mut() else {
             return;
         };
         if to == end {
-            self.compare_next(proposer.group(), receiver, &end, context);
+            self.compare_ranges(proposer.group(), receiver, &end, context);
         } else {
-            comparing.phase = Phase::Fetching(to, end);
-            self.compare_ask(proposer.group(), receiver, context);
+            round.phase = Phase::FetchingStates(to, end);
+            self.send_request(proposer.group(), receiver, context);
         }
     }
 
     /// Compares the queued ranges with the local data, and requests the next run of consecutive
     /// ranges that differ. If none differs, requests more hashes or, at the end of the shard, the
     /// op ids.
-    fn compare_next(
+    fn compare_ranges(
         &mut self,
         group: &Group,
         receiver: &mut Receiver,
@@ -374,117 +370,118 @@ impl AntiEntropy {
         context: &mut ReplicationContext<'_>,
     ) {
         let (id, engine) = (group.id, context.engine);
-        let Some(comparing) = self.comparing.as_mut() else {
+        let Some(round) = self.round.as_mut() else {
             return;
         };
-        let mut differs: Option<(Bytes, Bytes)> = None;
+        let mut differing: Option<(Bytes, Bytes)> = None;
         let mut count = 0;
-        while count < COMPARE_FETCH_RANGES
-            && let Some((from, to, hash)) = comparing.ranges.front()
+        while count < ANTI_ENTROPY_FETCH_RANGES
+            && let Some((from, to, hash)) = round.ranges.front()
         {
             // A range with a damaged value hashes differently, so it is fetched.
             let ours = match anti_entropy::range_hash(&TolerantRead(engine), id, from, to) {
                 Ok(ours) => ours,
                 Err(error) => {
-                    context.out.unreadable(&error);
+                    context.out.report_read_error(&error);
                     return;
                 }
             };
             if ours != *hash {
-                let begins_at = differs.map_or_else(|| from.clone(), |(begins_at, _)| begins_at);
-                differs = Some((begins_at, to.clone()));
+                let start = differing.map_or_else(|| from.clone(), |(start, _)| start);
+                differing = Some((start, to.clone()));
                 count += 1;
-            } else if differs.is_some() {
+            } else if differing.is_some() {
                 break;
             }
-            comparing.ranges.pop_front();
+            round.ranges.pop_front();
         }
-        comparing.phase = if let Some((from, to)) = differs {
-            Phase::Fetching(from, to)
+        round.phase = if let Some((from, to)) = differing {
+            Phase::FetchingStates(from, to)
         } else if last_end.is_empty() {
-            Phase::Recalling(Bytes::new())
+            Phase::FetchingOpIds(Bytes::new())
         } else {
-            Phase::Hashing(last_end.clone())
+            Phase::FetchingHashes(last_end.clone())
         };
-        self.compare_ask(group, receiver, context);
+        self.send_request(group, receiver, context);
     }
 
     /// Proposes to store a page of the view's op ids. Then requests the next page, or proposes the
     /// end of the round.
-    fn compare_recalled(
+    fn handle_op_ids(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
-        asked: &Bytes,
-        answer: Replication,
+        expected: &Bytes,
+        response: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
-        let comparing = self.comparing.as_mut();
+        let round = self.round.as_mut();
         let (
-            Some(comparing),
-            Replication::CompareRecalled {
+            Some(round),
+            Replication::AntiEntropyOpIds {
                 session,
                 from,
                 next,
                 floor_ms,
                 operations,
             },
-        ) = (comparing, answer)
+        ) = (round, response)
         else {
             return;
         };
-        if session != comparing.session || from != *asked {
+        if session != round.session || from != *expected {
             return;
         }
-        comparing.asked = 0;
-        let side = comparing.side;
-        let floor_ms = floor_of(proposer.group(), side, floor_ms);
-        let Some(snapshot) = snapshot(proposer.group()) else {
+        round.attempts = 0;
+        let side = round.side;
+        let floor_ms = floor_to_adopt(proposer.group(), side, floor_ms);
+        let Some(snapshot) = logged_snapshot(proposer.group()) else {
             // An applied entry has already ended this round.
-            self.comparing = None;
+            self.round = None;
             return;
         };
-        proposer.enqueue(Op::CompareRemember {
+        proposer.enqueue(Op::AntiEntropyOpIds {
             snapshot: snapshot.clone(),
             floor_ms,
             operations,
         });
-        let Some(comparing) = self.comparing.as_mut() else {
+        let Some(round) = self.round.as_mut() else {
             return;
         };
         if next.is_empty() {
-            comparing.phase = Phase::Ending;
-            proposer.enqueue(Op::CompareEnd { snapshot });
+            round.phase = Phase::Ending;
+            proposer.enqueue(Op::AntiEntropyEnd { snapshot });
         } else {
-            comparing.phase = Phase::Recalling(next);
-            self.compare_ask(proposer.group(), receiver, context);
+            round.phase = Phase::FetchingOpIds(next);
+            self.send_request(proposer.group(), receiver, context);
         }
     }
 
     /// Advances the round after a turn, if the `CompareBegin` or `CompareEnd` that it waits for has
     /// been applied.
-    pub(in crate::replication) fn compare_proceed(
+    pub(in crate::replication) fn advance_after_turn(
         &mut self,
         group: &Group,
         receiver: &mut Receiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        let applied = snapshot(group);
-        let Some(comparing) = self.comparing.as_mut() else {
+        let applied = logged_snapshot(group);
+        let Some(round) = self.round.as_mut() else {
             return;
         };
-        match &comparing.phase {
+        match &round.phase {
             Phase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
-                comparing.phase = Phase::Hashing(Bytes::new());
-                comparing.asked = 0;
-                self.compare_ask(group, receiver, context);
+                round.phase = Phase::FetchingHashes(Bytes::new());
+                round.attempts = 0;
+                self.send_request(group, receiver, context);
             }
             Phase::Ending if applied.is_none() => {
-                let side = comparing.side;
-                self.comparing = None;
-                self.ended.asked(side);
-                self.compared.ends(side);
-                self.seeding.compared_with(group, side, context.catalog);
+                let side = round.side;
+                self.round = None;
+                self.early_expiry.mark_repaired(side);
+                self.completed.record_completion(side);
+                self.seeding
+                    .record_completed_round(group, side, context.catalog);
                 receiver.forget_proposed();
                 context
                     .out
@@ -493,15 +490,15 @@ impl AntiEntropy {
             }
             Phase::Opening
             | Phase::Beginning(_)
-            | Phase::Hashing(_)
-            | Phase::Fetching(..)
-            | Phase::Recalling(_)
+            | Phase::FetchingHashes(_)
+            | Phase::FetchingStates(..)
+            | Phase::FetchingOpIds(_)
             | Phase::Ending => {}
         }
     }
 
     /// Resends a request that has timed out, and restarts a round that a former leader left open.
-    pub(in crate::replication) fn compare_retry(
+    pub(in crate::replication) fn retry_or_resume(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut Receiver,
@@ -509,90 +506,96 @@ impl AntiEntropy {
     ) {
         let logged = proposer
             .shard()
-            .and_then(|shard| shard.meta().compare.as_ref())
+            .and_then(|shard| shard.meta().anti_entropy.as_ref())
             .map(|compare| compare.source);
-        self.compare_with_none(proposer.group(), context.catalog);
-        let Some(comparing) = self.comparing.as_ref() else {
+        self.cancel_if_peer_removed(proposer.group(), context.catalog);
+        let Some(round) = self.round.as_ref() else {
             // The log records only the zone. Any peer that holds the shard is equally suitable,
             // because the round uses a new view.
             let side = logged.and_then(|zone| {
-                if let Some((seed, _)) = seed_of(context.catalog, proposer.id())
+                if let Some((seed, _)) = seed_mirror(context.catalog, proposer.id())
                     && seed.zone == zone
                 {
                     return Some(seed);
                 }
-                let at = |group: &&GroupRecord| group.id.zone == zone;
-                let named = ends(context.catalog, proposer.id()).find(at);
-                let any = || ends(context.catalog, proposer.id()).next();
-                named.or_else(any).map(|group| Side::from(group.id))
+                let is_in_zone = |group: &&GroupRecord| group.id.zone == zone;
+                let in_zone = peer_groups(context.catalog, proposer.id()).find(is_in_zone);
+                let any = || peer_groups(context.catalog, proposer.id()).next();
+                in_zone
+                    .or_else(any)
+                    .map(|group| ReplicationSide::from(group.id))
             });
             match (side, logged) {
-                (Some(side), _) => self.compare_start(proposer.group(), receiver, side, context),
-                (None, Some(zone)) => compare_abandon(proposer, zone),
+                (Some(side), _) => self.start_round(proposer.group(), receiver, side, context),
+                (None, Some(zone)) => abandon_logged_round(proposer, zone),
                 (None, None) => {}
             }
             return;
         };
-        if context.now.mono_ns < comparing.asked_at.after_ms(RETRY_MS) {
+        if context.now.mono_ns < round.requested_at.after_ms(RETRY_MS) {
             return;
         }
-        let side = comparing.side;
-        let waits_for_log = matches!(comparing.phase, Phase::Beginning(_) | Phase::Ending);
+        let side = round.side;
+        let waits_for_log = matches!(round.phase, Phase::Beginning(_) | Phase::Ending);
         if waits_for_log {
             // Apply may have rejected the entry, in which case the round would never advance.
-            if context.now.mono_ns >= comparing.asked_at.after_ms(LOG_MS) {
-                self.comparing = None;
+            if context.now.mono_ns >= round.requested_at.after_ms(APPLY_TIMEOUT_MS) {
+                self.round = None;
             }
-        } else if comparing.asked < ASKED_MAX {
-            self.compare_ask(proposer.group(), receiver, context);
-        } else if comparing.asked >= ASKED_MAX {
+        } else if round.attempts < ATTEMPTS_MAX {
+            self.send_request(proposer.group(), receiver, context);
+        } else if round.attempts >= ATTEMPTS_MAX {
             // Another zone may be more responsive. If no round is logged, the next `MustCompare`
             // starts a new one.
-            let next = others_in_turn(context, proposer.group(), side);
-            self.comparing = None;
+            let next = next_peer(context, proposer.group(), side);
+            self.round = None;
             if logged.is_some() {
-                self.compare_start(proposer.group(), receiver, next, context);
+                self.start_round(proposer.group(), receiver, next, context);
             }
         }
     }
 
     /// Cancels the round if its peer no longer exists, because the predecessor keyspace has been
     /// removed.
-    fn compare_with_none(&mut self, group: &Group, catalog: &Catalog) {
-        let comparing = self.comparing.as_ref();
-        let gone = comparing.is_some_and(|comparing| {
+    fn cancel_if_peer_removed(&mut self, group: &Group, catalog: &Catalog) {
+        let round = self.round.as_ref();
+        let is_removed = round.is_some_and(|round| {
             let is_seed =
-                seed_of(catalog, group.id).is_some_and(|(seed, _)| seed == comparing.side);
-            !is_seed && peer(catalog, group.id, comparing.side).is_none()
+                seed_mirror(catalog, group.id).is_some_and(|(seed, _)| seed == round.side);
+            !is_seed && find_peer(catalog, group.id, round.side).is_none()
         });
-        if gone {
-            self.comparing = None;
+        if is_removed {
+            self.round = None;
         }
     }
 }
 
 /// Cancels the round with `side` if its view has not been opened. Returns false if the view has
 /// been opened, or if the round is with another peer.
-fn gives_up_opening(comparing: &mut Option<Comparing>, group: &Group, side: Side) -> bool {
-    let logged = snapshot(group).is_some();
-    let opening = comparing
+fn try_cancel_unopened(
+    round: &mut Option<AntiEntropyRound>,
+    group: &Group,
+    side: ReplicationSide,
+) -> bool {
+    let is_logged = logged_snapshot(group).is_some();
+    let is_opening = round
         .as_ref()
-        .is_none_or(|comparing| comparing.side == side && comparing.phase == Phase::Opening);
-    if opening && !logged {
-        *comparing = None;
+        .is_none_or(|round| round.side == side && round.phase == Phase::Opening);
+    if is_opening && !is_logged {
+        *round = None;
     }
-    opening && !logged
+    is_opening && !is_logged
 }
 
-fn snapshot(group: &Group) -> Option<VersionVector> {
-    let compare = group.shard()?.meta().compare.as_ref()?;
+fn logged_snapshot(group: &Group) -> Option<VersionVector> {
+    let compare = group.shard()?.meta().anti_entropy.as_ref()?;
     Some(compare.snapshot.clone())
 }
 
 /// Returns the op id floor to adopt from `side`, or 0 for none. Within one keyspace, each zone
 /// deduplicates only its own retries. A group that takes over from another keyspace must handle all
 /// retries of that keyspace.
-fn floor_of(group: &Group, side: Side, floor_ms: u64) -> u64 {
+fn floor_to_adopt(group: &Group, side: ReplicationSide, floor_ms: u64) -> u64 {
     let takes_over = side.keyspace != group.id.keyspace;
     if takes_over { floor_ms } else { 0 }
 }
@@ -602,28 +605,36 @@ fn floor_of(group: &Group, side: Side, floor_ms: u64) -> u64 {
 ///
 /// This happens if another round had begun just as an alter moved the keyspace's name. The name
 /// moves only once this group has all the data, so nothing is missing.
-fn compare_abandon(proposer: &mut Proposer<'_>, source: ZoneId) {
-    if proposer.queued() > 0 {
+fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
+    if proposer.queued_ops() > 0 {
         return;
     }
     let snapshot = VersionVector::new();
-    proposer.enqueue(Op::CompareBegin {
+    proposer.enqueue(Op::AntiEntropyBegin {
         source,
         snapshot: snapshot.clone(),
     });
-    proposer.enqueue(Op::CompareEnd { snapshot });
+    proposer.enqueue(Op::AntiEntropyEnd { snapshot });
 }
 
 /// Returns the expiry time after which a version is certainly still live, whichever clock another
 /// zone uses. Returns `u64::MAX`, which revives no version, while the agreed clock is unknown.
-fn ends_after_ms(context: &ReplicationContext<'_>) -> u64 {
-    let now_ms = context.now.wall_ms.saturating_add(APART_MS);
-    if context.is_certain { now_ms } else { u64::MAX }
+fn revival_threshold_ms(context: &ReplicationContext<'_>) -> u64 {
+    let limit_ms = context.now.wall_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+    if context.is_clock_certain {
+        limit_ms
+    } else {
+        u64::MAX
+    }
 }
 
 /// Returns the peer after `side` in round-robin order.
-fn others_in_turn(context: &ReplicationContext<'_>, group: &Group, side: Side) -> Side {
-    let sides: Vec<Side> = ends(context.catalog, group.id)
+fn next_peer(
+    context: &ReplicationContext<'_>,
+    group: &Group,
+    side: ReplicationSide,
+) -> ReplicationSide {
+    let sides: Vec<ReplicationSide> = peer_groups(context.catalog, group.id)
         .map(|other| other.id.into())
         .collect();
     let after = sides.iter().copied().find(|other| *other > side);

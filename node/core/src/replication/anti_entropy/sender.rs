@@ -7,55 +7,55 @@
 use crate::api::message::Replication;
 use crate::consensus::Proposer;
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, Side};
+use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::limits::{
-    COMPARE_OP_IDS_MAX, COMPARE_RANGE_KEYS, COMPARE_RANGES_MAX, COMPARE_STATES_BYTES_MAX,
-    VIEW_IDLE_MS_MAX, VIEW_TOLD_MS_MAX,
+    ANTI_ENTROPY_OP_IDS_MAX, ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX,
+    ANTI_ENTROPY_STATES_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX,
 };
 use crate::replication::ReplicationContext;
-use crate::replication::quarantine::may_offer;
-use crate::replication::sender::{CompareView, Sender};
+use crate::replication::quarantine::can_send_own_writes;
+use crate::replication::sender::{AntiEntropyView, Sender};
 use crate::shard::anti_entropy;
 use crate::time::Now;
 
 impl Sender {
     /// Responds to an anti-entropy request from a peer.
-    pub(in crate::replication) fn compare_asked(
+    pub(in crate::replication) fn serve_anti_entropy(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: Side,
+        side: ReplicationSide,
         node: NodeId,
         body: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
-        let answer = match body {
-            Replication::CompareOpen { session } => self.compare_open(proposer, session, context),
-            Replication::CompareHashes { session, from } => {
+        let response = match body {
+            Replication::AntiEntropyOpen { session } => self.open_view(proposer, session, context),
+            Replication::AntiEntropyHashes { session, from } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
                     let ranges = anti_entropy::range_hashes(
                         &*view.view,
                         group,
                         &from,
-                        COMPARE_RANGES_MAX,
-                        COMPARE_RANGE_KEYS,
+                        ANTI_ENTROPY_RANGES_MAX,
+                        ANTI_ENTROPY_RANGE_KEYS,
                     )?;
-                    Ok(Replication::CompareRanges {
+                    Ok(Replication::AntiEntropyRanges {
                         session,
                         from,
                         ranges,
                     })
                 })
             }
-            Replication::CompareFetch { session, from, to } => {
+            Replication::AntiEntropyFetch { session, from, to } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
-                    let (states, end) = anti_entropy::states(
+                    let (states, end) = anti_entropy::read_states(
                         &*view.view,
                         group,
                         &from,
                         &to,
-                        COMPARE_STATES_BYTES_MAX,
+                        ANTI_ENTROPY_STATES_BYTES_MAX,
                     )?;
-                    Ok(Replication::CompareStates {
+                    Ok(Replication::AntiEntropyStates {
                         session,
                         from,
                         to: end,
@@ -63,70 +63,75 @@ impl Sender {
                     })
                 })
             }
-            Replication::CompareRecall {
+            Replication::AntiEntropyFetchOpIds {
                 session,
                 from,
                 received,
             } => self.with_view(proposer.id(), session, context.now, |group, view| {
-                let asked = (from.as_ref(), &received);
-                let recalled = anti_entropy::recall(&*view.view, group, asked, COMPARE_OP_IDS_MAX)?;
-                view.told |= recalled.next.is_empty();
-                Ok(Replication::CompareRecalled {
+                let request = (from.as_ref(), &received);
+                let page = anti_entropy::read_op_ids(
+                    &*view.view,
+                    group,
+                    request,
+                    ANTI_ENTROPY_OP_IDS_MAX,
+                )?;
+                view.is_finished |= page.next.is_empty();
+                Ok(Replication::AntiEntropyOpIds {
                     session,
                     from,
-                    next: recalled.next,
-                    floor_ms: recalled.floor_ms,
-                    operations: recalled.operations,
+                    next: page.next,
+                    floor_ms: page.floor_ms,
+                    operations: page.operations,
                 })
             }),
             Replication::Subscribe { .. }
             | Replication::Effects { .. }
-            | Replication::MustCompare
-            | Replication::CompareRecalled { .. }
-            | Replication::CompareOpened { .. }
-            | Replication::CompareRanges { .. }
-            | Replication::CompareStates { .. }
-            | Replication::CompareLost { .. } => return,
+            | Replication::NeedsAntiEntropy
+            | Replication::AntiEntropyOpIds { .. }
+            | Replication::AntiEntropyOpened { .. }
+            | Replication::AntiEntropyRanges { .. }
+            | Replication::AntiEntropyStates { .. }
+            | Replication::AntiEntropyLost { .. } => return,
         };
-        match answer {
-            Ok(answer) => context.send(proposer.id(), side, node, answer),
-            Err(error) => context.out.unreadable(&error),
+        match response {
+            Ok(response) => context.send(proposer.id(), side, node, response),
+            Err(error) => context.out.report_read_error(&error),
         }
     }
 
-    fn compare_open(
+    fn open_view(
         &mut self,
         proposer: &mut Proposer<'_>,
         session: u64,
         context: &ReplicationContext<'_>,
     ) -> Result<Replication, Error> {
         if let Some(open) = self.views.get(&session) {
-            return Ok(Replication::CompareOpened {
+            return Ok(Replication::AntiEntropyOpened {
                 session,
                 snapshot: open.snapshot.clone(),
             });
         }
         let Some(snapshot) = proposer.shard().map(|shard| shard.meta().received.clone()) else {
-            return Ok(Replication::CompareLost { session });
+            return Ok(Replication::AntiEntropyLost { session });
         };
         // A shard that is running its own anti-entropy round is still a valid source. Each key
         // holds at least the writes in the vector, and any further writes are in the key's context.
         // If such a shard were rejected, two zones that repair from each other would wait forever.
-        if context.views_left == 0 || !may_offer(proposer.group(), context) {
-            return Ok(Replication::CompareLost { session });
+        if context.views_left == 0 || !can_send_own_writes(proposer.group(), context) {
+            return Ok(Replication::AntiEntropyLost { session });
         }
         if let Some(own) = proposer.shard().map(|shard| shard.meta().incarnation) {
-            proposer.offered(own, snapshot.get(own));
+            proposer.record_sent(own, snapshot.get(own));
         }
         let view = context.engine.view().map_err(Error::from)?;
-        let open = CompareView {
+        let open = AntiEntropyView {
             view,
             snapshot: snapshot.clone(),
             used_at: context.now,
-            told: false,
+            is_finished: false,
         };
         self.views.insert(session, open);
-        Ok(Replication::CompareOpened { session, snapshot })
+        Ok(Replication::AntiEntropyOpened { session, snapshot })
     }
 
     fn with_view(
@@ -134,25 +139,25 @@ impl Sender {
         id: GroupId,
         session: u64,
         now: Now,
-        answer: impl FnOnce(GroupId, &mut CompareView) -> Result<Replication, Error>,
+        respond: impl FnOnce(GroupId, &mut AntiEntropyView) -> Result<Replication, Error>,
     ) -> Result<Replication, Error> {
         let Some(view) = self.views.get_mut(&session) else {
-            return Ok(Replication::CompareLost { session });
+            return Ok(Replication::AntiEntropyLost { session });
         };
         view.used_at = now;
-        answer(id, view)
+        respond(id, view)
     }
 
     /// Closes the views that have been idle for a while, because an open view keeps obsolete files
     /// on disk.
     pub(in crate::replication) fn close_idle_views(&mut self, now: Now) {
         self.views.retain(|_, view| {
-            let kept_ms = if view.told {
-                VIEW_TOLD_MS_MAX
+            let timeout_ms = if view.is_finished {
+                VIEW_LINGER_MS_MAX
             } else {
                 VIEW_IDLE_MS_MAX
             };
-            now.mono_ns < view.used_at.after_ms(kept_ms)
+            now.mono_ns < view.used_at.after_ms(timeout_ms)
         });
     }
 }

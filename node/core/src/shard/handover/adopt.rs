@@ -5,19 +5,19 @@ use crate::api::lease::LeaseRecord;
 use crate::catalog::handover::LeaseTransfer;
 use crate::error::Error;
 use crate::shard::leases;
-use crate::shard::step::Step;
+use crate::shard::step::Applier;
 use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Applies a handover page. Does nothing unless the page starts at the stored position.
-    pub(in crate::shard) fn adopt(&mut self, op: &AdoptOp) -> Result<(), Error> {
+    pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
-        let mut progress = HandoverKey::load(self.work, self.place)?;
+        let mut progress = HandoverKey::load(self.work, self.prefix)?;
         let expected = progress.position(request.source, request.round);
         if request.from != expected || expected.leases == Some(LeasePosition::End) {
             return Ok(());
         }
-        let is_stale = self.planted.adopt_stale_round.is_on() && progress.round > 0;
+        let is_stale = self.injected_bugs.adopt_stale_round.is_on() && progress.round > 0;
         if request.round > progress.round {
             progress.begin_round(request.round, &op.sources);
             if !is_stale {
@@ -32,7 +32,7 @@ impl Step<'_, '_, '_> {
         }
         progress.token_floor = progress.token_floor.max(page.last_token);
         let record = HandoverKey::encode_record(self.header, &progress);
-        self.work.put(HandoverKey::encode(self.place), record);
+        self.work.put(HandoverKey::encode(self.prefix), record);
 
         self.adopt_op_ids(page)?;
         if is_stale {
@@ -44,39 +44,39 @@ impl Step<'_, '_, '_> {
     /// Removes the leases of an abandoned round. A successor has no other leases, because it does
     /// not serve clients yet.
     fn remove_adopted_leases(&mut self) {
-        for (from, to) in [LeaseKey::all(self.place), LeasedKey::all(self.place)] {
+        for (from, to) in [LeaseKey::all(self.prefix), LeasedKey::all(self.prefix)] {
             self.work.delete_range(from, to);
         }
     }
 
     fn adopt_op_ids(&mut self, page: &HandoverPage) -> Result<(), Error> {
-        self.enter_recalled(&page.operations)?;
+        self.import_op_ids(&page.operations)?;
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(page.op_floor_ms);
-        self.meta.add_floor_ms = self.meta.add_floor_ms.max(page.add_floor_ms);
-        self.forgot(page.forgot_before_ms);
+        self.meta.increment_floor_ms = self.meta.increment_floor_ms.max(page.add_floor_ms);
+        self.mark_op_ids_lost(page.forgot_before_ms);
         Ok(())
     }
 
     fn adopt_leases(&mut self, page: &HandoverPage, transfer: LeaseTransfer) -> Result<(), Error> {
         for (name, lease) in &page.leases {
-            let other = leases::load(self.work, self.place, name)?;
+            let other = leases::load(self.work, self.prefix, name)?;
             let adopted = if transfer == LeaseTransfer::Keep && other.is_none() {
                 lease.clone()
             } else {
                 // No holder has this token or owner, so the lease blocks its name until the longest
                 // TTL has passed.
                 LeaseRecord {
-                    token: self.next_token()?,
+                    token: self.next_fencing_token()?,
                     ttl_ms: lease.ttl_ms.max(other.map_or(0, |other| other.ttl_ms)),
                     owner: u128::from_be_bytes(*b"blocked by alter"),
                     acquired: self.header.hlc,
                 }
             };
             let record = LeaseKey::encode_record(self.header, &adopted);
-            self.work.put(LeaseKey::encode(self.place, name), record);
+            self.work.put(LeaseKey::encode(self.prefix, name), record);
         }
         for attached in &page.attached_keys {
-            let stored = LeasedKey::encode(self.place, &attached.lease, &attached.key);
+            let stored = LeasedKey::encode(self.prefix, &attached.lease, &attached.key);
             let record = LeasedKey::encode_record(self.header, attached.op_id);
             self.work.put(stored, record);
         }

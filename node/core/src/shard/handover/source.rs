@@ -11,13 +11,13 @@ use crate::api::handover::{
 };
 use crate::catalog::handover::LeaseTransfer;
 use crate::error::Error;
-use crate::limits::{COMPARE_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX};
+use crate::limits::{ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX};
 use crate::shard::{anti_entropy, leases, load_meta, transact};
-use crate::store::keys::{LeaseKey, LeasedKey, Place};
+use crate::store::keys::{LeaseKey, LeasedKey, ShardPrefix};
 
 /// Reads the page that a successor group requested. `read` must not change during the call.
 pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<HandoverPage, Error> {
-    let (source, place) = (request.source, Place::from(request.source));
+    let (source, prefix) = (request.source, ShardPrefix::from(request.source));
     let meta = load_meta(read, source)?.ok_or(Error::NotLeader { leader: None })?;
     let from = if request.from.incarnation == Some(meta.incarnation) {
         request.from.clone()
@@ -27,19 +27,19 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
             ..HandoverPosition::default()
         }
     };
-    let recalled = anti_entropy::recall_matching(
+    let op_ids = anti_entropy::read_op_ids_matching(
         read,
         source,
         &from.operations,
         &transact::is_transaction,
-        COMPARE_OP_IDS_MAX,
+        ANTI_ENTROPY_OP_IDS_MAX,
     )?;
-    let has_backlog = !recalled.next.is_empty();
+    let has_backlog = !op_ids.next.is_empty();
     let mut page = HandoverPage {
         next: HandoverPosition {
             incarnation: Some(meta.incarnation),
             operations: if has_backlog {
-                recalled.next
+                op_ids.next
             } else {
                 anti_entropy::position_after(meta.applied)
             },
@@ -47,14 +47,14 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         },
         has_backlog,
         op_floor_ms: meta.op_floor_ms,
-        forgot_before_ms: meta.forgot_before_ms,
-        add_floor_ms: meta.add_floor_ms,
-        last_token: leases::token_at(read, place, source.epoch, meta.fencing)?,
-        operations: recalled.operations,
+        forgot_before_ms: meta.ops_lost_before_ms,
+        add_floor_ms: meta.increment_floor_ms,
+        last_token: leases::token_at(read, prefix, source.epoch, meta.last_fencing_token)?,
+        operations: op_ids.operations,
         ..HandoverPage::default()
     };
-    if meta.is_sealed() && meta.sealed == request.round && !has_backlog {
-        read_leases(read, place, request.transfer, &mut page)?;
+    if meta.is_sealed() && meta.sealed_round == request.round && !has_backlog {
+        read_leases(read, prefix, request.transfer, &mut page)?;
     }
     Ok(page)
 }
@@ -62,7 +62,7 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
 /// Adds lease records to a page, and advances its lease position.
 fn read_leases(
     read: &dyn Read,
-    place: Place,
+    prefix: ShardPrefix,
     transfer: LeaseTransfer,
     page: &mut HandoverPage,
 ) -> Result<(), Error> {
@@ -72,15 +72,15 @@ fn read_leases(
         *position = Some(LeasePosition::End);
     }
     if let Some(LeasePosition::Leases(from)) = position {
-        let rest = scan(
+        let rest = scan_with_budget(
             read,
-            LeaseKey::all(place),
+            LeaseKey::all(prefix),
             from,
             &mut budget,
-            |stored, record| {
-                let name = Bytes::copy_from_slice(LeaseKey::name(stored)?);
+            |store_key, record| {
+                let name = Bytes::copy_from_slice(LeaseKey::name(store_key)?);
                 page.leases
-                    .push((name, LeaseKey::decode_record(stored, record)?.1));
+                    .push((name, LeaseKey::decode_record(store_key, record)?.1));
                 Ok(())
             },
         )?;
@@ -93,17 +93,17 @@ fn read_leases(
         });
     }
     if let Some(LeasePosition::AttachedKeys(from)) = position {
-        let rest = scan(
+        let rest = scan_with_budget(
             read,
-            LeasedKey::all(place),
+            LeasedKey::all(prefix),
             from,
             &mut budget,
-            |stored, record| {
-                let (lease, key) = LeasedKey::parts(stored)?;
+            |store_key, record| {
+                let (lease, key) = LeasedKey::decode(store_key)?;
                 page.attached_keys.push(AttachedKey {
                     lease,
                     key: Bytes::copy_from_slice(key),
-                    op_id: LeasedKey::decode_record(stored, record)?,
+                    op_id: LeasedKey::decode_record(store_key, record)?,
                 });
                 Ok(())
             },
@@ -115,7 +115,7 @@ fn read_leases(
 
 /// Visits the records of a range from the stored key `from` on, until the byte budget is used up.
 /// Returns the first key not visited.
-fn scan(
+fn scan_with_budget(
     read: &dyn Read,
     (start, end): (Vec<u8>, Vec<u8>),
     from: &[u8],
@@ -123,18 +123,22 @@ fn scan(
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
 ) -> Result<Option<Bytes>, Error> {
     let mut outcome = Ok(None);
-    read.scan(from.max(start.as_slice()), &end, &mut |stored, record| {
-        outcome = if *budget == 0 {
-            Ok(Some(Bytes::copy_from_slice(stored)))
-        } else {
-            *budget = budget.saturating_sub(stored.len() + RECORD_OVERHEAD_BYTES);
-            visit(stored, record).map(|()| None)
-        };
-        if matches!(outcome, Ok(None)) {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    })?;
+    read.scan(
+        from.max(start.as_slice()),
+        &end,
+        &mut |store_key, record| {
+            outcome = if *budget == 0 {
+                Ok(Some(Bytes::copy_from_slice(store_key)))
+            } else {
+                *budget = budget.saturating_sub(store_key.len() + RECORD_OVERHEAD_BYTES);
+                visit(store_key, record).map(|()| None)
+            };
+            if matches!(outcome, Ok(None)) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        },
+    )?;
     outcome
 }

@@ -16,34 +16,35 @@ mod summary;
 mod write;
 
 use bytes::Bytes;
-use meridian_causal::{Label, Part, SiblingSet};
+use meridian_causal::{SiblingSet, Subkey, SubkeyKind};
 
-use super::step::Step;
+use super::step::Applier;
 use super::versions;
-use super::whole::{VisitPart, Whole};
+use super::whole::{LogicalKeyReader, SubkeyVisitor};
 use crate::error::Error;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Returns a reader that sees the changes this entry has made so far.
-    pub(super) fn whole(&self) -> Whole<'_> {
-        Whole::logged(&*self.work, self.place)
+    pub(super) fn key_reader(&self) -> LogicalKeyReader<'_> {
+        LogicalKeyReader::as_logged(&*self.work, self.prefix)
     }
 
     /// Visits all subkeys of a key, with stand-ins for damaged values.
-    fn visit_parts(&self, key: &[u8], visit: &mut VisitPart<'_>) -> Result<(), Error> {
-        self.whole().tolerant(|whole| whole.parts(key, visit))
+    fn visit_subkeys(&self, key: &[u8], visit: &mut SubkeyVisitor<'_>) -> Result<(), Error> {
+        self.key_reader()
+            .with_stand_ins(|reader| reader.scan_subkeys(key, visit))
     }
 
-    fn part(&self, key: &[u8], label: Label<'_>) -> Result<SiblingSet, Error> {
-        versions::load_tolerant(&*self.work, self.place, &Part { key, label }.name())
+    fn load_subkey(&self, key: &[u8], kind: SubkeyKind<'_>) -> Result<SiblingSet, Error> {
+        versions::load_tolerant(&*self.work, self.prefix, &Subkey { key, kind }.name())
     }
 
     /// Returns the fields of a key that have a live version, including those hidden because the map
     /// has expired.
     fn live_fields(&self, key: &[u8]) -> Result<Vec<(Bytes, SiblingSet)>, Error> {
         let mut fields = Vec::new();
-        self.visit_parts(key, &mut |label, set| {
-            if let (Label::Field(name), true) = (label, set.has_live()) {
+        self.visit_subkeys(key, &mut |kind, set| {
+            if let (SubkeyKind::Field(name), true) = (kind, set.has_live()) {
                 fields.push((Bytes::copy_from_slice(name), set));
             }
         })?;

@@ -7,101 +7,110 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, Label, MapChange, NotCounted, SiblingSet, Version,
+    CausalContext, Content, FieldChange, MapChange, SiblingSet, SubkeyKind, UpdateError, Version,
 };
 
-use super::summary::shown_bytes;
-use crate::api::write::{Crowding, WriteIntent};
+use super::summary::visible_field_bytes;
+use crate::api::write::{SiblingOverflow, WriteIntent};
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
-use crate::shard::step::{Held, Step};
-use crate::shard::whole::Whole;
-use crate::shard::write::{Refusal, condition_holds};
-use crate::store::keys::Parts;
+use crate::shard::step::{Applier, KeyState};
+use crate::shard::whole::LogicalKeyReader;
+use crate::shard::write::{WriteRejection, condition_holds};
+use crate::store::keys::SubkeySummary;
 
-type Planned = Result<CausalContext, Refusal>;
+type PlanResult = Result<CausalContext, WriteRejection>;
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Checks whether a write that involves subkeys can be applied now. Returns the context that it
     /// replaces in the key and its subkeys, or the reason to reject it.
-    pub(in crate::shard) fn planned_with_parts(
+    pub(in crate::shard) fn plan_map_write(
         &self,
         key: &Bytes,
-        held: &Held,
+        state: &KeyState,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Result<Planned, Error> {
+    ) -> Result<PlanResult, Error> {
         let is_blind = *intent == WriteIntent::Blind;
-        let is_of_map = content.fields().is_some() || *content == Content::Same;
-        let planned = if is_blind && is_of_map && !held.set.has_live() {
-            let is_absent = *content == Content::Same && !Parts::show(held.parts);
+        let targets_map = content.fields().is_some() || *content == Content::SetExpiry;
+        let planned = if is_blind && targets_map && !state.set.has_live() {
+            let is_absent =
+                *content == Content::SetExpiry && !SubkeySummary::has_visible_fields(state.subkeys);
             (!is_absent)
                 .then(CausalContext::new)
-                .ok_or(Refusal::NotCounted(NotCounted::Absent))
+                .ok_or(WriteRejection::InvalidUpdate(UpdateError::Absent))
         } else {
-            let gather = |whole: Whole<'_>| whole.with_parts(key, held.set.clone(), held.parts);
-            let whole = if matches!(intent, WriteIntent::IfValue(_)) {
-                gather(self.whole())?
-            } else {
-                self.whole().tolerant(gather)?
+            let assemble = |logical: LogicalKeyReader<'_>| {
+                logical.with_map(key, state.set.clone(), state.subkeys)
             };
-            self.planned_by_whole(&held.set, &whole, intent, content)
+            let logical = if matches!(intent, WriteIntent::IfValue(_)) {
+                assemble(self.key_reader())?
+            } else {
+                self.key_reader().with_stand_ins(assemble)?
+            };
+            self.plan_against_map(&state.set, &logical, intent, content)
         };
         match (planned, content.fields()) {
             (Ok(replaced), Some(change)) => {
-                let parts = held.parts.unwrap_or_default();
-                let refusal = self.refusal_of(key, parts, change, &replaced, is_blind)?;
-                Ok(refusal.map_or(Ok(replaced), Err))
+                let subkeys = state.subkeys.unwrap_or_default();
+                let rejection =
+                    self.check_field_changes(key, subkeys, change, &replaced, is_blind)?;
+                Ok(rejection.map_or(Ok(replaced), Err))
             }
             (planned, _) => Ok(planned),
         }
     }
 
-    fn planned_by_whole(
+    fn plan_against_map(
         &self,
         own: &SiblingSet,
-        whole: &SiblingSet,
+        logical: &SiblingSet,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Planned {
-        if whole.map().is_none() && content.fields().is_none() {
-            return self.planned(own, intent, content);
+    ) -> PlanResult {
+        if logical.map().is_none() && content.fields().is_none() {
+            return self.plan_plain_write(own, intent, content);
         }
-        let compared = self.meta.shows.compared(whole, self.meta.level);
+        let compared = self
+            .meta
+            .conflict_policy
+            .for_condition(logical, self.meta.feature_level);
         if !condition_holds(intent, &compared, self.meta) {
             let found = compared.read_context();
-            return Err(Refusal::Mismatch { found });
+            return Err(WriteRejection::Mismatch { found });
         }
-        let shows = (compared.map().is_some(), compared.has_plain());
-        match (content, shows) {
+        let visible_kinds = (compared.map().is_some(), compared.has_live_non_map());
+        match (content, visible_kinds) {
             (Content::Fields(_), (_, true)) if *intent == WriteIntent::Blind => {
-                Err(Refusal::NotCounted(NotCounted::OtherKind))
+                Err(WriteRejection::InvalidUpdate(UpdateError::WrongType))
             }
             (Content::Add(_) | Content::AddAndExpire(_), (true, _)) => {
-                Err(Refusal::NotCounted(NotCounted::OtherKind))
+                Err(WriteRejection::InvalidUpdate(UpdateError::WrongType))
             }
-            (Content::Same, (true, true)) => Err(Refusal::NotCounted(NotCounted::Conflict)),
-            (Content::Same, (true, false)) => Ok(CausalContext::new()),
-            (Content::Fields(_), _) if *intent == WriteIntent::Blind => Ok(dots_of(own)),
-            _ => self.replacing(own, whole, intent, content),
+            (Content::SetExpiry, (true, true)) => {
+                Err(WriteRejection::InvalidUpdate(UpdateError::Conflict))
+            }
+            (Content::SetExpiry, (true, false)) => Ok(CausalContext::new()),
+            (Content::Fields(_), _) if *intent == WriteIntent::Blind => Ok(sibling_context(own)),
+            _ => self.plan_map_replacement(own, logical, intent, content),
         }
     }
 
     /// Plans a write that replaces a map. It replaces the entire map, never a single subkey. A
     /// write with a context replaces only the versions that the context covers.
-    fn replacing(
+    fn plan_map_replacement(
         &self,
         own: &SiblingSet,
-        whole: &SiblingSet,
+        logical: &SiblingSet,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Planned {
-        let shown = self.meta.shows.shown(whole);
+    ) -> PlanResult {
+        let visible = self.meta.conflict_policy.without_losers(logical);
         let replaced = match intent {
             // The context is not used if the map is an LWW loser, because the map must not reappear
             // when the winner is deleted.
             WriteIntent::Context(context) | WriteIntent::IfContext(context)
-                if shown.map().is_some() || whole.map().is_none() =>
+                if visible.map().is_some() || logical.map().is_none() =>
             {
                 context.clone()
             }
@@ -110,89 +119,99 @@ impl Step<'_, '_, '_> {
             | WriteIntent::Overwrite
             | WriteIntent::IfAbsent
             | WriteIntent::IfContext(_)
-            | WriteIntent::IfValue(_) => whole.read_context(),
+            | WriteIntent::IfValue(_) => logical.read_context(),
         };
         if content.fields().is_some() {
             return Ok(replaced);
         }
         let replaced = self
-            .with_room(own, replaced, content)
-            .map_err(Refusal::Crowded)?;
-        let left = own.left_by(content, &replaced, self.upcoming_dot());
-        left.map(|_| replaced).map_err(Refusal::NotCounted)
+            .fit_sibling_limits(own, replaced, content)
+            .map_err(WriteRejection::Overflow)?;
+        let resolved = own.resolve_write(content, &replaced, self.peek_dot());
+        resolved
+            .map(|_| replaced)
+            .map_err(WriteRejection::InvalidUpdate)
     }
 
     /// Returns the reason, if any, why `change` cannot be applied to the fields that remain after
     /// the versions in `replaced` are removed.
-    fn refusal_of(
+    fn check_field_changes(
         &self,
         key: &Bytes,
-        parts: Parts,
+        subkeys: SubkeySummary,
         change: &MapChange,
         replaced: &CausalContext,
         is_blind: bool,
-    ) -> Result<Option<Refusal>, Error> {
-        let stays = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
-        let size = |parts: Parts| {
-            [parts.fields, parts.bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX))
+    ) -> Result<Option<WriteRejection>, Error> {
+        let survives = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
+        let size = |subkeys: SubkeySummary| {
+            [subkeys.fields, subkeys.bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX))
         };
-        let [mut fields, mut bytes] = size(parts);
+        let [mut fields, mut bytes] = size(subkeys);
         if !is_blind {
             let live = self
                 .live_fields(key)?
                 .into_iter()
-                .filter(|(_, set)| stays(set));
-            let left =
-                live.filter_map(|(name, set)| shown_bytes(&name, &set, parts.over_before_ms));
-            (fields, bytes) = left.fold((0, 0), |(fields, sum), bytes| (fields + 1, sum + bytes));
+                .filter(|(_, set)| survives(set));
+            let new_bytes =
+                live.filter_map(|(name, set)| visible_field_bytes(&name, &set, subkeys.cutoff_ms));
+            (fields, bytes) =
+                new_bytes.fold((0, 0), |(fields, sum), bytes| (fields + 1, sum + bytes));
         }
         for (name, change) in &change.fields {
-            let set = Some(self.part(key, Label::Field(name))?)
-                .filter(stays)
+            let set = Some(self.load_subkey(key, SubkeyKind::Field(name))?)
+                .filter(survives)
                 .unwrap_or_default();
-            let found = set.field_version(parts.over_before_ms);
-            let left = match left_bytes(change, found.as_ref()) {
-                Ok(left) => left.map(|value| name.len() + value),
-                Err(refusal) => return Ok(Some(refusal)),
+            let current = set.field_version(subkeys.cutoff_ms);
+            let new_bytes = match new_value_bytes(change, current.as_ref()) {
+                Ok(new_bytes) => new_bytes.map(|value| name.len() + value),
+                Err(rejection) => return Ok(Some(rejection)),
             };
-            let was = shown_bytes(name, &set, parts.over_before_ms);
-            fields = (fields + usize::from(left.is_some())).saturating_sub(was.is_some().into());
-            bytes = (bytes + left.unwrap_or(0)).saturating_sub(was.unwrap_or(0));
+            let old_bytes = visible_field_bytes(name, &set, subkeys.cutoff_ms);
+            fields = (fields + usize::from(new_bytes.is_some()))
+                .saturating_sub(old_bytes.is_some().into());
+            bytes = (bytes + new_bytes.unwrap_or(0)).saturating_sub(old_bytes.unwrap_or(0));
         }
-        Ok(crowding(size(parts), [fields, bytes]).map(Refusal::Crowded))
+        Ok(map_overflow(size(subkeys), [fields, bytes]).map(WriteRejection::Overflow))
     }
 }
 
 /// Returns the map limit that a change exceeds, if any. Writes from other zones may already have
 /// taken a map past its limits, and a change that does not grow it further is then allowed.
-fn crowding([had_fields, had_bytes]: [usize; 2], [fields, bytes]: [usize; 2]) -> Option<Crowding> {
-    if fields > MAP_FIELDS_MAX.max(had_fields) {
-        return Some(Crowding::Fields(fields));
+fn map_overflow(
+    [old_fields, old_bytes]: [usize; 2],
+    [fields, bytes]: [usize; 2],
+) -> Option<SiblingOverflow> {
+    if fields > MAP_FIELDS_MAX.max(old_fields) {
+        return Some(SiblingOverflow::Fields(fields));
     }
-    (bytes > MAP_BYTES_MAX.max(had_bytes)).then_some(Crowding::FieldBytes(bytes))
+    (bytes > MAP_BYTES_MAX.max(old_bytes)).then_some(SiblingOverflow::FieldBytes(bytes))
 }
 
 /// Returns the size in bytes of a field's value after `change`, or `None` if the change deletes the
 /// field.
-fn left_bytes(change: &FieldChange, found: Option<&Version<'_>>) -> Result<Option<usize>, Refusal> {
-    match (change, found) {
-        (FieldChange::PutIfAbsent(_), Some(_)) => Err(Refusal::Mismatch {
+fn new_value_bytes(
+    change: &FieldChange,
+    current: Option<&Version<'_>>,
+) -> Result<Option<usize>, WriteRejection> {
+    match (change, current) {
+        (FieldChange::PutIfAbsent(_), Some(_)) => Err(WriteRejection::Mismatch {
             found: CausalContext::new(),
         }),
         (FieldChange::Put(value) | FieldChange::PutIfAbsent(value), _) => Ok(Some(value.len())),
         (FieldChange::Delete, _) => Ok(None),
-        (FieldChange::Add(by), found) => {
-            let number = found.map_or(Some(0), Version::number);
-            let number = number.ok_or(Refusal::NotCounted(NotCounted::NotANumber))?;
-            let sum = number.checked_add(*by);
-            let sum = sum.ok_or(Refusal::NotCounted(NotCounted::OutOfRange))?;
+        (FieldChange::Add(delta), current) => {
+            let number = current.map_or(Some(0), Version::number);
+            let number = number.ok_or(WriteRejection::InvalidUpdate(UpdateError::NotANumber))?;
+            let sum = number.checked_add(*delta);
+            let sum = sum.ok_or(WriteRejection::InvalidUpdate(UpdateError::OutOfRange))?;
             Ok(Some(sum.to_string().len()))
         }
     }
 }
 
 /// Returns a context that covers exactly the siblings of `set`, and therefore no subkey.
-fn dots_of(set: &SiblingSet) -> CausalContext {
+fn sibling_context(set: &SiblingSet) -> CausalContext {
     let mut context = CausalContext::new();
     for sibling in set.siblings() {
         context.insert(sibling.dot);

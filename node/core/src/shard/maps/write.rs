@@ -6,15 +6,15 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, Hlc, Label, MapChange, OpId, Part, SiblingSet,
+    CausalContext, Content, FieldChange, Hlc, MapChange, OpId, SiblingSet, Subkey, SubkeyKind,
     TransactionTag, put_context,
 };
 
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::shard::step::Step;
-use crate::shard::write::{Done, number_added};
-use crate::store::keys::Parts;
+use crate::shard::step::Applier;
+use crate::shard::write::{WriteResult, incremented_value};
+use crate::store::keys::SubkeySummary;
 use crate::store::promises::IntentWrite;
 
 /// A pending change to a key or one of its subkeys, which becomes one effect.
@@ -28,159 +28,166 @@ struct Edit {
 }
 
 impl Edit {
-    fn of(key: &[u8], label: Label<'_>, content: Content) -> Self {
+    fn subkey(key: &[u8], kind: SubkeyKind<'_>, content: Content) -> Self {
         Self {
-            name: Part { key, label }.name(),
+            name: Subkey { key, kind }.name(),
             content,
             replaced: None,
             expires_at_ms: None,
         }
     }
 
-    fn end(key: &[u8], expires_at_ms: Option<u64>) -> Self {
+    fn expiry(key: &[u8], expires_at_ms: Option<u64>) -> Self {
         Self {
             expires_at_ms,
-            ..Self::of(key, Label::End, Content::Value(Bytes::new()))
+            ..Self::subkey(key, SubkeyKind::Expiry, Content::Value(Bytes::new()))
         }
     }
 }
 
 /// The op id and the transaction tag to attach to an effect.
 #[derive(Clone, Copy)]
-struct By {
+struct EffectOrigin {
     op_id: Option<OpId>,
     transaction: Option<TransactionTag>,
 }
 
-impl Step<'_, '_, '_> {
+impl Applier<'_, '_, '_> {
     /// Applies a planned write that involves subkeys. If the write was planned before other writes
     /// arrived and can no longer be applied, it changes nothing.
-    pub(in crate::shard) fn write_with_parts(
+    pub(in crate::shard) fn apply_map_write(
         &mut self,
         write: &IntentWrite,
         op_id: Option<OpId>,
         transaction: Option<TransactionTag>,
-    ) -> Result<Done, Error> {
-        let (key, by) = (&write.key, By { op_id, transaction });
-        self.sweep(key)?;
-        let held = self.hold(key)?;
-        let parts = held.parts.unwrap_or_default();
-        let replaces_own = held
+    ) -> Result<WriteResult, Error> {
+        let (key, origin) = (&write.key, EffectOrigin { op_id, transaction });
+        self.delete_expired_fields(key)?;
+        let state = self.load_key(key)?;
+        let subkeys = state.subkeys.unwrap_or_default();
+        let replaces_own = state
             .set
             .siblings()
             .iter()
-            .any(|one| one.is_live() && write.replaced.covers(one.dot));
-        if write.content == Content::Same && parts.fields > 0 && !replaces_own {
-            let dot = self.edit(Edit::end(key, write.expires_at_ms), by)?.dot;
-            return Ok(Done {
+            .any(|sibling| sibling.is_live() && write.replaced.covers(sibling.dot));
+        if write.content == Content::SetExpiry && subkeys.fields > 0 && !replaces_own {
+            let dot = self
+                .apply_edit(Edit::expiry(key, write.expires_at_ms), origin)?
+                .dot;
+            return Ok(WriteResult {
                 dot,
                 context: CausalContext::new(),
                 number: None,
             });
         }
-        let (mut edits, fields_left) = self.replaced_parts(write, parts)?;
+        let (mut edits, has_fields) = self.replaced_subkey_edits(write, subkeys)?;
         if let Some(change) = write.content.fields() {
-            edits.extend(replaces_own.then(|| own_edit(write, Content::Tombstone)));
-            self.edit_all(edits, by.transaction)?;
-            return self.write_fields(write, change, by);
+            edits.extend(replaces_own.then(|| parent_key_edit(write, Content::Tombstone)));
+            self.apply_edits(edits, origin.transaction)?;
+            return self.write_fields(write, change, origin);
         }
-        self.edit_all(edits, by.transaction)?;
-        let done = self.edit(own_edit(write, write.content.clone()), by)?;
+        self.apply_edits(edits, origin.transaction)?;
+        let result = self.apply_edit(parent_key_edit(write, write.content.clone()), origin)?;
         // The writer has not seen the remaining fields, so the returned context must not cover
         // them.
-        let exact = fields_left.then(|| put_context(&write.replaced, done.dot));
-        Ok(Done {
-            context: exact.unwrap_or(done.context),
-            ..done
+        let exact = has_fields.then(|| put_context(&write.replaced, result.dot));
+        Ok(WriteResult {
+            context: exact.unwrap_or(result.context),
+            ..result
         })
     }
 
     /// Deletes the expired fields of a map, and then its expiry subkey. Returns the number of
     /// subkeys deleted.
-    pub(in crate::shard) fn sweep(&mut self, key: &[u8]) -> Result<usize, Error> {
-        let over_before_ms = self
-            .hold(key)?
-            .parts
-            .map_or(0, |parts| parts.over_before_ms);
-        if over_before_ms == 0 {
+    pub(in crate::shard) fn delete_expired_fields(&mut self, key: &[u8]) -> Result<usize, Error> {
+        let cutoff_ms = self
+            .load_key(key)?
+            .subkeys
+            .map_or(0, |subkeys| subkeys.cutoff_ms);
+        if cutoff_ms == 0 {
             return Ok(0);
         }
         let fields = self.live_fields(key)?.into_iter();
-        let over = fields.filter(|(_, set)| set.field_version(over_before_ms).is_none());
-        let mut edits: Vec<Edit> = over
-            .map(|(name, _)| Edit::of(key, Label::Field(&name), Content::Tombstone))
+        let expired = fields.filter(|(_, set)| set.field_version(cutoff_ms).is_none());
+        let mut edits: Vec<Edit> = expired
+            .map(|(name, _)| Edit::subkey(key, SubkeyKind::Field(&name), Content::Tombstone))
             .collect();
-        edits.push(Edit::of(key, Label::End, Content::Tombstone));
-        let swept = edits.len();
-        self.edit_all(edits, None).map(|()| swept)
+        edits.push(Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
+        let deleted = edits.len();
+        self.apply_edits(edits, None).map(|()| deleted)
     }
 
     /// Returns the edits that delete the subkey versions that a write replaces, and whether any
     /// field remains afterwards.
-    fn replaced_parts(
+    fn replaced_subkey_edits(
         &self,
         write: &IntentWrite,
-        parts: Parts,
+        subkeys: SubkeySummary,
     ) -> Result<(Vec<Edit>, bool), Error> {
-        let (mut edits, mut fields_left) = (Vec::new(), parts.fields > 0);
-        if parts.records == 0 || write.replaced.is_empty() {
-            return Ok((edits, fields_left));
+        let (mut edits, mut has_fields) = (Vec::new(), subkeys.fields > 0);
+        if subkeys.records == 0 || write.replaced.is_empty() {
+            return Ok((edits, has_fields));
         }
-        fields_left = false;
-        self.visit_parts(&write.key, &mut |label, set| {
-            let live = set.siblings().iter().filter(|one| one.is_live());
+        has_fields = false;
+        self.visit_subkeys(&write.key, &mut |kind, set| {
+            let live = set.siblings().iter().filter(|sibling| sibling.is_live());
             let (seen, unseen): (Vec<_>, Vec<_>) =
-                live.partition(|one| write.replaced.covers(one.dot));
-            fields_left |= !unseen.is_empty() && label != Label::End;
+                live.partition(|sibling| write.replaced.covers(sibling.dot));
+            has_fields |= !unseen.is_empty() && kind != SubkeyKind::Expiry;
             if !seen.is_empty() {
                 let replaced = (!unseen.is_empty()).then(|| write.replaced.clone());
                 edits.push(Edit {
                     replaced,
-                    ..Edit::of(&write.key, label, Content::Tombstone)
+                    ..Edit::subkey(&write.key, kind, Content::Tombstone)
                 });
             }
         })?;
         // The expiry subkey is scanned first, but must be deleted last.
         edits.reverse();
-        Ok((edits, fields_left))
+        Ok((edits, has_fields))
     }
 
     fn write_fields(
         &mut self,
         write: &IntentWrite,
         change: &MapChange,
-        by: By,
-    ) -> Result<Done, Error> {
+        origin: EffectOrigin,
+    ) -> Result<WriteResult, Error> {
         let key = &write.key;
-        let had = self.hold(key)?.parts.map_or(0, |parts| parts.fields);
-        let (mut edits, mut came, mut went) = (Vec::new(), 0, 0);
+        let old_count = self
+            .load_key(key)?
+            .subkeys
+            .map_or(0, |subkeys| subkeys.fields);
+        let (mut edits, mut added, mut removed) = (Vec::new(), 0, 0);
         for (name, change) in &change.fields {
-            let set = self.part(key, Label::Field(name))?;
-            let deletes = *change == FieldChange::Delete;
-            came += u64::from(!deletes && !set.has_live());
-            went += u64::from(deletes && set.has_live());
-            edits.extend((!deletes || set.has_live()).then(|| field_edit(key, name, change, &set)));
+            let set = self.load_subkey(key, SubkeyKind::Field(name))?;
+            let is_delete = *change == FieldChange::Delete;
+            added += u64::from(!is_delete && !set.has_live());
+            removed += u64::from(is_delete && set.has_live());
+            edits.extend(
+                (!is_delete || set.has_live()).then(|| field_edit(key, name, change, &set)),
+            );
         }
-        let has = (had + came).saturating_sub(went);
-        let has_end = self.part(key, Label::End)?.has_live();
-        let begins = had == 0 && (has_end || write.expires_at_ms.is_some());
-        if has == 0 && has_end {
-            edits.push(Edit::of(key, Label::End, Content::Tombstone));
-        } else if has > 0 && (change.renews || begins) {
-            let stays = change.renews && has_end && had > 0;
-            edits.insert(0, end_edit(key, write.expires_at_ms, stays));
+        let new_count = (old_count + added).saturating_sub(removed);
+        let has_expiry = self.load_subkey(key, SubkeyKind::Expiry)?.has_live();
+        let is_new_map = old_count == 0 && (has_expiry || write.expires_at_ms.is_some());
+        if new_count == 0 && has_expiry {
+            edits.push(Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
+        } else if new_count > 0 && (change.renews || is_new_map) {
+            let persists = change.renews && has_expiry && old_count > 0;
+            edits.insert(0, expiry_edit(key, write.expires_at_ms, persists));
         }
         // Every write needs a dot, so write a tombstone even if there is nothing to delete.
         let first = change.fields.first().map_or(&[][..], |(name, _)| name);
-        let nothing = || Edit::of(key, Label::Field(first), Content::Tombstone);
-        let last = edits.pop().unwrap_or_else(nothing);
-        self.edit_all(edits, by.transaction)?;
-        let dot = self.edit(last, by)?.dot;
-        let number = match change.added_to() {
-            Some(name) => self.number_of_field(key, name)?,
-            None => i64::try_from(came + went).unwrap_or(i64::MAX),
+        let empty_delete = || Edit::subkey(key, SubkeyKind::Field(first), Content::Tombstone);
+        let last = edits.pop().unwrap_or_else(empty_delete);
+        self.apply_edits(edits, origin.transaction)?;
+        let dot = self.apply_edit(last, origin)?.dot;
+        let number = match change.last_incremented() {
+            Some(name) => self.field_integer(key, name)?,
+            None => i64::try_from(added + removed).unwrap_or(i64::MAX),
         };
-        Ok(Done {
+        Ok(WriteResult {
             dot,
             context: CausalContext::new(),
             number: Some(number),
@@ -188,53 +195,55 @@ impl Step<'_, '_, '_> {
     }
 
     /// Returns the integer value of a field, or 0 if the field is absent or not an integer.
-    pub(in crate::shard) fn number_of_field(&self, key: &[u8], name: &[u8]) -> Result<i64, Error> {
-        let over_before_ms = self.part(key, Label::End)?.over_before_ms();
-        let set = self.part(key, Label::Field(name))?;
+    pub(in crate::shard) fn field_integer(&self, key: &[u8], name: &[u8]) -> Result<i64, Error> {
+        let cutoff_ms = self
+            .load_subkey(key, SubkeyKind::Expiry)?
+            .expiry_cutoff_ms();
+        let set = self.load_subkey(key, SubkeyKind::Field(name))?;
         Ok(set
-            .field_version(over_before_ms)
-            .and_then(|shown| shown.number())
+            .field_version(cutoff_ms)
+            .and_then(|version| version.number())
             .unwrap_or(0))
     }
 
-    fn edit_all(
+    fn apply_edits(
         &mut self,
         edits: Vec<Edit>,
         transaction: Option<TransactionTag>,
     ) -> Result<(), Error> {
-        let by = By {
+        let origin = EffectOrigin {
             op_id: None,
             transaction,
         };
         edits
             .into_iter()
-            .try_for_each(|edit| self.edit(edit, by).map(drop))
+            .try_for_each(|edit| self.apply_edit(edit, origin).map(drop))
     }
 
-    fn edit(&mut self, edit: Edit, by: By) -> Result<Done, Error> {
-        let held = self.hold(&edit.name)?;
-        if edit.content == Content::Same {
-            self.require_values(&held)?;
+    fn apply_edit(&mut self, edit: Edit, origin: EffectOrigin) -> Result<WriteResult, Error> {
+        let state = self.load_key(&edit.name)?;
+        if edit.content == Content::SetExpiry {
+            self.require_values(&state)?;
         }
-        let replaced = edit.replaced.unwrap_or_else(|| held.set.read_context());
+        let replaced = edit.replaced.unwrap_or_else(|| state.set.read_context());
         let mut effect = Effect {
-            op_id: by.op_id,
-            transaction: by.transaction,
-            ..self.effect(
+            op_id: origin.op_id,
+            transaction: origin.transaction,
+            ..self.build_effect(
                 &edit.name,
-                &held.set,
+                &state.set,
                 &edit.content,
-                self.with_dropped(replaced, &held.set),
+                self.with_dropped(replaced, &state.set),
                 edit.expires_at_ms,
             )
         };
-        if let Some(part) = Part::named(&edit.name) {
-            effect.written_at = self.written_at(part, &held.set)?;
+        if let Some(subkey) = Subkey::parse(&edit.name) {
+            effect.written_at = self.subkey_timestamp(subkey, &state.set)?;
         }
-        let number = number_added(&edit.content, &effect.content);
-        let dot = self.next_dot();
-        let context = self.take_effect(dot, effect, held)?;
-        Ok(Done {
+        let number = incremented_value(&edit.content, &effect.content);
+        let dot = self.allocate_dot();
+        let context = self.apply_effect(dot, effect, state)?;
+        Ok(WriteResult {
             dot,
             context,
             number,
@@ -247,26 +256,28 @@ impl Step<'_, '_, '_> {
     /// log's own clock stays ahead after a single wrong clock has advanced it. A field's timestamp
     /// is later than its existing versions and earlier than the known expiry time. The expiry
     /// subkey's timestamp is later than all fields.
-    fn written_at(&self, part: Part<'_>, found: &SiblingSet) -> Result<Hlc, Error> {
+    fn subkey_timestamp(&self, subkey: Subkey<'_>, current: &SiblingSet) -> Result<Hlc, Error> {
         let now_ms = self.agreed_ms.unwrap_or(self.header.hlc.wall_ms());
-        let at_ms = match part.label {
-            Label::End => now_ms.max(
-                self.hold(part.key)?
-                    .parts
-                    .map_or(0, |parts| parts.written_ms),
+        let at_ms = match subkey.kind {
+            SubkeyKind::Expiry => now_ms.max(
+                self.load_key(subkey.key)?
+                    .subkeys
+                    .map_or(0, |subkeys| subkeys.written_ms),
             ),
-            Label::Field(_) => {
-                let over_ms = self.part(part.key, Label::End)?.will_be_over_before_ms();
-                over_ms.map_or(now_ms, |over_ms| now_ms.min(over_ms.saturating_sub(1)))
+            SubkeyKind::Field(_) => {
+                let cutoff_ms = self
+                    .load_subkey(subkey.key, SubkeyKind::Expiry)?
+                    .pending_cutoff_ms();
+                cutoff_ms.map_or(now_ms, |cutoff_ms| now_ms.min(cutoff_ms.saturating_sub(1)))
             }
         };
-        Ok(found
-            .written_last()
+        Ok(current
+            .last_written_at()
             .map_or(Hlc::new(at_ms, 0), |last| last.tick(at_ms)))
     }
 }
 
-fn own_edit(write: &IntentWrite, content: Content) -> Edit {
+fn parent_key_edit(write: &IntentWrite, content: Content) -> Edit {
     let expires_at_ms = write
         .expires_at_ms
         .filter(|_| write.content.fields().is_none());
@@ -282,28 +293,29 @@ fn own_edit(write: &IntentWrite, content: Content) -> Edit {
 ///
 /// A version that never expires is written only over an existing expiry (`persists`). It overrides
 /// any expiry time that other zones set concurrently.
-fn end_edit(key: &[u8], expires_at_ms: Option<u64>, stays: bool) -> Edit {
-    if expires_at_ms.is_some() || stays {
-        Edit::end(key, expires_at_ms)
+fn expiry_edit(key: &[u8], expires_at_ms: Option<u64>, persists: bool) -> Edit {
+    if expires_at_ms.is_some() || persists {
+        Edit::expiry(key, expires_at_ms)
     } else {
-        Edit::of(key, Label::End, Content::Tombstone)
+        Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone)
     }
 }
 
-fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, found: &SiblingSet) -> Edit {
-    let edit = |content| Edit::of(key, Label::Field(name), content);
+fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingSet) -> Edit {
+    let edit = |content| Edit::subkey(key, SubkeyKind::Field(name), content);
     match change {
         FieldChange::Put(value) | FieldChange::PutIfAbsent(value) => {
             edit(Content::Value(value.clone()))
         }
         FieldChange::Delete => edit(Content::Tombstone),
-        FieldChange::Add(by) => {
+        FieldChange::Add(delta) => {
             // A non-integer value that is an LWW loser to the integer is not replaced, and remains
             // a sibling.
-            let numbers = Some(found.numbers()).filter(|numbers| !found.is_covered_by(numbers));
+            let numbers =
+                Some(current.numeric_context()).filter(|numbers| !current.is_covered_by(numbers));
             Edit {
                 replaced: numbers,
-                ..edit(Content::Add(*by))
+                ..edit(Content::Add(*delta))
             }
         }
     }

@@ -4,48 +4,52 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::backup::{Changed, ChangedPage, LogPlace, Want};
+use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, LogPosition};
 use crate::api::lease::{AcquireOp, LeaseOutcome};
-use crate::api::request::{Answer, Query};
-use crate::catalog::level::Level;
-use crate::limits::GONE_KEYS_BYTES_MAX;
-use crate::log::command::BackupNote;
+use crate::api::request::{Query, ReadResult};
+use crate::catalog::level::FeatureLevel;
+use crate::limits::DELETION_LOG_BYTES_MAX;
+use crate::log::command::BackupEvent;
 
 /// A backup of the shard: the log position at which it was taken, and the contents of each key.
 #[derive(Default)]
 struct Backup {
-    place: Option<LogPlace>,
+    position: Option<LogPosition>,
     keys: BTreeMap<Bytes, Vec<Content>>,
     /// The number of keys that the shard reported for the latest backup. `is_full` indicates
     /// whether that backup was full or incremental.
-    told: usize,
-    full: bool,
+    reported_keys: usize,
+    is_full: bool,
 }
 
 impl Zone {
-    fn risen() -> Self {
+    fn at_newest_level() -> Self {
         let mut zone = Self::new(1);
-        let level = Level::NEWEST;
-        zone.entry(vec![Op::Rise { level }]);
+        let level = FeatureLevel::NEWEST;
+        zone.apply(vec![Op::RaiseLevel { level }]);
         zone
     }
 
-    fn backup_begins(&mut self) {
-        self.entry(vec![Op::Backup(BackupNote::Begins)]);
+    fn start_backup(&mut self) {
+        self.apply(vec![Op::Backup(BackupEvent::Started)]);
     }
 
-    fn pages(&self, since: Option<LogPlace>, want: Want) -> Vec<ChangedPage> {
+    fn backup_pages(
+        &self,
+        since: Option<LogPosition>,
+        selection: BackupSelection,
+    ) -> Vec<BackupPage> {
         let mut pages = Vec::new();
         let mut from = Bytes::new();
         loop {
-            let query = Query::Changed(Changed {
-                shard: PLACE.shard,
+            let query = Query::BackupDelta(BackupQuery {
+                shard: SHARD_PREFIX.shard,
                 since,
                 from,
-                want,
+                selection,
             });
-            let Answer::Changed(page) =
-                crate::reads::serve(&self.engine, PLACE.keyspace, 1, &query).unwrap()
+            let ReadResult::BackupDelta(page) =
+                crate::reads::serve(&self.engine, SHARD_PREFIX.keyspace, 1, &query).unwrap()
             else {
                 panic!("another answer")
             };
@@ -59,127 +63,142 @@ impl Zone {
     }
 
     fn back_up(&mut self, backup: &mut Backup) {
-        self.backup_begins();
-        let gone = self.pages(backup.place, Want::Gone);
-        let changed = self.pages(backup.place, Want::Entries);
-        let (place, full) = (changed[0].place, changed[0].full);
-        if full {
+        self.start_backup();
+        let removed = self.backup_pages(backup.position, BackupSelection::RemovedKeys);
+        let changed = self.backup_pages(backup.position, BackupSelection::Entries);
+        let (position, is_full) = (changed[0].position, changed[0].full);
+        if is_full {
             backup.keys.clear();
         }
-        backup.told = 0;
-        for entry in gone.into_iter().chain(changed).flat_map(|page| page.keys) {
-            backup.told += 1;
+        backup.reported_keys = 0;
+        for entry in removed
+            .into_iter()
+            .chain(changed)
+            .flat_map(|page| page.keys)
+        {
+            backup.reported_keys += 1;
             let versions = entry.set.versions().into_iter();
-            let held: Vec<_> = versions.map(|version| version.content()).collect();
+            let contents: Vec<_> = versions.map(|version| version.content()).collect();
             if entry.set.has_live() {
-                backup.keys.insert(entry.key, held);
+                backup.keys.insert(entry.key, contents);
             } else {
                 backup.keys.remove(&entry.key);
             }
         }
-        (backup.place, backup.full) = (Some(place), full);
-        self.entry(vec![Op::Backup(BackupNote::Whole {
-            through: place.index,
+        (backup.position, backup.is_full) = (Some(position), is_full);
+        self.apply(vec![Op::Backup(BackupEvent::Completed {
+            through: position.index,
             cut_ms: self.clock_ms,
         })]);
     }
 
     /// Asserts that `backup` equals the shard's current contents.
-    fn is_in(&self, backup: &Backup) {
-        let mut held = BTreeMap::new();
-        let all = self.pages(None, Want::Entries);
+    fn assert_matches_backup(&self, backup: &Backup) {
+        let mut current = BTreeMap::new();
+        let all = self.backup_pages(None, BackupSelection::Entries);
         for entry in all.into_iter().flat_map(|page| page.keys) {
             let versions = entry.set.versions().into_iter();
             let contents: Vec<_> = versions.map(|version| version.content()).collect();
-            held.insert(entry.key, contents);
+            current.insert(entry.key, contents);
         }
-        assert_eq!(held, backup.keys);
+        assert_eq!(current, backup.keys);
     }
 }
 
 #[test]
-fn an_increment_tells_what_has_changed_and_what_has_gone() {
-    let mut zone = Zone::risen();
+fn incremental_backup_contains_changed_and_removed_keys() {
+    let mut zone = Zone::at_newest_level();
     for key in ["a", "b", "c", "d"] {
         zone.put(key, "1");
     }
     let mut backup = Backup::default();
     zone.back_up(&mut backup);
-    assert!(backup.full);
+    assert!(backup.is_full);
     zone.put("b", "2");
     zone.delete("c");
-    assert_eq!(zone.collect(&[1]), 1);
+    assert_eq!(zone.run_gc(&[1]), 1);
     zone.back_up(&mut backup);
-    assert_eq!((backup.full, backup.told), (false, 2));
-    zone.is_in(&backup);
+    assert_eq!((backup.is_full, backup.reported_keys), (false, 2));
+    zone.assert_matches_backup(&backup);
     zone.back_up(&mut backup);
-    assert_eq!((backup.full, backup.told), (false, 0));
+    assert_eq!((backup.is_full, backup.reported_keys), (false, 0));
 }
 
 #[test]
-fn what_went_before_backups_began_makes_the_next_one_whole() {
-    let mut zone = Zone::risen();
+fn key_removed_before_backups_started_forces_a_full_backup() {
+    let mut zone = Zone::at_newest_level();
     zone.put("a", "1");
-    let place = zone.pages(None, Want::Entries)[0].place;
+    let position = zone.backup_pages(None, BackupSelection::Entries)[0].position;
     zone.delete("a");
-    assert_eq!(zone.collect(&[1]), 1);
-    assert!(zone.pages(Some(place), Want::Entries)[0].full);
-    assert!(zone.pages(Some(place), Want::Gone)[0].keys.is_empty());
+    assert_eq!(zone.run_gc(&[1]), 1);
+    assert!(zone.backup_pages(Some(position), BackupSelection::Entries)[0].full);
+    assert!(
+        zone.backup_pages(Some(position), BackupSelection::RemovedKeys)[0]
+            .keys
+            .is_empty()
+    );
 }
 
 #[test]
-fn below_the_feature_level_everything_is_told() {
+fn every_backup_is_full_below_the_required_feature_level() {
     let mut zone = Zone::new(1);
     let mut backup = Backup::default();
     for _ in 0..2 {
         zone.put("a", "1");
         zone.back_up(&mut backup);
-        assert!(backup.full);
+        assert!(backup.is_full);
     }
-    assert_eq!(zone.meta().gone, crate::store::meta::GoneKeys::default());
+    assert_eq!(
+        zone.meta().deletion_log,
+        crate::store::meta::DeletionLogState::default()
+    );
 }
 
 #[test]
-fn another_log_or_a_place_that_is_to_come_is_not_believed() {
-    let mut zone = Zone::risen();
+fn position_in_another_log_or_in_the_future_forces_a_full_backup() {
+    let mut zone = Zone::at_newest_level();
     zone.put("a", "1");
-    let place = zone.pages(None, Want::Entries)[0].place;
-    assert!(!zone.pages(Some(place), Want::Entries)[0].full);
-    let (log, index) = (incarnation(2), place.index + 1);
-    for wrong in [LogPlace { log, ..place }, LogPlace { index, ..place }] {
-        assert!(zone.pages(Some(wrong), Want::Entries)[0].full);
+    let position = zone.backup_pages(None, BackupSelection::Entries)[0].position;
+    assert!(!zone.backup_pages(Some(position), BackupSelection::Entries)[0].full);
+    let (log, index) = (incarnation(2), position.index + 1);
+    for invalid in [
+        LogPosition { log, ..position },
+        LogPosition { index, ..position },
+    ] {
+        assert!(zone.backup_pages(Some(invalid), BackupSelection::Entries)[0].full);
     }
 }
 
 #[test]
-fn more_keys_than_are_remembered_make_the_next_backup_whole_and_the_one_after_small() {
-    let mut zone = Zone::risen();
+fn deletion_log_overflow_forces_exactly_one_full_backup() {
+    let mut zone = Zone::at_newest_level();
     let mut backup = Backup::default();
-    let long = "k".repeat(4_000);
-    let count = usize::try_from(GONE_KEYS_BYTES_MAX).unwrap() / long.len() + 1;
+    let long_prefix = "k".repeat(4_000);
+    let count = usize::try_from(DELETION_LOG_BYTES_MAX).unwrap() / long_prefix.len() + 1;
     zone.back_up(&mut backup);
     for number in 0..count {
-        let key = format!("{long}{number}");
+        let key = format!("{long_prefix}{number}");
         zone.put(&key, "1");
         zone.delete(&key);
     }
-    while zone.collect(&[1]) > 0 || zone.meta().tombstones > 0 {}
-    let kept = zone.meta().gone.entered_bytes - zone.meta().gone.forgotten_bytes;
-    assert!(kept < GONE_KEYS_BYTES_MAX);
+    while zone.run_gc(&[1]) > 0 || zone.meta().tombstones > 0 {}
+    let log_bytes =
+        zone.meta().deletion_log.logged_bytes - zone.meta().deletion_log.truncated_bytes;
+    assert!(log_bytes < DELETION_LOG_BYTES_MAX);
     zone.back_up(&mut backup);
-    assert!(backup.full);
+    assert!(backup.is_full);
     zone.back_up(&mut backup);
-    assert!(!backup.full);
+    assert!(!backup.is_full);
 }
 
 #[test]
-fn a_digest_tells_contents_and_not_dots() {
-    let (mut a, mut b) = (Zone::risen(), Zone::risen());
+fn backup_digest_depends_on_contents_but_not_on_dots() {
+    let (mut a, mut b) = (Zone::at_newest_level(), Zone::at_newest_level());
     a.put("k", "1");
     b.put("l", "1");
     b.delete("l");
     b.put("k", "0");
-    let digest = |zone: &Zone| zone.pages(None, Want::Digest)[0].digest;
+    let digest = |zone: &Zone| zone.backup_pages(None, BackupSelection::Digest)[0].digest;
     assert_ne!(digest(&a), digest(&b));
     b.put("k", "1");
     assert_eq!(digest(&a), digest(&b));
@@ -187,16 +206,16 @@ fn a_digest_tells_contents_and_not_dots() {
 }
 
 #[test]
-fn what_vanishes_with_a_lease_is_counted_and_left_out() {
-    let mut zone = Zone::risen();
+fn leased_keys_are_counted_but_excluded_from_a_backup() {
+    let mut zone = Zone::at_newest_level();
     zone.put("lasting", "1");
-    let acquired = zone.entry(vec![Op::LeaseAcquire(AcquireOp {
+    let acquired = zone.apply(vec![Op::LeaseAcquire(AcquireOp {
         name: bytes("lock"),
         ttl_ms: 1_000,
         owner: 1,
         waiter: Waiter::default(),
     })]);
-    let [(_, LeaseOutcome::Granted(holding))] = &acquired.leases[..] else {
+    let [(_, LeaseOutcome::Granted(grant))] = &acquired.leases[..] else {
         panic!("not granted")
     };
     let write = WriteOp {
@@ -207,39 +226,46 @@ fn what_vanishes_with_a_lease_is_counted_and_left_out() {
         expires_at_ms: None,
         waiter: Waiter::default(),
     };
-    let (lease, home) = (holding.lease.clone(), true);
-    zone.entry(vec![Op::LeasedWrite { lease, home, write }]);
-    let page = zone.pages(None, Want::Entries).remove(0);
-    let told = page.keys.iter();
-    let told = told.map(|key| (key.key.clone(), key.set.has_live(), key.leased));
+    let (lease, home) = (grant.lease.clone(), true);
+    zone.apply(vec![Op::LeasedWrite {
+        lease,
+        is_local_lease: home,
+        write,
+    }]);
+    let page = zone.backup_pages(None, BackupSelection::Entries).remove(0);
+    let reported = page.keys.iter();
+    let reported = reported.map(|key| (key.key.clone(), key.set.has_live(), key.leased));
     let expected = [(bytes("held"), false, 1), (bytes("lasting"), true, 0)];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
-    assert_eq!(zone.pages(None, Want::Digest)[0].digest.1, 1);
+    assert_eq!(reported.collect::<Vec<_>>(), expected);
+    assert_eq!(
+        zone.backup_pages(None, BackupSelection::Digest)[0].digest.1,
+        1
+    );
 }
 
 proptest! {
     #[test]
-    fn whatever_happens_between_backups_the_last_one_has_what_the_shard_holds(
+    fn latest_backup_matches_the_shard_after_any_operations(
         steps in prop::collection::vec((0_u8..12, 0_u8..6), 1..60),
     ) {
-        let mut zone = Zone::risen();
+        let mut zone = Zone::at_newest_level();
         let mut backup = Backup::default();
         for (step, key) in steps {
             let key = format!("k{key}");
             match step {
                 0..=3 => drop(zone.put(&key, &step.to_string())),
-                4 => drop(zone.written(&key, value("beside"), WriteIntent::Context(CausalContext::new()))),
+                4 => drop(zone.write_ok(&key, value("beside"), WriteIntent::Context(CausalContext::new()))),
                 5..=7 => drop(zone.delete(&key)),
-                8 => drop(zone.collect(&[1])),
-                9 => zone.restart(PlantedBugs::default()),
-                10 => zone.backup_begins(),
+                8 => drop(zone.run_gc(&[1])),
+                9 => zone.restart(InjectedBugs::default()),
+                10 => zone.start_backup(),
                 _ => {
                     zone.back_up(&mut backup);
-                    zone.is_in(&backup);
+                    zone.assert_matches_backup(&backup);
                 }
             }
         }
         zone.back_up(&mut backup);
-        zone.is_in(&backup);
+        zone.assert_matches_backup(&backup);
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns a receiver and a source. The receiver has only the source's first six writes, and the
 /// source has trimmed its entire outbox.
-fn behind() -> (Zone, Zone) {
+fn lagging_pair() -> (Zone, Zone) {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     for n in 0..6 {
         b.put(&format!("k{n}"), "old");
@@ -15,7 +15,7 @@ fn behind() -> (Zone, Zone) {
     b.put("k9", "new");
     b.put("k0", "gone");
     b.delete("k0");
-    b.trim_all();
+    b.trim_outbox();
     (a, b)
 }
 
@@ -27,20 +27,20 @@ fn contents(zone: &Zone) -> Vec<(String, Vec<String>)> {
 }
 
 #[test]
-fn anti_entropy_brings_what_the_outbox_no_longer_has() {
-    let (mut a, b) = behind();
+fn anti_entropy_transfers_writes_trimmed_from_the_outbox() {
+    let (mut a, b) = lagging_pair();
     assert_eq!(b.outbox(incarnation(2), 6), []);
-    a.compare(&b, |_, _| {});
+    a.run_anti_entropy(&b, |_, _| {});
     assert_eq!(contents(&a), contents(&b));
     assert_eq!(a.received(), b.received());
-    assert!(a.meta().compare.is_none());
+    assert!(a.meta().anti_entropy.is_none());
     a.check();
 }
 
 #[test]
-fn what_came_by_anti_entropy_cannot_be_relayed_and_is_not_claimed_to_be() {
-    let (mut a, mut b) = behind();
-    a.compare(&b, |_, _| {});
+fn outbox_floor_skips_writes_received_by_anti_entropy() {
+    let (mut a, mut b) = lagging_pair();
+    a.run_anti_entropy(&b, |_, _| {});
     let end = b.received().get(incarnation(2));
     assert_eq!(a.meta().outbox_floor.get(incarnation(2)), end);
     assert_eq!(a.outbox(incarnation(2), 0), []);
@@ -52,7 +52,7 @@ fn what_came_by_anti_entropy_cannot_be_relayed_and_is_not_claimed_to_be() {
 }
 
 #[test]
-fn ordered_effects_wait_for_the_end_of_anti_entropy_that_is_ahead_of_them() {
+fn running_round_blocks_effects_of_incarnations_in_which_it_is_ahead() {
     let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
     b.put("k1", "old");
     a.pull_all(&b);
@@ -60,10 +60,10 @@ fn ordered_effects_wait_for_the_end_of_anti_entropy_that_is_ahead_of_them() {
     b.put("k2", "new");
     c.pull_all(&b);
     c.put("other", "c");
-    a.compare(&b, |a, _| {
-        let refused = a.pull(&c, incarnation(2));
+    a.run_anti_entropy(&b, |a, _| {
+        let rejected = a.pull(&c, incarnation(2));
         assert_eq!(
-            refused,
+            rejected,
             Applied {
                 rewind: vec![incarnation(2)],
                 ..Applied::default()
@@ -82,28 +82,28 @@ fn ordered_effects_wait_for_the_end_of_anti_entropy_that_is_ahead_of_them() {
 }
 
 #[test]
-fn a_key_that_anti_entropy_empties_still_knows_what_was_replaced_and_is_to_come() {
+fn key_emptied_by_anti_entropy_still_supersedes_a_write_in_flight() {
     let (mut a, mut c) = (Zone::new(1), Zone::new(3));
     let (_, seen) = c.put("k", "c");
-    a.written("k", value("a"), WriteIntent::Context(seen));
+    a.write_ok("k", value("a"), WriteIntent::Context(seen));
     let snapshot = VersionVector::from_iter([(incarnation(1), 1), (incarnation(3), 1)]);
-    let none = VersionVector::new();
+    let empty = VersionVector::new();
     let (from, to) = (Bytes::new(), Bytes::new());
-    a.entry(vec![Op::CompareBegin {
+    a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),
     }]);
-    a.entry(vec![Op::CompareJoin {
+    a.apply(vec![Op::AntiEntropyJoin {
         snapshot,
         from,
         to,
         states: vec![],
     }]);
-    a.entry(vec![Op::CompareBegin {
+    a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(2),
-        snapshot: none.clone(),
+        snapshot: empty.clone(),
     }]);
-    a.entry(vec![Op::CompareEnd { snapshot: none }]);
+    a.apply(vec![Op::AntiEntropyEnd { snapshot: empty }]);
     assert_eq!(a.values("k"), ["-"]);
     a.pull_all(&c);
     assert_eq!(a.values("k"), ["-"]);
@@ -113,34 +113,34 @@ fn a_key_that_anti_entropy_empties_still_knows_what_was_replaced_and_is_to_come(
 /// Anti-entropy with a zone that has already dropped a tombstone must not remove the local
 /// tombstone. Otherwise, mirrors that have not passed the delete yet would serve the key forever.
 #[test]
-fn a_tombstone_that_the_other_side_has_forgotten_stays_until_a_round_drops_it() {
+fn tombstone_dropped_by_the_source_is_kept_until_local_gc() {
     let (mut home, mut other) = (Zone::new(1), Zone::new(2));
     home.put("k", "1");
     home.delete("k");
     other.pull_all(&home);
-    assert_eq!((other.collect(&[1, 2]), other.collect(&[1, 2])), (0, 1));
-    home.compare(&other, |_, _| {});
+    assert_eq!((other.run_gc(&[1, 2]), other.run_gc(&[1, 2])), (0, 1));
+    home.run_anti_entropy(&other, |_, _| {});
     assert_eq!(home.values("k"), ["-"]);
     assert_eq!(home.meta().tombstones, 1);
     home.check();
     home.pull_all(&other);
-    assert_eq!((home.collect(&[1, 2]), home.collect(&[1, 2])), (0, 1));
+    assert_eq!((home.run_gc(&[1, 2]), home.run_gc(&[1, 2])), (0, 1));
     home.check();
 }
 
 #[test]
-fn a_version_whose_delete_the_other_side_has_forgotten_leaves_a_tombstone() {
+fn version_deleted_and_collected_by_the_source_becomes_a_tombstone() {
     let (mut home, mut other) = (Zone::new(1), Zone::new(2));
     let (_, seen) = home.put("k", "1");
     other.pull_all(&home);
-    other.written("k", Content::Tombstone, WriteIntent::Context(seen));
-    other.trim_all();
+    other.write_ok("k", Content::Tombstone, WriteIntent::Context(seen));
+    other.trim_outbox();
     // Simulate that `other` mistook an earlier report for the current state of `home`, and so
     // assumes that `home` has received the delete.
     let claimed = other.received().clone();
-    other.known.insert(incarnation(1), claimed);
-    assert_eq!((other.collect(&[1, 2]), other.collect(&[1, 2])), (0, 1));
-    home.compare(&other, |_, _| {});
+    other.peer_received.insert(incarnation(1), claimed);
+    assert_eq!((other.run_gc(&[1, 2]), other.run_gc(&[1, 2])), (0, 1));
+    home.run_anti_entropy(&other, |_, _| {});
     assert_eq!(home.values("k"), ["-"]);
     home.put("k", "2");
     other.pull_all(&home);
@@ -152,9 +152,9 @@ fn a_version_whose_delete_the_other_side_has_forgotten_leaves_a_tombstone() {
 }
 
 #[test]
-fn writes_made_while_comparing_survive_it() {
-    let (mut a, mut b) = behind();
-    a.compare(&b, |a, range| {
+fn writes_made_during_anti_entropy_are_preserved() {
+    let (mut a, mut b) = lagging_pair();
+    a.run_anti_entropy(&b, |a, range| {
         a.put(&format!("k{range}"), "mine");
         a.put("k9", "mine too");
     });
@@ -165,7 +165,7 @@ fn writes_made_while_comparing_survive_it() {
 }
 
 #[test]
-fn anti_entropy_given_up_leaves_a_state_that_ordered_effects_complete() {
+fn ordered_effects_converge_after_an_abandoned_round() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     for n in 0..4 {
         b.put(&format!("k{n}"), "1");
@@ -176,22 +176,22 @@ fn anti_entropy_given_up_leaves_a_state_that_ordered_effects_complete() {
     b.put("k1", "3");
     let snapshot = b.received().clone();
     let (states, to) =
-        anti_entropy::states(&b.engine, b.shard.group(), b"", b"k2", usize::MAX).unwrap();
-    a.entry(vec![Op::CompareBegin {
+        anti_entropy::read_states(&b.engine, b.shard.group(), b"", b"k2", usize::MAX).unwrap();
+    a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),
     }]);
-    a.entry(vec![Op::CompareJoin {
+    a.apply(vec![Op::AntiEntropyJoin {
         snapshot,
         from: Bytes::new(),
         to,
         states,
     }]);
-    a.entry(vec![Op::CompareBegin {
+    a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(3),
         snapshot: VersionVector::new(),
     }]);
-    a.entry(vec![Op::CompareEnd {
+    a.apply(vec![Op::AntiEntropyEnd {
         snapshot: VersionVector::new(),
     }]);
     a.pull_all(&b);
@@ -200,67 +200,67 @@ fn anti_entropy_given_up_leaves_a_state_that_ordered_effects_complete() {
 }
 
 #[test]
-fn a_join_or_end_of_another_view_has_no_effect() {
-    let (mut a, b) = behind();
+fn join_or_end_of_a_round_that_is_not_running_has_no_effect() {
+    let (mut a, b) = lagging_pair();
     let before = contents(&a);
     let snapshot = b.received().clone();
     let (states, to) =
-        anti_entropy::states(&b.engine, b.shard.group(), b"", b"", usize::MAX).unwrap();
-    a.entry(vec![Op::CompareJoin {
+        anti_entropy::read_states(&b.engine, b.shard.group(), b"", b"", usize::MAX).unwrap();
+    a.apply(vec![Op::AntiEntropyJoin {
         snapshot: snapshot.clone(),
         from: Bytes::new(),
         to,
         states,
     }]);
-    a.entry(vec![Op::CompareEnd { snapshot }]);
+    a.apply(vec![Op::AntiEntropyEnd { snapshot }]);
     assert_eq!(contents(&a), before);
     assert_eq!(a.received().get(incarnation(2)), 6);
 }
 
 #[test]
-fn a_source_that_has_more_of_our_writes_than_we_made_is_not_compared_with() {
+fn round_does_not_start_if_the_source_has_writes_this_group_never_made() {
     let mut zone = Zone::new(1);
     let snapshot = VersionVector::from_iter([(incarnation(1), 3)]);
     assert!(
         !zone
-            .entry(vec![Op::CompareBegin {
+            .apply(vec![Op::AntiEntropyBegin {
                 source: ZoneId(2),
                 snapshot
             }])
-            .compare_changed
+            .anti_entropy_changed
     );
-    assert!(zone.meta().compare.is_none());
+    assert!(zone.meta().anti_entropy.is_none());
 }
 
 #[test]
-fn states_that_do_not_read_end_anti_entropy_without_moving_the_vector() {
-    let (mut a, b) = behind();
+fn malformed_states_abort_the_round_without_advancing_the_vector() {
+    let (mut a, b) = lagging_pair();
     let snapshot = b.received().clone();
     let states = vec![(bytes("k1"), bytes("junk"))];
-    assert!(!anti_entropy::states_are_valid(&states));
-    a.entry(vec![Op::CompareBegin {
+    assert!(!anti_entropy::are_states_valid(&states));
+    a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),
     }]);
-    let join = Op::CompareJoin {
+    let join = Op::AntiEntropyJoin {
         snapshot: snapshot.clone(),
         from: Bytes::new(),
         to: Bytes::new(),
         states,
     };
-    assert!(a.entry(vec![join]).compare_changed);
-    a.entry(vec![Op::CompareEnd { snapshot }]);
+    assert!(a.apply(vec![join]).anti_entropy_changed);
+    a.apply(vec![Op::AntiEntropyEnd { snapshot }]);
     assert_eq!(a.received().get(incarnation(2)), 6);
     assert_eq!(a.values("k1"), ["old"]);
 }
 
 #[test]
-fn a_tombstone_that_covers_a_write_still_on_its_way_makes_its_range_differ() {
+fn tombstone_that_covers_a_write_in_flight_changes_the_range_hash() {
     let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
     let (_, seen) = c.put("k", "c");
-    b.written("k", Content::Tombstone, WriteIntent::Context(seen));
-    b.trim_all();
-    a.compare(&b, |_, _| {});
+    b.write_ok("k", Content::Tombstone, WriteIntent::Context(seen));
+    b.trim_outbox();
+    a.run_anti_entropy(&b, |_, _| {});
     a.pull_all(&c);
     b.pull_all(&c);
     assert_eq!(
@@ -270,7 +270,7 @@ fn a_tombstone_that_covers_a_write_still_on_its_way_makes_its_range_differ() {
 }
 
 #[test]
-fn ranges_and_states_follow_one_another_to_the_end() {
+fn range_hashes_and_state_pages_are_contiguous() {
     let mut zone = Zone::new(1);
     let group = zone.shard.group();
     for n in 0..5 {
@@ -294,21 +294,21 @@ fn ranges_and_states_follow_one_another_to_the_end() {
         [(Bytes::new(), 0)]
     );
 
-    let (states, end) = anti_entropy::states(&zone.engine, group, b"k1", b"k4", 0).unwrap();
+    let (states, end) = anti_entropy::read_states(&zone.engine, group, b"k1", b"k4", 0).unwrap();
     assert_eq!((states.len(), end), (1, bytes("k1\0")));
     let (states, end) =
-        anti_entropy::states(&zone.engine, group, b"k1", b"k4", usize::MAX).unwrap();
+        anti_entropy::read_states(&zone.engine, group, b"k1", b"k4", usize::MAX).unwrap();
     assert_eq!((states.len(), end), (3, bytes("k4")));
 }
 
 #[test]
-fn op_ids_of_joined_versions_are_known_afterwards() {
+fn retry_of_a_write_received_by_anti_entropy_is_deduplicated() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let op_id = b.new_op_id();
-    b.write_as(op_id, "k", value("1"), WriteIntent::Blind);
-    b.trim_all();
-    a.compare(&b, |_, _| {});
-    let retry = a.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
+    b.trim_outbox();
+    a.run_anti_entropy(&b, |_, _| {});
+    let retry = a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert!(
         matches!(retry, WriteOutcome::Written { repeated: true, .. }),
         "{retry:?}"

@@ -7,14 +7,14 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::request::{Answer, Query};
+use crate::api::request::{Query, ReadResult};
 use crate::reads::serve;
 
 const ZONES: [u16; 3] = [1, 2, 3];
 const KEYS: u8 = 2;
 
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     /// Writes `key` in `zone`, with the context read in the zone `reader`. If `reader` is `None`,
     /// the write has no context.
     Write {
@@ -25,51 +25,55 @@ enum Act {
     },
     /// Sends effects of the zone `origin` from the outbox of `from` to `to`. They start at the
     /// position of `to`, one below it or one above it.
-    Ship {
+    Replicate {
         to: usize,
         from: usize,
-        of: u16,
+        origin: u16,
         offset: u64,
         max_bytes: usize,
     },
     /// Trims part of the outbox of `zone`.
-    Trim { zone: usize, of: u16, through: u64 },
+    Trim {
+        zone: usize,
+        origin: u16,
+        through: u64,
+    },
     /// Runs anti-entropy in `to` with `from` as the source. If `write` is set, `to` writes that key
     /// during the round.
-    Compare {
+    AntiEntropy {
         to: usize,
         from: usize,
         write: Option<u8>,
     },
     /// Gives `zone` the received vectors of the other zones, but not their effects, and runs
     /// tombstone garbage collection.
-    Collect { zone: usize },
+    RunGc { zone: usize },
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     let zone = 0..ZONES.len();
-    let other =
+    let zone_pair =
         (zone.clone(), 1..ZONES.len()).prop_map(|(to, step)| (to, (to + step) % ZONES.len()));
     prop_oneof![
         6 => (zone.clone(), 0..KEYS, prop::option::of(zone.clone()), any::<bool>())
-            .prop_map(|(zone, key, reader, delete)| Act::Write { zone, key, reader, delete }),
-        12 => (other.clone(), 1..=3_u16, prop_oneof![4 => Just(1), 1 => 0..3_u64], prop_oneof![1 => Just(0), 4 => Just(usize::MAX)])
-            .prop_map(|((to, from), of, offset, max_bytes)| Act::Ship { to, from, of, offset, max_bytes }),
-        1 => (zone.clone(), 1..=3_u16, 0..12_u64).prop_map(|(zone, of, through)| Act::Trim { zone, of, through }),
-        1 => (other, prop::option::of(0..KEYS)).prop_map(|((to, from), write)| Act::Compare { to, from, write }),
-        4 => zone.prop_map(|zone| Act::Collect { zone }),
+            .prop_map(|(zone, key, reader, delete)| Action::Write { zone, key, reader, delete }),
+        12 => (zone_pair.clone(), 1..=3_u16, prop_oneof![4 => Just(1), 1 => 0..3_u64], prop_oneof![1 => Just(0), 4 => Just(usize::MAX)])
+            .prop_map(|((to, from), origin, offset, max_bytes)| Action::Replicate { to, from, origin, offset, max_bytes }),
+        1 => (zone.clone(), 1..=3_u16, 0..12_u64).prop_map(|(zone, origin, through)| Action::Trim { zone, origin, through }),
+        1 => (zone_pair, prop::option::of(0..KEYS)).prop_map(|((to, from), write)| Action::AntiEntropy { to, from, write }),
+        4 => zone.prop_map(|zone| Action::RunGc { zone }),
     ]
 }
 
 /// The effect of every write that was made, including the context that it replaced.
 type History = BTreeMap<Dot, Effect>;
 
-struct World {
+struct Cluster {
     zones: Vec<Zone>,
     history: History,
 }
 
-impl World {
+impl Cluster {
     fn new() -> Self {
         Self {
             zones: ZONES.map(Zone::new).into(),
@@ -77,57 +81,62 @@ impl World {
         }
     }
 
-    fn note(&mut self, applied: Applied) {
+    fn record_effects(&mut self, applied: Applied) {
         for (dot, effect) in applied.effects {
             let first = self.history.entry(dot).or_insert_with(|| effect.clone());
             assert_eq!(*first, effect, "a dot means one write");
         }
     }
 
-    fn act(&mut self, act: Act) {
-        match act {
-            Act::Write {
+    fn perform(&mut self, action: Action) {
+        match action {
+            Action::Write {
                 zone,
                 key,
                 reader,
                 delete,
             } => self.write(zone, key, reader, delete),
-            Act::Ship {
+            Action::Replicate {
                 to,
                 from,
-                of,
+                origin,
                 offset,
                 max_bytes,
             } => {
                 let Ok([to, from]) = self.zones.get_disjoint_mut([to, from]) else {
                     return;
                 };
-                let incarnation = incarnation(of);
+                let incarnation = incarnation(origin);
                 let after = (to.received().get(incarnation) + offset).saturating_sub(1);
                 let group = from.shard.group();
                 let effects =
-                    outbox::read(&from.engine, group, incarnation, after, max_bytes).unwrap();
-                let applied = to.entry(vec![Op::Merge {
+                    outbox::read_effects(&from.engine, group, incarnation, after, max_bytes)
+                        .unwrap();
+                let applied = to.apply(vec![Op::Merge {
                     incarnation,
                     first: after + 1,
                     effects,
                 }]);
-                self.note(applied);
+                self.record_effects(applied);
             }
-            Act::Trim { zone, of, through } => {
-                let through = VersionVector::from_iter([(incarnation(of), through)]);
-                self.zones[zone].entry(vec![Op::Trim { through }]);
+            Action::Trim {
+                zone,
+                origin,
+                through,
+            } => {
+                let through = VersionVector::from_iter([(incarnation(origin), through)]);
+                self.zones[zone].apply(vec![Op::TrimOutbox { through }]);
             }
-            Act::Compare { to, from, write } => self.compare(to, from, write),
-            Act::Collect { zone } => {
-                let told: Vec<_> = self
+            Action::AntiEntropy { to, from, write } => self.run_anti_entropy(to, from, write),
+            Action::RunGc { zone } => {
+                let reports: Vec<_> = self
                     .zones
                     .iter()
                     .map(|z| (z.meta().incarnation, z.received().clone()))
                     .collect();
                 let zone = &mut self.zones[zone];
-                zone.known.extend(told);
-                zone.collect(&ZONES);
+                zone.peer_received.extend(reports);
+                zone.run_gc(&ZONES);
             }
         }
     }
@@ -135,7 +144,9 @@ impl World {
     fn write(&mut self, zone: usize, key: u8, reader: Option<usize>, delete: bool) {
         let key = format!("k{key}");
         let intent = match reader {
-            Some(reader) => WriteIntent::Context(self.zones[reader].set(&key).read_context()),
+            Some(reader) => {
+                WriteIntent::Context(self.zones[reader].sibling_set(&key).read_context())
+            }
             None => WriteIntent::Blind,
         };
         let zone = &mut self.zones[zone];
@@ -153,17 +164,17 @@ impl World {
             expires_at_ms: None,
             waiter: Waiter::default(),
         };
-        let applied = zone.entry(vec![Op::Write(op)]);
-        self.note(applied);
+        let applied = zone.apply(vec![Op::Write(op)]);
+        self.record_effects(applied);
     }
 
-    fn compare(&mut self, to: usize, from: usize, write: Option<u8>) {
-        let mut noted = Vec::new();
+    fn run_anti_entropy(&mut self, to: usize, from: usize, write: Option<u8>) {
+        let mut results = Vec::new();
         {
             let Ok([to, from]) = self.zones.get_disjoint_mut([to, from]) else {
                 return;
             };
-            to.compare(from, |to, range| {
+            to.run_anti_entropy(from, |to, range| {
                 let Some(key) = write.filter(|_| range == 0) else {
                     return;
                 };
@@ -176,17 +187,17 @@ impl World {
                     expires_at_ms: None,
                     waiter: Waiter::default(),
                 };
-                noted.push(to.entry(vec![Op::Write(op)]));
+                results.push(to.apply(vec![Op::Write(op)]));
             });
         }
-        for applied in noted {
-            self.note(applied);
+        for applied in results {
+            self.record_effects(applied);
         }
     }
 
     /// Replicates until every zone has received all writes. Uses anti-entropy for effects that were
     /// trimmed from the outboxes.
-    fn settle(&mut self) {
+    fn converge(&mut self) {
         for _ in 0..4 {
             replicate(&mut self.zones);
             for to in 0..ZONES.len() {
@@ -196,7 +207,7 @@ impl World {
                             .received()
                             .includes(self.zones[from].received())
                     {
-                        self.compare(to, from, None);
+                        self.run_anti_entropy(to, from, None);
                     }
                 }
             }
@@ -205,31 +216,40 @@ impl World {
 
     /// Returns the dots that the model expects for a key: those of all writes and deletes that were
     /// not replaced, or none if the key has no live sibling.
-    fn expected(&self, key: &str) -> Vec<Dot> {
-        let of_key: Vec<_> = self
+    fn expected_dots(&self, key: &str) -> Vec<Dot> {
+        let key_writes: Vec<_> = self
             .history
             .iter()
             .filter(|(_, effect)| effect.key == key)
             .collect();
-        let replaced = |dot: Dot| {
-            of_key
+        let is_replaced = |dot: Dot| {
+            key_writes
                 .iter()
                 .any(|(other, effect)| **other != dot && effect.replaced.covers(dot))
         };
-        let kept: Vec<_> = of_key.iter().filter(|(dot, _)| !replaced(**dot)).collect();
-        let live = kept
+        let surviving: Vec<_> = key_writes
+            .iter()
+            .filter(|(dot, _)| !is_replaced(**dot))
+            .collect();
+        let has_live = surviving
             .iter()
             .any(|(_, effect)| effect.content.value().is_some());
-        kept.iter().filter(|_| live).map(|(dot, _)| **dot).collect()
+        surviving
+            .iter()
+            .filter(|_| has_live)
+            .map(|(dot, _)| **dot)
+            .collect()
     }
 
     fn check(&self) {
         let digest = |zone: &Zone| {
             serve(
                 &zone.engine,
-                PLACE.keyspace,
+                SHARD_PREFIX.keyspace,
                 1,
-                &Query::Digest { shard: PLACE.shard },
+                &Query::Digest {
+                    shard: SHARD_PREFIX.shard,
+                },
             )
             .unwrap()
         };
@@ -237,23 +257,23 @@ impl World {
             zone.check();
             assert_eq!(zone.received(), self.zones[0].received());
             for key in (0..KEYS).map(|key| format!("k{key}")) {
-                let set = zone.set(&key);
-                let shown: Vec<_> = versions::dots(&set).filter(|_| set.has_live()).collect();
+                let set = zone.sibling_set(&key);
+                let actual: Vec<_> = versions::dots(&set).filter(|_| set.has_live()).collect();
                 assert_eq!(
-                    shown,
-                    self.expected(&key),
+                    actual,
+                    self.expected_dots(&key),
                     "{key} in zone {}",
                     zone.shard.group().zone
                 );
             }
-            let Answer::Digest(digest_here) = digest(zone) else {
+            let ReadResult::Digest(zone_digest) = digest(zone) else {
                 panic!("not a digest")
             };
-            assert_eq!(Answer::Digest(digest_here), digest(&self.zones[0]));
-            assert_eq!(digest_here.keys, zone.meta().keys);
+            assert_eq!(ReadResult::Digest(zone_digest), digest(&self.zones[0]));
+            assert_eq!(zone_digest.keys, zone.meta().keys);
             // The conflict index also contains keys whose siblings have equal content, which the
             // digest does not count.
-            assert!(digest_here.conflicts <= zone.meta().conflicts);
+            assert!(zone_digest.conflicts <= zone.meta().conflicts);
         }
     }
 }
@@ -261,14 +281,14 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
     #[test]
-    fn zones_that_have_replicated_everything_hold_what_their_writes_say(
-        acts in prop::collection::vec(any_act(), 0..60),
+    fn fully_replicated_zones_match_the_model_of_their_writes(
+        acts in prop::collection::vec(any_action(), 0..60),
     ) {
-        let mut world = World::new();
+        let mut world = Cluster::new();
         for act in acts {
-            world.act(act);
+            world.perform(act);
         }
-        world.settle();
+        world.converge();
         world.check();
     }
 }

@@ -6,20 +6,20 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use meridian_causal::Sameness;
+use meridian_causal::SiblingDedup;
 use meridian_storage::{Batch, Read};
 
-use meridian_causal::{Gathering, Map, Part};
+use meridian_causal::{Map, MapBuilder, Subkey};
 
 use super::*;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 use crate::store::keys::{
-    self, ChangeKey, ConflictKey, ExpiryKey, Kind, OpIdRecord, OpOrderKey, OutboxKey, ShardMetaKey,
-    TombstoneKey, VersionKey,
+    self, ChangeKey, ConflictKey, ExpiryKey, OpIdRecord, OpOrderKey, OutboxKey, RecordKind,
+    ShardMetaKey, TombstoneKey, VersionKey,
 };
 
 /// Returns all of the shard's records of one kind, with their store keys.
-fn records(zone: &Zone, kind: Kind) -> Vec<(Vec<u8>, Bytes)> {
+fn records(zone: &Zone, kind: RecordKind) -> Vec<(Vec<u8>, Bytes)> {
     let mut all = Vec::new();
     let from = [
         &[kind.number()][..],
@@ -45,43 +45,43 @@ fn count(records: &[(Vec<u8>, Bytes)]) -> u64 {
 }
 
 pub(super) fn check_indexes(zone: &Zone) {
-    let versions = records(zone, Kind::Version);
+    let versions = records(zone, RecordKind::Version);
     let (mut live, mut conflicts, mut tombstones) = (0, Vec::new(), Vec::new());
     let mut expiries = BTreeSet::new();
-    for (stored, record) in &versions {
-        let (_, set) = VersionKey::decode_record(stored, record).unwrap();
-        let key = VersionKey::user_key(stored).unwrap();
+    for (store_key, record) in &versions {
+        let (_, set) = VersionKey::decode_record(store_key, record).unwrap();
+        let key = VersionKey::user_key(store_key).unwrap();
         let (is_key, is_map) = (
-            Part::named(key).is_none(),
-            check_parts(zone, stored, record),
+            Subkey::parse(key).is_none(),
+            check_subkey_summary(zone, store_key, record),
         );
         live += u64::from(is_key && (set.has_live() || is_map));
-        let alive = set.siblings().iter().filter(|sibling| sibling.is_live());
-        let times = alive.filter_map(|sibling| sibling.expires_at_ms);
-        expiries.extend(times.map(|time| ExpiryKey::encode(PLACE, time, key)));
-        if is_key && (set.is_conflict_by(Sameness::Operation) || (is_map && set.has_live())) {
-            conflicts.push(ConflictKey::encode(PLACE, key));
+        let live_siblings = set.siblings().iter().filter(|sibling| sibling.is_live());
+        let times = live_siblings.filter_map(|sibling| sibling.expires_at_ms);
+        expiries.extend(times.map(|time| ExpiryKey::encode(SHARD_PREFIX, time, key)));
+        if is_key && (set.is_conflict_by(SiblingDedup::Operation) || (is_map && set.has_live())) {
+            conflicts.push(ConflictKey::encode(SHARD_PREFIX, key));
         }
-        if set.all_tombstones() {
+        if set.has_only_tombstones() {
             tombstones.extend(
                 set.siblings()
                     .iter()
-                    .map(|s| (TombstoneKey::encode(PLACE, s.dot), key.to_vec())),
+                    .map(|s| (TombstoneKey::encode(SHARD_PREFIX, s.dot), key.to_vec())),
             );
         }
     }
     tombstones.sort();
     let meta = zone.meta();
-    let stored_conflicts: Vec<_> = records(zone, Kind::Conflict)
+    let stored_conflicts: Vec<_> = records(zone, RecordKind::Conflict)
         .into_iter()
-        .map(|(stored, _)| stored)
+        .map(|(store_key, _)| store_key)
         .collect();
-    let stored_tombstones: Vec<_> = records(zone, Kind::Tombstone)
+    let stored_tombstones: Vec<_> = records(zone, RecordKind::Tombstone)
         .into_iter()
-        .map(|(stored, record)| {
+        .map(|(store_key, record)| {
             (
-                stored.clone(),
-                TombstoneKey::decode_record(&stored, &record)
+                store_key.clone(),
+                TombstoneKey::decode_record(&store_key, &record)
                     .unwrap()
                     .to_vec(),
             )
@@ -89,16 +89,16 @@ pub(super) fn check_indexes(zone: &Zone) {
         .collect();
     assert_eq!(
         (meta.keys, meta.conflicts),
-        (live, count(&records(zone, Kind::Conflict)))
+        (live, count(&records(zone, RecordKind::Conflict)))
     );
     assert_eq!(stored_conflicts, conflicts);
     assert_eq!(
         (stored_tombstones, meta.tombstones),
         (tombstones.clone(), u64::try_from(tombstones.len()).unwrap())
     );
-    let stored_expiries: Vec<_> = records(zone, Kind::Expiry)
+    let stored_expiries: Vec<_> = records(zone, RecordKind::Expiry)
         .into_iter()
-        .map(|(stored, _)| stored)
+        .map(|(store_key, _)| store_key)
         .collect();
     assert_eq!(stored_expiries, expiries.into_iter().collect::<Vec<_>>());
     check_op_ids(zone);
@@ -114,66 +114,74 @@ pub(super) fn check_indexes(zone: &Zone) {
 
 fn check_op_ids(zone: &Zone) {
     let mut ordered = Vec::new();
-    for (stored, record) in records(zone, Kind::OpOrder) {
-        assert!(OpOrderKey::index(&stored).unwrap() >= zone.meta().op_first_index);
-        let (_, order) = OpOrderKey::decode_record(&stored, &record).unwrap();
-        let stamps = order.operations.iter().map(|(_, done)| done.stamp_ms);
+    for (store_key, record) in records(zone, RecordKind::OpOrder) {
+        assert!(OpOrderKey::index(&store_key).unwrap() >= zone.meta().op_first_index);
+        let (_, order) = OpOrderKey::decode_record(&store_key, &record).unwrap();
+        let stamps = order
+            .operations
+            .iter()
+            .map(|(_, operation)| operation.stamp_ms);
         assert_eq!(stamps.max(), Some(order.stamp_ms_max));
         ordered.extend(order.operations);
     }
-    let remembered = usize::try_from(zone.meta().op_count).unwrap();
-    assert_eq!(ordered.len(), remembered);
+    let op_count = usize::try_from(zone.meta().op_count).unwrap();
+    assert_eq!(ordered.len(), op_count);
     for (id, OpIdRecord { stamp_ms, .. }) in &ordered {
         let op_id = OpId {
             stamp_ms: *stamp_ms,
             id: *id,
         };
-        assert!(zone.shard.remembers(&zone.engine, op_id).unwrap());
+        assert!(zone.shard.has_op_id(&zone.engine, op_id).unwrap());
     }
     ordered.sort_unstable_by_key(|(id, _)| *id);
     ordered.dedup_by_key(|(id, _)| *id);
-    assert_eq!(ordered.len(), remembered, "each is entered once");
+    assert_eq!(ordered.len(), op_count, "each is entered once");
 }
 
 fn check_outbox(zone: &Zone) {
     let mut bytes = 0;
     let mut entries = 0;
-    for (stored, record) in records(zone, Kind::Outbox) {
-        let dot = OutboxKey::dot(&stored).unwrap();
+    for (store_key, record) in records(zone, RecordKind::Outbox) {
+        let dot = OutboxKey::dot(&store_key).unwrap();
         assert!(dot.counter > zone.meta().outbox_floor.get(dot.incarnation));
         assert!(zone.meta().received.covers(dot));
-        let record = OutboxKey::decode_record(&stored, &record).unwrap();
+        let record = OutboxKey::decode_record(&store_key, &record).unwrap();
         bytes += record.bytes_through - record.bytes_before;
         entries += 1;
     }
     let floor = &zone.meta().outbox_floor;
-    let kept: u64 = zone
+    let expected_entries: u64 = zone
         .meta()
         .received
         .iter()
-        .map(|(of, counter)| counter - floor.get(of))
+        .map(|(origin, counter)| counter - floor.get(origin))
         .sum();
-    assert_eq!((bytes, entries), (zone.meta().outbox_bytes, kept));
+    assert_eq!(
+        (bytes, entries),
+        (zone.meta().outbox_bytes, expected_entries)
+    );
     check_changes(zone);
 }
 
 /// Asserts that each change number above the floor appears in exactly one record, and that no local
 /// change record remains at or below the floor.
 fn check_changes(zone: &Zone) {
-    let numbered = |(stored, record): (Vec<u8>, Bytes)| {
-        OutboxKey::decode_record(&stored, &record).unwrap().change
+    let change_number = |(store_key, record): (Vec<u8>, Bytes)| {
+        OutboxKey::decode_record(&store_key, &record)
+            .unwrap()
+            .change
     };
     let floor = zone.meta().changes_floor;
-    let mut changes: Vec<u64> = records(zone, Kind::Outbox)
+    let mut changes: Vec<u64> = records(zone, RecordKind::Outbox)
         .into_iter()
-        .map(numbered)
+        .map(change_number)
         .filter(|change| *change > floor)
         .collect();
-    let local = records(zone, Kind::Change);
+    let local = records(zone, RecordKind::Change);
     changes.extend(
         local
             .iter()
-            .map(|(stored, _)| ChangeKey::number(stored).unwrap()),
+            .map(|(store_key, _)| ChangeKey::number(store_key).unwrap()),
     );
     changes.sort_unstable();
     assert!(
@@ -183,7 +191,7 @@ fn check_changes(zone: &Zone) {
 }
 
 /// Returns a zone that has version, conflict, tombstone, op id and outbox records.
-fn full() -> Zone {
+fn populated_zone() -> Zone {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.put("conflict", "a");
     b.put("conflict", "b");
@@ -193,28 +201,22 @@ fn full() -> Zone {
 }
 
 /// Runs operations that together read every record of the shard.
-fn use_everything(zone: &mut Zone) -> Result<(), Error> {
+fn read_all_records(zone: &mut Zone) -> Result<(), Error> {
     let group = zone.shard.group();
     let stable = zone.received().clone();
-    Shard::load(group, &zone.engine, PlantedBugs::default())?;
-    for zone_written in [1, 2] {
-        outbox::read(
-            &zone.engine,
-            group,
-            incarnation(zone_written),
-            0,
-            usize::MAX,
-        )?;
+    Shard::load(group, &zone.engine, InjectedBugs::default())?;
+    for origin in [1, 2] {
+        outbox::read_effects(&zone.engine, group, incarnation(origin), 0, usize::MAX)?;
     }
-    outbox::pending(&zone.engine, zone.meta(), group, incarnation(1), 0)?;
-    let settled = garbage::Settled {
+    outbox::backlog(&zone.engine, zone.meta(), group, incarnation(1), 0)?;
+    let horizon = garbage::GcHorizon {
         stable: &stable,
-        ended: &garbage::Said::default(),
-        through: u64::MAX,
+        peer_report: &garbage::GcReport::default(),
+        mirrored_index: u64::MAX,
     };
-    zone.shard.droppable(&zone.engine, settled, 9)?;
+    zone.shard.find_droppable_keys(&zone.engine, horizon, 9)?;
     anti_entropy::range_hashes(&zone.engine, group, b"", 9, 9)?;
-    zone.try_entry(vec![Op::EvictOpIds {
+    zone.try_apply(vec![Op::EvictOpIds {
         through_index: u64::MAX,
         floor_ms: 0,
     }])?;
@@ -231,17 +233,22 @@ fn use_everything(zone: &mut Zone) -> Result<(), Error> {
             expires_at_ms: None,
             waiter: Waiter::default(),
         };
-        zone.try_entry(vec![Op::Write(op)])?;
+        zone.try_apply(vec![Op::Write(op)])?;
     }
     Ok(())
 }
 
 #[test]
-fn a_damaged_record_is_an_error_and_never_a_panic() {
-    for kind in [Kind::Version, Kind::Tombstone, Kind::OpOrder, Kind::Outbox] {
-        let found = records(&full(), kind);
+fn damaged_record_causes_an_error_instead_of_a_panic() {
+    for kind in [
+        RecordKind::Version,
+        RecordKind::Tombstone,
+        RecordKind::OpOrder,
+        RecordKind::Outbox,
+    ] {
+        let found = records(&populated_zone(), kind);
         assert!(!found.is_empty());
-        for (stored, record) in found {
+        for (store_key, record) in found {
             for damaged in [
                 Bytes::new(),
                 bytes("\u{7f}junk"),
@@ -249,14 +256,14 @@ fn a_damaged_record_is_an_error_and_never_a_panic() {
             ] {
                 // A tombstone index record contains a user key, and a truncated key is just another
                 // valid key.
-                if kind == Kind::Tombstone && damaged.len() + 1 == record.len() {
+                if kind == RecordKind::Tombstone && damaged.len() + 1 == record.len() {
                     continue;
                 }
-                let mut zone = full();
+                let mut zone = populated_zone();
                 let mut batch = Batch::new();
-                batch.put(stored.clone(), damaged.clone());
+                batch.put(store_key.clone(), damaged.clone());
                 zone.engine.write(&batch, Durability::Buffered).unwrap();
-                let error = use_everything(&mut zone).unwrap_err();
+                let error = read_all_records(&mut zone).unwrap_err();
                 let Error::Corruption { detail } = &error else {
                     panic!("{error:?}")
                 };
@@ -267,29 +274,32 @@ fn a_damaged_record_is_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn an_operations_or_meta_record_of_an_unknown_format_is_refused() {
-    let zone = full();
+fn op_id_or_metadata_record_with_an_unknown_format_is_rejected() {
+    let zone = populated_zone();
     let group = zone.shard.group();
-    let (order, _) = records(&zone, Kind::OpOrder).swap_remove(0);
-    for (stored, known) in [(ShardMetaKey::encode(group), 12), (order.clone(), 2)] {
-        let zone = full();
+    let (order, _) = records(&zone, RecordKind::OpOrder).swap_remove(0);
+    for (store_key, expected_format) in [(ShardMetaKey::encode(group), 12), (order.clone(), 2)] {
+        let zone = populated_zone();
         let mut batch = Batch::new();
-        batch.put(stored.clone(), bytes("\u{63}"));
+        batch.put(store_key.clone(), bytes("\u{63}"));
         zone.engine.write(&batch, Durability::Buffered).unwrap();
-        let loaded = Shard::load(group, &zone.engine, PlantedBugs::default()).map(|_| ());
-        let reason = format!("unsupported format 99 (expected {known})");
-        assert_eq!(loaded.unwrap_err(), keys::corrupt(&stored, &reason));
+        let loaded = Shard::load(group, &zone.engine, InjectedBugs::default()).map(|_| ());
+        let reason = format!("unsupported format 99 (expected {expected_format})");
+        assert_eq!(
+            loaded.unwrap_err(),
+            keys::corruption_error(&store_key, &reason)
+        );
     }
 }
 
 #[test]
-fn operations_that_are_missing_are_corruption_to_a_retry() {
+fn retry_reports_a_missing_op_id_record_as_corruption() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let mut batch = Batch::new();
-    for (stored, _) in records(&zone, Kind::OpOrder) {
-        batch.delete(stored);
+    for (store_key, _) in records(&zone, RecordKind::OpOrder) {
+        batch.delete(store_key);
     }
     zone.engine.write(&batch, Durability::Buffered).unwrap();
     let op = WriteOp {
@@ -300,46 +310,58 @@ fn operations_that_are_missing_are_corruption_to_a_retry() {
         expires_at_ms: None,
         waiter: Waiter::default(),
     };
-    let error = zone.try_entry(vec![Op::Write(op)]).unwrap_err();
+    let error = zone.try_apply(vec![Op::Write(op)]).unwrap_err();
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
 }
 
 #[test]
-fn an_engine_that_finds_a_bad_block_is_believed() {
-    let mut zone = full();
-    zone.engine.corrupt(&VersionKey::encode(PLACE, b"conflict"));
-    let error = use_everything(&mut zone).unwrap_err();
+fn corruption_detected_by_the_engine_is_propagated() {
+    let mut zone = populated_zone();
+    zone.engine
+        .corrupt(&VersionKey::encode(SHARD_PREFIX, b"conflict"));
+    let error = read_all_records(&mut zone).unwrap_err();
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
 }
 
 #[test]
-fn an_effect_missing_from_the_outbox_is_corruption() {
-    let mut zone = full();
+fn effect_missing_from_the_outbox_is_reported_as_corruption() {
+    let mut zone = populated_zone();
     let mut batch = Batch::new();
-    batch.delete(OutboxKey::encode(PLACE, Dot::new(incarnation(1), 1)));
+    batch.delete(OutboxKey::encode(SHARD_PREFIX, Dot::new(incarnation(1), 1)));
     zone.engine.write(&batch, Durability::Buffered).unwrap();
     let through = VersionVector::from_iter([(incarnation(1), 1)]);
-    let error = zone.try_entry(vec![Op::Trim { through }]).unwrap_err();
+    let error = zone
+        .try_apply(vec![Op::TrimOutbox { through }])
+        .unwrap_err();
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
 }
 
 /// Asserts that the subkey summary in a key's record matches the key's subkeys. Returns whether the
 /// subkeys form a map.
-fn check_parts(zone: &Zone, stored: &[u8], record: &[u8]) -> bool {
-    let (key, mut records) = (VersionKey::user_key(stored).unwrap(), 0);
-    let (whole, mut gathered) = (Whole::logged(&zone.engine, PLACE), Gathering::default());
-    let visited = whole.parts(key, &mut |label, set| {
+fn check_subkey_summary(zone: &Zone, store_key: &[u8], record: &[u8]) -> bool {
+    let (key, mut records) = (VersionKey::user_key(store_key).unwrap(), 0);
+    let (reader, mut builder) = (
+        LogicalKeyReader::as_logged(&zone.engine, SHARD_PREFIX),
+        MapBuilder::default(),
+    );
+    let visited = reader.scan_subkeys(key, &mut |kind, set| {
         records += 1;
-        gathered.take(label, &set);
+        builder.add_subkey(kind, &set);
     });
     visited.unwrap();
-    let set = gathered.beside(SiblingSet::new());
+    let set = builder.finish(SiblingSet::new());
     let fields = set.map().map_or(&[][..], Map::fields);
-    let bytes = fields.iter().map(|one| one.name.len() + one.value.len());
-    let found = [records, fields.len(), bytes.sum()].map(|n| u64::try_from(n).unwrap());
-    let said = VersionKey::parts(stored, record)
+    let bytes = fields
+        .iter()
+        .map(|field| field.name.len() + field.value.len());
+    let actual = [records, fields.len(), bytes.sum()].map(|n| u64::try_from(n).unwrap());
+    let summary = VersionKey::subkey_summary(store_key, record)
         .unwrap()
         .unwrap_or_default();
-    assert_eq!([said.records, said.fields, said.bytes], found, "{key:?}");
+    assert_eq!(
+        [summary.records, summary.fields, summary.bytes],
+        actual,
+        "{key:?}"
+    );
     !fields.is_empty()
 }

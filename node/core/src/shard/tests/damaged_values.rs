@@ -5,29 +5,29 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_causal::{FieldChange, MapChange};
-use meridian_storage::{ApartEngine, MemoryFiles, PlantedValueBugs, Read, ValueOptions};
+use meridian_storage::{InjectedValueBugs, MemoryFiles, Read, ValueLogEngine, ValueOptions};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
-use crate::api::transaction::{Action, Compare, Part};
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use crate::api::transaction::{Action, Compare, TransactionPart};
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::log::two_phase::TransactOp;
 use crate::log::values;
-use crate::store::keys::Kind;
+use crate::store::keys::RecordKind;
 
 /// The size of the test values. It exceeds that of every other byte string in a record, so only
 /// values are stored in value files.
 const VALUE_BYTES: usize = 200;
 
-fn large(fill: u8) -> Bytes {
+fn large_value(fill: u8) -> Bytes {
     Bytes::from(vec![b'a' + fill; VALUE_BYTES])
 }
 
 /// A replica in zone 1 that stores large values in value files.
 struct Replica {
-    engine: ApartEngine,
+    engine: ValueLogEngine,
     files: Arc<MemoryFiles>,
     shard: Shard,
     /// The file and offset of each value that is already damaged.
@@ -41,13 +41,13 @@ impl Replica {
             locate: values::locate,
             value_bytes_min: VALUE_BYTES,
             write_bytes_min: 1,
-            alone_bytes_min: 1,
+            single_value_bytes_min: 1,
             file_bytes: 1 << 10,
-            planted: PlantedValueBugs::default(),
+            injected_bugs: InjectedValueBugs::default(),
         };
         let records = Arc::new(MemoryEngine::new());
-        let engine = ApartEngine::open(records, files.clone(), options).unwrap();
-        engine.keep_values_apart();
+        let engine = ValueLogEngine::open(records, files.clone(), options).unwrap();
+        engine.enable_value_log();
         Self {
             engine,
             files,
@@ -69,19 +69,22 @@ impl Replica {
         self.shard.save(&mut work);
         let batch = work.into_batch();
         self.engine.write(&batch, Durability::Synced).unwrap();
-        self.engine.collect(true, &mut || {}).unwrap();
+        self.engine.collect_garbage(true, &mut || {}).unwrap();
         Ok(applied)
     }
 
     /// Corrupts one byte in the value of every version.
     fn damage_all(&mut self) {
-        let (from, to) = ([Kind::Version.number()], [Kind::Version.number() + 1]);
+        let (from, to) = (
+            [RecordKind::Version.number()],
+            [RecordKind::Version.number() + 1],
+        );
         let mut keys = Vec::new();
-        let mut add = |key: &[u8], _: &[u8], _| {
+        let mut visit = |key: &[u8], _: &[u8], _| {
             keys.push(key.to_vec());
             ControlFlow::Continue(())
         };
-        self.engine.scan_partial(&from, &to, &mut add).unwrap();
+        self.engine.scan_partial(&from, &to, &mut visit).unwrap();
         for key in keys {
             for (file, range) in self.engine.value_locations(&key).unwrap() {
                 if !self.damaged.contains(&(file, range.start)) {
@@ -94,16 +97,16 @@ impl Replica {
 
     fn records(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut all = Vec::new();
-        let mut add = |key: &[u8], record: &[u8]| {
+        let mut visit = |key: &[u8], record: &[u8]| {
             all.push((key.to_vec(), record.to_vec()));
             ControlFlow::Continue(())
         };
-        self.engine.scan(&[], &[0xff], &mut add).unwrap();
+        self.engine.scan(&[], &[0xff], &mut visit).unwrap();
         all
     }
 
     fn get(&self, key: &str) -> Result<SiblingSet, Error> {
-        versions::load(&self.engine, PLACE, key.as_bytes())
+        versions::load(&self.engine, SHARD_PREFIX, key.as_bytes())
     }
 }
 
@@ -128,13 +131,13 @@ fn write(number: u64, content: Content, intent: WriteIntent) -> WriteOp {
 fn put(number: u64, fill: u8) -> Op {
     Op::Write(write(
         number,
-        Content::Value(large(fill)),
+        Content::Value(large_value(fill)),
         WriteIntent::Blind,
     ))
 }
 
 fn transact(number: u64, compare: Compare, action: Action) -> Op {
-    let part = Part {
+    let part = TransactionPart {
         compare: vec![compare],
         then: vec![action],
         otherwise: Vec::new(),
@@ -152,7 +155,7 @@ fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalCon
     let first = intact.shard.meta().received.get(incarnation(zone)) + 1;
     let effect = Effect {
         key: bytes("k"),
-        content: Content::Value(large(fill)),
+        content: Content::Value(large_value(fill)),
         replaced,
         written_at: Hlc::new(1_000 + 10 * first, 0),
         expires_at_ms: None,
@@ -170,7 +173,7 @@ fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalCon
 ///
 /// It uses only a few distinct values and op ids, so that siblings are often equal or come from
 /// retries of one write.
-fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
+fn generate_op(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
     let (key, seen) = (bytes("k"), intact.get("k").unwrap().read_context());
     let plain = |content, intent| Op::Write(write(number, content, intent));
     let field = |change| {
@@ -178,24 +181,27 @@ fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
         let renews = false;
         Content::Fields(Box::new(MapChange { fields, renews }))
     };
-    let (value, nothing) = (Content::Value(large(fill)), CausalContext::new());
+    let (value, empty) = (Content::Value(large_value(fill)), CausalContext::new());
     match kind {
         0 | 1 => put(number, fill),
         2 => plain(Content::Tombstone, WriteIntent::Blind),
-        3 => plain(value, WriteIntent::Context(nothing)),
+        3 => plain(value, WriteIntent::Context(empty)),
         4 => plain(value, WriteIntent::IfContext(seen)),
         5 => plain(value, WriteIntent::IfAbsent),
         6 => plain(Content::Add(1), WriteIntent::Blind),
-        7 => plain(field(FieldChange::Put(large(fill))), WriteIntent::Blind),
+        7 => plain(
+            field(FieldChange::Put(large_value(fill))),
+            WriteIntent::Blind,
+        ),
         8 => plain(field(FieldChange::Delete), WriteIntent::Blind),
         9 => Op::Write(WriteOp {
             expires_at_ms: Some(1_020 + 10 * number),
             ..write(number, value, WriteIntent::Blind)
         }),
         10 => merge(intact, 2, fill, op_id(number), seen),
-        11 => merge(intact, 2, fill, op_id(number), nothing),
-        12 => merge(intact, 3, fill, op_id(number - 1), nothing),
-        13 => Op::Trim {
+        11 => merge(intact, 2, fill, op_id(number), empty),
+        12 => merge(intact, 3, fill, op_id(number - 1), empty),
+        13 => Op::TrimOutbox {
             through: intact.shard.meta().received.clone(),
         },
         14 => {
@@ -207,15 +213,15 @@ fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
             };
             transact(number, Compare::Context { key, context: seen }, action)
         }
-        15 => Op::DropLost {
+        15 => Op::DropLwwLosers {
             keys: vec![(key, versions::dots(&intact.get("k").unwrap()).collect())],
         },
-        _ => Op::Conflicts(Conflicts::Newest { keep_ms: 10 }),
+        _ => Op::SetConflictPolicy(ConflictPolicy::Newest { keep_ms: 10 }),
     }
 }
 
 #[test]
-fn a_damaged_replica_applies_the_same_writes_as_an_intact_one() {
+fn damaged_replica_applies_writes_like_an_intact_one() {
     let config = Config {
         cases: 200,
         failure_persistence: None,
@@ -226,16 +232,16 @@ fn a_damaged_replica_applies_the_same_writes_as_an_intact_one() {
     let outcome = TestRunner::new_with_rng(config, rng).run(&steps, |steps| {
         let (mut intact, mut damaged) = (Replica::new(), Replica::new());
         for replica in [&mut intact, &mut damaged] {
-            let level = Level::AGREED_TIME;
-            replica.apply(Op::Rise { level }).unwrap();
+            let level = FeatureLevel::AGREED_TIME;
+            replica.apply(Op::RaiseLevel { level }).unwrap();
         }
-        for (number, (step, damages)) in (2..).zip(steps) {
-            let op = operation(&intact, number, step);
+        for (number, (step, should_damage)) in (2..).zip(steps) {
+            let op = generate_op(&intact, number, step);
             prop_assert_eq!(damaged.apply(op.clone()), intact.apply(op));
             if let Ok(set) = damaged.get("k") {
                 prop_assert_eq!(Ok(set), intact.get("k"));
             }
-            if damages {
+            if should_damage {
                 damaged.damage_all();
             }
         }
@@ -246,7 +252,7 @@ fn a_damaged_replica_applies_the_same_writes_as_an_intact_one() {
     outcome.unwrap();
 }
 
-fn with_damaged_value() -> Replica {
+fn replica_with_damaged_value() -> Replica {
     let mut replica = Replica::new();
     replica.apply(put(1, 0)).unwrap();
     replica.damage_all();
@@ -255,8 +261,8 @@ fn with_damaged_value() -> Replica {
 }
 
 #[test]
-fn a_put_repairs_the_key_and_a_concurrent_write_does_not_hide_the_damage() {
-    let mut replica = with_damaged_value();
+fn put_repairs_a_damaged_key_but_a_concurrent_write_does_not() {
+    let mut replica = replica_with_damaged_value();
     let concurrent = merge(&replica, 2, 1, op_id(2), CausalContext::new());
     replica.apply(concurrent).unwrap();
     assert!(matches!(replica.get("k"), Err(Error::Corruption { .. })));
@@ -265,25 +271,26 @@ fn a_put_repairs_the_key_and_a_concurrent_write_does_not_hide_the_damage() {
     let values: Vec<_> = set
         .siblings()
         .iter()
-        .map(|one| one.content.value())
+        .map(|sibling| sibling.content.value())
         .collect();
-    assert_eq!(values, [Some(&large(2)), Some(&large(1))]);
+    assert_eq!(values, [Some(&large_value(2)), Some(&large_value(1))]);
 }
 
 #[test]
-fn anti_entropy_takes_a_damaged_value_from_the_other_zone() {
-    let (mut source, mut replica) = (Replica::new(), with_damaged_value());
+fn anti_entropy_repairs_a_damaged_value_from_the_other_zone() {
+    let (mut source, mut replica) = (Replica::new(), replica_with_damaged_value());
     source.apply(put(1, 0)).unwrap();
     let concurrent = merge(&source, 2, 1, op_id(2), CausalContext::new());
     source.apply(concurrent).unwrap();
     let snapshot = source.shard.meta().received.clone();
-    let (states, _) = anti_entropy::states(&source.engine, PLACE, &[], &[], usize::MAX).unwrap();
-    let begin = Op::CompareBegin {
+    let (states, _) =
+        anti_entropy::read_states(&source.engine, SHARD_PREFIX, &[], &[], usize::MAX).unwrap();
+    let begin = Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),
     };
     replica.apply(begin).unwrap();
-    let join = Op::CompareJoin {
+    let join = Op::AntiEntropyJoin {
         snapshot,
         from: Bytes::new(),
         to: Bytes::new(),
@@ -294,8 +301,8 @@ fn anti_entropy_takes_a_damaged_value_from_the_other_zone() {
 }
 
 #[test]
-fn an_operation_that_needs_a_damaged_value_fails() {
-    let (key, value) = (bytes("k"), large(0));
+fn operation_that_needs_a_damaged_value_fails() {
+    let (key, value) = (bytes("k"), large_value(0));
     let exists = Compare::Exists { key: key.clone() };
     let delete = Action::Write {
         key: key.clone(),
@@ -303,14 +310,18 @@ fn an_operation_that_needs_a_damaged_value_fails() {
         intent: WriteIntent::Blind,
         expires_at_ms: None,
     };
-    let needing = [
-        Op::Write(write(2, Content::Same, WriteIntent::Blind)),
-        Op::Write(write(2, Content::Tombstone, WriteIntent::IfValue(large(0)))),
+    let ops = [
+        Op::Write(write(2, Content::SetExpiry, WriteIntent::Blind)),
+        Op::Write(write(
+            2,
+            Content::Tombstone,
+            WriteIntent::IfValue(large_value(0)),
+        )),
         transact(2, exists, Action::Get { key: key.clone() }),
         transact(2, Compare::Value { key, value }, delete),
     ];
-    for op in needing {
-        let applied = with_damaged_value().apply(op);
+    for op in ops {
+        let applied = replica_with_damaged_value().apply(op);
         assert!(
             matches!(applied, Err(Error::Corruption { .. })),
             "{applied:?}"

@@ -14,21 +14,21 @@ fn lease(token: u64) -> LeaseRef {
 }
 
 /// Returns a lease operation or an expiry, as selected by `kind`.
-fn lease_or_expiry(what: u8, key: Bytes, n: u64, more: u8) -> Op {
-    match what % 12 {
+fn lease_or_expiry_op(kind: u8, key: Bytes, n: u64, param: u8) -> Op {
+    match kind % 12 {
         8 => Op::LeaseAcquire(AcquireOp {
             name: bytes("lease"),
             ttl_ms: 100,
-            owner: u128::from(more % 3),
+            owner: u128::from(param % 3),
             waiter: Waiter::default(),
         }),
         9 => Op::LeaseEnd {
-            leases: vec![lease(u64::from(more % 4))],
+            leases: vec![lease(u64::from(param % 4))],
             waiter: None,
         },
         10 => Op::LeasedWrite {
-            lease: lease(u64::from(more % 4)),
-            home: more.is_multiple_of(2),
+            lease: lease(u64::from(param % 4)),
+            is_local_lease: param.is_multiple_of(2),
             write: WriteOp {
                 key,
                 content: value("leased"),
@@ -48,33 +48,33 @@ fn lease_or_expiry(what: u8, key: Bytes, n: u64, more: u8) -> Op {
 }
 
 /// Generates one command from each seed. Together, the commands write to every table of the shard.
-fn commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
+fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
     let mut other = Zone::new(2);
     let mut sent = 0;
     let mut commands = Vec::new();
-    for (n, (what, key, more)) in (1_u64..).zip(seeds) {
+    for (n, (kind, key, param)) in (1_u64..).zip(seeds) {
         let key = format!("k{}", key % 5);
-        let op = match what % 12 {
+        let op = match kind % 12 {
             0..=3 => Op::Write(WriteOp {
                 key: bytes(&key),
-                content: if more % 3 == 0 {
+                content: if param % 3 == 0 {
                     Content::Tombstone
                 } else {
                     value(&n.to_string())
                 },
-                intent: if more % 2 == 0 {
+                intent: if param % 2 == 0 {
                     WriteIntent::Blind
                 } else {
                     WriteIntent::Context(CausalContext::new())
                 },
                 op_id: OpId {
                     stamp_ms: n,
-                    id: u128::from(more % 40),
+                    id: u128::from(param % 40),
                 },
-                expires_at_ms: (more % 5 == 0).then_some(n + 3),
+                expires_at_ms: (param % 5 == 0).then_some(n + 3),
                 waiter: Waiter::default(),
             }),
-            8..=11 => lease_or_expiry(*what, bytes(&key), n, *more),
+            8..=11 => lease_or_expiry_op(*kind, bytes(&key), n, *param),
             4 | 5 => {
                 other.put(&key, "other");
                 let effects = other.outbox(incarnation(2), sent);
@@ -85,8 +85,8 @@ fn commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
                     effects,
                 }
             }
-            6 => Op::Trim {
-                through: [(incarnation(1), u64::from(*more)), (incarnation(2), 3)]
+            6 => Op::TrimOutbox {
+                through: [(incarnation(1), u64::from(*param)), (incarnation(2), 3)]
                     .into_iter()
                     .collect(),
             },
@@ -106,7 +106,7 @@ fn commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
 
 /// Applies `commands` in turns of the given lengths. Returns a hash of each entry's writes, and the
 /// final contents of the store.
-fn run(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
+fn apply_in_turns(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
     let mut zone = Zone::new(1);
     let mut hashes = Vec::new();
     let mut lengths = turns.iter().copied().chain(std::iter::repeat(1));
@@ -129,8 +129,8 @@ fn run(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>)
     }
     zone.check();
     let mut all = Vec::new();
-    let everything = meridian_storage::prefix_end(&[]);
-    meridian_storage::Read::scan(&zone.engine, &[], &everything, &mut |key, value| {
+    let end_key = meridian_storage::prefix_end(&[]);
+    meridian_storage::Read::scan(&zone.engine, &[], &end_key, &mut |key, value| {
         all.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         std::ops::ControlFlow::Continue(())
     })
@@ -140,28 +140,28 @@ fn run(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>)
 
 proptest! {
     #[test]
-    fn replicas_with_other_turns_write_the_same(
+    fn replicas_write_the_same_data_regardless_of_turn_boundaries(
         seeds in prop::collection::vec(any::<(u8, u8, u8)>(), 1..60),
         turns in prop::collection::vec(1..20_usize, 0..10),
     ) {
-        let commands = commands(&seeds);
-        let one_by_one = run(&commands, &[]);
-        prop_assert_eq!(&run(&commands, &[usize::MAX]), &one_by_one);
-        prop_assert_eq!(&run(&commands, &turns), &one_by_one);
+        let commands = generate_commands(&seeds);
+        let one_by_one = apply_in_turns(&commands, &[]);
+        prop_assert_eq!(&apply_in_turns(&commands, &[usize::MAX]), &one_by_one);
+        prop_assert_eq!(&apply_in_turns(&commands, &turns), &one_by_one);
     }
 }
 
 #[test]
-fn a_restart_between_entries_changes_nothing() {
+fn restart_between_entries_does_not_change_the_results() {
     let seeds: Vec<_> = (0..60_u8)
         .map(|n| (n.wrapping_mul(31), n.wrapping_mul(7), n.wrapping_mul(13)))
         .collect();
-    let commands = commands(&seeds);
-    let (mut kept, mut restarted) = (Zone::new(1), Zone::new(1));
+    let commands = generate_commands(&seeds);
+    let (mut running, mut restarted) = (Zone::new(1), Zone::new(1));
     for command in commands {
-        let steady = kept.entry(command.ops.clone());
-        restarted.restart(PlantedBugs::default());
-        assert_eq!(restarted.entry(command.ops), steady);
+        let expected = running.apply(command.ops.clone());
+        restarted.restart(InjectedBugs::default());
+        assert_eq!(restarted.apply(command.ops), expected);
     }
-    assert_eq!(kept.meta(), restarted.meta());
+    assert_eq!(running.meta(), restarted.meta());
 }

@@ -9,14 +9,14 @@ fn merge(zone: &mut Zone, from: &Zone, first: u64, count: usize) -> Applied {
         .into_iter()
         .take(count)
         .collect();
-    zone.entry(vec![Op::Merge {
+    zone.apply(vec![Op::Merge {
         incarnation,
         first,
         effects,
     }])
 }
 
-fn two() -> (Zone, Zone) {
+fn receiver_and_source() -> (Zone, Zone) {
     let (a, mut b) = (Zone::new(1), Zone::new(2));
     for n in 1..=5 {
         b.put(&format!("k{n}"), &n.to_string());
@@ -25,8 +25,8 @@ fn two() -> (Zone, Zone) {
 }
 
 #[test]
-fn counters_received_before_are_skipped_and_the_rest_applied() {
-    let (mut a, b) = two();
+fn merge_skips_received_effects_and_applies_the_rest() {
+    let (mut a, b) = receiver_and_source();
     merge(&mut a, &b, 1, 3);
     let applied = merge(&mut a, &b, 2, 3);
     assert_eq!(
@@ -52,8 +52,8 @@ fn counters_received_before_are_skipped_and_the_rest_applied() {
 }
 
 #[test]
-fn a_gap_has_no_effect_and_asks_for_a_rewind() {
-    let (mut a, b) = two();
+fn merge_after_a_gap_has_no_effect_and_requests_a_rewind() {
+    let (mut a, b) = receiver_and_source();
     merge(&mut a, &b, 1, 1);
     let applied = merge(&mut a, &b, 3, 2);
     assert_eq!(
@@ -68,8 +68,8 @@ fn a_gap_has_no_effect_and_asks_for_a_rewind() {
 }
 
 #[test]
-fn own_effects_that_return_and_counter_zero_are_ignored() {
-    let (mut a, b) = two();
+fn merge_ignores_own_effects_and_sequence_number_zero() {
+    let (mut a, b) = receiver_and_source();
     a.put("k", "1");
     let effects = b.outbox(incarnation(2), 0);
     for (incarnation, first) in [
@@ -83,23 +83,23 @@ fn own_effects_that_return_and_counter_zero_are_ignored() {
             first,
             effects: effects.clone(),
         };
-        assert_eq!(a.entry(vec![merge]), Applied::default());
+        assert_eq!(a.apply(vec![merge]), Applied::default());
         assert_eq!(*a.received(), before);
     }
 }
 
 #[test]
-fn merged_effects_are_kept_for_relay_as_they_were_written() {
-    let (mut a, b) = two();
+fn merged_effects_are_relayed_unchanged() {
+    let (mut a, b) = receiver_and_source();
     let mut c = Zone::new(3);
     a.pull_all(&b);
     c.pull_all(&a);
     assert_eq!(c.outbox(incarnation(2), 0), b.outbox(incarnation(2), 0));
-    assert_eq!(c.set("k1"), b.set("k1"));
+    assert_eq!(c.sibling_set("k1"), b.sibling_set("k1"));
 }
 
 #[test]
-fn the_order_of_different_zones_does_not_matter() {
+fn effects_of_different_zones_can_be_merged_in_any_order() {
     let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
     a.put("k", "a");
     b.pull_all(&a);
@@ -109,19 +109,19 @@ fn the_order_of_different_zones_does_not_matter() {
     c.pull(&a, incarnation(1));
     assert_eq!(c.values("k"), ["b"]);
     a.pull_all(&b);
-    assert_eq!(a.set("k"), c.set("k"));
+    assert_eq!(a.sibling_set("k"), c.sibling_set("k"));
 }
 
 #[test]
-fn the_planted_bug_loses_a_sibling_in_a_merge() {
+fn injected_bug_loses_a_sibling_in_a_merge() {
     let mut b = Zone::new(2);
     b.put("k", "b");
-    let bug = PlantedBugs {
+    let bug = InjectedBugs {
         lose_sibling_in_merge: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     };
-    for (planted, siblings) in [(PlantedBugs::default(), 2), (bug, 1)] {
-        let mut a = Zone::planted(1, planted);
+    for (injected_bugs, siblings) in [(InjectedBugs::default(), 2), (bug, 1)] {
+        let mut a = Zone::with_injected_bugs(1, injected_bugs);
         a.put("k", "a");
         a.pull_all(&b);
         assert_eq!(a.values("k").len(), siblings);

@@ -32,18 +32,18 @@ use meridian_causal::{
 };
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
-use super::garbage::{self, Said, Stability};
+use super::garbage::{self, GcReport, StabilityTracker};
 use super::{Applied, Shard, anti_entropy, load_meta, outbox, versions};
 use crate::api::write::{Effect, Waiter, WriteIntent};
-use crate::config::{BugSwitch, PlantedBugs};
+use crate::config::{BugSwitch, InjectedBugs};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
-use crate::log::command::{Command, JoinAt, Op, WriteOp, WriteOutcome};
-use crate::store::keys::Place;
+use crate::log::command::{Command, JoinAtOp, Op, WriteOp, WriteOutcome};
+use crate::store::keys::ShardPrefix;
 use crate::store::meta::ShardMeta;
 use crate::store::workspace::Workspace;
 
-const PLACE: Place = Place {
+const SHARD_PREFIX: ShardPrefix = ShardPrefix {
     keyspace: KeyspaceId(1),
     shard: ShardId(0),
 };
@@ -66,44 +66,44 @@ struct Zone {
     shard: Shard,
     index: u64,
     clock_ms: u64,
-    ops: u128,
-    known: BTreeMap<Incarnation, VersionVector>,
+    last_op_id: u128,
+    peer_received: BTreeMap<Incarnation, VersionVector>,
     /// For each other zone, the time up to which that zone has reported that no live version
     /// expires. The report accompanies the zone's vector in `peer_received`.
-    endings: BTreeMap<Incarnation, u64>,
-    stability: Stability,
+    peer_no_expiry_until_ms: BTreeMap<Incarnation, u64>,
+    stability: StabilityTracker,
     /// If set, anti-entropy uses the agreed clock: an expired version whose expiry time is later
     /// than this expired too early, and is revived.
-    ends_after_ms: Option<u64>,
+    revive_after_ms: Option<u64>,
     /// The agreed time that new log entries carry, or `None` if that time is uncertain.
     agreed_ms: Option<u64>,
 }
 
 impl Zone {
     fn new(zone: u16) -> Self {
-        Self::planted(zone, PlantedBugs::default())
+        Self::with_injected_bugs(zone, InjectedBugs::default())
     }
 
-    fn planted(zone: u16, planted: PlantedBugs) -> Self {
+    fn with_injected_bugs(zone: u16, injected_bugs: InjectedBugs) -> Self {
         let group = GroupId {
-            keyspace: PLACE.keyspace,
-            shard: PLACE.shard,
+            keyspace: SHARD_PREFIX.keyspace,
+            shard: SHARD_PREFIX.shard,
             zone: ZoneId(zone),
             epoch: 0,
         };
         let mut new = Self {
             engine: MemoryEngine::new(),
-            shard: Shard::create(group, incarnation(zone), planted),
+            shard: Shard::create(group, incarnation(zone), injected_bugs),
             index: 0,
             clock_ms: 0,
-            ops: u128::from(zone) << 64,
-            known: BTreeMap::new(),
-            endings: BTreeMap::new(),
-            stability: Stability::default(),
-            ends_after_ms: None,
+            last_op_id: u128::from(zone) << 64,
+            peer_received: BTreeMap::new(),
+            peer_no_expiry_until_ms: BTreeMap::new(),
+            stability: StabilityTracker::default(),
+            revive_after_ms: None,
             agreed_ms: None,
         };
-        new.turn(|shard, work| shard.save(work));
+        new.run_turn(|shard, work| shard.save(work));
         new
     }
 
@@ -116,8 +116,8 @@ impl Zone {
     }
 
     /// Simulates a restart by loading the shard from the store again.
-    fn restart(&mut self, planted: PlantedBugs) {
-        self.shard = Shard::load(self.shard.group(), &self.engine, planted)
+    fn restart(&mut self, injected_bugs: InjectedBugs) {
+        self.shard = Shard::load(self.shard.group(), &self.engine, injected_bugs)
             .unwrap()
             .unwrap();
     }
@@ -126,20 +126,20 @@ impl Zone {
     ///
     /// Then asserts that the stored metadata equals the in-memory metadata. At every feature level,
     /// a restart must recover all metadata that the shard depends on.
-    fn turn<T>(&mut self, act: impl FnOnce(&mut Shard, &mut Workspace<'_>) -> T) -> T {
+    fn run_turn<T>(&mut self, action: impl FnOnce(&mut Shard, &mut Workspace<'_>) -> T) -> T {
         let mut work = Workspace::new(&self.engine, false);
-        let result = act(&mut self.shard, &mut work);
+        let result = action(&mut self.shard, &mut work);
         self.shard.save(&mut work);
         let batch = work.into_batch();
         self.engine.write(&batch, Durability::Buffered).unwrap();
-        let kept = load_meta(&self.engine, self.shard.group())
+        let stored_meta = load_meta(&self.engine, self.shard.group())
             .unwrap()
             .unwrap();
-        assert_eq!(&kept, self.shard.meta());
+        assert_eq!(&stored_meta, self.shard.meta());
         result
     }
 
-    fn try_entry(&mut self, ops: Vec<Op>) -> Result<Applied, Error> {
+    fn try_apply(&mut self, ops: Vec<Op>) -> Result<Applied, Error> {
         self.index += 1;
         self.clock_ms = self.clock_ms.max(1_000 + self.index);
         let command = Command {
@@ -149,22 +149,22 @@ impl Zone {
         };
         let command = Command::decode(&command.encode()).unwrap();
         let index = self.index;
-        self.turn(|shard, work| shard.apply(index, command, work))
+        self.run_turn(|shard, work| shard.apply(index, command, work))
     }
 
-    fn entry(&mut self, ops: Vec<Op>) -> Applied {
-        self.try_entry(ops).unwrap()
+    fn apply(&mut self, ops: Vec<Op>) -> Applied {
+        self.try_apply(ops).unwrap()
     }
 
     fn new_op_id(&mut self) -> OpId {
-        self.ops += 1;
+        self.last_op_id += 1;
         OpId {
             stamp_ms: 1_000 + self.index,
-            id: self.ops,
+            id: self.last_op_id,
         }
     }
 
-    fn write_as(
+    fn write_with_op_id(
         &mut self,
         op_id: OpId,
         key: &str,
@@ -180,19 +180,19 @@ impl Zone {
             expires_at_ms: None,
             waiter: Waiter::default(),
         };
-        let mut applied = self.entry(vec![Op::Write(op)]);
+        let mut applied = self.apply(vec![Op::Write(op)]);
         assert_eq!(applied.outcomes.len(), 1);
-        let (_, named, outcome) = applied.outcomes.remove(0);
-        assert_eq!(named, op_id);
+        let (_, outcome_op_id, outcome) = applied.outcomes.remove(0);
+        assert_eq!(outcome_op_id, op_id);
         outcome
     }
 
     fn write(&mut self, key: &str, content: Content, intent: WriteIntent) -> WriteOutcome {
         let op_id = self.new_op_id();
-        self.write_as(op_id, key, content, intent)
+        self.write_with_op_id(op_id, key, content, intent)
     }
 
-    fn written(
+    fn write_ok(
         &mut self,
         key: &str,
         content: Content,
@@ -212,15 +212,15 @@ impl Zone {
     }
 
     fn put(&mut self, key: &str, text: &str) -> (Dot, CausalContext) {
-        self.written(key, value(text), WriteIntent::Blind)
+        self.write_ok(key, value(text), WriteIntent::Blind)
     }
 
     fn delete(&mut self, key: &str) -> (Dot, CausalContext) {
-        self.written(key, Content::Tombstone, WriteIntent::Blind)
+        self.write_ok(key, Content::Tombstone, WriteIntent::Blind)
     }
 
-    fn set(&self, key: &str) -> SiblingSet {
-        versions::load(&self.engine, PLACE, key.as_bytes()).unwrap()
+    fn sibling_set(&self, key: &str) -> SiblingSet {
+        versions::load(&self.engine, SHARD_PREFIX, key.as_bytes()).unwrap()
     }
 
     /// Returns the values of a key's siblings, ordered by dot. A tombstone is returned as `-`.
@@ -228,18 +228,18 @@ impl Zone {
         let text = |content: &Content| match content {
             Content::Value(value) => String::from_utf8(value.to_vec()).unwrap(),
             Content::Tombstone => "-".to_owned(),
-            Content::Count(_)
-            | Content::CountEnded(_)
-            | Content::ValueOver(..)
-            | Content::TombstoneOver(_)
+            Content::Counter(_)
+            | Content::CounterExpired(_)
+            | Content::ValueWithReset(..)
+            | Content::TombstoneWithReset(_)
             | Content::Add(_)
             | Content::AddAndExpire(_)
-            | Content::Same
+            | Content::SetExpiry
             | Content::Fields(_)
             | Content::Map(_)
             | Content::Nothing => format!("{content:?}"),
         };
-        self.set(key)
+        self.sibling_set(key)
             .siblings()
             .iter()
             .map(|sibling| text(&sibling.content))
@@ -249,7 +249,7 @@ impl Zone {
     /// Returns the effects of `incarnation` in this zone's outbox, starting after sequence number
     /// `after`.
     fn outbox(&self, incarnation: Incarnation, after: u64) -> Vec<Effect> {
-        outbox::read(
+        outbox::read_effects(
             &self.engine,
             self.shard.group(),
             incarnation,
@@ -264,9 +264,9 @@ impl Zone {
     fn pull(&mut self, from: &Self, incarnation: Incarnation) -> Applied {
         let after = self.received().get(incarnation);
         let effects = from.outbox(incarnation, after);
-        self.known
+        self.peer_received
             .insert(from.meta().incarnation, from.received().clone());
-        self.entry(vec![Op::Merge {
+        self.apply(vec![Op::Merge {
             incarnation,
             first: after + 1,
             effects,
@@ -285,42 +285,42 @@ impl Zone {
         }
     }
 
-    fn trim_all(&mut self) {
+    fn trim_outbox(&mut self) {
         let through = self.received().clone();
-        self.entry(vec![Op::Trim { through }]);
+        self.apply(vec![Op::TrimOutbox { through }]);
     }
 
     /// Runs an anti-entropy round that fetches from `source`, in ranges of two keys. Calls
     /// `after_range` after each range, with the number of that range.
-    fn compare(&mut self, source: &Self, mut between: impl FnMut(&mut Self, usize)) {
+    fn run_anti_entropy(&mut self, source: &Self, mut after_range: impl FnMut(&mut Self, usize)) {
         let (view, group) = (source.engine.view().unwrap(), source.shard.group());
         let snapshot = load_meta(&*view, group).unwrap().unwrap().received;
-        self.entry(vec![Op::CompareBegin {
+        self.apply(vec![Op::AntiEntropyBegin {
             source: group.zone,
             snapshot: snapshot.clone(),
         }]);
         let mut from = Bytes::new();
         for range in 0.. {
             let hashes = anti_entropy::range_hashes(&*view, group, &from, 1, 2).unwrap();
-            let [(to, theirs)] = &hashes[..] else {
+            let [(to, remote_hash)] = &hashes[..] else {
                 panic!("one range was asked for")
             };
-            if *theirs
+            if *remote_hash
                 != anti_entropy::range_hash(&self.engine, self.shard.group(), &from, to).unwrap()
             {
                 let (states, end) =
-                    anti_entropy::states(&*view, group, &from, to, usize::MAX).unwrap();
+                    anti_entropy::read_states(&*view, group, &from, to, usize::MAX).unwrap();
                 assert_eq!(end, *to);
                 let (snapshot, from, to) = (snapshot.clone(), from.clone(), to.clone());
-                self.entry(vec![match self.ends_after_ms {
-                    None => Op::CompareJoin {
+                self.apply(vec![match self.revive_after_ms {
+                    None => Op::AntiEntropyJoin {
                         snapshot,
                         from,
                         to,
                         states,
                     },
-                    Some(ends_after_ms) => Op::CompareJoinAt(Box::new(JoinAt {
-                        ends_after_ms,
+                    Some(revive_after_ms) => Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+                        expires_after_ms: revive_after_ms,
                         snapshot,
                         from,
                         to,
@@ -328,18 +328,18 @@ impl Zone {
                     })),
                 }]);
             }
-            between(self, range);
+            after_range(self, range);
             from = to.clone();
             if from.is_empty() {
                 break;
             }
         }
-        self.remember_all(&*view, group, &snapshot);
-        self.entry(vec![Op::CompareEnd { snapshot }]);
+        self.import_op_ids(&*view, group, &snapshot);
+        self.apply(vec![Op::AntiEntropyEnd { snapshot }]);
     }
 
     /// Imports the op id records of another zone's view, in pages that each scan three records.
-    fn remember_all(
+    fn import_op_ids(
         &mut self,
         view: &dyn meridian_storage::Read,
         group: GroupId,
@@ -348,14 +348,14 @@ impl Zone {
         let mut from = Bytes::new();
         loop {
             let received = self.received().clone();
-            let asked = (from.as_ref(), &received);
-            let recalled = anti_entropy::recall(view, group, asked, 3).unwrap();
-            self.entry(vec![Op::CompareRemember {
+            let request = (from.as_ref(), &received);
+            let page = anti_entropy::read_op_ids(view, group, request, 3).unwrap();
+            self.apply(vec![Op::AntiEntropyOpIds {
                 snapshot: snapshot.clone(),
-                floor_ms: recalled.floor_ms,
-                operations: recalled.operations,
+                floor_ms: page.floor_ms,
+                operations: page.operations,
             }]);
-            from = recalled.next;
+            from = page.next;
             if from.is_empty() {
                 break;
             }
@@ -364,7 +364,7 @@ impl Zone {
 
     /// Runs one round of tombstone garbage collection, using the latest reports from the other
     /// `zones`. Returns the number of keys dropped.
-    fn collect(&mut self, zones: &[u16]) -> usize {
+    fn run_gc(&mut self, zones: &[u16]) -> usize {
         let own = self.meta().incarnation;
         let peers = zones
             .iter()
@@ -372,20 +372,24 @@ impl Zone {
             .filter(|peer| *peer != own);
         let stable = self
             .stability
-            .observe(&self.shard.meta().received, peers, |peer| Said {
-                received: self.known.get(&peer).cloned().unwrap_or_default(),
-                nothing_ends_by_ms: self.endings.get(&peer).copied().unwrap_or_default(),
+            .observe(&self.shard.meta().received, peers, |peer| GcReport {
+                received: self.peer_received.get(&peer).cloned().unwrap_or_default(),
+                no_expiry_until_ms: self
+                    .peer_no_expiry_until_ms
+                    .get(&peer)
+                    .copied()
+                    .unwrap_or_default(),
             })
             .clone();
-        let settled = garbage::Settled {
+        let horizon = garbage::GcHorizon {
             stable: &stable.received,
-            ended: &stable,
-            through: u64::MAX,
+            peer_report: &stable,
+            mirrored_index: u64::MAX,
         };
-        let found = self.shard.droppable(&self.engine, settled, 100);
-        let keys = found.unwrap().keys;
+        let droppable = self.shard.find_droppable_keys(&self.engine, horizon, 100);
+        let keys = droppable.unwrap().keys;
         let count = keys.len();
-        self.entry(vec![Op::DropTombstones { keys }]);
+        self.apply(vec![Op::DropTombstones { keys }]);
         count
     }
 

@@ -1,30 +1,30 @@
 //! Tests that op ids make a retried operation take effect at most once.
 
 use super::*;
-use crate::shard::anti_entropy::{recall, recalled};
-use crate::shard::op_ids::{Forgettable, eviction};
+use crate::shard::anti_entropy::{decode_op_id, read_op_ids};
+use crate::shard::op_ids::{EvictionLimits, plan_eviction};
 
 /// Returns limits that evict all but the newest `op_ids` op ids, however recent the others are.
-const fn beyond(op_ids: u64) -> Forgettable {
-    Forgettable {
-        beyond: op_ids,
+const fn retain_at_most(op_ids: u64) -> EvictionLimits {
+    EvictionLimits {
+        max_retained: op_ids,
         settled_through: u64::MAX,
         aged_through: 0,
     }
 }
 
-fn evict(zone: &mut Zone, may: Forgettable) -> bool {
-    let op = eviction(&zone.engine, zone.meta(), zone.shard.group(), may).unwrap();
-    let any = op.is_some();
-    zone.entry(op.into_iter().collect());
-    any
+fn evict(zone: &mut Zone, limits: EvictionLimits) -> bool {
+    let op = plan_eviction(&zone.engine, zone.meta(), zone.shard.group(), limits).unwrap();
+    let has_evicted = op.is_some();
+    zone.apply(op.into_iter().collect());
+    has_evicted
 }
 
 #[test]
-fn a_retry_is_told_what_the_first_attempt_did() {
+fn retry_returns_the_result_of_the_first_attempt() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    let first = zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    let first = zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let WriteOutcome::Written {
         dot,
         context,
@@ -35,8 +35,8 @@ fn a_retry_is_told_what_the_first_attempt_did() {
         panic!("{first:?}")
     };
     zone.put("k", "2");
-    zone.restart(PlantedBugs::default());
-    let retry = zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.restart(InjectedBugs::default());
+    let retry = zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert_eq!(
         retry,
         WriteOutcome::Written {
@@ -50,7 +50,7 @@ fn a_retry_is_told_what_the_first_attempt_did() {
 }
 
 #[test]
-fn a_retry_inside_one_entry_takes_effect_once() {
+fn retry_within_one_entry_takes_effect_once() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
     let op = Op::Write(WriteOp {
@@ -61,7 +61,7 @@ fn a_retry_inside_one_entry_takes_effect_once() {
         expires_at_ms: None,
         waiter: Waiter::default(),
     });
-    let applied = zone.entry(vec![op.clone(), op]);
+    let applied = zone.apply(vec![op.clone(), op]);
     let repeats: Vec<_> = applied
         .outcomes
         .iter()
@@ -71,28 +71,28 @@ fn a_retry_inside_one_entry_takes_effect_once() {
 }
 
 #[test]
-fn an_op_id_used_for_another_key_is_refused() {
+fn op_id_reused_for_another_key_is_rejected() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert_eq!(
-        zone.write_as(op_id, "other", value("1"), WriteIntent::Blind),
+        zone.write_with_op_id(op_id, "other", value("1"), WriteIntent::Blind),
         WriteOutcome::OpIdReused
     );
-    assert!(zone.set("other").is_empty());
+    assert!(zone.sibling_set("other").is_empty());
 }
 
 #[test]
-fn a_retry_in_the_zone_that_received_the_first_attempt_takes_no_effect() {
+fn retry_in_a_zone_that_has_merged_the_first_attempt_has_no_effect() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let op_id = a.new_op_id();
-    let first = a.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    let first = a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     b.pull_all(&a);
-    let retry = b.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    let retry = b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let (
         WriteOutcome::Written { dot, .. },
         WriteOutcome::Written {
-            dot: again,
+            dot: retry_dot,
             repeated: true,
             ..
         },
@@ -100,21 +100,21 @@ fn a_retry_in_the_zone_that_received_the_first_attempt_takes_no_effect() {
     else {
         panic!("both attempts stand")
     };
-    assert_eq!((dot, b.received().get(incarnation(2))), (again, 0));
+    assert_eq!((dot, b.received().get(incarnation(2))), (retry_dot, 0));
 }
 
 #[test]
-fn attempts_that_landed_in_two_zones_show_as_one_version() {
+fn attempts_applied_in_two_zones_count_as_one_version() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let op_id = a.new_op_id();
-    a.write_as(op_id, "k", value("1"), WriteIntent::Blind);
-    b.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
+    b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     a.pull_all(&b);
     b.pull_all(&a);
     for zone in [&a, &b] {
         assert_eq!(
             (
-                zone.set("k").siblings().len(),
+                zone.sibling_set("k").siblings().len(),
                 zone.meta().conflicts,
                 zone.meta().op_count
             ),
@@ -125,44 +125,44 @@ fn attempts_that_landed_in_two_zones_show_as_one_version() {
 }
 
 #[test]
-fn the_oldest_op_ids_go_when_there_are_too_many_and_the_floor_rises_above_them() {
+fn oldest_op_ids_over_the_limit_are_evicted_and_raise_the_floor() {
     let mut zone = Zone::new(1);
     let ids: Vec<_> = (0..10)
         .map(|_| {
             let op_id = zone.new_op_id();
-            zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+            zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
             op_id
         })
         .collect();
-    assert!(evict(&mut zone, beyond(4)));
+    assert!(evict(&mut zone, retain_at_most(4)));
     assert_eq!(zone.meta().op_count, 4);
     let outcomes: Vec<_> = ids
         .iter()
-        .map(|id| zone.write_as(*id, "k", value("1"), WriteIntent::Blind))
+        .map(|id| zone.write_with_op_id(*id, "k", value("1"), WriteIntent::Blind))
         .collect();
     for (n, outcome) in outcomes.iter().enumerate() {
         let repeated = matches!(outcome, WriteOutcome::Written { repeated: true, .. });
-        let told = if n < 6 {
+        let is_expected = if n < 6 {
             *outcome == WriteOutcome::OutcomeUnknown
         } else {
             repeated
         };
-        assert!(told, "retry {n}: {outcome:?}");
+        assert!(is_expected, "retry {n}: {outcome:?}");
     }
     assert!(
-        !evict(&mut zone, beyond(4)),
+        !evict(&mut zone, retain_at_most(4)),
         "there is nothing left to forget"
     );
     zone.check();
 }
 
 #[test]
-fn op_ids_go_by_age_whatever_times_the_log_bears() {
+fn op_ids_are_evicted_by_age_regardless_of_log_timestamps() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
-    let aged = |aged_through| Forgettable {
+    let aged = |aged_through| EvictionLimits {
         aged_through,
-        ..beyond(100)
+        ..retain_at_most(100)
     };
     let applied = zone.meta().applied;
     assert!(!evict(&mut zone, aged(applied - 1)));
@@ -173,47 +173,47 @@ fn op_ids_go_by_age_whatever_times_the_log_bears() {
 }
 
 #[test]
-fn what_was_just_applied_is_remembered_however_many_there_are() {
+fn recently_applied_op_ids_are_retained_even_over_the_limit() {
     let mut zone = Zone::new(1);
     for _ in 0..10 {
         zone.put("k", "1");
     }
     let settled_through = zone.meta().applied - 3;
-    let may = Forgettable {
+    let limits = EvictionLimits {
         settled_through,
-        ..beyond(0)
+        ..retain_at_most(0)
     };
-    assert!(evict(&mut zone, may));
+    assert!(evict(&mut zone, limits));
     assert_eq!(zone.meta().op_count, 3);
     zone.check();
 }
 
 #[test]
-fn stamps_go_on_beyond_what_was_entered_and_forgotten_through_a_restart() {
+fn max_op_id_time_covers_retained_and_evicted_op_ids_after_a_restart() {
     let mut zone = Zone::new(1);
     let ahead = OpId {
         stamp_ms: 86_400_000,
         id: 1,
     };
-    zone.write_as(ahead, "k", value("1"), WriteIntent::Blind);
-    zone.restart(PlantedBugs::default());
-    assert_eq!(zone.shard.stamp_ms(), ahead.stamp_ms);
-    assert!(evict(&mut zone, beyond(0)));
-    zone.restart(PlantedBugs::default());
-    assert_eq!(zone.shard.stamp_ms(), ahead.stamp_ms + 1);
+    zone.write_with_op_id(ahead, "k", value("1"), WriteIntent::Blind);
+    zone.restart(InjectedBugs::default());
+    assert_eq!(zone.shard.max_op_id_time_ms(), ahead.stamp_ms);
+    assert!(evict(&mut zone, retain_at_most(0)));
+    zone.restart(InjectedBugs::default());
+    assert_eq!(zone.shard.max_op_id_time_ms(), ahead.stamp_ms + 1);
 }
 
 #[test]
-fn an_eviction_without_a_floor_raises_it_all_the_same() {
+fn eviction_raises_the_floor_even_if_it_specifies_none() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
-    zone.entry(vec![Op::EvictOpIds {
+    zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.apply(vec![Op::EvictOpIds {
         through_index: u64::MAX,
         floor_ms: 0,
     }]);
     assert_eq!(
-        zone.write_as(op_id, "k", value("1"), WriteIntent::Blind),
+        zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind),
         WriteOutcome::OutcomeUnknown
     );
     zone.put("k", "2");
@@ -222,15 +222,15 @@ fn an_eviction_without_a_floor_raises_it_all_the_same() {
 }
 
 #[test]
-fn the_planted_bug_forgets_op_ids_at_a_restart() {
+fn injected_bug_loses_op_ids_on_restart() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
-    zone.restart(PlantedBugs {
+    zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.restart(InjectedBugs {
         forget_op_ids_at_restart: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     });
-    let retry = zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    let retry = zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert!(
         matches!(
             retry,
@@ -244,52 +244,52 @@ fn the_planted_bug_forgets_op_ids_at_a_restart() {
 }
 
 #[test]
-fn a_retry_after_anti_entropy_is_known_though_the_version_it_wrote_was_replaced() {
+fn anti_entropy_transfers_the_op_ids_of_replaced_versions() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let op_id = b.new_op_id();
-    let first = b.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    let first = b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let WriteOutcome::Written { dot, .. } = first else {
         panic!("{first:?}")
     };
     for n in 0..10 {
         b.put("k", &format!("later {n}"));
     }
-    b.trim_all();
-    a.compare(&b, |_, _| {});
-    let retry = a.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    b.trim_outbox();
+    a.run_anti_entropy(&b, |_, _| {});
+    let retry = a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert!(
-        matches!(retry, WriteOutcome::Written { dot: known, repeated: true, .. } if known == dot),
+        matches!(retry, WriteOutcome::Written { dot: retry_dot, repeated: true, .. } if retry_dot == dot),
         "{retry:?}"
     );
     assert_eq!(a.values("k"), ["later 9"]);
 }
 
 #[test]
-fn what_a_view_has_forgotten_is_forgotten_by_who_compares_with_it() {
+fn anti_entropy_adopts_the_op_id_floor_of_the_source() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let op_id = b.new_op_id();
-    b.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     for n in 0..10 {
         b.put("k", &format!("later {n}"));
     }
-    assert!(evict(&mut b, beyond(2)));
-    b.trim_all();
-    a.compare(&b, |_, _| {});
-    let retry = a.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    assert!(evict(&mut b, retain_at_most(2)));
+    b.trim_outbox();
+    a.run_anti_entropy(&b, |_, _| {});
+    let retry = a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert_eq!(retry, WriteOutcome::OutcomeUnknown);
 }
 
 #[test]
-fn operations_that_do_not_read_are_passed_over() {
+fn malformed_op_id_records_are_skipped() {
     let mut zone = Zone::new(1);
     let snapshot = VersionVector::new();
     let damaged = (bytes("id"), bytes("record"));
-    zone.entry(vec![
-        Op::CompareBegin {
+    zone.apply(vec![
+        Op::AntiEntropyBegin {
             source: ZoneId(2),
             snapshot: snapshot.clone(),
         },
-        Op::CompareRemember {
+        Op::AntiEntropyOpIds {
             snapshot,
             floor_ms: 0,
             operations: vec![damaged],
@@ -299,11 +299,11 @@ fn operations_that_do_not_read_are_passed_over() {
 }
 
 #[test]
-fn what_is_remembered_is_told_in_pages_that_go_on_inside_an_entry() {
+fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
     let mut zone = Zone::new(1);
     let ids: Vec<OpId> = (0..10).map(|_| zone.new_op_id()).collect();
-    for part in ids.chunks(4) {
-        let writes = part.iter().map(|op_id| {
+    for chunk in ids.chunks(4) {
+        let writes = chunk.iter().map(|op_id| {
             Op::Write(WriteOp {
                 key: bytes("k"),
                 content: value("1"),
@@ -313,40 +313,42 @@ fn what_is_remembered_is_told_in_pages_that_go_on_inside_an_entry() {
                 waiter: Waiter::default(),
             })
         });
-        zone.entry(writes.collect());
+        zone.apply(writes.collect());
     }
-    let (mut told, mut from) = (Vec::new(), Bytes::new());
+    let (mut returned, mut from) = (Vec::new(), Bytes::new());
     loop {
-        let nothing = VersionVector::new();
+        let empty = VersionVector::new();
         let group = zone.shard.group();
-        let page = recall(&zone.engine, group, (&from, &nothing), 3).unwrap();
+        let page = read_op_ids(&zone.engine, group, (&from, &empty), 3).unwrap();
         assert!(page.operations.len() <= 3);
-        let read = page.operations.iter();
-        told.extend(read.map(|(id, operation)| recalled(id, operation).unwrap().0));
+        let records = page.operations.iter();
+        returned.extend(records.map(|(id, operation)| decode_op_id(id, operation).unwrap().0));
         if page.next.is_empty() {
             break;
         }
         from = page.next;
     }
-    assert_eq!(told, ids);
+    assert_eq!(returned, ids);
     let group = zone.shard.group();
     let all = (&Bytes::new()[..], zone.received());
     assert_eq!(
-        recall(&zone.engine, group, all, 100).unwrap().operations,
+        read_op_ids(&zone.engine, group, all, 100)
+            .unwrap()
+            .operations,
         []
     );
 }
 
 #[test]
-fn a_retry_is_known_by_its_id_whatever_stamp_it_bears() {
+fn retry_is_recognized_by_its_id_regardless_of_its_timestamp() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
+    zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let later = OpId {
         stamp_ms: op_id.stamp_ms + 5,
         ..op_id
     };
-    let retry = zone.write_as(later, "k", value("1"), WriteIntent::Blind);
+    let retry = zone.write_with_op_id(later, "k", value("1"), WriteIntent::Blind);
     let repeated = matches!(retry, WriteOutcome::Written { repeated: true, .. });
     assert!(repeated, "{retry:?}");
 }
@@ -354,7 +356,7 @@ fn a_retry_is_known_by_its_id_whatever_stamp_it_bears() {
 /// The op id index has false positives. If one points to the entry that is being applied, the
 /// lookup must not read that entry's record, which is not stored yet.
 #[test]
-fn an_id_that_looks_like_one_of_its_own_entry_is_new() {
+fn index_false_positive_within_the_same_entry_is_treated_as_a_new_op_id() {
     let write = |id: u128| {
         Op::Write(WriteOp {
             key: bytes("k"),
@@ -367,11 +369,11 @@ fn an_id_that_looks_like_one_of_its_own_entry_is_new() {
     };
     let ids = 0..1_000_u128;
     let mut zone = Zone::new(1);
-    zone.entry(ids.clone().map(write).collect());
+    zone.apply(ids.clone().map(write).collect());
     let index = &zone.shard.op_index;
-    let alike = (1_000..10_000_000).find(|id| index.entries(*id).next().is_some());
-    let alike = alike.expect("some id looks like another");
+    let colliding = (1_000..10_000_000).find(|id| index.candidates(*id).next().is_some());
+    let colliding = colliding.expect("some id looks like another");
     let mut zone = Zone::new(1);
-    let applied = zone.entry(ids.chain([alike]).map(write).collect());
+    let applied = zone.apply(ids.chain([colliding]).map(write).collect());
     assert_eq!(applied.effects.len(), 1_001);
 }

@@ -3,7 +3,7 @@
 
 use super::*;
 
-fn pair() -> (Zone, Zone) {
+fn zones_with_unreplicated_delete() -> (Zone, Zone) {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.put("k", "1");
     b.pull_all(&a);
@@ -12,74 +12,74 @@ fn pair() -> (Zone, Zone) {
 }
 
 #[test]
-fn a_tombstone_stays_until_every_zone_is_known_to_have_it() {
-    let (mut a, mut b) = pair();
-    assert_eq!((a.collect(&[1, 2]), a.collect(&[1, 2])), (0, 0));
+fn tombstone_is_kept_until_every_zone_is_known_to_have_it() {
+    let (mut a, mut b) = zones_with_unreplicated_delete();
+    assert_eq!((a.run_gc(&[1, 2]), a.run_gc(&[1, 2])), (0, 0));
     b.pull_all(&a);
     a.pull_all(&b);
-    assert_eq!((a.collect(&[1, 2]), a.collect(&[1, 2])), (0, 1));
-    assert!(a.set("k").context().is_empty());
+    assert_eq!((a.run_gc(&[1, 2]), a.run_gc(&[1, 2])), (0, 1));
+    assert!(a.sibling_set("k").context().is_empty());
     assert_eq!(a.meta().tombstones, 0);
     a.check();
 }
 
 #[test]
-fn a_deleted_key_that_was_forgotten_does_not_come_back_with_old_effects() {
-    let (mut a, mut b) = pair();
+fn old_effects_do_not_resurrect_a_dropped_key() {
+    let (mut a, mut b) = zones_with_unreplicated_delete();
     let mut c = Zone::new(3);
     b.pull_all(&a);
     c.pull_all(&b);
     for from in [&b, &c] {
         a.pull_all(from);
     }
-    a.collect(&[1, 2, 3]);
-    assert_eq!(a.collect(&[1, 2, 3]), 1);
+    a.run_gc(&[1, 2, 3]);
+    assert_eq!(a.run_gc(&[1, 2, 3]), 1);
     for incarnation in [incarnation(1), incarnation(2)] {
         let effects = b.outbox(incarnation, 0);
-        a.entry(vec![Op::Merge {
+        a.apply(vec![Op::Merge {
             incarnation,
             first: 1,
             effects,
         }]);
     }
-    a.compare(&c, |_, _| {});
+    a.run_anti_entropy(&c, |_, _| {});
     assert_eq!(a.values("k"), Vec::<String>::new());
     assert_eq!(c.values("k"), ["-"]);
     a.check();
 }
 
 #[test]
-fn a_write_on_its_way_keeps_the_tombstone_it_does_not_know() {
-    let (mut a, mut b) = pair();
+fn tombstone_is_kept_while_a_concurrent_write_is_in_flight() {
+    let (mut a, mut b) = zones_with_unreplicated_delete();
     let before = b.received().clone();
     b.put("k", "2");
     let in_flight = b.outbox(incarnation(2), 0);
     b.pull_all(&a);
     assert!(!before.includes(a.received()));
     // The received vector of `b` reaches `a` before the write of `b` does.
-    a.known.insert(incarnation(2), b.received().clone());
+    a.peer_received.insert(incarnation(2), b.received().clone());
     assert_eq!(
-        (a.collect(&[1, 2]), a.collect(&[1, 2]), a.collect(&[1, 2])),
+        (a.run_gc(&[1, 2]), a.run_gc(&[1, 2]), a.run_gc(&[1, 2])),
         (0, 0, 0)
     );
-    a.entry(vec![Op::Merge {
+    a.apply(vec![Op::Merge {
         incarnation: incarnation(2),
         first: 1,
         effects: in_flight,
     }]);
     assert_eq!(a.values("k"), b.values("k"));
     assert_eq!(a.values("k"), ["-", "2"]);
-    assert_eq!((a.collect(&[1, 2]), a.collect(&[1, 2])), (0, 0));
+    assert_eq!((a.run_gc(&[1, 2]), a.run_gc(&[1, 2])), (0, 0));
 }
 
 #[test]
-fn a_write_that_does_not_know_a_forgotten_tombstone_replaces_it_where_it_still_is() {
-    let (mut a, mut b) = pair();
+fn write_after_gc_replaces_the_tombstone_in_zones_that_still_have_it() {
+    let (mut a, mut b) = zones_with_unreplicated_delete();
     b.pull_all(&a);
     a.pull_all(&b);
-    a.collect(&[1, 2]);
-    assert_eq!(a.collect(&[1, 2]), 1);
-    a.written("k", value("2"), WriteIntent::Context(CausalContext::new()));
+    a.run_gc(&[1, 2]);
+    assert_eq!(a.run_gc(&[1, 2]), 1);
+    a.write_ok("k", value("2"), WriteIntent::Context(CausalContext::new()));
     b.pull_all(&a);
     assert_eq!(
         (a.values("k"), b.values("k")),
@@ -88,13 +88,13 @@ fn a_write_that_does_not_know_a_forgotten_tombstone_replaces_it_where_it_still_i
 }
 
 #[test]
-fn a_write_with_an_old_context_replaces_a_tombstone_that_stands_alone() {
-    let (mut a, mut b) = pair();
+fn write_with_a_stale_context_replaces_a_tombstone_without_live_siblings() {
+    let (mut a, mut b) = zones_with_unreplicated_delete();
     b.pull_all(&a);
     a.pull_all(&b);
-    a.collect(&[1, 2]);
-    assert_eq!(a.collect(&[1, 2]), 1);
-    b.written("k", value("2"), WriteIntent::Context(CausalContext::new()));
+    a.run_gc(&[1, 2]);
+    assert_eq!(a.run_gc(&[1, 2]), 1);
+    b.write_ok("k", value("2"), WriteIntent::Context(CausalContext::new()));
     a.pull_all(&b);
     assert_eq!(
         (a.values("k"), b.values("k")),
@@ -103,11 +103,11 @@ fn a_write_with_an_old_context_replaces_a_tombstone_that_stands_alone() {
 }
 
 #[test]
-fn a_tombstone_whose_context_is_ahead_is_kept() {
+fn tombstone_whose_context_covers_unreceived_writes_is_kept() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     let (_, ahead) = b.put("k", "b");
-    let (dot, _) = a.written("k", Content::Tombstone, WriteIntent::Context(ahead));
-    a.entry(vec![Op::DropTombstones {
+    let (dot, _) = a.write_ok("k", Content::Tombstone, WriteIntent::Context(ahead));
+    a.apply(vec![Op::DropTombstones {
         keys: vec![(bytes("k"), vec![dot])],
     }]);
     a.pull_all(&b);
@@ -116,25 +116,25 @@ fn a_tombstone_whose_context_is_ahead_is_kept() {
         ["-"],
         "the value that was deleted elsewhere does not appear"
     );
-    a.entry(vec![Op::DropTombstones {
+    a.apply(vec![Op::DropTombstones {
         keys: vec![(bytes("k"), vec![dot])],
     }]);
     assert_eq!(a.values("k"), Vec::<String>::new());
 }
 
 #[test]
-fn a_drop_that_names_other_dots_or_a_live_key_does_nothing() {
+fn tombstone_drop_with_wrong_dots_or_a_live_key_has_no_effect() {
     let mut zone = Zone::new(1);
     let (live, _) = zone.put("live", "1");
     let (dead, _) = zone.delete("dead");
-    let named = |key: &str, dots: &[Dot]| (bytes(key), dots.to_vec());
+    let key_with_dots = |key: &str, dots: &[Dot]| (bytes(key), dots.to_vec());
     let keys = vec![
-        named("live", &[live]),
-        named("dead", &[live]),
-        named("dead", &[dead, live]),
-        named("none", &[dead]),
+        key_with_dots("live", &[live]),
+        key_with_dots("dead", &[live]),
+        key_with_dots("dead", &[dead, live]),
+        key_with_dots("none", &[dead]),
     ];
-    zone.entry(vec![Op::DropTombstones { keys }]);
+    zone.apply(vec![Op::DropTombstones { keys }]);
     assert_eq!(
         (zone.values("live").len(), zone.values("dead").len()),
         (1, 1)
@@ -143,15 +143,15 @@ fn a_drop_that_names_other_dots_or_a_live_key_does_nothing() {
 }
 
 #[test]
-fn stability_begins_anew_when_a_peer_changes_its_incarnation() {
-    let mut stability = Stability::default();
+fn stability_tracker_restarts_when_a_peer_changes_its_incarnation() {
+    let mut stability = StabilityTracker::default();
     let vector = |counter| VersionVector::from_iter([(incarnation(1), counter)]);
     let mut stable = |peer, counter| {
-        let said = |_| Said {
+        let report_of = |_| GcReport {
             received: vector(counter),
-            nothing_ends_by_ms: 0,
+            no_expiry_until_ms: 0,
         };
-        let stable = stability.observe(&vector(9), [incarnation(peer)], said);
+        let stable = stability.observe(&vector(9), [incarnation(peer)], report_of);
         stable.received.get(incarnation(1))
     };
     assert_eq!((stable(2, 5), stable(2, 7), stable(2, 8)), (0, 5, 7));

@@ -1,12 +1,12 @@
 //! Tests of applying a client's puts and deletes.
 
 use super::*;
-use crate::api::write::Crowding;
-use crate::catalog::level::Level;
+use crate::api::write::SiblingOverflow;
+use crate::catalog::level::FeatureLevel;
 use crate::limits::{SIBLINGS_MAX, VALUE_SIZE_BYTES_MAX};
 
 #[test]
-fn a_blind_write_replaces_the_version_there_is() {
+fn blind_write_replaces_the_current_version() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let (dot, context) = zone.put("k", "2");
@@ -18,45 +18,45 @@ fn a_blind_write_replaces_the_version_there_is() {
 }
 
 #[test]
-fn a_write_with_an_old_context_leaves_a_sibling_and_a_conflict() {
+fn write_with_a_stale_context_creates_a_sibling_and_a_conflict() {
     let mut zone = Zone::new(1);
     let (_, first) = zone.put("k", "1");
     zone.put("k", "2");
-    zone.written("k", value("3"), WriteIntent::Context(first));
+    zone.write_ok("k", value("3"), WriteIntent::Context(first));
     assert_eq!(zone.values("k"), ["2", "3"]);
     assert_eq!(zone.meta().conflicts, 1);
     zone.check();
-    let seen = zone.set("k").read_context();
-    zone.written("k", value("4"), WriteIntent::Context(seen));
+    let seen = zone.sibling_set("k").read_context();
+    zone.write_ok("k", value("4"), WriteIntent::Context(seen));
     assert_eq!(zone.values("k"), ["4"]);
     assert_eq!(zone.meta().conflicts, 0);
     zone.check();
 }
 
 #[test]
-fn the_returned_context_replaces_nothing_the_writer_has_not_read() {
+fn returned_context_does_not_cover_versions_the_writer_has_not_read() {
     let mut zone = Zone::new(1);
     let (_, first) = zone.put("k", "1");
     zone.put("k", "2");
-    let (_, own) = zone.written("k", value("3"), WriteIntent::Context(first));
-    zone.written("k", value("4"), WriteIntent::Context(own));
+    let (_, own) = zone.write_ok("k", value("3"), WriteIntent::Context(first));
+    zone.write_ok("k", value("4"), WriteIntent::Context(own));
     assert_eq!(zone.values("k"), ["2", "4"]);
 }
 
 #[test]
-fn a_blind_write_in_a_conflict_replaces_only_the_newest_of_its_own_zone() {
+fn blind_write_in_a_conflict_replaces_only_the_newest_sibling_of_its_zone() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.put("k", "a1");
     b.put("k", "b1");
     a.pull_all(&b);
     a.put("k", "a2");
     assert_eq!(a.values("k"), ["a2", "b1"]);
-    a.written("k", value("all"), WriteIntent::Overwrite);
+    a.write_ok("k", value("all"), WriteIntent::Overwrite);
     assert_eq!(a.values("k"), ["all"]);
 }
 
 #[test]
-fn a_delete_beside_a_live_sibling_shows_until_it_is_resolved() {
+fn delete_concurrent_with_a_put_is_kept_as_a_conflicting_sibling() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.delete("k");
     b.put("k", "b1");
@@ -70,14 +70,14 @@ fn a_delete_beside_a_live_sibling_shows_until_it_is_resolved() {
 }
 
 #[test]
-fn if_absent_holds_on_no_version_and_on_tombstones_only() {
+fn if_absent_holds_only_for_a_missing_or_deleted_key() {
     let mut zone = Zone::new(1);
-    zone.written("k", value("1"), WriteIntent::IfAbsent);
-    let refused = zone.write("k", value("2"), WriteIntent::IfAbsent);
+    zone.write_ok("k", value("1"), WriteIntent::IfAbsent);
+    let rejected = zone.write("k", value("2"), WriteIntent::IfAbsent);
     assert_eq!(
-        refused,
+        rejected,
         WriteOutcome::VersionMismatch {
-            found: zone.set("k").read_context()
+            found: zone.sibling_set("k").read_context()
         }
     );
     assert_eq!(
@@ -86,35 +86,35 @@ fn if_absent_holds_on_no_version_and_on_tombstones_only() {
         "a refused write takes no counter"
     );
     zone.delete("k");
-    zone.written("k", value("3"), WriteIntent::IfAbsent);
+    zone.write_ok("k", value("3"), WriteIntent::IfAbsent);
     assert_eq!(zone.values("k"), ["3"]);
 }
 
 #[test]
-fn if_context_needs_every_sibling_covered() {
+fn if_context_requires_a_context_that_covers_every_sibling() {
     let mut zone = Zone::new(1);
     let (_, first) = zone.put("k", "1");
-    zone.written("k", value("2"), WriteIntent::IfContext(first.clone()));
-    let refused = zone.write("k", value("3"), WriteIntent::IfContext(first));
+    zone.write_ok("k", value("2"), WriteIntent::IfContext(first.clone()));
+    let rejected = zone.write("k", value("3"), WriteIntent::IfContext(first));
     assert!(
-        matches!(refused, WriteOutcome::VersionMismatch { .. }),
-        "{refused:?}"
+        matches!(rejected, WriteOutcome::VersionMismatch { .. }),
+        "{rejected:?}"
     );
     assert_eq!(zone.values("k"), ["2"]);
 }
 
 #[test]
-fn if_context_of_a_version_deleted_and_collected_since_does_not_hold() {
+fn if_context_fails_after_the_version_was_deleted_and_collected() {
     let mut zone = Zone::new(1);
     let (_, read) = zone.put("k", "1");
     zone.delete("k");
-    assert_eq!(zone.collect(&[1]), 1);
-    let refused = zone.write("k", value("2"), WriteIntent::IfContext(read));
+    assert_eq!(zone.run_gc(&[1]), 1);
+    let rejected = zone.write("k", value("2"), WriteIntent::IfContext(read));
     assert!(
-        matches!(refused, WriteOutcome::VersionMismatch { .. }),
-        "{refused:?}"
+        matches!(rejected, WriteOutcome::VersionMismatch { .. }),
+        "{rejected:?}"
     );
-    zone.written(
+    zone.write_ok(
         "k",
         value("3"),
         WriteIntent::IfContext(CausalContext::new()),
@@ -122,30 +122,30 @@ fn if_context_of_a_version_deleted_and_collected_since_does_not_hold() {
 }
 
 #[test]
-fn a_write_that_would_add_one_sibling_too_many_is_refused_and_one_that_replaces_is_not() {
+fn sibling_limit_rejects_a_new_sibling_but_allows_a_replacement() {
     let mut zone = Zone::new(1);
     for n in 0..SIBLINGS_MAX {
-        zone.written(
+        zone.write_ok(
             "k",
             value(&n.to_string()),
             WriteIntent::Context(CausalContext::new()),
         );
     }
-    let refused = zone.write("k", value("x"), WriteIntent::Context(CausalContext::new()));
+    let rejected = zone.write("k", value("x"), WriteIntent::Context(CausalContext::new()));
     assert_eq!(
-        refused,
-        WriteOutcome::Crowded(Crowding::Number(SIBLINGS_MAX))
+        rejected,
+        WriteOutcome::SiblingOverflow(SiblingOverflow::Number(SIBLINGS_MAX))
     );
     zone.put("k", "y");
-    assert_eq!(zone.set("k").siblings().len(), SIBLINGS_MAX);
+    assert_eq!(zone.sibling_set("k").siblings().len(), SIBLINGS_MAX);
 }
 
 #[test]
-fn an_entry_applied_twice_changes_nothing_the_second_time() {
+fn reapplying_an_entry_has_no_effect() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let before = zone.meta().clone();
-    let op = Op::Trim {
+    let op = Op::TrimOutbox {
         through: before.received.clone(),
     };
     let command = Command {
@@ -165,7 +165,7 @@ fn an_entry_applied_twice_changes_nothing_the_second_time() {
 }
 
 #[test]
-fn an_empty_entry_only_moves_the_applied_index() {
+fn empty_entry_only_advances_the_applied_index() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let before = zone.meta().clone();
@@ -180,33 +180,36 @@ fn an_empty_entry_only_moves_the_applied_index() {
 }
 
 #[test]
-fn outbox_bytes_and_lag_follow_from_records_without_a_scan() {
+fn outbox_size_and_backlog_are_computed_without_a_scan() {
     let mut zone = Zone::new(1);
     let own = incarnation(1);
     let group = zone.shard.group();
     for n in 0..5 {
         zone.put("k", &n.to_string());
     }
-    let pending =
-        |zone: &Zone, acked| outbox::pending(&zone.engine, zone.meta(), group, own, acked).unwrap();
-    let (entries, bytes, oldest) = pending(&zone, 0);
+    let backlog =
+        |zone: &Zone, acked| outbox::backlog(&zone.engine, zone.meta(), group, own, acked).unwrap();
+    let (entries, bytes, oldest) = backlog(&zone, 0);
     assert_eq!(
         (entries, bytes, oldest),
         (5, zone.meta().outbox_bytes, Some(Hlc::new(1_001, 0)))
     );
-    let (entries, fewer, oldest) = pending(&zone, 3);
+    let (entries, remaining_bytes, oldest) = backlog(&zone, 3);
     assert_eq!((entries, oldest), (2, Some(Hlc::new(1_004, 0))));
-    assert!(fewer < bytes);
-    assert_eq!(pending(&zone, 5), (0, 0, None));
+    assert!(remaining_bytes < bytes);
+    assert_eq!(backlog(&zone, 5), (0, 0, None));
 
-    zone.entry(vec![Op::Trim {
+    zone.apply(vec![Op::TrimOutbox {
         through: [(own, 3)].into_iter().collect(),
     }]);
-    assert_eq!(zone.meta().outbox_bytes, fewer);
-    assert_eq!(pending(&zone, 1), (4, fewer, Some(Hlc::new(1_004, 0))));
+    assert_eq!(zone.meta().outbox_bytes, remaining_bytes);
+    assert_eq!(
+        backlog(&zone, 1),
+        (4, remaining_bytes, Some(Hlc::new(1_004, 0)))
+    );
     assert_eq!(zone.outbox(own, 1), [], "what follows is no longer kept");
     assert_eq!(zone.outbox(own, 3).len(), 2);
-    zone.entry(vec![Op::Trim {
+    zone.apply(vec![Op::TrimOutbox {
         through: [(own, 2)].into_iter().collect(),
     }]);
     assert_eq!(
@@ -214,7 +217,7 @@ fn outbox_bytes_and_lag_follow_from_records_without_a_scan() {
         3,
         "a floor never goes back"
     );
-    zone.entry(vec![Op::Trim {
+    zone.apply(vec![Op::TrimOutbox {
         through: [(own, 99), (incarnation(9), 4)].into_iter().collect(),
     }]);
     assert_eq!(
@@ -225,13 +228,13 @@ fn outbox_bytes_and_lag_follow_from_records_without_a_scan() {
 }
 
 #[test]
-fn effects_read_from_the_outbox_stay_within_the_bytes_asked_for_but_are_at_least_one() {
+fn outbox_read_respects_the_byte_limit_but_returns_at_least_one_effect() {
     let mut zone = Zone::new(1);
     for n in 0..4 {
         zone.put("k", &format!("{n:0>100}"));
     }
     let read = |max| {
-        outbox::read(&zone.engine, zone.shard.group(), incarnation(1), 1, max)
+        outbox::read_effects(&zone.engine, zone.shard.group(), incarnation(1), 1, max)
             .unwrap()
             .len()
     };
@@ -239,74 +242,77 @@ fn effects_read_from_the_outbox_stay_within_the_bytes_asked_for_but_are_at_least
 }
 
 /// Returns a zone at the feature level `level` in which one key has two siblings of 1 MiB each.
-fn with_large_siblings(level: Level) -> Zone {
+fn zone_with_large_siblings(level: FeatureLevel) -> Zone {
     let mut zone = Zone::new(1);
-    zone.entry(vec![Op::Rise { level }]);
+    zone.apply(vec![Op::RaiseLevel { level }]);
     for _ in 0..2 {
-        add_large(&mut zone);
+        add_large_sibling(&mut zone);
     }
     zone
 }
 
-fn add_large(zone: &mut Zone) -> WriteOutcome {
+fn add_large_sibling(zone: &mut Zone) -> WriteOutcome {
     let large = Content::Value(vec![7; VALUE_SIZE_BYTES_MAX].into());
     zone.write("k", large, WriteIntent::Context(CausalContext::new()))
 }
 
 #[test]
-fn a_write_that_would_make_the_siblings_too_large_is_refused_and_one_that_shrinks_them_is_not() {
-    let mut zone = with_large_siblings(Level::SIBLING_BYTES);
-    add_large(&mut zone);
-    let crowded = WriteOutcome::Crowded(Crowding::Bytes(4 * VALUE_SIZE_BYTES_MAX));
-    assert_eq!(add_large(&mut zone), crowded);
+fn sibling_size_limit_rejects_a_growing_write_but_allows_a_shrinking_one() {
+    let mut zone = zone_with_large_siblings(FeatureLevel::SIBLING_BYTES);
+    add_large_sibling(&mut zone);
+    let overflow = WriteOutcome::SiblingOverflow(SiblingOverflow::Bytes(4 * VALUE_SIZE_BYTES_MAX));
+    assert_eq!(add_large_sibling(&mut zone), overflow);
     zone.put("k", "small");
-    assert_eq!(zone.set("k").siblings().len(), 3);
+    assert_eq!(zone.sibling_set("k").siblings().len(), 3);
 }
 
 #[test]
-fn below_its_level_siblings_of_any_size_are_taken() {
-    let mut zone = with_large_siblings(Level::FIRST);
+fn sibling_size_is_unlimited_below_the_sibling_bytes_feature_level() {
+    let mut zone = zone_with_large_siblings(FeatureLevel::FIRST);
     for _ in 0..3 {
-        let taken = add_large(&mut zone);
-        assert!(matches!(taken, WriteOutcome::Written { .. }), "{taken:?}");
+        let outcome = add_large_sibling(&mut zone);
+        assert!(
+            matches!(outcome, WriteOutcome::Written { .. }),
+            "{outcome:?}"
+        );
     }
 }
 
 /// Returns the first of two zones that concurrently wrote the same value to a key, after it has
 /// received the other zone's write.
-fn settled_alike(level: Level) -> Zone {
+fn zone_with_equal_siblings(level: FeatureLevel) -> Zone {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
-    a.entry(vec![Op::Rise { level }]);
+    a.apply(vec![Op::RaiseLevel { level }]);
     a.put("k", "same");
     b.put("k", "same");
     a.pull_all(&b);
-    assert_eq!(a.set("k").siblings().len(), 2);
+    assert_eq!(a.sibling_set("k").siblings().len(), 2);
     a
 }
 
 #[test]
-fn a_plain_write_replaces_all_siblings_that_say_the_same() {
-    let mut zone = settled_alike(Level::EQUAL_SIBLINGS);
-    let held = WriteIntent::IfValue(bytes("same"));
-    zone.written("k", value("next"), held);
+fn plain_write_replaces_all_equal_siblings() {
+    let mut zone = zone_with_equal_siblings(FeatureLevel::EQUAL_SIBLINGS);
+    let condition = WriteIntent::IfValue(bytes("same"));
+    zone.write_ok("k", value("next"), condition);
     assert_eq!(zone.values("k"), ["next"]);
-    let mut zone = settled_alike(Level::EQUAL_SIBLINGS);
+    let mut zone = zone_with_equal_siblings(FeatureLevel::EQUAL_SIBLINGS);
     zone.put("k", "next");
     assert_eq!(zone.values("k"), ["next"]);
     zone.check();
 }
 
 #[test]
-fn below_its_level_a_plain_write_replaces_the_sibling_of_its_own_zone() {
-    let mut zone = settled_alike(Level::SIBLING_BYTES);
+fn plain_write_replaces_only_the_local_sibling_below_the_equal_siblings_feature_level() {
+    let mut zone = zone_with_equal_siblings(FeatureLevel::SIBLING_BYTES);
     zone.put("k", "next");
     assert_eq!(zone.values("k").len(), 2);
     zone.check();
 }
 
 #[test]
-fn a_level_that_only_a_later_release_knows_stops_the_log() {
+fn raising_to_an_unknown_feature_level_fails() {
     let mut zone = Zone::new(1);
-    let level = Level(Level::NEWEST.0 + 1);
-    assert!(zone.try_entry(vec![Op::Rise { level }]).is_err());
+    let level = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
+    assert!(zone.try_apply(vec![Op::RaiseLevel { level }]).is_err());
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Kind, Place, at, prefix};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::Catalog;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::leases::Leases;
-use crate::catalog::level::Level;
-use crate::catalog::members::Members;
-use crate::catalog::zones::Zones;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::leases::LeaseGrace;
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::members::MemberStates;
+use crate::catalog::zones::ZoneStates;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, Header};
@@ -20,16 +20,16 @@ use crate::store::record::{self, Header};
 const FORMAT: u8 = 8;
 
 /// The format of feature level 9, which lacks the lease grace state and the zone states.
-const FORMAT_OF_COUNTS: u8 = 7;
+const FORMAT_WITH_CONFLICTS: u8 = 7;
 
 /// The format of feature levels 3 to 8, which also lacks the conflict policies.
-const FORMAT_OF_MEMBERS: u8 = 6;
+const FORMAT_WITH_MEMBERS: u8 = 6;
 
 /// The format of feature levels 1 and 2, which also lacks the membership changes.
-const FORMAT_OF_LEVELS: u8 = 5;
+const FORMAT_WITH_LEVEL: u8 = 5;
 
 /// The format of feature level 0, which contains only the catalog.
-const FORMAT_BEFORE: u8 = 4;
+const FORMAT_OLDEST: u8 = 4;
 
 /// Maps `[Catalog][0][0]` to the [`Catalog`].
 pub struct CatalogKey;
@@ -37,62 +37,68 @@ pub struct CatalogKey;
 impl CatalogKey {
     /// Returns the storage key of the catalog.
     pub fn encode() -> Vec<u8> {
-        prefix(Kind::Catalog, Place::NODE, 0)
+        begin_key(RecordKind::Catalog, ShardPrefix::NODE, 0)
     }
 
     /// Encodes the catalog in the format of its own feature level.
     pub fn encode_record(header: Header, catalog: &Catalog) -> Bytes {
-        if catalog.level == Level::FIRST {
-            return record::encode(FORMAT_BEFORE, header, catalog, 1024);
+        if catalog.level == FeatureLevel::FIRST {
+            return record::encode(FORMAT_OLDEST, header, catalog, 1024);
         }
-        if catalog.level < Level::MEMBERS {
-            return record::encode(FORMAT_OF_LEVELS, header, &(catalog, catalog.level), 1024);
+        if catalog.level < FeatureLevel::MEMBERS {
+            return record::encode(FORMAT_WITH_LEVEL, header, &(catalog, catalog.level), 1024);
         }
         let members = (catalog, catalog.level, &catalog.members);
-        if catalog.level < Level::COUNTS {
-            return record::encode(FORMAT_OF_MEMBERS, header, &members, 1024);
+        if catalog.level < FeatureLevel::COUNTERS {
+            return record::encode(FORMAT_WITH_MEMBERS, header, &members, 1024);
         }
-        let counts = (members, &catalog.conflicts);
-        if catalog.level < Level::AGREED_TIME {
-            return record::encode(FORMAT_OF_COUNTS, header, &counts, 1024);
+        let with_conflicts = (members, &catalog.conflict_policies);
+        if catalog.level < FeatureLevel::AGREED_TIME {
+            return record::encode(FORMAT_WITH_CONFLICTS, header, &with_conflicts, 1024);
         }
-        let newest = (counts, &catalog.leases, &catalog.zone_states);
-        record::encode(FORMAT, header, &newest, 1024)
+        let body = (with_conflicts, &catalog.lease_grace, &catalog.zone_states);
+        record::encode(FORMAT, header, &body, 1024)
     }
 
     /// Decodes a catalog record in any supported format.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Catalog), Error> {
-        if record.first() == Some(&FORMAT_BEFORE) {
-            return record::decode(record, FORMAT_BEFORE).map_err(at(stored));
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, Catalog), Error> {
+        if record.first() == Some(&FORMAT_OLDEST) {
+            return record::decode(record, FORMAT_OLDEST).map_err(corruption_at(store_key));
         }
-        if record.first() == Some(&FORMAT_OF_LEVELS) {
-            let (header, (catalog, level)): (_, (Catalog, Level)) =
-                record::decode(record, FORMAT_OF_LEVELS).map_err(at(stored))?;
+        if record.first() == Some(&FORMAT_WITH_LEVEL) {
+            let (header, (catalog, level)): (_, (Catalog, FeatureLevel)) =
+                record::decode(record, FORMAT_WITH_LEVEL).map_err(corruption_at(store_key))?;
             return Ok((header, Catalog { level, ..catalog }));
         }
-        type OfMembers = (Catalog, Level, Members);
-        type OfCounts = (OfMembers, BTreeMap<KeyspaceId, Conflicts>);
-        type Newest = (OfCounts, Leases, Zones);
-        let (header, newest): (_, Newest) = match record.first() {
-            Some(&FORMAT_OF_MEMBERS) => {
-                let (header, members) =
-                    record::decode(record, FORMAT_OF_MEMBERS).map_err(at(stored))?;
-                let counts = (members, BTreeMap::new());
-                (header, (counts, Leases::default(), Zones::default()))
+        type WithMembers = (Catalog, FeatureLevel, MemberStates);
+        type WithConflicts = (WithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
+        type LatestBody = (WithConflicts, LeaseGrace, ZoneStates);
+        let (header, body): (_, LatestBody) = match record.first() {
+            Some(&FORMAT_WITH_MEMBERS) => {
+                let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
+                    .map_err(corruption_at(store_key))?;
+                let with_conflicts = (members, BTreeMap::new());
+                (
+                    header,
+                    (with_conflicts, LeaseGrace::default(), ZoneStates::default()),
+                )
             }
-            Some(&FORMAT_OF_COUNTS) => {
-                let (header, counts) =
-                    record::decode(record, FORMAT_OF_COUNTS).map_err(at(stored))?;
-                (header, (counts, Leases::default(), Zones::default()))
+            Some(&FORMAT_WITH_CONFLICTS) => {
+                let (header, with_conflicts) = record::decode(record, FORMAT_WITH_CONFLICTS)
+                    .map_err(corruption_at(store_key))?;
+                (
+                    header,
+                    (with_conflicts, LeaseGrace::default(), ZoneStates::default()),
+                )
             }
-            Some(_) | None => record::decode(record, FORMAT).map_err(at(stored))?,
+            Some(_) | None => record::decode(record, FORMAT).map_err(corruption_at(store_key))?,
         };
-        let (((catalog, level, members), conflicts), leases, zone_states) = newest;
+        let (((catalog, level, members), conflicts), leases, zone_states) = body;
         let catalog = Catalog {
-            level: level.check_known()?,
+            level: level.check_supported()?,
             members,
-            conflicts,
-            leases,
+            conflict_policies: conflicts,
+            lease_grace: leases,
             zone_states,
             ..catalog
         };

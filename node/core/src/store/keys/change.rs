@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_causal::Dot;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Place, at, corrupt, prefix, rest};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at, corruption_error, key_suffix};
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
@@ -25,25 +25,25 @@ pub struct LocalChange {
 
 impl ChangeKey {
     /// Returns the storage key of the change with sequence number `change`.
-    pub fn encode(place: Place, change: u64) -> Vec<u8> {
-        let mut key = prefix(Kind::Change, place, 8);
+    pub fn encode(shard_prefix: ShardPrefix, change: u64) -> Vec<u8> {
+        let mut key = begin_key(RecordKind::Change, shard_prefix, 8);
         key.extend_from_slice(&change.to_be_bytes());
         key
     }
 
     /// Extracts the sequence number from a storage key.
-    pub fn number(stored: &[u8]) -> Result<u64, Error> {
-        rest(stored)?
+    pub fn number(store_key: &[u8]) -> Result<u64, Error> {
+        key_suffix(store_key)?
             .try_into()
             .map(u64::from_be_bytes)
-            .map_err(|_length| corrupt(stored, "the record's storage key has the wrong length: it must end in an 8-byte change \
+            .map_err(|_length| corruption_error(store_key, "the record's storage key has the wrong length: it must end in an 8-byte change \
              number"))
     }
 
     /// Returns the key range of the changes from `first` to `last`, inclusive.
-    pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
-        let to = super::successor(&Self::encode(place, last));
-        (Self::encode(place, first), to)
+    pub fn range(shard_prefix: ShardPrefix, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
+        let to = super::successor(&Self::encode(shard_prefix, last));
+        (Self::encode(shard_prefix, first), to)
     }
 
     /// Encodes the record of a local change.
@@ -52,7 +52,7 @@ impl ChangeKey {
     }
 
     /// Decodes the record of a local change.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, LocalChange), Error> {
-        record::decode(record, FORMAT).map_err(at(stored))
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, LocalChange), Error> {
+        record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

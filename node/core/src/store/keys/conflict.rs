@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_causal::Dot;
 use meridian_storage::prefix_end;
 
-use super::{Kind, Place, at, key, prefix, rest};
+use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
@@ -18,7 +18,7 @@ const FORMAT_EMPTY: u8 = 1;
 
 /// The LWW losers of a key in ascending order, each with the time at which it lost, in milliseconds
 /// since 1970.
-pub type Losers = Vec<(Dot, u64)>;
+pub type LwwLosers = Vec<(Dot, u64)>;
 
 /// Maps `[Conflict][keyspace][shard][key]` to [`LwwLosers`]. The record exists while the key is in
 /// conflict.
@@ -26,27 +26,27 @@ pub struct ConflictKey;
 
 impl ConflictKey {
     /// Returns the storage key of the index entry for `user_key`.
-    pub fn encode(place: Place, user_key: &[u8]) -> Vec<u8> {
-        key(Kind::Conflict, place, user_key)
+    pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
+        build_key(RecordKind::Conflict, shard_prefix, user_key)
     }
 
     /// Extracts the user key from a storage key.
-    pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
-        rest(stored)
+    pub fn user_key(store_key: &[u8]) -> Result<&[u8], Error> {
+        key_suffix(store_key)
     }
 
     /// Returns the storage key range for the user keys in `[from, to)`. Without `to`, the range
     /// extends to the end of the shard.
-    pub fn range(place: Place, from: &[u8], to: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
+    pub fn range(shard_prefix: ShardPrefix, from: &[u8], to: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
         let end = match to {
-            Some(to) => key(Kind::Conflict, place, to),
-            None => prefix_end(&prefix(Kind::Conflict, place, 0)),
+            Some(to) => build_key(RecordKind::Conflict, shard_prefix, to),
+            None => prefix_end(&begin_key(RecordKind::Conflict, shard_prefix, 0)),
         };
-        (key(Kind::Conflict, place, from), end)
+        (build_key(RecordKind::Conflict, shard_prefix, from), end)
     }
 
     /// Encodes the index entry of a key with the given LWW losers.
-    pub fn encode_record(header: Header, losers: &Losers) -> Bytes {
+    pub fn encode_record(header: Header, losers: &LwwLosers) -> Bytes {
         if losers.is_empty() {
             return Bytes::from(record::begin(FORMAT_EMPTY, header, 0));
         }
@@ -54,12 +54,12 @@ impl ConflictKey {
     }
 
     /// Decodes an index entry and returns its LWW losers.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Losers, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<LwwLosers, Error> {
         if record.first() == Some(&FORMAT_EMPTY) {
-            record::open(record, FORMAT_EMPTY).map_err(at(stored))?;
-            return Ok(Losers::new());
+            record::parse_frame(record, FORMAT_EMPTY).map_err(corruption_at(store_key))?;
+            return Ok(LwwLosers::new());
         }
-        let (_, losers) = record::decode(record, FORMAT).map_err(at(stored))?;
+        let (_, losers) = record::decode(record, FORMAT).map_err(corruption_at(store_key))?;
         Ok(losers)
     }
 }

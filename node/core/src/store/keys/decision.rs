@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 
-use super::tombstone::read_sixteen;
-use super::{Kind, Place, at, key, range};
+use super::tombstone::id_suffix;
+use super::{RecordKind, ShardPrefix, build_key, corruption_at, kind_range};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
-use crate::store::promises::Decided;
+use crate::store::promises::CommitDecision;
 use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
@@ -19,27 +19,30 @@ pub struct DecisionKey;
 
 impl DecisionKey {
     /// Returns the storage key of the decision for transaction `id`.
-    pub fn encode(place: Place, id: TransactionId) -> Vec<u8> {
-        key(Kind::Decision, place, &id.0.to_be_bytes())
+    pub fn encode(shard_prefix: ShardPrefix, id: TransactionId) -> Vec<u8> {
+        build_key(RecordKind::Decision, shard_prefix, &id.0.to_be_bytes())
     }
 
     /// Returns the key range of all decisions of a shard.
-    pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
-        range(Kind::Decision, place)
+    pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+        kind_range(RecordKind::Decision, shard_prefix)
     }
 
     /// Extracts the transaction id from a storage key.
-    pub fn id(stored: &[u8]) -> Result<TransactionId, Error> {
-        read_sixteen(stored).map(|id| TransactionId(u128::from_be_bytes(id)))
+    pub fn id(store_key: &[u8]) -> Result<TransactionId, Error> {
+        id_suffix(store_key).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
     /// Encodes the record of a decision.
-    pub fn encode_record(header: Header, decided: &Decided) -> Bytes {
-        record::encode(FORMAT, header, decided, 64)
+    pub fn encode_record(header: Header, decision: &CommitDecision) -> Bytes {
+        record::encode(FORMAT, header, decision, 64)
     }
 
     /// Decodes the record of a decision.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Decided), Error> {
-        record::decode(record, FORMAT).map_err(at(stored))
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(Header, CommitDecision), Error> {
+        record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

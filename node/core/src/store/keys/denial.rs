@@ -3,31 +3,31 @@
 
 use bytes::Bytes;
 
-use super::{Kind, Place, at, prefix};
-use crate::api::clearance::Denial;
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
+use crate::api::clearance::StoreRejection;
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
 /// Maps `[StoreRejection][0][0]` to a [`StoreRejection`].
-pub struct DenialKey;
+pub struct StoreRejectionKey;
 
-impl DenialKey {
+impl StoreRejectionKey {
     /// Returns the storage key of the rejection.
     pub fn encode() -> Vec<u8> {
-        prefix(Kind::Denial, Place::NODE, 0)
+        begin_key(RecordKind::StoreRejection, ShardPrefix::NODE, 0)
     }
 
     /// Encodes the record of a rejection.
-    pub fn encode_record(denial: Denial) -> Bytes {
-        record::encode(FORMAT, Header::default(), &denial, 1)
+    pub fn encode_record(rejection: StoreRejection) -> Bytes {
+        record::encode(FORMAT, Header::default(), &rejection, 1)
     }
 
     /// Decodes the record of a rejection.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Denial, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<StoreRejection, Error> {
         record::decode(record, FORMAT)
-            .map(|(_, denial)| denial)
-            .map_err(at(stored))
+            .map(|(_, rejection)| rejection)
+            .map_err(corruption_at(store_key))
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Place, at, prefix};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::api::handover::{HandoverPosition, LeasePosition};
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -19,8 +19,8 @@ pub struct HandoverKey;
 
 impl HandoverKey {
     /// Returns the storage key of a shard's handover progress.
-    pub fn encode(place: Place) -> Vec<u8> {
-        prefix(Kind::Handover, place, 0)
+    pub fn encode(shard_prefix: ShardPrefix) -> Vec<u8> {
+        begin_key(RecordKind::Handover, shard_prefix, 0)
     }
 
     /// Encodes the record of the handover progress.
@@ -29,12 +29,12 @@ impl HandoverKey {
     }
 
     /// Reads the progress of a shard. A shard without the record has adopted nothing.
-    pub fn load(read: &dyn Read, place: Place) -> Result<HandoverProgress, Error> {
-        let stored = Self::encode(place);
-        let Some(record) = read.get(&stored)? else {
+    pub fn load(read: &dyn Read, shard_prefix: ShardPrefix) -> Result<HandoverProgress, Error> {
+        let store_key = Self::encode(shard_prefix);
+        let Some(record) = read.get(&store_key)? else {
             return Ok(HandoverProgress::default());
         };
-        let (_, progress) = record::decode(&record, FORMAT).map_err(at(&stored))?;
+        let (_, progress) = record::decode(&record, FORMAT).map_err(corruption_at(&store_key))?;
         Ok(progress)
     }
 }

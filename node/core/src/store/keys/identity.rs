@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Place, at, prefix};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::error::Error;
-use crate::ids::{Generation, NodeId};
+use crate::ids::{NodeId, StoreGeneration};
 use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
@@ -24,13 +24,13 @@ pub struct NodeIdentity {
     /// The random id of this store.
     pub store: u128,
     /// The node's store generation, or `None` until the node has been admitted to the cluster.
-    pub admitted: Option<Generation>,
+    pub admitted: Option<StoreGeneration>,
 }
 
 impl NodeIdentityKey {
     /// Returns the storage key of the node identity.
     pub fn encode() -> Vec<u8> {
-        prefix(Kind::NodeIdentity, Place::NODE, 0)
+        begin_key(RecordKind::NodeIdentity, ShardPrefix::NODE, 0)
     }
 
     /// Encodes the record of the node identity.
@@ -39,9 +39,9 @@ impl NodeIdentityKey {
     }
 
     /// Decodes the record of the node identity.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<NodeIdentity, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<NodeIdentity, Error> {
         record::decode(record, FORMAT)
             .map(|(_, identity)| identity)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }

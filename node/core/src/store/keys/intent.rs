@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::tombstone::read_sixteen;
-use super::{Kind, Place, at, key, range};
+use super::tombstone::id_suffix;
+use super::{RecordKind, ShardPrefix, build_key, corruption_at, kind_range};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
 use crate::store::promises::Intent;
@@ -17,18 +17,18 @@ pub struct IntentKey;
 
 impl IntentKey {
     /// Returns the storage key of the intent of transaction `id`.
-    pub fn encode(place: Place, id: TransactionId) -> Vec<u8> {
-        key(Kind::Intent, place, &id.0.to_be_bytes())
+    pub fn encode(shard_prefix: ShardPrefix, id: TransactionId) -> Vec<u8> {
+        build_key(RecordKind::Intent, shard_prefix, &id.0.to_be_bytes())
     }
 
     /// Returns the key range of all intents of a shard.
-    pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
-        range(Kind::Intent, place)
+    pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+        kind_range(RecordKind::Intent, shard_prefix)
     }
 
     /// Extracts the transaction id from a storage key.
-    pub fn id(stored: &[u8]) -> Result<TransactionId, Error> {
-        read_sixteen(stored).map(|id| TransactionId(u128::from_be_bytes(id)))
+    pub fn id(store_key: &[u8]) -> Result<TransactionId, Error> {
+        id_suffix(store_key).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
     /// Encodes the record of an intent.
@@ -37,7 +37,7 @@ impl IntentKey {
     }
 
     /// Decodes the record of an intent.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Intent), Error> {
-        record::decode(record, FORMAT).map_err(at(stored))
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, Intent), Error> {
+        record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

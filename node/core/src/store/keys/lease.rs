@@ -5,7 +5,10 @@ use bytes::Bytes;
 use meridian_causal::OpId;
 use meridian_storage::prefix_end;
 
-use super::{Kind, Place, at, corrupt, key, prefix, range, rest};
+use super::{
+    RecordKind, ShardPrefix, begin_key, build_key, corruption_at, corruption_error, key_suffix,
+    kind_range,
+};
 use crate::api::lease::{LeaseRecord, LeaseRef};
 use crate::error::Error;
 use crate::store::record::{self, Header};
@@ -17,18 +20,18 @@ pub struct LeaseKey;
 
 impl LeaseKey {
     /// Returns the storage key of the lease `name`.
-    pub fn encode(place: Place, name: &[u8]) -> Vec<u8> {
-        key(Kind::Lease, place, name)
+    pub fn encode(shard_prefix: ShardPrefix, name: &[u8]) -> Vec<u8> {
+        build_key(RecordKind::Lease, shard_prefix, name)
     }
 
     /// Extracts the lease name from a storage key.
-    pub fn name(stored: &[u8]) -> Result<&[u8], Error> {
-        rest(stored)
+    pub fn name(store_key: &[u8]) -> Result<&[u8], Error> {
+        key_suffix(store_key)
     }
 
     /// Returns the key range of all leases of a shard.
-    pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
-        range(Kind::Lease, place)
+    pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+        kind_range(RecordKind::Lease, shard_prefix)
     }
 
     /// Encodes the record of a lease.
@@ -37,8 +40,8 @@ impl LeaseKey {
     }
 
     /// Decodes the record of a lease.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, LeaseRecord), Error> {
-        record::decode(record, FORMAT).map_err(at(stored))
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, LeaseRecord), Error> {
+        record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }
 
@@ -49,33 +52,33 @@ pub struct LeasedKey;
 
 impl LeasedKey {
     /// Returns the storage key that attaches `user_key` to `lease`.
-    pub fn encode(place: Place, lease: &LeaseRef, user_key: &[u8]) -> Vec<u8> {
-        let mut stored = Self::of_lease(place, lease);
-        stored.extend_from_slice(user_key);
-        stored
+    pub fn encode(shard_prefix: ShardPrefix, lease: &LeaseRef, user_key: &[u8]) -> Vec<u8> {
+        let mut store_key = Self::lease_prefix(shard_prefix, lease);
+        store_key.extend_from_slice(user_key);
+        store_key
     }
 
     /// Returns the key range of all keys of a shard that are attached to any lease.
-    pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
-        range(Kind::LeasedKey, place)
+    pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+        kind_range(RecordKind::LeasedKey, shard_prefix)
     }
 
     /// Returns the key range of all keys of a shard that are attached to `lease`.
-    pub fn range(place: Place, lease: &LeaseRef) -> (Vec<u8>, Vec<u8>) {
-        let from = Self::of_lease(place, lease);
+    pub fn range(shard_prefix: ShardPrefix, lease: &LeaseRef) -> (Vec<u8>, Vec<u8>) {
+        let from = Self::lease_prefix(shard_prefix, lease);
         let to = prefix_end(&from);
         (from, to)
     }
 
     /// Extracts the lease and the user key from a storage key.
-    pub fn parts(stored: &[u8]) -> Result<(LeaseRef, &[u8]), Error> {
-        let parts = rest(stored)?
+    pub fn decode(store_key: &[u8]) -> Result<(LeaseRef, &[u8]), Error> {
+        let parts = key_suffix(store_key)?
             .split_first_chunk()
             .map(|(length, rest)| (usize::from(u16::from_be_bytes(*length)), rest))
             .and_then(|(length, rest)| rest.split_at_checked(length))
             .and_then(|(name, rest)| Some((name, rest.split_first_chunk()?)));
         let (name, (token, user_key)) =
-            parts.ok_or_else(|| corrupt(stored, "the key is truncated"))?;
+            parts.ok_or_else(|| corruption_error(store_key, "the key is truncated"))?;
         let lease = LeaseRef {
             name: Bytes::copy_from_slice(name),
             token: u64::from_be_bytes(*token),
@@ -90,19 +93,23 @@ impl LeasedKey {
 
     /// Decodes the record of an attachment, and returns the op id of the write that attached the
     /// key.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<OpId, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OpId, Error> {
         record::decode(record, FORMAT)
             .map(|(_, op_id)| op_id)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 
-    fn of_lease(place: Place, lease: &LeaseRef) -> Vec<u8> {
+    fn lease_prefix(shard_prefix: ShardPrefix, lease: &LeaseRef) -> Vec<u8> {
         let name = lease.name.as_ref();
-        let mut stored = prefix(Kind::LeasedKey, place, name.len().saturating_add(64));
+        let mut store_key = begin_key(
+            RecordKind::LeasedKey,
+            shard_prefix,
+            name.len().saturating_add(64),
+        );
         let length = u16::try_from(name.len()).unwrap_or(u16::MAX);
-        stored.extend_from_slice(&length.to_be_bytes());
-        stored.extend_from_slice(name);
-        stored.extend_from_slice(&lease.token.to_be_bytes());
-        stored
+        store_key.extend_from_slice(&length.to_be_bytes());
+        store_key.extend_from_slice(name);
+        store_key.extend_from_slice(&lease.token.to_be_bytes());
+        store_key
     }
 }

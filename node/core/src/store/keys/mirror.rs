@@ -10,7 +10,10 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::prefix_end;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, PREFIX_BYTES, Place, at, corrupt, key, prefix, range, rest, successor};
+use super::{
+    PREFIX_BYTES, RecordKind, ShardPrefix, begin_key, build_key, corruption_at, corruption_error,
+    key_suffix, kind_range, successor,
+};
 use crate::api::mirror::MirrorPointer;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
@@ -20,13 +23,13 @@ const FORMAT: u8 = 1;
 
 /// The format of a mirrored shard's progress record. In format 2, each generation includes the
 /// version vector of its cut.
-const PART_FORMAT: u8 = 2;
+const SHARD_FORMAT: u8 = 2;
 
 /// The byte that follows `00` to encode a zero byte of the user key.
-const ZERO: u8 = 0xff;
+const ESCAPED_ZERO: u8 = 0xff;
 
 /// The byte that follows `00` to terminate the user key.
-const END: u8 = 0x01;
+const KEY_TERMINATOR: u8 = 0x01;
 
 /// Maps `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE,
 /// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). The newest generation
@@ -35,52 +38,58 @@ pub struct MirrorVersionKey;
 
 impl MirrorVersionKey {
     /// Returns the storage key of `user_key` in `generation`.
-    pub fn encode(place: Place, user_key: &[u8], generation: u64) -> Vec<u8> {
-        let mut stored = Self::start(place, user_key);
-        stored.extend_from_slice(&(!generation).to_be_bytes());
-        stored
+    pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8], generation: u64) -> Vec<u8> {
+        let mut store_key = Self::key_prefix(shard_prefix, user_key);
+        store_key.extend_from_slice(&(!generation).to_be_bytes());
+        store_key
     }
 
     /// Returns the prefix of all generations of `user_key`. A scan from it visits that key and all
     /// greater ones.
-    pub fn start(place: Place, user_key: &[u8]) -> Vec<u8> {
-        let mut stored = prefix(Kind::MirrorVersion, place, user_key.len() + 10);
+    pub fn key_prefix(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
+        let mut store_key = begin_key(RecordKind::MirrorVersion, shard_prefix, user_key.len() + 10);
         for byte in user_key {
-            stored.push(*byte);
+            store_key.push(*byte);
             if *byte == 0 {
-                stored.push(ZERO);
+                store_key.push(ESCAPED_ZERO);
             }
         }
-        stored.extend_from_slice(&[0, END]);
-        stored
+        store_key.extend_from_slice(&[0, KEY_TERMINATOR]);
+        store_key
     }
 
     /// Returns the key range of `user_key` in the generations up to `through`, newest first.
-    pub fn versions(place: Place, user_key: &[u8], through: u64) -> (Vec<u8>, Vec<u8>) {
-        let end = prefix_end(&Self::start(place, user_key));
-        (Self::encode(place, user_key, through), end)
+    pub fn versions_range(
+        shard_prefix: ShardPrefix,
+        user_key: &[u8],
+        through: u64,
+    ) -> (Vec<u8>, Vec<u8>) {
+        let end = prefix_end(&Self::key_prefix(shard_prefix, user_key));
+        (Self::encode(shard_prefix, user_key, through), end)
     }
 
     /// Returns the key range of all mirrored versions of a shard.
-    pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
-        range(Kind::MirrorVersion, place)
+    pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+        kind_range(RecordKind::MirrorVersion, shard_prefix)
     }
 
     /// Extracts the user key and the generation from a storage key.
-    pub fn decode(stored: &[u8]) -> Result<(Vec<u8>, u64), Error> {
+    pub fn decode(store_key: &[u8]) -> Result<(Vec<u8>, u64), Error> {
         let damaged = || {
-            corrupt(
-                stored,
+            corruption_error(
+                store_key,
                 "the storage key of a mirrored record is too short to end in the 8-byte number of its snapshot",
             )
         };
-        let (escaped, generation) = rest(stored)?.split_last_chunk::<8>().ok_or_else(damaged)?;
+        let (escaped, generation) = key_suffix(store_key)?
+            .split_last_chunk::<8>()
+            .ok_or_else(damaged)?;
         let mut user_key = Vec::with_capacity(escaped.len());
         let mut bytes = escaped.iter();
         while let Some(byte) = bytes.next() {
             match (byte, (*byte == 0).then(|| bytes.next()).flatten()) {
-                (0, Some(&ZERO)) => user_key.push(0),
-                (0, Some(&END)) if bytes.len() == 0 => {
+                (0, Some(&ESCAPED_ZERO)) => user_key.push(0),
+                (0, Some(&KEY_TERMINATOR)) if bytes.len() == 0 => {
                     return Ok((user_key, !u64::from_be_bytes(*generation)));
                 }
                 (0, _) => return Err(damaged()),
@@ -97,28 +106,28 @@ pub struct MirrorChangeKey;
 
 impl MirrorChangeKey {
     /// Returns the storage key that marks `user_key` as changed in `generation`.
-    pub fn encode(place: Place, generation: u64, user_key: &[u8]) -> Vec<u8> {
-        let mut stored = prefix(Kind::MirrorChange, place, 8 + user_key.len());
-        stored.extend_from_slice(&generation.to_be_bytes());
-        stored.extend_from_slice(user_key);
-        stored
+    pub fn encode(shard_prefix: ShardPrefix, generation: u64, user_key: &[u8]) -> Vec<u8> {
+        let mut store_key = begin_key(RecordKind::MirrorChange, shard_prefix, 8 + user_key.len());
+        store_key.extend_from_slice(&generation.to_be_bytes());
+        store_key.extend_from_slice(user_key);
+        store_key
     }
 
     /// Returns the key range of the generations from `first` to `last`, inclusive.
-    pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
-        let from = Self::encode(place, first, &[]);
+    pub fn range(shard_prefix: ShardPrefix, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
+        let from = Self::encode(shard_prefix, first, &[]);
         let to = match last.checked_add(1) {
-            Some(next) => Self::encode(place, next, &[]),
-            None => range(Kind::MirrorChange, place).1,
+            Some(next) => Self::encode(shard_prefix, next, &[]),
+            None => kind_range(RecordKind::MirrorChange, shard_prefix).1,
         };
         (from, to)
     }
 
     /// Extracts the generation and the user key from a storage key.
-    pub fn decode(stored: &[u8]) -> Result<(u64, &[u8]), Error> {
-        let (generation, user_key) = rest(stored)?.split_first_chunk::<8>().ok_or_else(|| {
-            corrupt(
-                stored,
+    pub fn decode(store_key: &[u8]) -> Result<(u64, &[u8]), Error> {
+        let (generation, user_key) = key_suffix(store_key)?.split_first_chunk::<8>().ok_or_else(|| {
+            corruption_error(
+                store_key,
                 "the storage key of a mirrored record is too short to start with the 8-byte number of its snapshot",
             )
         })?;
@@ -132,7 +141,7 @@ impl MirrorChangeKey {
 }
 
 /// Maps `[MirrorShard][keyspace][shard]` to a [`MirrorShardRecord`].
-pub struct MirrorPartKey;
+pub struct MirrorShardKey;
 
 /// The stored progress of this node in mirroring one shard.
 ///
@@ -140,19 +149,19 @@ pub struct MirrorPartKey;
 /// * `complete` is sorted by generation and has no duplicates.
 /// * `partial` has a greater generation than every element of `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorPart {
+pub struct MirrorShardRecord {
     /// The generations that have been received completely.
-    pub have: Vec<HeldGeneration>,
+    pub complete: Vec<CompleteGeneration>,
     /// The generation that is being received, if any.
     pub partial: Option<PartialGeneration>,
     /// The generation up to which garbage collection is done: keys changed in these generations
     /// have no older versions left.
-    pub swept: u64,
+    pub swept_through: u64,
 }
 
 /// A generation of a shard that has been received completely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldGeneration {
+pub struct CompleteGeneration {
     /// The generation number.
     pub generation: u64,
     /// The id of the view from which the cut was read.
@@ -186,32 +195,32 @@ pub struct PartialGeneration {
     pub keys: u64,
 }
 
-impl MirrorPartKey {
+impl MirrorShardKey {
     /// Returns the storage key of a mirrored shard's progress.
-    pub fn encode(place: Place) -> Vec<u8> {
-        key(Kind::MirrorPart, place, &[])
+    pub fn encode(shard_prefix: ShardPrefix) -> Vec<u8> {
+        build_key(RecordKind::MirrorShard, shard_prefix, &[])
     }
 
     /// Extracts the keyspace and shard from a storage key.
-    pub fn place(stored: &[u8]) -> Result<Place, Error> {
-        place_of(stored)
+    pub fn shard_prefix(store_key: &[u8]) -> Result<ShardPrefix, Error> {
+        decode_shard_prefix(store_key)
     }
 
     /// Returns the key range of the progress records of all keyspaces.
-    pub fn everywhere() -> (Vec<u8>, Vec<u8>) {
-        everywhere(Kind::MirrorPart)
+    pub fn all() -> (Vec<u8>, Vec<u8>) {
+        everywhere(RecordKind::MirrorShard)
     }
 
     /// Encodes the progress record of a mirrored shard.
-    pub fn encode_record(part: &MirrorPart) -> Bytes {
-        record::encode(PART_FORMAT, Header::default(), part, 128)
+    pub fn encode_record(progress: &MirrorShardRecord) -> Bytes {
+        record::encode(SHARD_FORMAT, Header::default(), progress, 128)
     }
 
     /// Decodes the progress record of a mirrored shard.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<MirrorPart, Error> {
-        record::decode(record, PART_FORMAT)
-            .map(|(_, part)| part)
-            .map_err(at(stored))
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<MirrorShardRecord, Error> {
+        record::decode(record, SHARD_FORMAT)
+            .map(|(_, progress)| progress)
+            .map_err(corruption_at(store_key))
     }
 }
 
@@ -221,17 +230,17 @@ pub struct MirrorPointerKey;
 impl MirrorPointerKey {
     /// Returns the storage key of a keyspace's mirror pointer.
     pub fn encode(keyspace: KeyspaceId) -> Vec<u8> {
-        key(Kind::MirrorPointer, first_shard(keyspace), &[])
+        build_key(RecordKind::MirrorPointer, first_shard(keyspace), &[])
     }
 
     /// Extracts the keyspace from a storage key.
-    pub fn keyspace(stored: &[u8]) -> Result<KeyspaceId, Error> {
-        place_of(stored).map(|place| place.keyspace)
+    pub fn keyspace(store_key: &[u8]) -> Result<KeyspaceId, Error> {
+        decode_shard_prefix(store_key).map(|shard_prefix| shard_prefix.keyspace)
     }
 
     /// Returns the key range of the mirror pointers of all keyspaces.
-    pub fn everywhere() -> (Vec<u8>, Vec<u8>) {
-        everywhere(Kind::MirrorPointer)
+    pub fn all() -> (Vec<u8>, Vec<u8>) {
+        everywhere(RecordKind::MirrorPointer)
     }
 
     /// Encodes the record of a mirror pointer.
@@ -240,54 +249,54 @@ impl MirrorPointerKey {
     }
 
     /// Decodes the record of a mirror pointer.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<MirrorPointer, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<MirrorPointer, Error> {
         record::decode(record, FORMAT)
             .map(|(_, pointer)| pointer)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }
 
-const fn first_shard(keyspace: KeyspaceId) -> Place {
-    Place {
+const fn first_shard(keyspace: KeyspaceId) -> ShardPrefix {
+    ShardPrefix {
         keyspace,
         shard: crate::ids::ShardId(0),
     }
 }
 
-fn everywhere(kind: Kind) -> (Vec<u8>, Vec<u8>) {
+fn everywhere(kind: RecordKind) -> (Vec<u8>, Vec<u8>) {
     let from = vec![kind.number()];
     let to = prefix_end(&from);
     (from, to)
 }
 
 /// Extracts the keyspace and shard from a storage key of any kind.
-pub(crate) fn place_of(stored: &[u8]) -> Result<Place, Error> {
-    match stored.first_chunk::<PREFIX_BYTES>() {
-        Some(&[_, k0, k1, k2, k3, s0, s1]) => Ok(Place {
+pub(crate) fn decode_shard_prefix(store_key: &[u8]) -> Result<ShardPrefix, Error> {
+    match store_key.first_chunk::<PREFIX_BYTES>() {
+        Some(&[_, k0, k1, k2, k3, s0, s1]) => Ok(ShardPrefix {
             keyspace: KeyspaceId(u32::from_be_bytes([k0, k1, k2, k3])),
             shard: crate::ids::ShardId(u16::from_be_bytes([s0, s1])),
         }),
-        None => Err(corrupt(stored, "the key is truncated")),
+        None => Err(corruption_error(store_key, "the key is truncated")),
     }
 }
 
 /// Returns the key ranges of all records that a mirror stores for one shard, excluding the mirror
 /// pointer.
-pub fn mirror_part_ranges(place: Place) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let part = MirrorPartKey::encode(place);
+pub fn mirror_shard_ranges(shard_prefix: ShardPrefix) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let progress = MirrorShardKey::encode(shard_prefix);
     vec![
-        MirrorVersionKey::all(place),
-        range(Kind::MirrorChange, place),
-        (part.clone(), successor(&part)),
+        MirrorVersionKey::all(shard_prefix),
+        kind_range(RecordKind::MirrorChange, shard_prefix),
+        (progress.clone(), successor(&progress)),
     ]
 }
 
 /// Returns the key ranges of all records that a mirror stores for one shard. For shard 0, they
 /// include the keyspace's mirror pointer.
-pub fn mirror_ranges(place: Place) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut ranges = mirror_part_ranges(place);
-    if place.shard.0 == 0 {
-        let pointer = MirrorPointerKey::encode(place.keyspace);
+pub fn mirror_ranges(shard_prefix: ShardPrefix) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut ranges = mirror_shard_ranges(shard_prefix);
+    if shard_prefix.shard.0 == 0 {
+        let pointer = MirrorPointerKey::encode(shard_prefix.keyspace);
         let end = successor(&pointer);
         ranges.push((pointer, end));
     }
@@ -301,7 +310,7 @@ mod tests {
     use crate::ids::ShardId;
     use proptest::prelude::*;
 
-    const PLACE: Place = Place {
+    const PREFIX: ShardPrefix = ShardPrefix {
         keyspace: KeyspaceId(7),
         shard: ShardId(3),
     };
@@ -312,50 +321,50 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_version_reads_back(user_key in any_key(), generation: u64) {
-            let stored = MirrorVersionKey::encode(PLACE, &user_key, generation);
+        fn version_key_round_trips(user_key in any_key(), generation: u64) {
+            let stored = MirrorVersionKey::encode(PREFIX, &user_key, generation);
             prop_assert_eq!(MirrorVersionKey::decode(&stored), Ok((user_key, generation)));
         }
 
         #[test]
-        fn versions_sort_by_key_and_then_the_newest_first(a in any_key(), b in any_key(), m: u64, n: u64) {
-            let stored = MirrorVersionKey::encode(PLACE, &a, m).cmp(&MirrorVersionKey::encode(PLACE, &b, n));
+        fn versions_sort_by_key_then_newest_generation_first(a in any_key(), b in any_key(), m: u64, n: u64) {
+            let stored = MirrorVersionKey::encode(PREFIX, &a, m).cmp(&MirrorVersionKey::encode(PREFIX, &b, n));
             prop_assert_eq!(stored, (a, !m).cmp(&(b, !n)));
         }
 
         #[test]
-        fn versions_of_a_key_are_those_up_to_the_generation(a in any_key(), b in any_key(), m: u64, n: u64) {
-            let (from, to) = MirrorVersionKey::versions(PLACE, &a, m);
-            let stored = MirrorVersionKey::encode(PLACE, &b, n);
+        fn versions_range_covers_one_key_up_to_the_generation(a in any_key(), b in any_key(), m: u64, n: u64) {
+            let (from, to) = MirrorVersionKey::versions_range(PREFIX, &a, m);
+            let stored = MirrorVersionKey::encode(PREFIX, &b, n);
             prop_assert_eq!(from <= stored && stored < to, a == b && n <= m);
         }
 
         #[test]
-        fn a_change_reads_back_and_lies_in_its_generations(key in any_key(), n: u64, first: u64, last: u64) {
-            let stored = MirrorChangeKey::encode(PLACE, n, &key);
+        fn change_key_round_trips_and_is_in_its_generation_range(key in any_key(), n: u64, first: u64, last: u64) {
+            let stored = MirrorChangeKey::encode(PREFIX, n, &key);
             prop_assert_eq!(MirrorChangeKey::decode(&stored), Ok((n, key.as_slice())));
-            let (from, to) = MirrorChangeKey::range(PLACE, first, last);
+            let (from, to) = MirrorChangeKey::range(PREFIX, first, last);
             prop_assert_eq!(from <= stored && stored < to, first <= n && n <= last);
         }
 
         #[test]
-        fn foreign_bytes_never_panic(stored: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(stored: Vec<u8>) {
             let _version = MirrorVersionKey::decode(&stored).is_ok();
             let _change = MirrorChangeKey::decode(&stored).is_ok();
-            let _place = place_of(&stored).is_ok();
+            let _place = decode_shard_prefix(&stored).is_ok();
         }
     }
 
     #[test]
-    fn a_version_without_its_end_is_refused() {
-        let stored = MirrorVersionKey::encode(PLACE, b"k", 4);
-        assert!(MirrorVersionKey::decode(&stored[..stored.len() - 9]).is_err());
+    fn version_key_without_terminator_is_rejected() {
+        let store_key = MirrorVersionKey::encode(PREFIX, b"k", 4);
+        assert!(MirrorVersionKey::decode(&store_key[..store_key.len() - 9]).is_err());
     }
 
     #[test]
-    fn state_of_a_mirror_reads_back() {
-        let part = MirrorPart {
-            have: vec![HeldGeneration {
+    fn mirror_progress_and_pointer_round_trip() {
+        let progress = MirrorShardRecord {
+            complete: vec![CompleteGeneration {
                 generation: 3,
                 view: 9,
                 cut_ms: 4,
@@ -372,13 +381,16 @@ mod tests {
                 bytes: 1,
                 keys: 2,
             }),
-            swept: 2,
+            swept_through: 2,
         };
-        let stored = MirrorPartKey::encode(PLACE);
-        let record = MirrorPartKey::encode_record(&part);
-        assert_eq!(MirrorPartKey::decode_record(&stored, &record), Ok(part));
-        assert!(MirrorPartKey::decode_record(&stored, &record[..4]).is_err());
-        assert_eq!(MirrorPartKey::place(&stored), Ok(PLACE));
+        let store_key = MirrorShardKey::encode(PREFIX);
+        let record = MirrorShardKey::encode_record(&progress);
+        assert_eq!(
+            MirrorShardKey::decode_record(&store_key, &record),
+            Ok(progress)
+        );
+        assert!(MirrorShardKey::decode_record(&store_key, &record[..4]).is_err());
+        assert_eq!(MirrorShardKey::shard_prefix(&store_key), Ok(PREFIX));
 
         let pointer = MirrorPointer {
             generation: 4,
@@ -386,34 +398,34 @@ mod tests {
             bytes: 1,
             keys: 2,
         };
-        let stored = MirrorPointerKey::encode(PLACE.keyspace);
+        let store_key = MirrorPointerKey::encode(PREFIX.keyspace);
         let record = MirrorPointerKey::encode_record(&pointer);
         assert_eq!(
-            MirrorPointerKey::decode_record(&stored, &record),
+            MirrorPointerKey::decode_record(&store_key, &record),
             Ok(pointer)
         );
-        assert_eq!(MirrorPointerKey::keyspace(&stored), Ok(PLACE.keyspace));
+        assert_eq!(MirrorPointerKey::keyspace(&store_key), Ok(PREFIX.keyspace));
     }
 
     #[test]
-    fn everything_of_a_shard_lies_in_its_ranges_and_nothing_of_another() {
-        let kept = |place: Place| {
+    fn mirror_ranges_cover_exactly_one_shard() {
+        let keys_of = |shard_prefix: ShardPrefix| {
             [
-                MirrorVersionKey::encode(place, b"k", 4),
-                MirrorChangeKey::encode(place, 4, b"k"),
-                MirrorPartKey::encode(place),
+                MirrorVersionKey::encode(shard_prefix, b"k", 4),
+                MirrorChangeKey::encode(shard_prefix, 4, b"k"),
+                MirrorShardKey::encode(shard_prefix),
             ]
         };
-        let within = |stored: &Vec<u8>| {
-            mirror_ranges(PLACE)
+        let within = |store_key: &Vec<u8>| {
+            mirror_ranges(PREFIX)
                 .iter()
-                .any(|(from, to)| from <= stored && stored < to)
+                .any(|(from, to)| from <= store_key && store_key < to)
         };
-        assert!(kept(PLACE).iter().all(within));
-        let other = Place {
+        assert!(keys_of(PREFIX).iter().all(within));
+        let other = ShardPrefix {
             shard: ShardId(4),
-            ..PLACE
+            ..PREFIX
         };
-        assert!(!kept(other).iter().any(within));
+        assert!(!keys_of(other).iter().any(within));
     }
 }

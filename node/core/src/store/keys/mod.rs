@@ -39,29 +39,29 @@ pub mod raft_log;
 
 pub use catalog::CatalogKey;
 pub use change::{ChangeKey, LocalChange};
-pub use conflict::{ConflictKey, Losers};
+pub use conflict::{ConflictKey, LwwLosers};
 pub use decision::DecisionKey;
-pub use denial::DenialKey;
+pub use denial::StoreRejectionKey;
 pub use expiry::ExpiryKey;
-pub use gone::GoneKey;
+pub use gone::DeletionLogKey;
 pub use handover::{HandoverKey, HandoverProgress};
 pub use identity::{NodeIdentity, NodeIdentityKey};
 pub use intent::IntentKey;
 pub use lease::{LeaseKey, LeasedKey};
 pub use mirror::{
-    HeldGeneration, MirrorChangeKey, MirrorPart, MirrorPartKey, MirrorPointerKey, MirrorVersionKey,
-    PartialGeneration, mirror_part_ranges, mirror_ranges,
+    CompleteGeneration, MirrorChangeKey, MirrorPointerKey, MirrorShardKey, MirrorShardRecord,
+    MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
 };
 pub use op_id::OpIdRecord;
-pub use op_order::{OpOrder, OpOrderKey, OpOrderSummary, StoredOpOrder};
+pub use op_order::{OpOrder, OpOrderKey, OpOrderSummary, RawOpOrder};
 pub use outbox::{OutboxFrame, OutboxKey, OutboxRecord};
 pub use peer_stores::PeerStoreKey;
-pub use returned::ReturnedKey;
+pub use returned::RecoveredWriteKey;
 pub use shard_meta::ShardMetaKey;
 pub use store_offset::StoreOffsetKey;
 pub use tombstone::TombstoneKey;
 pub use users::UsersKey;
-pub use version::{Parts, VersionKey};
+pub use version::{SubkeySummary, VersionKey};
 
 use meridian_storage::prefix_end;
 
@@ -73,7 +73,7 @@ use crate::store::record::RecordError;
 /// and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Kind {
+pub enum RecordKind {
     /// The sibling set of a key. Suffix: the user key.
     Version = 0x01,
     /// Marks a key that is in conflict. Suffix: the user key.
@@ -94,13 +94,13 @@ pub enum Kind {
     /// The store id that another node has reported. Suffix: the node id.
     PeerStore = 0x09,
     /// The reason why this store may no longer be served from.
-    Denial = 0x0a,
+    StoreRejection = 0x0a,
     /// The users and roles, which the control group stores.
     Users = 0x0b,
     /// The offset that a rolled-back store adds to its write sequence number.
     StoreOffset = 0x0c,
     /// The writes to a key that were recovered from a deposed home zone. Suffix: the user key.
-    Returned = 0x10,
+    RecoveredWrite = 0x10,
     /// Reserved for an index of keys by the log index of their last change.
     ChangeIndex = 0x11,
     /// An active lease. Suffix: the lease name.
@@ -115,14 +115,14 @@ pub enum Kind {
     LeasedKey = 0x16,
     /// A key whose record was removed since the last backup. Suffix: the log index of the removal,
     /// then the user key.
-    Gone = 0x17,
+    DeletionLog = 0x17,
     /// The progress of the handover from the previous keyspace in an alter. No suffix.
     Handover = 0x18,
     /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the
     /// inverted generation.
     MirrorVersion = 0x20,
     /// The progress of a mirrored shard.
-    MirrorPart = 0x21,
+    MirrorShard = 0x21,
     /// The generation of a keyspace that a mirror serves.
     MirrorPointer = 0x22,
     /// An effect that is retained for other zones and for watches. Suffix: its dot.
@@ -137,7 +137,7 @@ pub enum Kind {
     MirrorChange = 0x90,
 }
 
-impl Kind {
+impl RecordKind {
     /// All kinds, in ascending order of their numbers.
     pub const ALL: [Self; 29] = [
         Self::Version,
@@ -149,20 +149,20 @@ impl Kind {
         Self::Catalog,
         Self::NodeIdentity,
         Self::PeerStore,
-        Self::Denial,
+        Self::StoreRejection,
         Self::Users,
         Self::StoreOffset,
-        Self::Returned,
+        Self::RecoveredWrite,
         Self::ChangeIndex,
         Self::Lease,
         Self::Expiry,
         Self::Intent,
         Self::Decision,
         Self::LeasedKey,
-        Self::Gone,
+        Self::DeletionLog,
         Self::Handover,
         Self::MirrorVersion,
-        Self::MirrorPart,
+        Self::MirrorShard,
         Self::MirrorPointer,
         Self::Outbox,
         Self::RaftEntry,
@@ -185,14 +185,14 @@ impl Kind {
 /// The keyspace and shard in a storage key. It has no zone, because a node hosts at most one group
 /// of a shard at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ShardPrefix {
     /// The keyspace that the record belongs to.
     pub keyspace: KeyspaceId,
     /// The shard within that keyspace.
     pub shard: ShardId,
 }
 
-impl Place {
+impl ShardPrefix {
     /// The prefix of node-wide records and of the control group's records.
     pub const NODE: Self = Self {
         keyspace: KeyspaceId::CONTROL,
@@ -200,7 +200,7 @@ impl Place {
     };
 }
 
-impl From<GroupId> for Place {
+impl From<GroupId> for ShardPrefix {
     fn from(group: GroupId) -> Self {
         Self {
             keyspace: group.keyspace,
@@ -213,31 +213,31 @@ impl From<GroupId> for Place {
 const PREFIX_BYTES: usize = 1 + 4 + 2;
 
 /// Encodes the kind, keyspace and shard, and reserves capacity for a suffix of `suffix_bytes`.
-fn prefix(kind: Kind, place: Place, rest_bytes: usize) -> Vec<u8> {
-    let mut key = Vec::with_capacity(PREFIX_BYTES + rest_bytes);
+fn begin_key(kind: RecordKind, shard_prefix: ShardPrefix, suffix_bytes: usize) -> Vec<u8> {
+    let mut key = Vec::with_capacity(PREFIX_BYTES + suffix_bytes);
     key.push(kind.number());
-    key.extend_from_slice(&place.keyspace.0.to_be_bytes());
-    key.extend_from_slice(&place.shard.0.to_be_bytes());
+    key.extend_from_slice(&shard_prefix.keyspace.0.to_be_bytes());
+    key.extend_from_slice(&shard_prefix.shard.0.to_be_bytes());
     key
 }
 
 /// Builds a storage key from its kind, keyspace, shard and suffix.
-fn key(kind: Kind, place: Place, rest: &[u8]) -> Vec<u8> {
-    let mut key = prefix(kind, place, rest.len());
-    key.extend_from_slice(rest);
+fn build_key(kind: RecordKind, shard_prefix: ShardPrefix, suffix: &[u8]) -> Vec<u8> {
+    let mut key = begin_key(kind, shard_prefix, suffix.len());
+    key.extend_from_slice(suffix);
     key
 }
 
 /// Returns the part of a storage key that follows the kind, keyspace and shard.
-fn rest(stored: &[u8]) -> Result<&[u8], Error> {
-    stored
+fn key_suffix(store_key: &[u8]) -> Result<&[u8], Error> {
+    store_key
         .get(PREFIX_BYTES..)
-        .ok_or_else(|| corrupt(stored, "the key is truncated"))
+        .ok_or_else(|| corruption_error(store_key, "the key is truncated"))
 }
 
 /// Returns the range of all storage keys of one kind and shard.
-fn range(kind: Kind, place: Place) -> (Vec<u8>, Vec<u8>) {
-    let from = prefix(kind, place, 0);
+fn kind_range(kind: RecordKind, shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+    let from = begin_key(kind, shard_prefix, 0);
     let to = prefix_end(&from);
     (from, to)
 }
@@ -251,36 +251,36 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [Kind; 14] = [
-    Kind::Version,
-    Kind::Conflict,
-    Kind::Returned,
-    Kind::Tombstone,
-    Kind::OpOrder,
-    Kind::Intent,
-    Kind::Decision,
-    Kind::Lease,
-    Kind::Expiry,
-    Kind::LeasedKey,
-    Kind::Gone,
-    Kind::Handover,
-    Kind::Outbox,
-    Kind::Change,
+const SHARD_STATE: [RecordKind; 14] = [
+    RecordKind::Version,
+    RecordKind::Conflict,
+    RecordKind::RecoveredWrite,
+    RecordKind::Tombstone,
+    RecordKind::OpOrder,
+    RecordKind::Intent,
+    RecordKind::Decision,
+    RecordKind::Lease,
+    RecordKind::Expiry,
+    RecordKind::LeasedKey,
+    RecordKind::DeletionLog,
+    RecordKind::Handover,
+    RecordKind::Outbox,
+    RecordKind::Change,
 ];
 
 /// Returns the key ranges of a group's state, in key order. A Raft snapshot contains these ranges,
 /// and installing one first deletes them. They exclude the Raft log and the Raft state.
 pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
     if group == GroupId::CONTROL {
-        return [Kind::Catalog, Kind::Users]
-            .map(|kind| range(kind, Place::NODE))
+        return [RecordKind::Catalog, RecordKind::Users]
+            .map(|kind| kind_range(kind, ShardPrefix::NODE))
             .into();
     }
     let meta = ShardMetaKey::encode(group);
     let meta_end = successor(&meta);
     let mut ranges: Vec<_> = SHARD_STATE
         .into_iter()
-        .map(|kind| range(kind, group.into()))
+        .map(|kind| kind_range(kind, group.into()))
         .collect();
     ranges.push((meta, meta_end));
     ranges.sort();
@@ -288,32 +288,33 @@ pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// Formats a storage key for an error message.
-pub fn describe(stored: &[u8]) -> String {
-    let Some((&[kind, k0, k1, k2, k3, s0, s1], rest)) = stored.split_first_chunk::<PREFIX_BYTES>()
+pub fn describe(store_key: &[u8]) -> String {
+    let Some((&[kind, k0, k1, k2, k3, s0, s1], suffix)) =
+        store_key.split_first_chunk::<PREFIX_BYTES>()
     else {
-        return format!("key \"{}\"", stored.escape_ascii());
+        return format!("key \"{}\"", store_key.escape_ascii());
     };
     let keyspace = u32::from_be_bytes([k0, k1, k2, k3]);
     let shard = u16::from_be_bytes([s0, s1]);
-    let kind =
-        Kind::from_number(kind).map_or_else(|| format!("kind {kind}"), |kind| format!("{kind:?}"));
+    let kind = RecordKind::from_number(kind)
+        .map_or_else(|| format!("kind {kind}"), |kind| format!("{kind:?}"));
     format!(
         "{kind} \"{}\" of shard {keyspace}/{shard}",
-        rest.escape_ascii()
+        suffix.escape_ascii()
     )
 }
 
 /// Returns the corruption error for the record under `store_key`.
-pub fn corrupt(stored: &[u8], reason: impl std::fmt::Display) -> Error {
+pub fn corruption_error(store_key: &[u8], reason: impl std::fmt::Display) -> Error {
     Error::Corruption {
-        detail: format!("{}: {reason}", describe(stored)),
+        detail: format!("{}: {reason}", describe(store_key)),
     }
 }
 
 /// Returns a function that converts a `RecordError` into an error that names the record's storage
 /// key.
-fn at(stored: &[u8]) -> impl Fn(RecordError) -> Error + '_ {
-    move |error| corrupt(stored, error)
+fn corruption_at(store_key: &[u8]) -> impl Fn(RecordError) -> Error + '_ {
+    move |error| corruption_error(store_key, error)
 }
 
 #[cfg(test)]

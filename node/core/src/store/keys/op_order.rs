@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 
-use super::{Kind, OpIdRecord, Place, at, corrupt, key, rest};
+use super::{
+    OpIdRecord, RecordKind, ShardPrefix, build_key, corruption_at, corruption_error, key_suffix,
+};
 use crate::error::Error;
 use crate::store::record::{self, Header, RecordError};
 
@@ -30,7 +32,7 @@ pub struct OpOrder {
 
 /// An [`OpOrder`] whose results have not been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredOpOrder<'r> {
+pub struct RawOpOrder<'r> {
     /// The largest stamp among the operations.
     pub stamp_ms_max: u64,
     /// The id and encoded result of each operation.
@@ -48,15 +50,15 @@ pub struct OpOrderSummary {
 
 impl OpOrderKey {
     /// Returns the storage key for the log entry `index`.
-    pub fn encode(place: Place, index: u64) -> Vec<u8> {
-        key(Kind::OpOrder, place, &index.to_be_bytes())
+    pub fn encode(shard_prefix: ShardPrefix, index: u64) -> Vec<u8> {
+        build_key(RecordKind::OpOrder, shard_prefix, &index.to_be_bytes())
     }
 
     /// Extracts the log index from a storage key.
-    pub fn index(stored: &[u8]) -> Result<u64, Error> {
-        let bytes = rest(stored)?.try_into().map_err(|_length| {
-            corrupt(
-                stored,
+    pub fn index(store_key: &[u8]) -> Result<u64, Error> {
+        let bytes = key_suffix(store_key)?.try_into().map_err(|_length| {
+            corruption_error(
+                store_key,
                 "the record's storage key is not a valid Raft log index",
             )
         })?;
@@ -64,10 +66,10 @@ impl OpOrderKey {
     }
 
     /// Returns the key range of the log entries from `first` to `last`, inclusive.
-    pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
+    pub fn range(shard_prefix: ShardPrefix, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
         (
-            Self::encode(place, first),
-            super::successor(&Self::encode(place, last)),
+            Self::encode(shard_prefix, first),
+            super::successor(&Self::encode(shard_prefix, last)),
         )
     }
 
@@ -76,49 +78,56 @@ impl OpOrderKey {
         let body_bytes = HEAD_BYTES + OPERATION_BYTES * order.operations.len();
         let mut record = record::begin(FORMAT, header, body_bytes);
         record.extend_from_slice(&order.stamp_ms_max.to_be_bytes());
-        record.extend_from_slice(&length(order.operations.len()));
+        record.extend_from_slice(&encode_length(order.operations.len()));
         for (id, operation) in &order.operations {
             record.extend_from_slice(&id.to_be_bytes());
-            let place = record.len();
+            let length_offset = record.len();
             record.extend_from_slice(&[0; LENGTH_BYTES]);
             let begin = record.len();
             record = record::append(record, operation);
-            let bytes = length(record.len() - begin);
-            if let Some(into) = record.get_mut(place..begin) {
-                into.copy_from_slice(&bytes);
+            let bytes = encode_length(record.len() - begin);
+            if let Some(length_field) = record.get_mut(length_offset..begin) {
+                length_field.copy_from_slice(&bytes);
             }
         }
         Bytes::from(record)
     }
 
     /// Parses a record without decoding the results of its operations.
-    pub fn open_record<'r>(
-        stored: &[u8],
+    pub fn parse_record<'r>(
+        store_key: &[u8],
         record: &'r [u8],
-    ) -> Result<(Header, StoredOpOrder<'r>), Error> {
-        let (header, body) = record::open(record, FORMAT).map_err(at(stored))?;
-        let order = read(body).ok_or_else(|| at(stored)(truncated(record)))?;
+    ) -> Result<(Header, RawOpOrder<'r>), Error> {
+        let (header, body) =
+            record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
+        let order =
+            parse_body(body).ok_or_else(|| corruption_at(store_key)(truncated_error(record)))?;
         Ok((header, order))
     }
 
     /// Decodes a record, including the results of its operations.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, OpOrder), Error> {
-        let (header, opened) = Self::open_record(stored, record)?;
-        let operations = opened.operations.into_iter().map(|(id, bytes)| {
-            let operation = OpIdRecord::decode(bytes).map_err(at(stored))?;
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, OpOrder), Error> {
+        let (header, raw) = Self::parse_record(store_key, record)?;
+        let operations = raw.operations.into_iter().map(|(id, bytes)| {
+            let operation = OpIdRecord::decode(bytes).map_err(corruption_at(store_key))?;
             Ok((id, operation))
         });
         let order = OpOrder {
-            stamp_ms_max: opened.stamp_ms_max,
+            stamp_ms_max: raw.stamp_ms_max,
             operations: operations.collect::<Result<_, Error>>()?,
         };
         Ok((header, order))
     }
 
     /// Decodes only the fields of a record that eviction needs.
-    pub fn summary(stored: &[u8], record: &[u8]) -> Result<(Header, OpOrderSummary), Error> {
-        let (header, body) = record::open(record, FORMAT).map_err(at(stored))?;
-        let (summary, _) = head(body).ok_or_else(|| at(stored)(truncated(record)))?;
+    pub fn decode_summary(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(Header, OpOrderSummary), Error> {
+        let (header, body) =
+            record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
+        let (summary, _) =
+            parse_summary(body).ok_or_else(|| corruption_at(store_key)(truncated_error(record)))?;
         Ok((header, summary))
     }
 }
@@ -126,15 +135,15 @@ impl OpOrderKey {
 const HEAD_BYTES: usize = 8 + LENGTH_BYTES;
 const LENGTH_BYTES: usize = 4;
 
-fn length(count: usize) -> [u8; LENGTH_BYTES] {
+fn encode_length(count: usize) -> [u8; LENGTH_BYTES] {
     u32::try_from(count).unwrap_or(u32::MAX).to_be_bytes()
 }
 
-const fn truncated(record: &[u8]) -> RecordError {
+const fn truncated_error(record: &[u8]) -> RecordError {
     RecordError::Truncated { len: record.len() }
 }
 
-fn head(body: &[u8]) -> Option<(OpOrderSummary, &[u8])> {
+fn parse_summary(body: &[u8]) -> Option<(OpOrderSummary, &[u8])> {
     let (stamp, rest) = body.split_first_chunk()?;
     let (number, rest) = rest.split_first_chunk()?;
     let summary = OpOrderSummary {
@@ -144,8 +153,8 @@ fn head(body: &[u8]) -> Option<(OpOrderSummary, &[u8])> {
     Some((summary, rest))
 }
 
-fn read(body: &[u8]) -> Option<StoredOpOrder<'_>> {
-    let (summary, mut rest) = head(body)?;
+fn parse_body(body: &[u8]) -> Option<RawOpOrder<'_>> {
+    let (summary, mut rest) = parse_summary(body)?;
     let mut operations = Vec::new();
     for _ in 0..summary.operations {
         let (id, after) = rest.split_first_chunk()?;
@@ -155,7 +164,7 @@ fn read(body: &[u8]) -> Option<StoredOpOrder<'_>> {
         operations.push((u128::from_be_bytes(*id), operation));
         rest = after;
     }
-    rest.is_empty().then_some(StoredOpOrder {
+    rest.is_empty().then_some(RawOpOrder {
         stamp_ms_max: summary.stamp_ms_max,
         operations,
     })

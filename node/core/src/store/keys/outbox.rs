@@ -8,8 +8,8 @@
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
 
-use super::tombstone::{dotted, dotted_range, read_dot};
-use super::{Kind, Place, at};
+use super::tombstone::{decode_dot, dot_key, dot_range};
+use super::{RecordKind, ShardPrefix, corruption_at};
 use crate::api::write::Effect;
 use crate::error::Error;
 use crate::store::record::{self, Header, RecordError};
@@ -17,7 +17,7 @@ use crate::store::record::{self, Header, RecordError};
 const FORMAT: u8 = 2;
 
 /// The older format, which lacks the change's sequence number.
-const FORMAT_BEFORE: u8 = 1;
+const FORMAT_UNNUMBERED: u8 = 1;
 
 /// The encoded size of an integer in a record.
 const NUMBER_BYTES: usize = 8;
@@ -55,31 +55,31 @@ pub struct OutboxFrame<'r> {
 
 impl OutboxFrame<'_> {
     /// Decodes the effect.
-    pub fn read(&self, stored: &[u8]) -> Result<Effect, Error> {
-        record::decode_body(self.effect).map_err(at(stored))
+    pub fn decode_effect(&self, store_key: &[u8]) -> Result<Effect, Error> {
+        record::decode_body(self.effect).map_err(corruption_at(store_key))
     }
 }
 
 impl OutboxKey {
     /// Returns the storage key of the effect `dot`.
-    pub fn encode(place: Place, dot: Dot) -> Vec<u8> {
-        dotted(Kind::Outbox, place, dot)
+    pub fn encode(shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
+        dot_key(RecordKind::Outbox, shard_prefix, dot)
     }
 
     /// Extracts the effect's dot from a storage key.
-    pub fn dot(stored: &[u8]) -> Result<Dot, Error> {
-        read_dot(stored)
+    pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
+        decode_dot(store_key)
     }
 
     /// Returns the key range of the effects of `incarnation` from counter `first` to `last`,
     /// inclusive.
     pub fn range(
-        place: Place,
+        shard_prefix: ShardPrefix,
         incarnation: Incarnation,
         first: u64,
         last: u64,
     ) -> (Vec<u8>, Vec<u8>) {
-        dotted_range(Kind::Outbox, place, incarnation, (first, last))
+        dot_range(RecordKind::Outbox, shard_prefix, incarnation, (first, last))
     }
 
     /// Encodes an outbox record, and returns it together with its `bytes_through`.
@@ -91,7 +91,7 @@ impl OutboxKey {
     ) -> (Bytes, u64) {
         let value_bytes = effect.content.size_bytes();
         let mut record = record::begin(FORMAT, header, 104 + effect.key.len() + value_bytes);
-        let place = record.len();
+        let offset = record.len();
         record.extend_from_slice(&[0; NUMBER_BYTES]);
         record.extend_from_slice(&change.to_be_bytes());
         let begin = record.len();
@@ -102,40 +102,45 @@ impl OutboxKey {
             bytes_through < u64::MAX,
             "the byte counter of the replication backlog overflowed"
         );
-        if let Some(through) = record.get_mut(place..place + NUMBER_BYTES) {
+        if let Some(through) = record.get_mut(offset..offset + NUMBER_BYTES) {
             through.copy_from_slice(&bytes_through.to_be_bytes());
         }
         (Bytes::from(record), bytes_through)
     }
 
     /// Decodes an outbox record, including its effect.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<OutboxRecord, Error> {
-        let frame = Self::open_record(stored, record)?;
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OutboxRecord, Error> {
+        let frame = Self::parse_record(store_key, record)?;
         Ok(OutboxRecord {
             bytes_before: frame.bytes_before,
             bytes_through: frame.bytes_through,
             change: frame.change,
-            effect: frame.read(stored)?,
+            effect: frame.decode_effect(store_key)?,
         })
     }
 
     /// Parses an outbox record without decoding its effect.
-    pub fn open_record<'r>(stored: &[u8], record: &'r [u8]) -> Result<OutboxFrame<'r>, Error> {
-        let numbered = record.first() != Some(&FORMAT_BEFORE);
-        let format = if numbered { FORMAT } else { FORMAT_BEFORE };
-        let (_, body) = record::open(record, format).map_err(at(stored))?;
-        let truncated = || at(stored)(RecordError::Truncated { len: record.len() });
-        let (bytes_through, rest) = number(body).ok_or_else(truncated)?;
-        let (change, effect) = if numbered {
-            number(rest).ok_or_else(truncated)?
+    pub fn parse_record<'r>(store_key: &[u8], record: &'r [u8]) -> Result<OutboxFrame<'r>, Error> {
+        let is_numbered = record.first() != Some(&FORMAT_UNNUMBERED);
+        let format = if is_numbered {
+            FORMAT
+        } else {
+            FORMAT_UNNUMBERED
+        };
+        let (_, body) = record::parse_frame(record, format).map_err(corruption_at(store_key))?;
+        let truncated = || corruption_at(store_key)(RecordError::Truncated { len: record.len() });
+        let (bytes_through, rest) = split_u64(body).ok_or_else(truncated)?;
+        let (change, effect) = if is_numbered {
+            split_u64(rest).ok_or_else(truncated)?
         } else {
             (0, rest)
         };
         let before = u64::try_from(effect.len())
             .ok()
             .and_then(|len| bytes_through.checked_sub(len));
-        let bytes_before =
-            before.ok_or_else(|| at(stored)(RecordError::body("inconsistent byte offsets")))?;
+        let bytes_before = before.ok_or_else(|| {
+            corruption_at(store_key)(RecordError::body("inconsistent byte offsets"))
+        })?;
         Ok(OutboxFrame {
             bytes_before,
             bytes_through,
@@ -145,7 +150,7 @@ impl OutboxKey {
     }
 }
 
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk::<NUMBER_BYTES>()?;
     Some((u64::from_be_bytes(*number), rest))
 }

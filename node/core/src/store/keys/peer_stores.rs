@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 
-use super::{Kind, Place, at, corrupt, key, range, rest};
+use super::{
+    RecordKind, ShardPrefix, build_key, corruption_at, corruption_error, key_suffix, kind_range,
+};
 use crate::error::Error;
 use crate::ids::NodeId;
 use crate::store::record::{self, Header};
@@ -16,20 +18,24 @@ pub struct PeerStoreKey;
 impl PeerStoreKey {
     /// Returns the storage key for the store id of `node`.
     pub fn encode(node: NodeId) -> Vec<u8> {
-        key(Kind::PeerStore, Place::NODE, &node.0.to_be_bytes())
+        build_key(
+            RecordKind::PeerStore,
+            ShardPrefix::NODE,
+            &node.0.to_be_bytes(),
+        )
     }
 
     /// Extracts the node id from a storage key.
-    pub fn node(stored: &[u8]) -> Result<NodeId, Error> {
-        let bytes = rest(stored)?.try_into().map_err(|_length| {
-            corrupt(stored, "the record's storage key is not a valid node id")
+    pub fn node(store_key: &[u8]) -> Result<NodeId, Error> {
+        let bytes = key_suffix(store_key)?.try_into().map_err(|_length| {
+            corruption_error(store_key, "the record's storage key is not a valid node id")
         })?;
         Ok(NodeId(u64::from_be_bytes(bytes)))
     }
 
     /// Returns the key range of the store ids of all peers.
     pub fn range() -> (Vec<u8>, Vec<u8>) {
-        range(Kind::PeerStore, Place::NODE)
+        kind_range(RecordKind::PeerStore, ShardPrefix::NODE)
     }
 
     /// Encodes the record of a store id.
@@ -38,9 +44,9 @@ impl PeerStoreKey {
     }
 
     /// Decodes the record of a store id.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<u128, Error> {
         record::decode(record, FORMAT)
             .map(|(_, store)| store)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }

@@ -3,7 +3,7 @@
 
 use meridian_causal::ZoneId;
 
-use super::{Kind, Place, corrupt, prefix, rest};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_error, key_suffix};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
@@ -12,8 +12,8 @@ const GROUP_BYTES: usize = 2 + 4;
 
 /// Starts a storage key whose suffix begins with the group's zone and epoch, and reserves capacity
 /// for `more_bytes`.
-pub(super) fn grouped(kind: Kind, group: GroupId, more_bytes: usize) -> Vec<u8> {
-    let mut key = prefix(kind, Place::from(group), GROUP_BYTES + more_bytes);
+pub(super) fn group_key(kind: RecordKind, group: GroupId, more_bytes: usize) -> Vec<u8> {
+    let mut key = begin_key(kind, ShardPrefix::from(group), GROUP_BYTES + more_bytes);
     key.extend_from_slice(&group.zone.0.to_be_bytes());
     key.extend_from_slice(&group.epoch.to_be_bytes());
     key
@@ -26,19 +26,19 @@ pub struct RaftEntryKey;
 impl RaftEntryKey {
     /// Returns the storage key of the log entry `index`.
     pub fn encode(group: GroupId, index: u64) -> Vec<u8> {
-        let mut key = grouped(Kind::RaftEntry, group, 8);
+        let mut key = group_key(RecordKind::RaftEntry, group, 8);
         key.extend_from_slice(&index.to_be_bytes());
         key
     }
 
     /// Extracts the log index from a storage key.
-    pub fn index(stored: &[u8]) -> Result<u64, Error> {
-        let index = rest(stored)?
+    pub fn index(store_key: &[u8]) -> Result<u64, Error> {
+        let index = key_suffix(store_key)?
             .get(GROUP_BYTES..)
             .and_then(|index| index.try_into().ok());
         index.map(u64::from_be_bytes).ok_or_else(|| {
-            corrupt(
-                stored,
+            corruption_error(
+                store_key,
                 "the record's storage key is not a valid Raft log index",
             )
         })
@@ -51,7 +51,7 @@ impl RaftEntryKey {
 
     /// Returns the key range of all entries of a group.
     pub fn all(group: GroupId) -> (Vec<u8>, Vec<u8>) {
-        let from = grouped(Kind::RaftEntry, group, 0);
+        let from = group_key(RecordKind::RaftEntry, group, 0);
         let to = meridian_storage::prefix_end(&from);
         (from, to)
     }
@@ -64,23 +64,23 @@ pub struct RaftStateKey;
 impl RaftStateKey {
     /// Returns the storage key of a group's Raft state.
     pub fn encode(group: GroupId) -> Vec<u8> {
-        grouped(Kind::RaftState, group, 0)
+        group_key(RecordKind::RaftState, group, 0)
     }
 
     /// Returns the key range of the Raft states of all groups.
     pub fn all() -> (Vec<u8>, Vec<u8>) {
-        let from = vec![Kind::RaftState.number()];
+        let from = vec![RecordKind::RaftState.number()];
         let to = meridian_storage::prefix_end(&from);
         (from, to)
     }
 
     /// Extracts the group id from a storage key.
-    pub fn group(stored: &[u8]) -> Result<GroupId, Error> {
-        let parts = || {
-            let (_kind, stored) = stored.split_first()?;
-            let (keyspace, stored) = stored.split_first_chunk()?;
-            let (shard, stored) = stored.split_first_chunk()?;
-            let (zone, epoch) = stored.split_first_chunk()?;
+    pub fn group(store_key: &[u8]) -> Result<GroupId, Error> {
+        let parse = || {
+            let (_kind, store_key) = store_key.split_first()?;
+            let (keyspace, store_key) = store_key.split_first_chunk()?;
+            let (shard, store_key) = store_key.split_first_chunk()?;
+            let (zone, epoch) = store_key.split_first_chunk()?;
             Some(GroupId {
                 keyspace: KeyspaceId(u32::from_be_bytes(*keyspace)),
                 shard: ShardId(u16::from_be_bytes(*shard)),
@@ -88,6 +88,11 @@ impl RaftStateKey {
                 epoch: u32::from_be_bytes(epoch.try_into().ok()?),
             })
         };
-        parts().ok_or_else(|| corrupt(stored, "the record's storage key contains no Raft group id"))
+        parse().ok_or_else(|| {
+            corruption_error(
+                store_key,
+                "the record's storage key contains no Raft group id",
+            )
+        })
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use meridian_storage::prefix_end;
 
-use super::{Kind, Place, at, key, prefix, rest};
-use crate::api::returned::{ReturnedCounts, ReturnedWrite};
+use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
+use crate::api::returned::{RecoveredCounts, RecoveredWrite};
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
@@ -12,51 +12,51 @@ const FORMAT: u8 = 1;
 
 /// Maps `[RecoveredWrite][keyspace][shard][key]` to the recovered writes of the key, oldest first.
 /// The empty key, which no client can use, holds the totals of the shard.
-pub struct ReturnedKey;
+pub struct RecoveredWriteKey;
 
-impl ReturnedKey {
+impl RecoveredWriteKey {
     /// Returns the storage key for the recovered writes of `user_key`.
-    pub fn encode(place: Place, user_key: &[u8]) -> Vec<u8> {
-        key(Kind::Returned, place, user_key)
+    pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
+        build_key(RecordKind::RecoveredWrite, shard_prefix, user_key)
     }
 
     /// Extracts the user key from a storage key.
-    pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
-        rest(stored)
+    pub fn user_key(store_key: &[u8]) -> Result<&[u8], Error> {
+        key_suffix(store_key)
     }
 
     /// Returns the exclusive end of the key range of a shard's recovered writes.
-    pub fn end(place: Place) -> Vec<u8> {
-        prefix_end(&prefix(Kind::Returned, place, 0))
+    pub fn range_end(shard_prefix: ShardPrefix) -> Vec<u8> {
+        prefix_end(&begin_key(RecordKind::RecoveredWrite, shard_prefix, 0))
     }
 
     /// Returns the storage key of the shard's totals.
-    pub fn counts(place: Place) -> Vec<u8> {
-        Self::encode(place, &[])
+    pub fn counts_key(shard_prefix: ShardPrefix) -> Vec<u8> {
+        Self::encode(shard_prefix, &[])
     }
 
     /// Encodes the record of the shard's totals.
-    pub fn encode_counts(header: Header, counts: ReturnedCounts) -> Bytes {
+    pub fn encode_counts(header: Header, counts: RecoveredCounts) -> Bytes {
         record::encode(FORMAT, header, &counts, 16)
     }
 
     /// Decodes the record of the shard's totals.
-    pub fn decode_counts(stored: &[u8], record: &[u8]) -> Result<ReturnedCounts, Error> {
+    pub fn decode_counts(store_key: &[u8], record: &[u8]) -> Result<RecoveredCounts, Error> {
         record::decode(record, FORMAT)
             .map(|(_, counts)| counts)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 
     /// Encodes the recovered writes of one key.
-    pub fn encode_record(header: Header, writes: &[ReturnedWrite]) -> Bytes {
+    pub fn encode_record(header: Header, writes: &[RecoveredWrite]) -> Bytes {
         record::encode(FORMAT, header, &writes, 64)
     }
 
     /// Decodes the recovered writes of one key.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Vec<ReturnedWrite>, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<Vec<RecoveredWrite>, Error> {
         record::decode(record, FORMAT)
             .map(|(_, writes)| writes)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }
 
@@ -65,39 +65,46 @@ mod tests {
     use meridian_causal::Incarnation;
 
     use super::*;
-    use crate::api::returned::Became;
+    use crate::api::returned::RecoveryOutcome;
     use crate::ids::{KeyspaceId, ShardId};
     use meridian_causal::Dot;
 
     #[test]
-    fn a_list_reads_back_under_its_key_and_damage_is_found() {
-        let place = Place {
+    fn recovered_writes_round_trip_and_truncation_is_detected() {
+        let shard_prefix = ShardPrefix {
             keyspace: KeyspaceId(3),
             shard: ShardId(1),
         };
-        let writes =
-            [Became::Newest, Became::Sibling, Became::Unseen].map(|became| ReturnedWrite {
-                dot: Dot::new(Incarnation::from_raw(9), 4),
-                became,
-            });
-        let stored = ReturnedKey::encode(place, b"k");
-        let record = ReturnedKey::encode_record(Header::default(), &writes);
-        assert_eq!(ReturnedKey::user_key(&stored).unwrap(), b"k");
+        let writes = [
+            RecoveryOutcome::Newest,
+            RecoveryOutcome::Sibling,
+            RecoveryOutcome::Unseen,
+        ]
+        .map(|outcome| RecoveredWrite {
+            dot: Dot::new(Incarnation::from_raw(9), 4),
+            outcome,
+        });
+        let store_key = RecoveredWriteKey::encode(shard_prefix, b"k");
+        let record = RecoveredWriteKey::encode_record(Header::default(), &writes);
+        assert_eq!(RecoveredWriteKey::user_key(&store_key).unwrap(), b"k");
         assert_eq!(
-            ReturnedKey::decode_record(&stored, &record),
+            RecoveredWriteKey::decode_record(&store_key, &record),
             Ok(writes.to_vec())
         );
-        assert!(ReturnedKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
-        assert!(stored < ReturnedKey::end(place));
-        let counts = ReturnedCounts {
+        assert!(RecoveredWriteKey::decode_record(&store_key, &record[..record.len() - 1]).is_err());
+        assert!(store_key < RecoveredWriteKey::range_end(shard_prefix));
+        let counts = RecoveredCounts {
             writes: 3,
             versions: 2,
             keys: 1,
         };
-        let counted = ReturnedKey::counts(place);
-        let record = ReturnedKey::encode_counts(Header::default(), counts);
-        assert_eq!(ReturnedKey::decode_counts(&counted, &record), Ok(counts));
-        assert!(ReturnedKey::decode_counts(&counted, b"").is_err());
-        assert!(counted < stored);
+        let totals_key = RecoveredWriteKey::counts_key(shard_prefix);
+        let record = RecoveredWriteKey::encode_counts(Header::default(), counts);
+        assert_eq!(
+            RecoveredWriteKey::decode_counts(&totals_key, &record),
+            Ok(counts)
+        );
+        assert!(RecoveredWriteKey::decode_counts(&totals_key, b"").is_err());
+        assert!(totals_key < store_key);
     }
 }

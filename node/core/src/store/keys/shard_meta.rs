@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use meridian_storage::Read;
 
-use super::raft_log::grouped;
-use super::{Kind, Place, at, range};
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::level::Level;
+use super::raft_log::group_key;
+use super::{RecordKind, ShardPrefix, corruption_at, kind_range};
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::store::meta::{GoneKeys, ShardMeta};
+use crate::store::meta::{DeletionLogState, ShardMeta};
 use crate::store::record::{self, Header};
 
 /// The format from feature level 10 on. It contains the metadata, the feature level, the members'
@@ -20,22 +20,22 @@ use crate::store::record::{self, Header};
 const FORMAT: u8 = 12;
 
 /// The format of feature level 9, which lacks `lww_since_ms` and `ops_lost_before_ms`.
-const FORMAT_OF_COUNTS: u8 = 11;
+const FORMAT_WITH_CONFLICTS: u8 = 11;
 
 /// The format of feature levels 7 and 8, which also lacks the conflict policy and the increment
 /// floor.
-const FORMAT_OF_BACKUPS: u8 = 10;
+const FORMAT_WITH_DELETIONS: u8 = 10;
 
 /// The format of feature levels 3 to 6, which also lacks the deletion log state.
-const FORMAT_OF_MEMBERS: u8 = 9;
+const FORMAT_WITH_MEMBERS: u8 = 9;
 
 /// The format of feature levels 1 and 2, which also lacks the members' revision.
-const FORMAT_OF_LEVELS: u8 = 8;
+const FORMAT_WITH_LEVEL: u8 = 8;
 
 /// The format of feature level 0, which also lacks the feature level. Formats below 7 are rejected,
 /// because they stored the results of operations elsewhere. A shard that did not find those results
 /// would apply retries twice.
-const FORMAT_BEFORE: u8 = 7;
+const FORMAT_OLDEST: u8 = 7;
 
 /// Maps `[ShardMeta][keyspace][shard][zone u16 BE][epoch u32 BE]` to a [`ShardMeta`].
 pub struct ShardMetaKey;
@@ -43,17 +43,20 @@ pub struct ShardMetaKey;
 impl ShardMetaKey {
     /// Returns the storage key of a group's shard metadata.
     pub fn encode(group: GroupId) -> Vec<u8> {
-        grouped(Kind::ShardMeta, group, 0)
+        group_key(RecordKind::ShardMeta, group, 0)
     }
 
     /// Loads the metadata of the group that currently stores a shard on this node. A recreated
     /// group has a later epoch than any leftover record of its predecessor, so the last record is
     /// the current one.
-    pub fn newest(read: &dyn Read, place: Place) -> Result<Option<ShardMeta>, Error> {
-        let (from, to) = range(Kind::ShardMeta, place);
+    pub fn load_latest(
+        read: &dyn Read,
+        shard_prefix: ShardPrefix,
+    ) -> Result<Option<ShardMeta>, Error> {
+        let (from, to) = kind_range(RecordKind::ShardMeta, shard_prefix);
         let mut newest = None;
-        read.scan_back(&from, &to, &mut |stored, record| {
-            newest = Some(Self::decode_record(stored, record));
+        read.scan_back(&from, &to, &mut |store_key, record| {
+            newest = Some(Self::decode_record(store_key, record));
             ControlFlow::Break(())
         })?;
         newest.transpose()
@@ -66,65 +69,76 @@ impl ShardMetaKey {
             index: meta.applied,
             hlc: meta.hlc,
         };
-        if meta.level == Level::FIRST {
-            return record::encode(FORMAT_BEFORE, header, meta, 256);
+        if meta.feature_level == FeatureLevel::FIRST {
+            return record::encode(FORMAT_OLDEST, header, meta, 256);
         }
-        if meta.level < Level::MEMBERS {
-            return record::encode(FORMAT_OF_LEVELS, header, &(meta, meta.level), 256);
+        if meta.feature_level < FeatureLevel::MEMBERS {
+            return record::encode(FORMAT_WITH_LEVEL, header, &(meta, meta.feature_level), 256);
         }
-        let members = (meta, meta.level, meta.members_at);
-        if meta.level < Level::BACKUPS {
-            return record::encode(FORMAT_OF_MEMBERS, header, &members, 256);
+        let members = (meta, meta.feature_level, meta.members_revision);
+        if meta.feature_level < FeatureLevel::BACKUPS {
+            return record::encode(FORMAT_WITH_MEMBERS, header, &members, 256);
         }
-        let backups = (members, &meta.gone);
-        if meta.level < Level::COUNTS {
-            return record::encode(FORMAT_OF_BACKUPS, header, &backups, 256);
+        let deletions = (members, &meta.deletion_log);
+        if meta.feature_level < FeatureLevel::COUNTERS {
+            return record::encode(FORMAT_WITH_DELETIONS, header, &deletions, 256);
         }
-        let counts = (meta.shows, meta.add_floor_ms);
-        if meta.level < Level::AGREED_TIME {
-            return record::encode(FORMAT_OF_COUNTS, header, &(backups, counts), 256);
+        let conflicts = (meta.conflict_policy, meta.increment_floor_ms);
+        if meta.feature_level < FeatureLevel::AGREED_TIME {
+            return record::encode(FORMAT_WITH_CONFLICTS, header, &(deletions, conflicts), 256);
         }
-        let times = (meta.newest_since_ms, meta.forgot_before_ms);
-        record::encode(FORMAT, header, &((backups, counts), times), 256)
+        let times = (meta.lww_since_ms, meta.ops_lost_before_ms);
+        record::encode(FORMAT, header, &((deletions, conflicts), times), 256)
     }
 
     /// Decodes a metadata record in any supported format.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<ShardMeta, Error> {
-        if record.first() == Some(&FORMAT_BEFORE) {
-            let (_, meta) = record::decode(record, FORMAT_BEFORE).map_err(at(stored))?;
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<ShardMeta, Error> {
+        if record.first() == Some(&FORMAT_OLDEST) {
+            let (_, meta) =
+                record::decode(record, FORMAT_OLDEST).map_err(corruption_at(store_key))?;
             return Ok(meta);
         }
-        if record.first() == Some(&FORMAT_OF_LEVELS) {
-            let (_, (meta, level)): (_, (ShardMeta, Level)) =
-                record::decode(record, FORMAT_OF_LEVELS).map_err(at(stored))?;
-            return Ok(ShardMeta { level, ..meta });
+        if record.first() == Some(&FORMAT_WITH_LEVEL) {
+            let (_, (meta, feature_level)): (_, (ShardMeta, FeatureLevel)) =
+                record::decode(record, FORMAT_WITH_LEVEL).map_err(corruption_at(store_key))?;
+            return Ok(ShardMeta {
+                feature_level,
+                ..meta
+            });
         }
-        type OfMembers = (ShardMeta, Level, u64);
-        type OfBackups = (OfMembers, GoneKeys);
-        type OfCounts = (OfBackups, (Conflicts, u64));
+        type WithMembers = (ShardMeta, FeatureLevel, u64);
+        type WithDeletions = (WithMembers, DeletionLogState);
+        type WithConflicts = (WithDeletions, (ConflictPolicy, u64));
         let format = record.first().copied();
-        let ((((meta, level, members_at), gone), counts), times): (OfCounts, (u64, u64)) =
-            if format == Some(FORMAT_OF_MEMBERS) {
-                let (_, members) = record::decode(record, FORMAT_OF_MEMBERS).map_err(at(stored))?;
-                let backups = (members, GoneKeys::default());
-                ((backups, Default::default()), Default::default())
-            } else if format == Some(FORMAT_OF_BACKUPS) {
-                let (_, backups) = record::decode(record, FORMAT_OF_BACKUPS).map_err(at(stored))?;
-                ((backups, Default::default()), Default::default())
-            } else if format == Some(FORMAT_OF_COUNTS) {
-                let (_, counts) = record::decode(record, FORMAT_OF_COUNTS).map_err(at(stored))?;
-                (counts, Default::default())
-            } else {
-                record::decode(record, FORMAT).map_err(at(stored))?.1
-            };
+        let ((((meta, feature_level, members_revision), deletion_log), conflicts), times): (
+            WithConflicts,
+            (u64, u64),
+        ) = if format == Some(FORMAT_WITH_MEMBERS) {
+            let (_, members) =
+                record::decode(record, FORMAT_WITH_MEMBERS).map_err(corruption_at(store_key))?;
+            let deletions = (members, DeletionLogState::default());
+            ((deletions, Default::default()), Default::default())
+        } else if format == Some(FORMAT_WITH_DELETIONS) {
+            let (_, deletions) =
+                record::decode(record, FORMAT_WITH_DELETIONS).map_err(corruption_at(store_key))?;
+            ((deletions, Default::default()), Default::default())
+        } else if format == Some(FORMAT_WITH_CONFLICTS) {
+            let (_, conflicts) =
+                record::decode(record, FORMAT_WITH_CONFLICTS).map_err(corruption_at(store_key))?;
+            (conflicts, Default::default())
+        } else {
+            record::decode(record, FORMAT)
+                .map_err(corruption_at(store_key))?
+                .1
+        };
         Ok(ShardMeta {
-            level: level.check_known()?,
-            members_at,
-            gone,
-            shows: counts.0,
-            add_floor_ms: counts.1,
-            newest_since_ms: times.0,
-            forgot_before_ms: times.1,
+            feature_level: feature_level.check_supported()?,
+            members_revision,
+            deletion_log,
+            conflict_policy: conflicts.0,
+            increment_floor_ms: conflicts.1,
+            lww_since_ms: times.0,
+            ops_lost_before_ms: times.1,
             ..meta
         })
     }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Kind, Place, at, prefix};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
@@ -15,7 +15,7 @@ pub struct StoreOffsetKey;
 impl StoreOffsetKey {
     /// Returns the storage key of the offset.
     pub fn encode() -> Vec<u8> {
-        prefix(Kind::StoreOffset, Place::NODE, 0)
+        begin_key(RecordKind::StoreOffset, ShardPrefix::NODE, 0)
     }
 
     /// Encodes the record of the offset.
@@ -24,9 +24,9 @@ impl StoreOffsetKey {
     }
 
     /// Decodes the record of the offset.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<u64, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
         record::decode(record, FORMAT)
             .map(|(_, offset)| offset)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }

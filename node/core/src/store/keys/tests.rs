@@ -10,36 +10,36 @@ use proptest::prelude::*;
 
 use super::raft_log::{RaftEntryKey, RaftStateKey};
 use super::*;
-use crate::api::clearance::Denial;
+use crate::api::clearance::StoreRejection;
 use crate::api::lease::LeaseRecord;
 use crate::api::lease::LeaseRef;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::conflicts::Conflicts;
-use crate::catalog::leases::Leases;
-use crate::catalog::level::Level;
-use crate::catalog::members::Members;
+use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::leases::LeaseGrace;
+use crate::catalog::level::FeatureLevel;
+use crate::catalog::members::MemberStates;
 use crate::catalog::users::{User, Users};
 use crate::ids::NodeId;
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 
-fn any_place() -> impl Strategy<Value = Place> {
-    any::<(u32, u16)>().prop_map(|(keyspace, shard)| Place {
+fn any_shard_prefix() -> impl Strategy<Value = ShardPrefix> {
+    any::<(u32, u16)>().prop_map(|(keyspace, shard)| ShardPrefix {
         keyspace: KeyspaceId(keyspace),
         shard: ShardId(shard),
     })
 }
 
 fn any_group() -> impl Strategy<Value = GroupId> {
-    (any_place(), any::<(u16, u32)>()).prop_map(|(Place { keyspace, shard }, (zone, epoch))| {
-        GroupId {
+    (any_shard_prefix(), any::<(u16, u32)>()).prop_map(
+        |(ShardPrefix { keyspace, shard }, (zone, epoch))| GroupId {
             keyspace,
             shard,
             zone: ZoneId(zone),
             epoch,
-        }
-    })
+        },
+    )
 }
 
 fn any_dot() -> impl Strategy<Value = Dot> {
@@ -93,7 +93,7 @@ fn any_effect() -> impl Strategy<Value = Effect> {
         )
 }
 
-fn set_of(dot: Dot, value: Bytes) -> SiblingSet {
+fn single_sibling_set(dot: Dot, value: Bytes) -> SiblingSet {
     let mut set = SiblingSet::new();
     let sibling = Sibling {
         dot,
@@ -109,17 +109,17 @@ fn set_of(dot: Dot, value: Bytes) -> SiblingSet {
 
 proptest! {
     #[test]
-    fn a_version_reads_back(place in any_place(), key in any_bytes(), header in any_header(), dot in any_dot()) {
+    fn version_round_trips(place in any_shard_prefix(), key in any_bytes(), header in any_header(), dot in any_dot()) {
         let stored = VersionKey::encode(place, &key);
-        let set = set_of(dot, key.clone());
+        let set = single_sibling_set(dot, key.clone());
         let record = VersionKey::encode_record(header, &set);
         prop_assert_eq!(VersionKey::user_key(&stored), Ok(&key[..]));
-        prop_assert_eq!(VersionKey::decode_visited(&stored, &record), Ok((header, set.clone())));
+        prop_assert_eq!(VersionKey::decode_borrowed(&stored, &record), Ok((header, set.clone())));
         prop_assert_eq!(VersionKey::decode_record(&stored, &record), Ok((header, set)));
     }
 
     #[test]
-    fn versions_sort_by_key_inside_their_shard(place in any_place(), a in any_bytes(), b in any_bytes()) {
+    fn versions_sort_by_key_inside_their_shard(place in any_shard_prefix(), a in any_bytes(), b in any_bytes()) {
         let [stored_a, stored_b] = [&a, &b].map(|key| VersionKey::encode(place, key));
         prop_assert_eq!(a.cmp(&b), stored_a.cmp(&stored_b));
         let (from, to) = VersionKey::range(place, &a, Some(&b));
@@ -129,7 +129,7 @@ proptest! {
     }
 
     #[test]
-    fn a_conflict_reads_back(place in any_place(), key in any_bytes()) {
+    fn conflict_key_round_trips(place in any_shard_prefix(), key in any_bytes()) {
         let stored = ConflictKey::encode(place, &key);
         prop_assert_eq!(ConflictKey::user_key(&stored), Ok(&key[..]));
         let (from, to) = ConflictKey::range(place, &[], None);
@@ -137,35 +137,35 @@ proptest! {
     }
 
     #[test]
-    fn a_tombstone_reads_back_and_lies_in_the_ranges_up_to_it(
-        place in any_place(), dot in any_dot(), key in any_bytes(), header in any_header(),
+    fn tombstone_round_trips_and_is_in_ranges_through_its_counter(
+        place in any_shard_prefix(), dot in any_dot(), key in any_bytes(), header in any_header(),
     ) {
         let stored = TombstoneKey::encode(place, dot);
         prop_assert_eq!(TombstoneKey::dot(&stored), Ok(dot));
         let record = TombstoneKey::encode_record(header, &key);
         prop_assert_eq!(TombstoneKey::decode_record(&stored, &record), Ok(&key[..]));
         let within = |through| {
-            let (from, to) = TombstoneKey::through(place, dot.incarnation, through);
+            let (from, to) = TombstoneKey::range_through(place, dot.incarnation, through);
             from <= stored && stored < to
         };
         prop_assert!(within(dot.counter) && within(u64::MAX) && !within(dot.counter - 1));
     }
 
     #[test]
-    fn op_order_reads_back_whole_opened_and_in_summary(
-        place in any_place(), index: u64, stamp_ms_max: u64, operations in any_operations(), header in any_header(),
+    fn op_order_round_trips_decoded_raw_and_as_summary(
+        place in any_shard_prefix(), index: u64, stamp_ms_max: u64, operations in any_operations(), header in any_header(),
     ) {
         let stored = OpOrderKey::encode(place, index);
         let order = OpOrder { stamp_ms_max, operations };
         let record = OpOrderKey::encode_record(header, &order);
         prop_assert_eq!(OpOrderKey::index(&stored), Ok(index));
-        let (_, opened) = OpOrderKey::open_record(&stored, &record).unwrap();
+        let (_, opened) = OpOrderKey::parse_record(&stored, &record).unwrap();
         prop_assert_eq!(opened.operations.len(), order.operations.len());
         for ((id, bytes), (own, operation)) in opened.operations.iter().zip(&order.operations) {
             prop_assert_eq!((*id, OpIdRecord::decode(bytes)), (*own, Ok(operation.clone())));
             prop_assert_eq!(*bytes, operation.encode());
         }
-        let (_, summary) = OpOrderKey::summary(&stored, &record).unwrap();
+        let (_, summary) = OpOrderKey::decode_summary(&stored, &record).unwrap();
         let operations = u32::try_from(order.operations.len()).unwrap();
         prop_assert_eq!(summary, OpOrderSummary { stamp_ms_max, operations });
         prop_assert!(OpOrderKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
@@ -174,8 +174,8 @@ proptest! {
     }
 
     #[test]
-    fn an_effect_reads_back_with_its_bytes(
-        place in any_place(), dot in any_dot(), effect in any_effect(), before in 0..1_u64 << 40, change: u64,
+    fn outbox_record_round_trips_with_its_byte_offsets(
+        place in any_shard_prefix(), dot in any_dot(), effect in any_effect(), before in 0..1_u64 << 40, change: u64,
         header in any_header(),
     ) {
         let stored = OutboxKey::encode(place, dot);
@@ -189,8 +189,8 @@ proptest! {
     }
 
     #[test]
-    fn a_local_change_reads_back_and_lies_between_its_neighbours(
-        place in any_place(), change in 1..u64::MAX, key in any_bytes(), dot in any_dot(), header in any_header(),
+    fn local_change_round_trips_and_sorts_by_number(
+        place in any_shard_prefix(), change in 1..u64::MAX, key in any_bytes(), dot in any_dot(), header in any_header(),
     ) {
         let stored = ChangeKey::encode(place, change);
         let local = LocalChange { key, dot };
@@ -206,7 +206,7 @@ proptest! {
     }
 
     #[test]
-    fn shard_meta_reads_back(group in any_group(), dot in any_dot(), numbers: [u64; 4]) {
+    fn shard_meta_round_trips(group in any_group(), dot in any_dot(), numbers: [u64; 4]) {
         let mut meta = ShardMeta::new(dot.incarnation);
         meta.received.advance(dot.incarnation, dot.counter);
         [meta.applied, meta.outbox_bytes, meta.op_floor_ms, meta.keys] = numbers;
@@ -215,7 +215,7 @@ proptest! {
     }
 
     #[test]
-    fn a_log_entry_lies_in_its_groups_ranges_only(group in any_group(), index in 1..u64::MAX) {
+    fn log_entry_is_only_in_the_ranges_of_its_group(group in any_group(), index in 1..u64::MAX) {
         let stored = RaftEntryKey::encode(group, index);
         prop_assert_eq!(RaftEntryKey::index(&stored), Ok(index));
         let within = |(from, to): (Vec<u8>, Vec<u8>)| from <= stored && stored < to;
@@ -226,11 +226,11 @@ proptest! {
     }
 
     #[test]
-    fn a_group_snapshot_holds_its_shards_state_and_nothing_of_its_log(group in any_group(), key in any_bytes(), dot in any_dot()) {
+    fn group_state_ranges_cover_the_shard_but_not_the_raft_log(group in any_group(), key in any_bytes(), dot in any_dot()) {
         prop_assume!(group != GroupId::CONTROL);
         let ranges = group_state_ranges(group);
         let within = |stored: Vec<u8>| ranges.iter().any(|(from, to)| *from <= stored && stored < *to);
-        let place = Place::from(group);
+        let place = ShardPrefix::from(group);
         prop_assert!(within(VersionKey::encode(place, &key)) && within(ConflictKey::encode(place, &key)));
         prop_assert!(within(TombstoneKey::encode(place, dot)) && within(OutboxKey::encode(place, dot)));
         prop_assert!(within(OpOrderKey::encode(place, 7)));
@@ -244,14 +244,14 @@ proptest! {
         prop_assert!(!within(RaftEntryKey::encode(group, 1)) && !within(RaftStateKey::encode(group)));
         prop_assert_eq!(RaftStateKey::group(&RaftStateKey::encode(group)), Ok(group));
         prop_assert!(RaftStateKey::group(&RaftStateKey::encode(group)[1..]).is_err());
-        let other_shard = Place { shard: ShardId(group.shard.0 ^ 1), ..place };
+        let other_shard = ShardPrefix { shard: ShardId(group.shard.0 ^ 1), ..place };
         prop_assert!(!within(VersionKey::encode(other_shard, &key)));
         prop_assert!(!within(CatalogKey::encode()) && !within(NodeIdentityKey::encode()));
         prop_assert!(ranges.is_sorted());
     }
 
     #[test]
-    fn a_lease_reads_back(place in any_place(), name in any_bytes(), token: u64, header in any_header()) {
+    fn lease_round_trips(place in any_shard_prefix(), name in any_bytes(), token: u64, header in any_header()) {
         let stored = LeaseKey::encode(place, &name);
         let lease = LeaseRecord { token, ttl_ms: 5, owner: 6, acquired: header.hlc };
         let record = LeaseKey::encode_record(header, &lease);
@@ -263,14 +263,14 @@ proptest! {
     }
 
     #[test]
-    fn an_attached_key_reads_back_and_lies_among_those_of_its_lease_only(
-        place in any_place(), name in any_bytes(), other in any_bytes(), token: u64, key in any_bytes(), header in any_header(),
+    fn attached_key_round_trips_and_is_only_in_the_range_of_its_lease(
+        place in any_shard_prefix(), name in any_bytes(), other in any_bytes(), token: u64, key in any_bytes(), header in any_header(),
     ) {
         let lease = LeaseRef { name, token };
         let stored = LeasedKey::encode(place, &lease, &key);
         let op_id = OpId { stamp_ms: 3, id: u128::MAX };
         let record = LeasedKey::encode_record(header, op_id);
-        prop_assert_eq!(LeasedKey::parts(&stored), Ok((lease.clone(), &key[..])));
+        prop_assert_eq!(LeasedKey::decode(&stored), Ok((lease.clone(), &key[..])));
         prop_assert_eq!(LeasedKey::decode_record(&stored, &record), Ok(op_id));
         let within = |(from, to): (Vec<u8>, Vec<u8>)| from <= stored && stored < to;
         prop_assert!(within(LeasedKey::range(place, &lease)) && within(LeasedKey::all(place)));
@@ -281,18 +281,18 @@ proptest! {
     }
 
     #[test]
-    fn an_expiry_reads_back_and_is_due_from_its_time_on(place in any_place(), at in 1..u64::MAX, key in any_bytes()) {
+    fn expiry_key_round_trips_and_is_due_from_its_time(place in any_shard_prefix(), at in 1..u64::MAX, key in any_bytes()) {
         let stored = ExpiryKey::encode(place, at, &key);
-        prop_assert_eq!(ExpiryKey::parts(&stored), Ok((at, &key[..])));
+        prop_assert_eq!(ExpiryKey::decode(&stored), Ok((at, &key[..])));
         let due = |now_ms| {
-            let (from, to) = ExpiryKey::due(place, now_ms);
+            let (from, to) = ExpiryKey::due_range(place, now_ms);
             from <= stored && stored < to
         };
         prop_assert!(due(at) && !due(at - 1));
     }
 
     #[test]
-    fn foreign_bytes_are_refused_or_read_and_never_panic(stored in any_bytes(), record in any_bytes()) {
+    fn decoding_arbitrary_bytes_never_panics(stored in any_bytes(), record in any_bytes()) {
         let _decided = (
             VersionKey::user_key(&stored).is_ok(),
             VersionKey::decode_record(&stored, &record).is_ok(),
@@ -308,16 +308,16 @@ proptest! {
             UsersKey::decode_record(&stored, &record).is_ok(),
             RaftEntryKey::index(&stored).is_ok(),
             LeaseKey::decode_record(&stored, &record).is_ok(),
-            LeasedKey::parts(&stored).is_ok(),
+            LeasedKey::decode(&stored).is_ok(),
             LeasedKey::decode_record(&stored, &record).is_ok(),
-            ExpiryKey::parts(&stored).is_ok(),
+            ExpiryKey::decode(&stored).is_ok(),
             describe(&stored),
         );
     }
 }
 
 #[test]
-fn node_records_read_back() {
+fn node_records_round_trip() {
     let catalog = Catalog {
         cluster: "c".into(),
         revision: 9,
@@ -359,10 +359,13 @@ fn node_records_read_back() {
         Ok(identity)
     );
 
-    let denial = Denial::Replaced;
+    let rejection = StoreRejection::Replaced;
     assert_eq!(
-        DenialKey::decode_record(&DenialKey::encode(), &DenialKey::encode_record(denial)),
-        Ok(denial)
+        StoreRejectionKey::decode_record(
+            &StoreRejectionKey::encode(),
+            &StoreRejectionKey::encode_record(rejection)
+        ),
+        Ok(rejection)
     );
 
     let offset = StoreOffsetKey::encode_record(u64::MAX);
@@ -371,37 +374,41 @@ fn node_records_read_back() {
         Ok(u64::MAX)
     );
 
-    let stored = PeerStoreKey::encode(NodeId(8));
-    assert_eq!(PeerStoreKey::node(&stored), Ok(NodeId(8)));
+    let store_key = PeerStoreKey::encode(NodeId(8));
+    assert_eq!(PeerStoreKey::node(&store_key), Ok(NodeId(8)));
     assert_eq!(
-        PeerStoreKey::decode_record(&stored, &PeerStoreKey::encode_record(77)),
+        PeerStoreKey::decode_record(&store_key, &PeerStoreKey::encode_record(77)),
         Ok(77)
     );
     let (from, to) = PeerStoreKey::range();
-    assert!(from <= stored && stored < to);
+    assert!(from <= store_key && store_key < to);
 }
 
 #[test]
-fn kinds_have_distinct_numbers_and_stand_in_their_family() {
-    for (n, kind) in Kind::ALL.into_iter().enumerate() {
-        assert_eq!(Kind::from_number(kind.number()), Some(kind));
+fn kinds_have_distinct_numbers_in_the_right_column_family() {
+    for (n, kind) in RecordKind::ALL.into_iter().enumerate() {
+        assert_eq!(RecordKind::from_number(kind.number()), Some(kind));
         assert!(
-            Kind::ALL[n + 1..]
+            RecordKind::ALL[n + 1..]
                 .iter()
                 .all(|other| other.number() > kind.number())
         );
         let short_lived = matches!(
             kind,
-            Kind::Outbox | Kind::RaftEntry | Kind::RaftState | Kind::Change | Kind::MirrorChange
+            RecordKind::Outbox
+                | RecordKind::RaftEntry
+                | RecordKind::RaftState
+                | RecordKind::Change
+                | RecordKind::MirrorChange
         );
         assert_eq!(kind.number() >= LOG_FAMILY_FIRST, short_lived, "{kind:?}");
     }
-    assert_eq!(Kind::from_number(0x7f), None);
+    assert_eq!(RecordKind::from_number(0x7f), None);
 }
 
 #[test]
-fn an_effect_of_the_format_before_reads_as_a_change_without_number() {
-    let place = Place {
+fn outbox_record_of_the_older_format_has_change_number_zero() {
+    let prefix = ShardPrefix {
         keyspace: KeyspaceId(3),
         shard: ShardId(4),
     };
@@ -414,7 +421,7 @@ fn an_effect_of_the_format_before_reads_as_a_change_without_number() {
         op_id: None,
         transaction: None,
     };
-    let stored = OutboxKey::encode(place, Dot::new(Incarnation::from_raw(9), 1));
+    let store_key = OutboxKey::encode(prefix, Dot::new(Incarnation::from_raw(9), 1));
     let mut body = crate::store::record::append(Vec::new(), &effect);
     let bytes_through = 10 + u64::try_from(body.len()).unwrap();
     let mut record = crate::store::record::begin(1, Header::default(), 40);
@@ -426,31 +433,31 @@ fn an_effect_of_the_format_before_reads_as_a_change_without_number() {
         change: 0,
         effect,
     };
-    assert_eq!(OutboxKey::decode_record(&stored, &record), Ok(expected));
+    assert_eq!(OutboxKey::decode_record(&store_key, &record), Ok(expected));
     for end in 0..record.len() {
-        assert!(OutboxKey::decode_record(&stored, &record[..end]).is_err());
+        assert!(OutboxKey::decode_record(&store_key, &record[..end]).is_err());
     }
     let [format, ..] = &mut record[..] else {
         panic!("a record is not empty")
     };
     *format = 3;
-    let refused = OutboxKey::decode_record(&stored, &record).unwrap_err();
+    let error = OutboxKey::decode_record(&store_key, &record).unwrap_err();
     assert!(
-        refused
+        error
             .to_string()
             .contains("unsupported format 3 (expected 2)"),
-        "{refused}"
+        "{error}"
     );
 }
 
 #[test]
-fn a_key_is_described_in_words() {
-    let place = Place {
+fn describe_formats_kind_suffix_and_shard() {
+    let prefix = ShardPrefix {
         keyspace: KeyspaceId(3),
         shard: ShardId(4),
     };
     assert_eq!(
-        describe(&VersionKey::encode(place, b"a\xff")),
+        describe(&VersionKey::encode(prefix, b"a\xff")),
         r#"Version "a\xff" of shard 3/4"#
     );
     assert_eq!(
@@ -461,83 +468,94 @@ fn a_key_is_described_in_words() {
 }
 
 #[test]
-fn a_shard_meta_of_a_format_before_is_refused() {
+fn shard_meta_of_an_obsolete_format_is_rejected() {
     let group = GroupId {
         keyspace: KeyspaceId::DEFAULT,
         ..GroupId::CONTROL
     };
-    let stored = ShardMetaKey::encode(group);
+    let store_key = ShardMetaKey::encode(group);
     let meta = ShardMeta::new(Incarnation::new(ZoneId(1), 7));
     let mut record = ShardMetaKey::encode_record(&meta).to_vec();
-    assert_eq!(ShardMetaKey::decode_record(&stored, &record), Ok(meta));
+    assert_eq!(ShardMetaKey::decode_record(&store_key, &record), Ok(meta));
     for format in 1..7 {
         record[0] = format;
-        assert!(ShardMetaKey::decode_record(&stored, &record).is_err());
+        assert!(ShardMetaKey::decode_record(&store_key, &record).is_err());
     }
 }
 
 /// Round-trips a catalog and a shard's metadata at `level`, and returns their two format numbers.
-fn formats_at(level: Level) -> [u8; 2] {
-    let has_members = level >= Level::MEMBERS;
-    let shows = Conflicts::Newest { keep_ms: 7 };
-    let shows = (level >= Level::COUNTS).then_some(shows);
+fn formats_at(level: FeatureLevel) -> [u8; 2] {
+    let has_members = level >= FeatureLevel::MEMBERS;
+    let policy = ConflictPolicy::Newest { keep_ms: 7 };
+    let policy = (level >= FeatureLevel::COUNTERS).then_some(policy);
     let catalog = Catalog {
         revision: 1,
         level,
-        members: Members {
+        members: MemberStates {
             last_node: NodeId(if has_members { 7 } else { 0 }),
-            ..Members::default()
+            ..MemberStates::default()
         },
-        conflicts: shows
-            .map(|shows| (KeyspaceId(1), shows))
+        conflict_policies: policy
+            .map(|policy| (KeyspaceId(1), policy))
             .into_iter()
             .collect(),
-        leases: Leases {
-            forgotten: (level >= Level::AGREED_TIME)
+        lease_grace: LeaseGrace {
+            in_grace: (level >= FeatureLevel::AGREED_TIME)
                 .then_some(GroupId::CONTROL)
                 .into_iter()
                 .collect(),
-            ..Leases::default()
+            ..LeaseGrace::default()
         },
         ..Catalog::default()
     };
     let meta = ShardMeta {
-        level,
-        members_at: if has_members { 5 } else { 0 },
-        shows: shows.unwrap_or_default(),
-        newest_since_ms: if level >= Level::AGREED_TIME { 9 } else { 0 },
-        forgot_before_ms: if level >= Level::AGREED_TIME { 8 } else { 0 },
+        feature_level: level,
+        members_revision: if has_members { 5 } else { 0 },
+        conflict_policy: policy.unwrap_or_default(),
+        lww_since_ms: if level >= FeatureLevel::AGREED_TIME {
+            9
+        } else {
+            0
+        },
+        ops_lost_before_ms: if level >= FeatureLevel::AGREED_TIME {
+            8
+        } else {
+            0
+        },
         ..ShardMeta::new(Incarnation::new(ZoneId(1), 7))
     };
-    let of_catalog = CatalogKey::encode_record(Header::default(), &catalog);
-    let of_meta = ShardMetaKey::encode_record(&meta);
-    let read = CatalogKey::decode_record(&CatalogKey::encode(), &of_catalog);
+    let catalog_record = CatalogKey::encode_record(Header::default(), &catalog);
+    let meta_record = ShardMetaKey::encode_record(&meta);
+    let read = CatalogKey::decode_record(&CatalogKey::encode(), &catalog_record);
     assert_eq!(read.map(|(_, read)| read), Ok(catalog));
-    let stored = ShardMetaKey::encode(GroupId::CONTROL);
-    assert_eq!(ShardMetaKey::decode_record(&stored, &of_meta), Ok(meta));
-    [of_catalog[0], of_meta[0]]
+    let store_key = ShardMetaKey::encode(GroupId::CONTROL);
+    assert_eq!(
+        ShardMetaKey::decode_record(&store_key, &meta_record),
+        Ok(meta)
+    );
+    [catalog_record[0], meta_record[0]]
 }
 
 #[test]
-fn records_are_in_the_formats_of_the_release_before_until_the_level_rises() {
-    assert_eq!(formats_at(Level::FIRST), [4, 7]);
-    assert_eq!(formats_at(Level::EQUAL_SIBLINGS), [5, 8]);
-    assert_eq!(formats_at(Level::MEMBERS), [6, 9]);
-    assert_eq!(formats_at(Level::EARLY_ENDS), [6, 9]);
-    assert_eq!(formats_at(Level::BACKUPS), [6, 10]);
-    assert_eq!(formats_at(Level::COUNTS), [7, 11]);
-    assert_eq!(formats_at(Level::AGREED_TIME), [8, 12]);
+fn records_keep_older_formats_until_the_feature_level_is_raised() {
+    assert_eq!(formats_at(FeatureLevel::FIRST), [4, 7]);
+    assert_eq!(formats_at(FeatureLevel::EQUAL_SIBLINGS), [5, 8]);
+    assert_eq!(formats_at(FeatureLevel::MEMBERS), [6, 9]);
+    assert_eq!(formats_at(FeatureLevel::EARLY_EXPIRY_REPAIR), [6, 9]);
+    assert_eq!(formats_at(FeatureLevel::BACKUPS), [6, 10]);
+    assert_eq!(formats_at(FeatureLevel::COUNTERS), [7, 11]);
+    assert_eq!(formats_at(FeatureLevel::AGREED_TIME), [8, 12]);
 }
 
 #[test]
-fn what_a_later_release_wrote_is_refused_by_its_level() {
-    let level = Level(Level::NEWEST.0 + 1);
+fn catalog_with_an_unknown_feature_level_is_rejected() {
+    let level = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
     let catalog = Catalog {
         level,
         ..Catalog::default()
     };
     let record = CatalogKey::encode_record(Header::default(), &catalog);
-    let refused = CatalogKey::decode_record(&CatalogKey::encode(), &record);
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("a newer release"), "{refused}");
+    let error = CatalogKey::decode_record(&CatalogKey::encode(), &record);
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("a newer release"), "{error}");
 }

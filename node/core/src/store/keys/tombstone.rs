@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
 
-use super::{Kind, Place, at, corrupt, prefix, rest};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at, corruption_error, key_suffix};
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
@@ -15,18 +15,27 @@ pub struct TombstoneKey;
 
 impl TombstoneKey {
     /// Returns the storage key of the index entry for the tombstone `dot`.
-    pub fn encode(place: Place, dot: Dot) -> Vec<u8> {
-        dotted(Kind::Tombstone, place, dot)
+    pub fn encode(shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
+        dot_key(RecordKind::Tombstone, shard_prefix, dot)
     }
 
     /// Extracts the tombstone's dot from a storage key.
-    pub fn dot(stored: &[u8]) -> Result<Dot, Error> {
-        read_dot(stored)
+    pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
+        decode_dot(store_key)
     }
 
     /// Returns the key range of the tombstones of `incarnation` with counters up to `through`.
-    pub fn through(place: Place, incarnation: Incarnation, through: u64) -> (Vec<u8>, Vec<u8>) {
-        dotted_range(Kind::Tombstone, place, incarnation, (0, through))
+    pub fn range_through(
+        shard_prefix: ShardPrefix,
+        incarnation: Incarnation,
+        through: u64,
+    ) -> (Vec<u8>, Vec<u8>) {
+        dot_range(
+            RecordKind::Tombstone,
+            shard_prefix,
+            incarnation,
+            (0, through),
+        )
     }
 
     /// Encodes an index entry, whose body is `user_key`.
@@ -37,47 +46,47 @@ impl TombstoneKey {
     }
 
     /// Decodes an index entry and returns the user key that has the tombstone.
-    pub fn decode_record<'r>(stored: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
-        record::open(record, FORMAT)
+    pub fn decode_record<'r>(store_key: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
+        record::parse_frame(record, FORMAT)
             .map(|(_, user_key)| user_key)
-            .map_err(at(stored))
+            .map_err(corruption_at(store_key))
     }
 }
 
 /// Builds a storage key whose suffix is a dot.
-pub(super) fn dotted(kind: Kind, place: Place, dot: Dot) -> Vec<u8> {
-    let mut key = prefix(kind, place, 16);
+pub(super) fn dot_key(kind: RecordKind, shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
+    let mut key = begin_key(kind, shard_prefix, 16);
     key.extend_from_slice(&dot.incarnation.raw().to_be_bytes());
     key.extend_from_slice(&dot.counter.to_be_bytes());
     key
 }
 
 /// Extracts the dot from a storage key whose suffix is a dot.
-pub(super) fn read_dot(stored: &[u8]) -> Result<Dot, Error> {
-    let raw = u128::from_be_bytes(read_sixteen(stored)?);
+pub(super) fn decode_dot(store_key: &[u8]) -> Result<Dot, Error> {
+    let raw = u128::from_be_bytes(id_suffix(store_key)?);
     let [incarnation, counter] =
         [raw >> 64, raw & u128::from(u64::MAX)].map(|half| u64::try_from(half).unwrap_or(0));
     Ok(Dot::new(Incarnation::from_raw(incarnation), counter))
 }
 
 /// Returns the suffix of a storage key. Fails unless it is exactly 16 bytes long.
-pub(super) fn read_sixteen(stored: &[u8]) -> Result<[u8; 16], Error> {
-    rest(stored)?.try_into().map_err(|_length| {
-        corrupt(
-            stored,
+pub(super) fn id_suffix(store_key: &[u8]) -> Result<[u8; 16], Error> {
+    key_suffix(store_key)?.try_into().map_err(|_length| {
+        corruption_error(
+            store_key,
             "the record's storage key has the wrong length: it must end in a 16-byte id",
         )
     })
 }
 
 /// Returns the key range of the dots of `incarnation` with counters in `[first, last]`.
-pub(super) fn dotted_range(
-    kind: Kind,
-    place: Place,
+pub(super) fn dot_range(
+    kind: RecordKind,
+    shard_prefix: ShardPrefix,
     incarnation: Incarnation,
     (first, last): (u64, u64),
 ) -> (Vec<u8>, Vec<u8>) {
-    let from = dotted(kind, place, Dot::new(incarnation, first));
-    let to = super::successor(&dotted(kind, place, Dot::new(incarnation, last)));
+    let from = dot_key(kind, shard_prefix, Dot::new(incarnation, first));
+    let to = super::successor(&dot_key(kind, shard_prefix, Dot::new(incarnation, last)));
     (from, to)
 }

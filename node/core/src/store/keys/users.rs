@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Kind, Place, at, prefix};
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::store::record::{self, Header};
@@ -16,7 +16,7 @@ pub struct UsersKey;
 impl UsersKey {
     /// Returns the storage key of the users and roles.
     pub fn encode() -> Vec<u8> {
-        prefix(Kind::Users, Place::NODE, 0)
+        begin_key(RecordKind::Users, ShardPrefix::NODE, 0)
     }
 
     /// Encodes the record of the users and roles.
@@ -25,8 +25,8 @@ impl UsersKey {
     }
 
     /// Decodes the record of the users and roles.
-    pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Users, Error> {
-        let read = record::decode(record, FORMAT).map_err(at(stored));
-        read.map(|(_, users)| users)
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<Users, Error> {
+        let decoded = record::decode(record, FORMAT).map_err(corruption_at(store_key));
+        decoded.map(|(_, users)| users)
     }
 }

@@ -4,60 +4,64 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::prefix_end;
 
-use super::{Kind, Place, at, key, prefix, rest};
+use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
 use crate::error::Error;
 use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 1;
 
 /// The format for a key that has subkeys. A [`SubkeySummary`] precedes the sibling set.
-const FORMAT_WITH_PARTS: u8 = 2;
+const FORMAT_WITH_SUBKEYS: u8 = 2;
 
 /// Maps `[Version][keyspace][shard][key]` to the canonical encoding of the key's sibling set.
 pub struct VersionKey;
 
 impl VersionKey {
     /// Returns the storage key of `user_key`.
-    pub fn encode(place: Place, user_key: &[u8]) -> Vec<u8> {
-        key(Kind::Version, place, user_key)
+    pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
+        build_key(RecordKind::Version, shard_prefix, user_key)
     }
 
     /// Extracts the keyspace and shard from a storage key. Works for every kind of key that belongs
     /// to a shard.
-    pub fn place(stored: &[u8]) -> Result<Place, Error> {
-        super::mirror::place_of(stored)
+    pub fn shard_prefix(store_key: &[u8]) -> Result<ShardPrefix, Error> {
+        super::mirror::decode_shard_prefix(store_key)
     }
 
     /// Extracts the user key from a storage key.
-    pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
-        rest(stored)
+    pub fn user_key(store_key: &[u8]) -> Result<&[u8], Error> {
+        key_suffix(store_key)
     }
 
     /// Returns the storage key range for the user keys in `[from, to)`. Without `to`, the range
     /// extends to the end of the shard.
-    pub fn range(place: Place, from: &[u8], to: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
+    pub fn range(shard_prefix: ShardPrefix, from: &[u8], to: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
         let end = match to {
-            Some(to) => key(Kind::Version, place, to),
-            None => prefix_end(&prefix(Kind::Version, place, 0)),
+            Some(to) => build_key(RecordKind::Version, shard_prefix, to),
+            None => prefix_end(&begin_key(RecordKind::Version, shard_prefix, 0)),
         };
-        (key(Kind::Version, place, from), end)
+        (build_key(RecordKind::Version, shard_prefix, from), end)
     }
 
     /// Encodes the record of a subkey, or of a key that has no subkeys.
     pub fn encode_record(header: Header, set: &SiblingSet) -> Bytes {
-        Self::encode_with_parts(header, set, None)
+        Self::encode_with_summary(header, set, None)
     }
 
     /// Encodes the record of a key, with the summary of its subkeys if it has any.
-    pub fn encode_with_parts(header: Header, set: &SiblingSet, parts: Option<Parts>) -> Bytes {
+    pub fn encode_with_summary(
+        header: Header,
+        set: &SiblingSet,
+        summary: Option<SubkeySummary>,
+    ) -> Bytes {
         let body_bytes: usize = set
             .siblings()
             .iter()
             .map(|s| 48 + s.content.size_bytes())
             .sum();
-        let format = parts.map_or(FORMAT, |_| FORMAT_WITH_PARTS);
+        let format = summary.map_or(FORMAT, |_| FORMAT_WITH_SUBKEYS);
         let mut record = record::begin(format, header, 32 + body_bytes);
-        for number in parts.iter().flat_map(Parts::numbers) {
+        for number in summary.iter().flat_map(SubkeySummary::to_array) {
             record.extend_from_slice(&number.to_be_bytes());
         }
         set.encode(&mut record);
@@ -65,46 +69,52 @@ impl VersionKey {
     }
 
     /// Decodes a record. The values share the memory of `record`.
-    pub fn decode_record(stored: &[u8], record: &Bytes) -> Result<(Header, SiblingSet), Error> {
-        let (header, _, body) = open(record).map_err(at(stored))?;
+    pub fn decode_record(store_key: &[u8], record: &Bytes) -> Result<(Header, SiblingSet), Error> {
+        let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode_shared(&record.slice_ref(body))
             .map_err(RecordError::body)
-            .map_err(at(stored))?;
+            .map_err(corruption_at(store_key))?;
         Ok((header, set))
     }
 
     /// Decodes a record that is borrowed from a scan. The values are copied.
-    pub fn decode_visited(stored: &[u8], record: &[u8]) -> Result<(Header, SiblingSet), Error> {
-        let (header, _, body) = open(record).map_err(at(stored))?;
+    pub fn decode_borrowed(store_key: &[u8], record: &[u8]) -> Result<(Header, SiblingSet), Error> {
+        let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode(body)
             .map_err(RecordError::body)
-            .map_err(at(stored))?;
+            .map_err(corruption_at(store_key))?;
         Ok((header, set))
     }
 
     /// Decodes only the header of a record, which identifies its last change.
-    pub fn header(stored: &[u8], record: &[u8]) -> Result<Header, Error> {
-        open(record).map(|(header, ..)| header).map_err(at(stored))
+    pub fn header(store_key: &[u8], record: &[u8]) -> Result<Header, Error> {
+        parse_record(record)
+            .map(|(header, ..)| header)
+            .map_err(corruption_at(store_key))
     }
 
     /// Decodes only the subkey summary of a record. Returns `None` if the key has no subkeys.
-    pub fn parts(stored: &[u8], record: &[u8]) -> Result<Option<Parts>, Error> {
+    pub fn subkey_summary(store_key: &[u8], record: &[u8]) -> Result<Option<SubkeySummary>, Error> {
         if record.first() == Some(&FORMAT) {
             return Ok(None);
         }
-        open(record).map(|(_, parts, _)| parts).map_err(at(stored))
+        parse_record(record)
+            .map(|(_, summary, _)| summary)
+            .map_err(corruption_at(store_key))
     }
 
     /// Returns the canonical encoding of the sibling set in a record, without decoding it.
-    pub fn set_bytes<'r>(stored: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
-        open(record).map(|(.., body)| body).map_err(at(stored))
+    pub fn set_bytes<'r>(store_key: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
+        parse_record(record)
+            .map(|(.., body)| body)
+            .map_err(corruption_at(store_key))
     }
 }
 
 /// A summary of a key's subkeys, which a replica can use without reading them. Each replica derives
 /// it from the subkeys, and it is not replicated between zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Parts {
+pub struct SubkeySummary {
     /// The number of subkeys that have a record, including tombstones.
     pub records: u64,
     /// The number of visible fields.
@@ -112,48 +122,48 @@ pub struct Parts {
     /// The total size of the names and values of the visible fields.
     pub bytes: u64,
     /// Fields that were created before this time have expired. 0 if none have.
-    pub over_before_ms: u64,
+    pub cutoff_ms: u64,
     /// An upper bound on the time of the last write to any field.
     pub written_ms: u64,
 }
 
-impl Parts {
-    const fn numbers(&self) -> [u64; 5] {
+impl SubkeySummary {
+    const fn to_array(&self) -> [u64; 5] {
         [
             self.records,
             self.fields,
             self.bytes,
-            self.over_before_ms,
+            self.cutoff_ms,
             self.written_ms,
         ]
     }
 
     /// Returns whether reads see a map, which requires at least one visible field.
-    pub fn show(parts: Option<Self>) -> bool {
-        parts.is_some_and(|parts| parts.fields > 0)
+    pub fn has_visible_fields(summary: Option<Self>) -> bool {
+        summary.is_some_and(|summary| summary.fields > 0)
     }
 }
 
-fn open(record: &[u8]) -> Result<(Header, Option<Parts>, &[u8]), RecordError> {
+fn parse_record(record: &[u8]) -> Result<(Header, Option<SubkeySummary>, &[u8]), RecordError> {
     if record
         .first()
-        .is_none_or(|format| *format < FORMAT_WITH_PARTS)
+        .is_none_or(|format| *format < FORMAT_WITH_SUBKEYS)
     {
-        return record::open(record, FORMAT).map(|(header, body)| (header, None, body));
+        return record::parse_frame(record, FORMAT).map(|(header, body)| (header, None, body));
     }
-    let (header, mut body) = record::open(record, FORMAT_WITH_PARTS)?;
+    let (header, mut body) = record::parse_frame(record, FORMAT_WITH_SUBKEYS)?;
     let mut next = || {
         let truncated = RecordError::Truncated { len: record.len() };
         let (number, rest) = body.split_first_chunk().ok_or(truncated)?;
         body = rest;
         Ok(u64::from_be_bytes(*number))
     };
-    let parts = Parts {
+    let summary = SubkeySummary {
         records: next()?,
         fields: next()?,
         bytes: next()?,
-        over_before_ms: next()?,
+        cutoff_ms: next()?,
         written_ms: next()?,
     };
-    Ok((header, Some(parts), body))
+    Ok((header, Some(summary), body))
 }

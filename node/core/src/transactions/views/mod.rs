@@ -35,43 +35,43 @@ mod reading;
 
 use std::collections::BTreeMap;
 
-use opening::Opening;
+use opening::ViewCoordinator;
 use reading::BlockedRead;
 
 use crate::api::origin::Origin;
 use crate::ids::{GroupId, RequestId};
 
-pub(crate) use holding::HeldView;
+pub(crate) use holding::PinnedView;
 
 /// A core's state for views, both as coordinator and as participant.
 #[derive(Default)]
 pub(crate) struct Views {
     /// The views that this core is opening, by view id.
-    openings: BTreeMap<u64, Opening>,
+    opening: BTreeMap<u64, ViewCoordinator>,
     /// The views for which this core has pinned shards, by view id.
-    held: BTreeMap<u64, HeldView>,
+    pinned: BTreeMap<u64, PinnedView>,
     /// The reads that wait for prepared transactions, whether or not they read from a view.
     blocked: BTreeMap<RequestId, BlockedRead>,
 }
 
 impl Views {
     /// Returns this core's pinned state for a view, if the view is still open.
-    pub(crate) fn held(&mut self, id: u64) -> Option<&mut HeldView> {
-        self.held.get_mut(&id)
+    pub(crate) fn pinned_mut(&mut self, id: u64) -> Option<&mut PinnedView> {
+        self.pinned.get_mut(&id)
     }
 
     /// Drops the pinned views and blocked reads of a group whose state was replaced or removed. The
     /// resolution of its prepared transactions might never be observed here.
-    pub(crate) fn drop_of(&mut self, group: GroupId) {
-        self.held
-            .retain(|_, held| !held.groups.contains_key(&group));
+    pub(crate) fn drop_group(&mut self, group: GroupId) {
+        self.pinned
+            .retain(|_, pinned| !pinned.groups.contains_key(&group));
         self.blocked.retain(|_, blocked| blocked.group != group);
     }
 
     /// Abandons all views that are being opened after a store failure, and returns the origins that
     /// wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
-        let openings = std::mem::take(&mut self.openings);
-        openings.values().map(Opening::origin).collect()
+        let opening = std::mem::take(&mut self.opening);
+        opening.values().map(ViewCoordinator::origin).collect()
     }
 }

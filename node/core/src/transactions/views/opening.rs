@@ -7,17 +7,17 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::Views;
-use crate::api::inner::{InnerRequest, InnerResponse};
+use crate::api::inner::{InternalRequest, InternalResponse};
 use crate::api::origin::{Origin, Requester};
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::{OpenView, TransactionId};
-use crate::desk::pending::{Own, PinTarget};
-use crate::desk::{Desk, Question, To};
+use crate::desk::pending::{InternalWait, PinTarget};
+use crate::desk::{CallTarget, InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::READ_VIEWS_MAX;
-use crate::node::Node;
+use crate::node::NodeContext;
 use crate::time::Now;
 
 /// The maximum number of attempts to open a view before the client receives an error.
@@ -33,7 +33,7 @@ const OPEN_STEP_MS: u64 = 500;
 
 /// The state of a view that this core is opening.
 #[derive(Debug)]
-pub(crate) struct Opening {
+pub(crate) struct ViewCoordinator {
     keyspace: KeyspaceId,
     origin: Origin,
     deadline_ns: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Opening {
     shards: u16,
 }
 
-impl Opening {
+impl ViewCoordinator {
     pub(crate) const fn origin(&self) -> Origin {
         self.origin
     }
@@ -54,26 +54,26 @@ impl Views {
     /// Starts to open a view of a keyspace. Returns the `ViewPin` calls to make.
     pub(crate) fn open(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         rng: &mut StdRng,
         Requester {
             origin,
             deadline_ns,
         }: Requester,
         keyspace: KeyspaceId,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let found = node.catalog.keyspaces.get(&keyspace);
         let Some(shards) = found.map(|found| found.shards) else {
-            desk.answer(origin, Err(Error::KeyspaceNotFound));
+            tracker.respond(origin, Err(Error::KeyspaceNotFound));
             return Vec::new();
         };
-        if self.openings.len() >= READ_VIEWS_MAX {
+        if self.opening.len() >= READ_VIEWS_MAX {
             let what = "the table of open read-only transactions".to_owned();
-            desk.answer(origin, Err(Error::Overloaded { what }));
+            tracker.respond(origin, Err(Error::Overloaded { what }));
             return Vec::new();
         }
-        let opening = Opening {
+        let opening = ViewCoordinator {
             keyspace,
             origin,
             deadline_ns,
@@ -82,203 +82,211 @@ impl Views {
             confirmed: BTreeSet::new(),
             shards,
         };
-        self.pin_all(node, desk, rng, opening)
+        self.pin_all(node, tracker, rng, opening)
     }
 
     fn pin_all(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         rng: &mut StdRng,
-        mut opening: Opening,
-    ) -> Vec<Question> {
+        mut opening: ViewCoordinator,
+    ) -> Vec<InternalCall> {
         let view = rng.random::<u64>() >> (ATTEMPT_BITS * opening.attempts);
         opening.attempts += 1;
         opening.pins.clear();
         opening.confirmed.clear();
         let keyspace = opening.keyspace;
-        let deadline_ns = opening.step_ns(node.now);
-        let mut questions = Vec::new();
+        let deadline_ns = opening.step_deadline_ns(node.now);
+        let mut calls = Vec::new();
         for shard in (0..opening.shards).map(ShardId) {
             let leader = node
-                .own_group(keyspace, shard)
+                .serving_group(keyspace, shard)
                 .ok_or(Error::KeyspaceNotFound)
-                .and_then(|group| desk.leader(node, group).ok_or(Error::NoQuorum));
+                .and_then(|group| tracker.presumed_leader(node, group).ok_or(Error::NoQuorum));
             let leader = match leader {
                 Ok(leader) => leader,
                 Err(error) => {
-                    desk.answer(opening.origin, Err(error));
-                    return questions;
+                    tracker.respond(opening.origin, Err(error));
+                    return calls;
                 }
             };
-            let request = InnerRequest::ViewPin {
+            let request = InternalRequest::ViewPin {
                 keyspace,
                 shard,
                 id: view,
             };
-            let own = Own::Pin(PinTarget {
+            let wait = InternalWait::ViewPin(PinTarget {
                 view,
                 shard,
                 node: leader,
             });
-            questions.push(Question::new(To::Node(leader), request, (own, deadline_ns)));
+            calls.push(InternalCall::new(
+                CallTarget::Node(leader),
+                request,
+                (wait, deadline_ns),
+            ));
         }
-        self.openings.insert(view, opening);
-        questions
+        self.opening.insert(view, opening);
+        calls
     }
 
     /// Handles a shard's response to `ViewPin`. Returns the next calls to make: the confirmations
     /// after the last pin, or those of a retry after an error.
-    pub(crate) fn pinned(
+    pub(crate) fn handle_pin_response(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         rng: &mut StdRng,
         target: PinTarget,
         result: Result<Response, Error>,
-    ) -> Vec<Question> {
+    ) -> Vec<InternalCall> {
         let PinTarget {
             view,
             shard,
-            node: by,
+            node: holder,
         } = target;
-        let Some(opening) = self.openings.get_mut(&view) else {
+        let Some(opening) = self.opening.get_mut(&view) else {
             return Vec::new();
         };
-        if let Some(group) = node.own_group(opening.keyspace, shard) {
-            desk.learn_leader(node, group, by, &result);
+        if let Some(group) = node.serving_group(opening.keyspace, shard) {
+            tracker.learn_leader(node, group, holder, &result);
         }
         let error = match result {
-            Ok(Response::Inner(inner)) => {
-                let InnerResponse::ViewPinned { index } = *inner else {
+            Ok(Response::Internal(inner)) => {
+                let InternalResponse::ViewPinned { index } = *inner else {
                     return Vec::new();
                 };
-                opening.pins.insert(shard, (by, index));
+                opening.pins.insert(shard, (holder, index));
                 if opening.pins.len() < usize::from(opening.shards) {
                     return Vec::new();
                 }
-                desk.stage(node, TransactionId(0), Stage::AllPinned);
+                tracker.observe_txn_stage(node, TransactionId(0), Stage::AllPinned);
                 return opening.confirm_all(node.now, view);
             }
             Ok(_) => Error::NoQuorum,
             Err(error) => error,
         };
-        self.reopen(node, desk, rng, view, error)
+        self.retry_or_fail(node, tracker, rng, view, error)
     }
 
     /// Handles a shard's response to `ViewConfirm`. Responds to the client after the last
     /// confirmation, or returns the calls of a retry after an error.
-    pub(crate) fn confirmed(
+    pub(crate) fn handle_confirm_response(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         rng: &mut StdRng,
         view: u64,
         shard: ShardId,
         result: Result<Response, Error>,
-    ) -> Vec<Question> {
-        let Some(opening) = self.openings.get_mut(&view) else {
+    ) -> Vec<InternalCall> {
+        let Some(opening) = self.opening.get_mut(&view) else {
             return Vec::new();
         };
         if let Err(error) = result {
-            return self.reopen(node, desk, rng, view, error);
+            return self.retry_or_fail(node, tracker, rng, view, error);
         }
         opening.confirmed.insert(shard);
         if opening.confirmed.len() == usize::from(opening.shards)
-            && let Some(opening) = self.openings.remove(&view)
+            && let Some(opening) = self.opening.remove(&view)
         {
-            let open = Response::ViewOpened(opening.opened(view));
-            desk.answer(opening.origin, Ok(open));
+            let response = Response::ViewOpened(opening.to_open_view(view));
+            tracker.respond(opening.origin, Ok(response));
         }
         Vec::new()
     }
 
     /// Handles a failed attempt to open a view. Drops the pins that were taken, and then either
     /// starts a new attempt or returns the error to the client.
-    fn reopen(
+    fn retry_or_fail(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         rng: &mut StdRng,
         view: u64,
         error: Error,
-    ) -> Vec<Question> {
-        let Some(opening) = self.openings.remove(&view) else {
+    ) -> Vec<InternalCall> {
+        let Some(opening) = self.opening.remove(&view) else {
             return Vec::new();
         };
-        let taken = opening.pins.iter();
-        let taken = taken.map(|(shard, (by, _))| (*shard, *by));
-        let mut questions: Vec<Question> = closing(opening.keyspace, view, taken).collect();
-        let may_help = matches!(
+        let pins = opening.pins.iter();
+        let pins = pins.map(|(shard, (holder, _))| (*shard, *holder));
+        let mut calls: Vec<InternalCall> = drop_calls(opening.keyspace, view, pins).collect();
+        let is_retryable = matches!(
             error,
             Error::NotLeader { leader: Some(_) } | Error::ViewLost
         );
         let in_time = node.now.mono_ns < opening.deadline_ns;
-        if may_help && opening.attempts < OPEN_ATTEMPTS_MAX && in_time {
-            questions.extend(self.pin_all(node, desk, rng, opening));
-            return questions;
+        if is_retryable && opening.attempts < OPEN_ATTEMPTS_MAX && in_time {
+            calls.extend(self.pin_all(node, tracker, rng, opening));
+            return calls;
         }
-        let nobody = matches!(
+        let is_unavailable = matches!(
             error,
             Error::NotLeader { .. } | Error::DeadlineExceeded { .. } | Error::ViewLost
         );
-        let error = if nobody { Error::NoQuorum } else { error };
-        desk.answer(opening.origin, Err(error));
-        questions
+        let error = if is_unavailable {
+            Error::NoQuorum
+        } else {
+            error
+        };
+        tracker.respond(opening.origin, Err(error));
+        calls
     }
 }
 
-impl Opening {
+impl ViewCoordinator {
     /// Returns the deadline for the shards' responses to the current step.
-    fn step_ns(&self, now: Now) -> u64 {
+    fn step_deadline_ns(&self, now: Now) -> u64 {
         self.deadline_ns.min(now.after_ms(OPEN_STEP_MS))
     }
 
-    fn confirm_all(&self, now: Now, view: u64) -> Vec<Question> {
+    fn confirm_all(&self, now: Now, view: u64) -> Vec<InternalCall> {
         let pins: Vec<(NodeId, u64)> = self.pins.values().copied().collect();
-        let deadline_ns = self.step_ns(now);
-        let parts = self.pins.iter().map(|(shard, (by, _))| {
-            let request = InnerRequest::ViewConfirm {
+        let deadline_ns = self.step_deadline_ns(now);
+        let calls = self.pins.iter().map(|(shard, (holder, _))| {
+            let request = InternalRequest::ViewConfirm {
                 keyspace: self.keyspace,
                 shard: *shard,
                 id: view,
                 pins: pins.clone(),
             };
             let shard = *shard;
-            let own = (Own::Confirm { view, shard }, deadline_ns);
-            Question::new(To::Node(*by), request, own)
+            let wait = (InternalWait::ViewConfirm { view, shard }, deadline_ns);
+            InternalCall::new(CallTarget::Node(*holder), request, wait)
         });
-        parts.collect()
+        calls.collect()
     }
 
-    fn opened(&self, view: u64) -> OpenView {
+    fn to_open_view(&self, view: u64) -> OpenView {
         OpenView {
             id: view,
             keyspace: self.keyspace,
-            pins: self.pins.values().map(|(by, _)| *by).collect(),
+            pins: self.pins.values().map(|(holder, _)| *holder).collect(),
         }
     }
 }
 
 impl OpenView {
     /// Returns the `ViewDrop` calls that release the view's pins once the view is no longer needed.
-    pub(crate) fn closing(&self) -> impl Iterator<Item = Question> {
-        let parts = (0..).map(ShardId).zip(self.pins.iter().copied());
-        closing(self.keyspace, self.id, parts)
+    pub(crate) fn drop_calls(&self) -> impl Iterator<Item = InternalCall> {
+        let pins = (0..).map(ShardId).zip(self.pins.iter().copied());
+        drop_calls(self.keyspace, self.id, pins)
     }
 }
 
-fn closing(
+fn drop_calls(
     keyspace: KeyspaceId,
     id: u64,
-    parts: impl Iterator<Item = (ShardId, NodeId)>,
-) -> impl Iterator<Item = Question> {
-    parts.map(move |(shard, by)| {
-        let request = InnerRequest::ViewDrop {
+    pins: impl Iterator<Item = (ShardId, NodeId)>,
+) -> impl Iterator<Item = InternalCall> {
+    pins.map(move |(shard, holder)| {
+        let request = InternalRequest::ViewDrop {
             keyspace,
             shard,
             id,
         };
-        Question::said(To::Node(by), request)
+        InternalCall::one_way(CallTarget::Node(holder), request)
     })
 }

@@ -6,53 +6,53 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_storage::Engine;
 
-use super::{HeldView, Views};
-use crate::api::backup::Want;
-use crate::api::output::Pinned;
+use super::{PinnedView, Views};
+use crate::api::backup::BackupSelection;
+use crate::api::output::PinnedState;
 use crate::api::request::{Query, Read};
-use crate::api::transaction::{Compare, TransactionId, Verdict};
+use crate::api::transaction::{Compare, TransactionId, TxnDecision};
 use crate::consensus::Group;
-use crate::consensus::gate::Asked;
-use crate::desk::pending::What;
+use crate::consensus::gate::AccessKind;
+use crate::desk::pending::WaitReason;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Ready, Routed};
+use crate::desk::{ReadyRead, RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
-use crate::node::Node;
-use crate::shard::{Locks, Resolved, versions};
+use crate::node::NodeContext;
+use crate::shard::{Locks, ResolvedPart, versions};
 
 /// A read that waits for prepared transactions to be resolved.
 pub(crate) struct BlockedRead {
     pub(super) group: GroupId,
-    waits: BTreeSet<TransactionId>,
-    from: Source,
+    blocked_by: BTreeSet<TransactionId>,
+    source: ReadSource,
     /// The group's applied index when the read encountered the transactions, or 0 for a read from a
     /// view.
     applied: u64,
 }
 
 /// The state from which a blocked read will be served.
-enum Source {
+enum ReadSource {
     /// A snapshot from when the read encountered the transactions, overlaid with the records of
     /// those that commit.
-    Pinned(Pinned),
+    Pinned(PinnedState),
     /// The view with this id.
     View(u64),
 }
 
 /// Returns whether `query` reads `key`.
-pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
+pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
     let within = |from: &[u8], to: Option<&[u8]>| {
         from <= key.as_ref() && to.is_none_or(|to| key.as_ref() < to)
     };
     match query {
-        Query::Get { key: read } | Query::Examine { key: read } | Query::Metadata { key: read } => {
-            read == key
-        }
+        Query::Get { key: read }
+        | Query::StampedGet { key: read }
+        | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
-        Query::Changed(asked) => asked.want != Want::Nothing,
-        Query::Leases { .. } | Query::Returned { .. } | Query::Touched(_) => false,
+        Query::BackupDelta(request) => request.selection != BackupSelection::KeepAlive,
+        Query::Leases { .. } | Query::RecoveredWrites { .. } | Query::Invalidation(_) => false,
         Query::Validate { compare, .. } => compare.iter().any(|compare| match compare {
             Compare::RangeUnchanged { from, to, .. } => {
                 within(from, (!to.is_empty()).then_some(to.as_ref()))
@@ -67,78 +67,81 @@ pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
 }
 
 /// Returns the prepared transactions that must be resolved before `query` can be served.
-fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
+fn blocking_transactions(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
     if locks.is_empty() {
         return BTreeSet::new();
     }
     match query {
-        Query::Get { key } | Query::Examine { key } | Query::Metadata { key } => {
+        Query::Get { key } | Query::StampedGet { key } | Query::Metadata { key } => {
             locks.writer_of(key).into_iter().collect()
         }
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
-        Query::Digest { .. } | Query::Count { .. } | Query::Changed(_) => {
+        Query::Digest { .. } | Query::Count { .. } | Query::BackupDelta(_) => {
             locks.writers_in(&[], None)
         }
-        Query::Leases { .. } | Query::Returned { .. } | Query::Touched(_) => BTreeSet::new(),
+        Query::Leases { .. } | Query::RecoveredWrites { .. } | Query::Invalidation(_) => {
+            BTreeSet::new()
+        }
         Query::Validate { .. } => locks
             .prepared()
             .iter()
-            .filter(|(_, part)| part.writes.iter().any(|key| touches(query, key)))
+            .filter(|(_, part)| part.writes.iter().any(|key| reads_key(query, key)))
             .map(|(id, _)| *id)
             .collect(),
     }
 }
 
 /// Returns whether a query reads several keys, and so needs a consistent snapshot of its shard.
-fn is_wide(query: &Query) -> bool {
+fn is_multi_key(query: &Query) -> bool {
     match query {
         Query::Scan { .. }
         | Query::Range { .. }
         | Query::Digest { .. }
         | Query::Count { .. }
-        | Query::Touched(_)
-        | Query::Changed(_) => true,
+        | Query::Invalidation(_)
+        | Query::BackupDelta(_) => true,
         // Keys that are each unchanged at some later time were all unchanged when the read was
         // released, so they need no snapshot.
         Query::Validate { compare, .. } => !compare
             .iter()
-            .all(|one| matches!(one, Compare::Unchanged { .. })),
+            .all(|item| matches!(item, Compare::Unchanged { .. })),
         Query::Get { .. }
-        | Query::Examine { .. }
+        | Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Leases { .. }
-        | Query::Returned { .. } => false,
+        | Query::RecoveredWrites { .. } => false,
     }
 }
 
 impl Views {
     /// Handles a read from a view that this core has pinned. Returns the read if it can be served
     /// now, or `None` if it was rejected or waits for prepared transactions.
-    pub(crate) fn read(
+    pub(crate) fn read_from_view(
         &mut self,
-        desk: &mut Desk,
+        tracker: &mut RequestTracker,
         routed: &Routed,
         read: Read,
         id: u64,
-    ) -> Option<Ready> {
-        let held = self.held.get(&id);
-        let Some(held) =
-            held.filter(|held| !held.pins.is_empty() && held.groups.contains_key(&routed.group))
+    ) -> Option<ReadyRead> {
+        let view = self.pinned.get(&id);
+        let Some(view) =
+            view.filter(|view| !view.pins.is_empty() && view.groups.contains_key(&routed.group))
         else {
-            desk.answer(routed.origin, Err(Error::ViewLost));
+            tracker.respond(routed.origin, Err(Error::ViewLost));
             return None;
         };
-        let waits = held.blockers(routed.group, &read.query);
-        if waits.is_empty() {
-            return Some((routed.origin, read, (Some(held.pinned()), 0)));
+        let blocked_by = view.blocking_transactions(routed.group, &read.query);
+        if blocked_by.is_empty() {
+            return Some((routed.origin, read, (Some(view.read_state()), 0)));
         }
-        let ticket = desk.ticket(routed, What::Read(routed.group, Box::new(read)))?;
+        let ticket =
+            tracker.register_request(routed, WaitReason::Read(routed.group, Box::new(read)))?;
         let blocked = BlockedRead {
             group: routed.group,
-            waits,
-            from: Source::View(id),
+            blocked_by,
+            source: ReadSource::View(id),
             applied: 0,
         };
         self.blocked.insert(ticket, blocked);
@@ -147,102 +150,107 @@ impl Views {
 
     /// Handles a linearizable read whose read index has been applied. Returns the read if it can be
     /// served now, or `None` if it was rejected or waits for prepared transactions.
-    pub(crate) fn release(
+    pub(crate) fn release_read(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         group: &Group,
         ticket: RequestId,
         waiter: Waiter,
-    ) -> Option<Ready> {
-        let What::Read(_, read) = &waiter.what else {
+    ) -> Option<ReadyRead> {
+        let WaitReason::Read(_, read) = &waiter.reason else {
             return None;
         };
         // The read passed this check on arrival, but a new leader may have applied a committed
         // `Seal` only since then.
-        if let Err(error) = group.gate(node, Asked::Newest) {
-            desk.answer(waiter.origin, Err(error));
+        if let Err(error) = group.check_preconditions(node, AccessKind::LinearizableRead) {
+            tracker.respond(waiter.origin, Err(error));
             return None;
         }
         let shard = group.shard();
         let applied = shard.map_or(0, |shard| shard.meta().applied);
-        let shard = shard.filter(|_| !node.config.planted.read_through_prepared.is_on());
-        let waits = shard.map(|shard| blockers(shard.locks(), &read.query));
-        let waits = waits.unwrap_or_default();
-        if waits.is_empty() && !is_wide(&read.query) {
+        let shard = shard.filter(|_| !node.config.injected_bugs.read_through_prepared.is_on());
+        let blocked_by = shard.map(|shard| blocking_transactions(shard.locks(), &read.query));
+        let blocked_by = blocked_by.unwrap_or_default();
+        if blocked_by.is_empty() && !is_multi_key(&read.query) {
             return Some((waiter.origin, (**read).clone(), (None, applied)));
         }
         // A blocked read keeps a snapshot of the current state, because a later state may contain
         // writes whose outcomes the group holds back for a view.
         let pinned = match node.engine.view() {
-            Ok(view) => Pinned {
+            Ok(view) => PinnedState {
                 view: Arc::from(view),
-                over: Vec::new(),
+                overlay: Vec::new(),
             },
             Err(error) => {
-                desk.answer(waiter.origin, Err(error.into()));
+                tracker.respond(waiter.origin, Err(error.into()));
                 return None;
             }
         };
-        if waits.is_empty() {
+        if blocked_by.is_empty() {
             return Some((waiter.origin, (**read).clone(), (Some(pinned), applied)));
         }
         let blocked = BlockedRead {
             group: group.id,
-            waits,
-            from: Source::Pinned(pinned),
+            blocked_by,
+            source: ReadSource::Pinned(pinned),
             applied,
         };
         self.blocked.insert(ticket, blocked);
-        desk.waiting.put_back(ticket, waiter);
+        tracker.waiters.put_back(ticket, waiter);
         None
     }
 
     /// Records resolved transactions in the pinned views and blocked reads. Returns the reads that
     /// can now be served.
-    pub(crate) fn resolved(
+    pub(crate) fn handle_resolved(
         &mut self,
-        node: &Node,
-        desk: &mut Desk,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
         group: GroupId,
-        resolved: &[Resolved],
-    ) -> Vec<Ready> {
-        for one in resolved {
-            for held in self.held.values_mut() {
-                held.take(group, one);
+        resolved: &[ResolvedPart],
+    ) -> Vec<ReadyRead> {
+        for resolution in resolved {
+            for view in self.pinned.values_mut() {
+                view.record_resolution(group, resolution);
             }
             for blocked in self.blocked.values_mut() {
-                blocked.take(group, one, &*node.engine);
+                blocked.record_resolution(group, resolution, &*node.engine);
             }
         }
-        let is_free = |_: &RequestId, blocked: &mut BlockedRead| blocked.waits.is_empty();
-        let free: Vec<_> = self.blocked.extract_if(.., is_free).collect();
-        let ready = free.into_iter();
+        let is_unblocked = |_: &RequestId, blocked: &mut BlockedRead| blocked.blocked_by.is_empty();
+        let unblocked: Vec<_> = self.blocked.extract_if(.., is_unblocked).collect();
+        let ready = unblocked.into_iter();
         ready
-            .filter_map(|(ticket, blocked)| self.unblock(desk, ticket, blocked))
+            .filter_map(|(ticket, blocked)| self.unblock(tracker, ticket, blocked))
             .collect()
     }
 
-    fn unblock(&self, desk: &mut Desk, ticket: RequestId, blocked: BlockedRead) -> Option<Ready> {
-        let waiter = desk.waiting.take(ticket)?;
-        let What::Read(_, read) = waiter.what else {
+    fn unblock(
+        &self,
+        tracker: &mut RequestTracker,
+        ticket: RequestId,
+        blocked: BlockedRead,
+    ) -> Option<ReadyRead> {
+        let waiter = tracker.waiters.take(ticket)?;
+        let WaitReason::Read(_, read) = waiter.reason else {
             return None;
         };
-        let pinned = match blocked.from {
-            Source::Pinned(pinned) => Some(pinned),
-            Source::View(id) => self.held.get(&id).map(HeldView::pinned),
+        let pinned = match blocked.source {
+            ReadSource::Pinned(pinned) => Some(pinned),
+            ReadSource::View(id) => self.pinned.get(&id).map(PinnedView::read_state),
         };
         if pinned.is_none() {
-            desk.answer(waiter.origin, Err(Error::ViewLost));
+            tracker.respond(waiter.origin, Err(Error::ViewLost));
             return None;
         }
         Some((waiter.origin, *read, (pinned, blocked.applied)))
     }
 
     /// Drops the blocked reads whose client no longer waits.
-    pub(crate) fn tick_blocked(&mut self, desk: &Desk) {
+    pub(crate) fn tick_blocked(&mut self, tracker: &RequestTracker) {
         self.blocked
-            .retain(|ticket, _| desk.waiting.get(*ticket).is_some());
+            .retain(|ticket, _| tracker.waiters.get(*ticket).is_some());
     }
 }
 
@@ -250,18 +258,19 @@ impl BlockedRead {
     /// Stops waiting for a resolved transaction and, if it committed, adds its records to the
     /// read's snapshot. `engine` must contain all writes of the entry that resolved the
     /// transaction.
-    fn take(&mut self, group: GroupId, resolved: &Resolved, now: &dyn Engine) {
-        if self.group != group || !self.waits.remove(&resolved.id) {
+    fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedPart, engine: &dyn Engine) {
+        if self.group != group || !self.blocked_by.remove(&resolved.id) {
             return;
         }
-        if let (Source::Pinned(pinned), Verdict::Committed { .. }) =
-            (&mut self.from, resolved.verdict)
+        if let (ReadSource::Pinned(pinned), TxnDecision::Committed { .. }) =
+            (&mut self.source, resolved.verdict)
         {
             let records = resolved.records.iter().map(|(stored, record)| {
-                let of_its_moment = |record| versions::of_its_moment(now, stored, record);
-                (stored.clone(), record.as_ref().map(of_its_moment))
+                let as_of_resolution =
+                    |record| versions::mark_if_overwritten(engine, stored, record);
+                (stored.clone(), record.as_ref().map(as_of_resolution))
             });
-            pinned.over.extend(records);
+            pinned.overlay.extend(records);
         }
     }
 }

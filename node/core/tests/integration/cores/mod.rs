@@ -4,9 +4,9 @@
 use meridian_causal::ZoneId;
 use meridian_core::Now;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::Announcement;
+use meridian_core::catalog::level::VersionAnnouncement;
 use meridian_core::config::{
-    Bounds, ClusterSeed, CoreConfig, NodeSeed, PlantedBugs, Timing, ZoneSeed,
+    Bounds, ClusterSeed, CoreConfig, InjectedBugs, NodeSeed, Timing, ZoneSeed,
 };
 use meridian_core::ids::NodeId;
 
@@ -40,8 +40,8 @@ pub(crate) fn config(
 ) -> CoreConfig {
     CoreConfig {
         node: node_id(node),
-        seed: seed(zones, per_zone),
-        joins: false,
+        seed: cluster_seed(zones, per_zone),
+        is_joining: false,
         core_index: 0,
         core_count: 1,
         entropy: [start; 32],
@@ -49,17 +49,17 @@ pub(crate) fn config(
         default_policy: policy.clone(),
         timing: Timing {
             // A short timeout is enough, because messages have no latency in these tests.
-            clearance_ms: 100,
+            store_validation_ms: 100,
             ..Timing::default()
         },
         bounds: Bounds::default(),
-        announcement: Announcement::default(),
+        announcement: VersionAnnouncement::default(),
         observe: false,
-        planted: PlantedBugs::default(),
+        injected_bugs: InjectedBugs::default(),
     }
 }
 
-fn seed(zones: u16, per_zone: usize) -> ClusterSeed {
+fn cluster_seed(zones: u16, per_zone: usize) -> ClusterSeed {
     let node = |index: usize| NodeSeed {
         id: node_id(index),
         name: format!("n{index}"),

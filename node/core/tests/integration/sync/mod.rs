@@ -6,22 +6,22 @@ mod world;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::fitness::Fitness;
+use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::lease::LeaseAcquire;
-use meridian_core::api::levels::Shown;
-use meridian_core::api::request::{Answer, ReadLevel, Request, Response, ZoneLag};
+use meridian_core::api::levels::AnnotatedRead;
+use meridian_core::api::request::{ReadLevel, ReadResult, Request, Response, ZoneLag};
 use meridian_core::api::transaction::{Action, Transaction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Ack, OnZoneLoss, Policy, shard_of};
-use meridian_core::error::EffectOf;
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::limits::{COMMIT_TOLD_AFTER_MS, STRONG_MS_MAX};
+use meridian_core::limits::{COMMIT_NOTIFY_DELAY_MS, MULTI_ZONE_WAIT_MS_MAX};
 use meridian_storage::Durability;
 use world::{ELECTION_MS, TICK_MS, World};
 
-const ALL: [ZoneId; 3] = [ZoneId(1), ZoneId(2), ZoneId(3)];
+const ALL_ZONES: [ZoneId; 3] = [ZoneId(1), ZoneId(2), ZoneId(3)];
 
-fn all_zones(on_zone_loss: OnZoneLoss) -> Policy {
+fn ack_all_policy(on_zone_loss: OnZoneLoss) -> Policy {
     Policy {
         ack: Ack::All,
         on_zone_loss,
@@ -30,307 +30,323 @@ fn all_zones(on_zone_loss: OnZoneLoss) -> Policy {
 }
 
 #[test]
-fn a_write_through_any_node_is_in_two_zones_and_read_through_every_other() {
+fn write_through_any_node_reaches_two_zones_and_is_readable_through_every_node() {
     let mut world = World::new(2, Policy::default());
     for node in 0..6 {
         let value = format!("by {node}");
-        let receipt = world.written(node, &value);
+        let receipt = world.put_ok(node, &value);
         assert!(receipt.zones.len() >= 2 && !receipt.degraded, "{receipt:?}");
         for reader in 0..6 {
-            let found = world.found(reader, ReadLevel::Linearizable);
+            let found = world.get_ok(reader, ReadLevel::Linearizable);
             assert_eq!(found, std::slice::from_ref(&value));
         }
     }
 }
 
 #[test]
-fn a_node_without_a_replica_reads_eventually_from_the_replica_of_its_zone() {
+fn node_without_a_replica_serves_eventual_reads_from_the_replica_in_its_zone() {
     let mut world = World::new(2, Policy::default());
-    world.written(0, "v");
+    world.put_ok(0, "v");
     world.run(200);
-    let without: Vec<usize> = (0..6)
+    let non_replicas: Vec<usize> = (0..6)
         .filter(|node| world.groups(*node).is_empty())
         .collect();
-    assert_eq!(without.len(), 3);
-    for node in without {
-        assert_eq!(world.found(node, ReadLevel::Eventual), ["v"]);
+    assert_eq!(non_replicas.len(), 3);
+    for node in non_replicas {
+        assert_eq!(world.get_ok(node, ReadLevel::Eventual), ["v"]);
     }
 }
 
 #[test]
-fn followers_hear_of_a_commit_soon_though_nothing_follows_it() {
+fn followers_learn_of_a_commit_quickly_without_a_further_append() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     world.run(200);
-    world.written(0, "new");
+    world.put_ok(0, "new");
     let leader = world.leader().unwrap();
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     for node in &others {
-        let found = world.found(*node, ReadLevel::Eventual);
+        let found = world.get_ok(*node, ReadLevel::Eventual);
         assert_eq!(found, ["old"], "the next append was to tell it");
     }
-    world.wake(COMMIT_TOLD_AFTER_MS);
+    world.wake(COMMIT_NOTIFY_DELAY_MS);
     for node in others {
-        assert_eq!(world.found(node, ReadLevel::Eventual), ["new"]);
+        assert_eq!(world.get_ok(node, ReadLevel::Eventual), ["new"]);
     }
 }
 
 #[test]
-fn an_answer_does_not_wait_for_the_disk_to_sync_what_others_ask_for() {
+fn response_does_not_wait_for_the_fsync_of_a_later_write() {
     let mut world = World::new(1, Policy::default());
     let leader = world.leader().unwrap();
-    let first = world.begin_put(leader, "first");
+    let first = world.submit_put(leader, "first");
     // Both followers persist the entry. Their acknowledgements are still in flight.
     world.deliver(2);
     let (durability, second) = world.deliver_with_put("second");
     assert_eq!(durability, Durability::Buffered);
-    assert!(matches!(world.answer(first), Some(Ok(_))));
-    assert!(world.answer(second).is_none());
+    assert!(matches!(world.take_response(first), Some(Ok(_))));
+    assert!(world.take_response(second).is_none());
     world.wake(0);
-    assert!(matches!(world.answer(second), Some(Ok(_))));
+    assert!(matches!(world.take_response(second), Some(Ok(_))));
 }
 
 #[test]
-fn a_leader_cut_off_answers_within_the_bound_and_the_others_go_on() {
+fn isolated_leader_fails_requests_in_bounded_time_and_still_serves_eventual_reads() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     let old = world.leader().unwrap();
     world.run(200);
-    world.cut[old] = true;
+    world.isolated[old] = true;
     let (write, read) = (
         world.put(old, "lost"),
         world.get(old, ReadLevel::Linearizable),
     );
-    assert!(world.answer(write).is_none(), "it is in nobody else's log");
-    world.run(STRONG_MS_MAX + TICK_MS);
-    let unknown = world.answer(write).unwrap().unwrap_err();
+    assert!(
+        world.take_response(write).is_none(),
+        "it is in nobody else's log"
+    );
+    world.run(MULTI_ZONE_WAIT_MS_MAX + TICK_MS);
+    let unknown = world.take_response(write).unwrap().unwrap_err();
     assert!(
         matches!(unknown, Error::OutcomeUnknown { .. }),
         "{unknown:?}"
     );
-    assert_eq!(world.answer(read), Some(Err(Error::NoQuorum)));
+    assert_eq!(world.take_response(read), Some(Err(Error::NoQuorum)));
     world.run(ELECTION_MS);
     for id in [
         world.put(old, "late"),
         world.get(old, ReadLevel::Linearizable),
     ] {
-        assert_eq!(world.answer(id), Some(Err(Error::NoQuorum)));
+        assert_eq!(world.take_response(id), Some(Err(Error::NoQuorum)));
     }
-    assert_eq!(world.found(old, ReadLevel::Eventual), ["old"]);
+    assert_eq!(world.get_ok(old, ReadLevel::Eventual), ["old"]);
 }
 
 #[test]
-fn the_majority_serves_again_within_three_election_timeouts() {
+fn majority_serves_again_within_three_election_timeouts() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     let old = world.leader().unwrap();
-    world.cut[old] = true;
+    world.isolated[old] = true;
     world.run(3 * ELECTION_MS);
     let next = world.leader().unwrap();
     for node in (0..3).filter(|node| *node != old) {
-        let receipt = world.written(node, "new");
+        let receipt = world.put_ok(node, "new");
         assert_eq!(receipt.zones.len(), 2);
-        assert_eq!(world.found(next, ReadLevel::Linearizable), ["new"]);
+        assert_eq!(world.get_ok(next, ReadLevel::Linearizable), ["new"]);
     }
-    world.cut[old] = false;
+    world.isolated[old] = false;
     world.run(2 * ELECTION_MS);
-    assert_eq!(world.found(old, ReadLevel::Linearizable), ["new"]);
+    assert_eq!(world.get_ok(old, ReadLevel::Linearizable), ["new"]);
 }
 
 #[test]
-fn a_node_without_a_replica_in_a_zone_cut_off_says_so() {
+fn nodes_of_an_isolated_zone_return_no_quorum_even_without_a_replica() {
     let mut world = World::new(2, Policy::default());
-    world.written(0, "v");
+    world.put_ok(0, "v");
     let leader = world.leader().unwrap();
     // Isolate both nodes of a zone other than the leader's. They reach no node, not even each
     // other.
     let zone = (leader / 2 + 1) % 3;
-    let cut = [zone * 2, zone * 2 + 1];
-    for node in cut {
-        world.cut[node] = true;
+    let isolated = [zone * 2, zone * 2 + 1];
+    for node in isolated {
+        world.isolated[node] = true;
     }
     world.run(3 * ELECTION_MS);
-    for node in cut {
+    for node in isolated {
         let read = world.get(node, ReadLevel::Linearizable);
-        world.run(STRONG_MS_MAX + TICK_MS);
-        assert_eq!(world.answer(read), Some(Err(Error::NoQuorum)));
+        world.run(MULTI_ZONE_WAIT_MS_MAX + TICK_MS);
+        assert_eq!(world.take_response(read), Some(Err(Error::NoQuorum)));
     }
 }
 
 #[test]
-fn a_write_for_all_zones_is_refused_while_one_is_missing_and_has_no_effect() {
-    let mut world = World::new(1, all_zones(OnZoneLoss::Refuse));
-    assert_eq!(world.written(0, "whole").zones, ALL);
+fn ack_all_write_is_rejected_without_effect_while_a_zone_is_unreachable() {
+    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Refuse));
+    assert_eq!(world.put_ok(0, "whole").zones, ALL_ZONES);
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
-    world.cut[missing] = true;
+    world.isolated[missing] = true;
     world.run(2 * ELECTION_MS);
     let id = world.put(leader, "short");
     let zone = ZoneId(u16::try_from(missing).unwrap() + 1);
-    let zones = ALL.iter().copied().filter(|there| *there != zone).collect();
+    let zones = ALL_ZONES
+        .iter()
+        .copied()
+        .filter(|other| *other != zone)
+        .collect();
     assert_eq!(
-        world.answer(id),
+        world.take_response(id),
         Some(Err(Error::ZonesShort { zones, need: 3 }))
     );
-    assert_eq!(world.found(leader, ReadLevel::Linearizable), ["whole"]);
-    world.cut[missing] = false;
+    assert_eq!(world.get_ok(leader, ReadLevel::Linearizable), ["whole"]);
+    world.isolated[missing] = false;
     world.run(2 * ELECTION_MS);
-    assert_eq!(world.written(leader, "again").zones, ALL);
+    assert_eq!(world.put_ok(leader, "again").zones, ALL_ZONES);
 }
 
 #[test]
-fn a_write_that_a_zone_does_not_get_in_time_stands_and_is_said_to() {
-    let mut world = World::new(1, all_zones(OnZoneLoss::Refuse));
-    world.written(0, "old");
+fn ack_all_write_that_misses_a_zone_stays_committed_and_returns_level_not_reached() {
+    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Refuse));
+    world.put_ok(0, "old");
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
-    world.cut[missing] = true;
+    world.isolated[missing] = true;
     let id = world.put(leader, "new");
-    assert!(world.answer(id).is_none(), "one zone has not got it");
-    assert_eq!(world.found(leader, ReadLevel::Linearizable), ["new"]);
-    world.run(STRONG_MS_MAX + TICK_MS);
-    let Some(Err(Error::LevelNotReached { zones, need, .. })) = world.answer(id) else {
+    assert!(world.take_response(id).is_none(), "one zone has not got it");
+    assert_eq!(world.get_ok(leader, ReadLevel::Linearizable), ["new"]);
+    world.run(MULTI_ZONE_WAIT_MS_MAX + TICK_MS);
+    let Some(Err(Error::LevelNotReached { zones, need, .. })) = world.take_response(id) else {
         panic!("it stands in two zones of three");
     };
     assert_eq!((zones.len(), need), (2, 3));
-    assert!(!zones.contains(&ALL[missing]));
+    assert!(!zones.contains(&ALL_ZONES[missing]));
 }
 
 #[test]
-fn a_keyspace_that_degrades_does_with_a_majority_and_takes_it_back() {
-    let mut world = World::new(1, all_zones(OnZoneLoss::Degrade));
-    assert!(!world.written(0, "whole").degraded);
+fn ack_all_degrades_to_a_majority_and_recovers_when_the_zone_returns() {
+    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Degrade));
+    assert!(!world.put_ok(0, "whole").degraded);
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
-    world.cut[missing] = true;
-    let waits = world.put(leader, "waits");
+    world.isolated[missing] = true;
+    let waiting = world.put(leader, "waits");
     world.run(2 * ELECTION_MS);
-    let Some(Ok(Response::Written(receipt))) = world.answer(waits) else {
+    let Some(Ok(Response::Written(receipt))) = world.take_response(waiting) else {
         panic!("what waited for the zone is let go when the group degrades");
     };
     assert!(receipt.degraded && receipt.zones.len() == 2, "{receipt:?}");
-    assert_eq!(world.groups(leader)[0].degraded, [ALL[missing]]);
-    assert!(world.written(leader, "majority").degraded);
-    world.cut[missing] = false;
+    assert_eq!(world.groups(leader)[0].degraded, [ALL_ZONES[missing]]);
+    assert!(world.put_ok(leader, "majority").degraded);
+    world.isolated[missing] = false;
     world.run(4 * ELECTION_MS);
     assert_eq!(world.groups(leader)[0].degraded, []);
-    let receipt = world.written(leader, "whole again");
-    assert!(!receipt.degraded && receipt.zones == ALL, "{receipt:?}");
+    let receipt = world.put_ok(leader, "whole again");
+    assert!(
+        !receipt.degraded && receipt.zones == ALL_ZONES,
+        "{receipt:?}"
+    );
 }
 
 #[test]
-fn the_lead_moves_to_the_zone_that_writes_and_stays_there() {
+fn leadership_moves_to_the_zone_that_writes_and_stays_there() {
     let mut world = World::new(1, Policy::default());
     let first = world.leader().unwrap();
     let writer = (first + 1) % 3;
     for _ in 0..40 {
-        world.written(writer, "w");
+        world.put_ok(writer, "w");
     }
     world.run(11 * ELECTION_MS);
     for _ in 0..40 {
-        world.written(writer, "w");
+        world.put_ok(writer, "w");
     }
     world.run(10 * ELECTION_MS);
     assert_eq!(world.leader(), Some(writer));
     for node in [first, writer] {
-        world.written(node, "w");
+        world.put_ok(node, "w");
     }
     world.run(25 * ELECTION_MS);
     assert_eq!(world.leader(), Some(writer));
 }
 
 #[test]
-fn a_home_zone_leads_again_when_it_is_back() {
+fn home_zone_regains_leadership_after_a_partition() {
     let home = Policy {
         home: Some(ZoneId(3)),
         ..Policy::default()
     };
     let mut world = World::new(1, home);
     assert_eq!(world.leader(), Some(2));
-    world.cut[2] = true;
+    world.isolated[2] = true;
     world.run(3 * ELECTION_MS);
     assert_ne!(world.leader(), Some(2));
-    world.cut[2] = false;
+    world.isolated[2] = false;
     world.run(10 * ELECTION_MS);
     assert_eq!(world.leader(), Some(2));
 }
 
 #[test]
-fn a_home_zone_whose_disk_is_full_leads_again_once_it_has_room() {
+fn home_zone_with_a_full_disk_regains_leadership_once_space_is_free() {
     let home = Policy {
         home: Some(ZoneId(3)),
         ..Policy::default()
     };
     let mut world = World::new(1, home);
     assert_eq!(world.leader(), Some(2));
-    world.is(2, Fitness::Low);
+    world.set_condition(2, NodeCondition::DiskLow);
     world.run(ELECTION_MS);
     let next = world.leader().unwrap();
     assert_ne!(next, 2);
-    world.written(next, "elsewhere");
+    world.put_ok(next, "elsewhere");
     world.run(20 * ELECTION_MS);
     assert_eq!(world.leader(), Some(next));
-    world.is(2, Fitness::Fit);
+    world.set_condition(2, NodeCondition::Healthy);
     world.run(10 * ELECTION_MS);
     assert_eq!(world.leader(), Some(2));
-    world.written(2, "at home");
+    world.put_ok(2, "at home");
 }
 
 /// Returns the replication lag of `zone`, as reported by the leader.
-fn lag_of(world: &mut World, leader: usize, zone: ZoneId) -> ZoneLag {
+fn zone_lag(world: &mut World, leader: usize, zone: ZoneId) -> ZoneLag {
     let lag = Request::Lag {
         keyspace: KeyspaceId::DEFAULT,
         shard: ShardId(World::shard()),
     };
-    let id = world.ask(leader, lag);
-    let Some(Ok(Response::Lag(lags))) = world.answer(id) else {
+    let id = world.send(leader, lag);
+    let Some(Ok(Response::Lag(lags))) = world.take_response(id) else {
         panic!("a leader tells the lag of the other zones");
     };
     *lags.iter().find(|lag| lag.to == zone).unwrap()
 }
 
 #[test]
-fn the_lag_of_a_zone_that_is_away_is_counted() {
+fn leader_reports_the_lag_of_an_unreachable_zone() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     let leader = world.leader().unwrap();
-    let away = (leader + 1) % 3;
-    world.cut[away] = true;
+    let isolated = (leader + 1) % 3;
+    world.isolated[isolated] = true;
     for _ in 0..5 {
-        world.written(leader, "new");
+        world.put_ok(leader, "new");
     }
     world.run(200);
-    let behind = lag_of(&mut world, leader, ALL[away]);
-    assert!(behind.entries >= 5 && behind.bytes > 0, "{behind:?}");
-    assert!(behind.lag_ms >= 200, "{behind:?}");
-    assert!(behind.is_told());
-    let there = lag_of(&mut world, leader, ALL[(leader + 2) % 3]);
-    assert_eq!(there.entries, 0);
+    let lagging = zone_lag(&mut world, leader, ALL_ZONES[isolated]);
+    assert!(lagging.entries >= 5 && lagging.bytes > 0, "{lagging:?}");
+    assert!(lagging.lag_ms >= 200, "{lagging:?}");
+    assert!(lagging.is_reported());
+    let connected = zone_lag(&mut world, leader, ALL_ZONES[(leader + 2) % 3]);
+    assert_eq!(connected.entries, 0);
 }
 
 #[test]
-fn a_new_leader_says_of_no_zone_that_it_lacks_what_nobody_has_told() {
+fn new_leader_reports_the_lag_of_a_zone_as_unknown_until_that_zone_responds() {
     let mut world = World::new(1, Policy::default());
     for _ in 0..5 {
-        world.written(0, "old");
+        world.put_ok(0, "old");
     }
     let old = world.leader().unwrap();
-    world.cut[old] = true;
+    world.isolated[old] = true;
     world.run(3 * ELECTION_MS);
     let next = world.leader().unwrap();
-    assert!(!lag_of(&mut world, next, ALL[old]).is_told());
+    assert!(!zone_lag(&mut world, next, ALL_ZONES[old]).is_reported());
     let third = 3 - old - next;
-    let there = lag_of(&mut world, next, ALL[third]);
-    assert!(there.is_told() && there.entries == 0, "{there:?}");
-    world.cut[old] = false;
+    let connected = zone_lag(&mut world, next, ALL_ZONES[third]);
+    assert!(
+        connected.is_reported() && connected.entries == 0,
+        "{connected:?}"
+    );
+    world.isolated[old] = false;
     world.run(ELECTION_MS);
     let next = world.leader().unwrap();
-    let back = lag_of(&mut world, next, ALL[(next + 1) % 3]);
-    assert!(back.is_told() && back.entries == 0, "{back:?}");
+    let reconnected = zone_lag(&mut world, next, ALL_ZONES[(next + 1) % 3]);
+    assert!(
+        reconnected.is_reported() && reconnected.entries == 0,
+        "{reconnected:?}"
+    );
 }
 
 #[test]
-fn a_lease_taken_through_one_zone_is_held_against_all_until_its_time_is_over() {
+fn lease_acquired_in_one_zone_excludes_all_zones_until_it_expires() {
     let mut world = World::new(2, Policy::default());
     let acquire = |world: &mut World, node: usize| {
         let acquire = LeaseAcquire {
@@ -343,11 +359,11 @@ fn a_lease_taken_through_one_zone_is_held_against_all_until_its_time_is_over() {
             },
             wait: false,
         };
-        let id = world.ask(node, Request::LeaseAcquire(acquire));
-        world.answer(id).unwrap()
+        let id = world.send(node, Request::LeaseAcquire(acquire));
+        world.take_response(id).unwrap()
     };
     let first = acquire(&mut world, 0).unwrap();
-    let Response::LeaseHeld(holding) = first else {
+    let Response::LeaseHeld(grant) = first else {
         panic!("the lease is free: {first:?}");
     };
     for node in 1..6 {
@@ -356,55 +372,58 @@ fn a_lease_taken_through_one_zone_is_held_against_all_until_its_time_is_over() {
     world.run(900);
     let renew = Request::LeaseRenew {
         keyspace: KeyspaceId::DEFAULT,
-        lease: holding.lease.clone(),
+        lease: grant.lease.clone(),
     };
-    let id = world.ask(5, renew);
-    assert!(matches!(world.answer(id), Some(Ok(Response::LeaseHeld(_)))));
+    let id = world.send(5, renew);
+    assert!(matches!(
+        world.take_response(id),
+        Some(Ok(Response::LeaseHeld(_)))
+    ));
     world.run(900);
     assert_eq!(acquire(&mut world, 3), Err(Error::LeaseHeld));
     world.run(400);
     let next = acquire(&mut world, 3).unwrap();
-    assert!(matches!(next, Response::LeaseHeld(next) if next.lease.token > holding.lease.token));
+    assert!(matches!(next, Response::LeaseHeld(next) if next.lease.token > grant.lease.token));
 }
 
 #[test]
-fn a_view_opened_in_any_zone_shows_what_was_there_and_nothing_later() {
+fn view_opened_in_any_zone_includes_earlier_writes_and_no_later_ones() {
     let mut world = World::new(2, Policy::default());
     for node in 0..6 {
-        world.written(0, "before");
+        world.put_ok(0, "before");
         let keyspace = KeyspaceId::DEFAULT;
-        let id = world.ask(node, Request::ViewOpen { keyspace });
-        let Some(Ok(Response::ViewOpened(view))) = world.answer(id) else {
+        let id = world.send(node, Request::ViewOpen { keyspace });
+        let Some(Ok(Response::ViewOpened(view))) = world.take_response(id) else {
             panic!("a view is opened at node {node}");
         };
-        world.written(3, "after");
+        world.put_ok(3, "after");
         let level = ReadLevel::View {
             id: view.id,
             node: view.pins[0],
         };
-        assert_eq!(world.found(node, level), ["before"]);
-        assert_eq!(world.found(node, ReadLevel::Linearizable), ["after"]);
-        world.ask(node, Request::ViewClose { view });
+        assert_eq!(world.get_ok(node, level), ["before"]);
+        assert_eq!(world.get_ok(node, ReadLevel::Linearizable), ["after"]);
+        world.send(node, Request::ViewClose { view });
     }
 }
 
-fn values(shown: &Shown) -> Vec<Bytes> {
-    let Answer::Key(set) = &shown.answer else {
-        panic!("{shown:?}");
+fn values(annotated: &AnnotatedRead) -> Vec<Bytes> {
+    let ReadResult::Key(set) = &annotated.result else {
+        panic!("{annotated:?}");
     };
     let values = set.siblings().iter();
     values
-        .filter_map(|one| one.content.value().cloned())
+        .filter_map(|sibling| sibling.content.value().cloned())
         .collect()
 }
 
 #[test]
-fn a_write_for_all_zones_waits_for_them_whatever_the_keyspace_acknowledges() {
+fn write_waits_for_the_requested_zones_regardless_of_the_ack_policy() {
     let mut world = World::new(1, Policy::default());
     for node in 0..3 {
         for zones in [1, 2, 3] {
-            let id = world.put_at(node, &format!("{node} {zones}"), zones);
-            let receipt = match world.answer(id) {
+            let id = world.put_to_zones(node, &format!("{node} {zones}"), zones);
+            let receipt = match world.take_response(id) {
                 Some(Ok(Response::Written(receipt))) => receipt,
                 other => panic!("{zones} zones by way of {node}: {other:?}"),
             };
@@ -414,112 +433,122 @@ fn a_write_for_all_zones_waits_for_them_whatever_the_keyspace_acknowledges() {
             );
         }
     }
-    let four = world.put_at(0, "four", 4);
-    let refused = world.answer(four).unwrap().unwrap_err();
+    let four = world.put_to_zones(0, "four", 4);
+    let rejected = world.take_response(four).unwrap().unwrap_err();
     assert!(
-        matches!(refused, Error::InvalidArgument { .. }),
-        "{refused:?}"
+        matches!(rejected, Error::InvalidArgument { .. }),
+        "{rejected:?}"
     );
 }
 
 #[test]
-fn a_write_that_misses_its_zones_names_those_that_hold_it_and_stands() {
+fn write_that_misses_its_level_stays_committed_and_lists_the_zones_that_have_it() {
     for forwarded in [false, true] {
         let mut world = World::new(1, Policy::default());
-        world.written(0, "old");
+        world.put_ok(0, "old");
         world.run(200);
         let leader = world.leader().unwrap();
         let missing = (leader + 1) % 3;
-        let asked = if forwarded { (leader + 2) % 3 } else { leader };
-        world.cut[missing] = true;
-        let id = world.put_at(asked, "new", 3);
-        assert!(world.answer(id).is_none(), "a zone does not have it");
-        world.run(STRONG_MS_MAX - TICK_MS);
-        let missed = world.answer(id).unwrap().unwrap_err();
-        let Error::LevelNotReached { zones, need, .. } = missed else {
-            panic!("{missed:?}");
+        let via = if forwarded { (leader + 2) % 3 } else { leader };
+        world.isolated[missing] = true;
+        let id = world.put_to_zones(via, "new", 3);
+        assert!(world.take_response(id).is_none(), "a zone does not have it");
+        world.run(MULTI_ZONE_WAIT_MS_MAX - TICK_MS);
+        let error = world.take_response(id).unwrap().unwrap_err();
+        let Error::LevelNotReached { zones, need, .. } = error else {
+            panic!("{error:?}");
         };
         assert_eq!((zones.len(), need), (2, 3));
-        assert_eq!(world.found(leader, ReadLevel::Linearizable), ["new"]);
+        assert_eq!(world.get_ok(leader, ReadLevel::Linearizable), ["new"]);
     }
 }
 
 #[test]
-fn a_write_for_more_zones_than_are_heard_is_refused_and_has_no_effect() {
+fn write_to_more_zones_than_are_reachable_is_rejected_without_effect() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     let leader = world.leader().unwrap();
-    world.cut[(leader + 1) % 3] = true;
+    world.isolated[(leader + 1) % 3] = true;
     world.run(2 * ELECTION_MS);
-    let refused = world.put_at(leader, "new", 3);
-    let refused = world.answer(refused).unwrap().unwrap_err();
-    let Error::ZonesShort { zones, need } = refused else {
-        panic!("{refused:?}");
+    let rejected = world.put_to_zones(leader, "new", 3);
+    let rejected = world.take_response(rejected).unwrap().unwrap_err();
+    let Error::ZonesShort { zones, need } = rejected else {
+        panic!("{rejected:?}");
     };
     assert_eq!((zones.len(), need), (2, 3));
-    assert_eq!(world.found(leader, ReadLevel::Linearizable), ["old"]);
-    let two = world.put_at(leader, "two", 2);
-    assert!(matches!(world.answer(two), Some(Ok(_))), "two are there");
+    assert_eq!(world.get_ok(leader, ReadLevel::Linearizable), ["old"]);
+    let id = world.put_to_zones(leader, "two", 2);
+    assert!(
+        matches!(world.take_response(id), Some(Ok(_))),
+        "two are there"
+    );
 }
 
 #[test]
-fn a_read_of_several_zones_shows_what_two_acknowledged_wherever_it_is_asked() {
+fn multi_zone_read_through_any_node_returns_a_write_acknowledged_by_two_zones() {
     let mut world = World::new(2, Policy::default());
     for node in 0..6 {
         // Read right after the write. The followers have the entry by then, but learn of its commit
         // only later.
         let value = format!("by {node}");
-        world.written(node, &value);
-        let shown = world.shown(node, 2, TICK_MS * 4).unwrap();
-        assert_eq!(values(&shown), std::slice::from_ref(&value));
-        assert!(shown.zones.len() >= 2, "{shown:?}");
+        world.put_ok(node, &value);
+        let annotated = world.read_zones(node, 2, TICK_MS * 4).unwrap();
+        assert_eq!(values(&annotated), std::slice::from_ref(&value));
+        assert!(annotated.zones.len() >= 2, "{annotated:?}");
     }
-    let shown = world.shown(0, 3, TICK_MS * 4).unwrap();
-    assert_eq!(shown.zones, ALL);
-    let [(_, held)] = shown.held.as_slice() else {
-        panic!("{shown:?}");
+    let annotated = world.read_zones(0, 3, TICK_MS * 4).unwrap();
+    assert_eq!(annotated.zones, ALL_ZONES);
+    let [(_, holders)] = annotated.sibling_zones.as_slice() else {
+        panic!("{annotated:?}");
     };
-    assert_eq!(held, &ALL);
-    let four = world.shown(0, 4, TICK_MS).unwrap_err();
+    assert_eq!(holders, &ALL_ZONES);
+    let four = world.read_zones(0, 4, TICK_MS).unwrap_err();
     assert!(matches!(four, Error::InvalidArgument { .. }), "{four:?}");
 }
 
 #[test]
-fn a_read_of_more_zones_than_answer_names_those_that_did() {
+fn multi_zone_read_with_too_few_responses_lists_the_zones_that_responded() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "v");
+    world.put_ok(0, "v");
     world.run(200);
     let leader = world.leader().unwrap();
-    let cut = (leader + 1) % 3;
-    world.cut[cut] = true;
-    let short = world.shown(leader, 3, STRONG_MS_MAX).unwrap_err();
-    let Error::ZonesShort { zones, need } = short else {
-        panic!("{short:?}");
+    let isolated = (leader + 1) % 3;
+    world.isolated[isolated] = true;
+    let error = world
+        .read_zones(leader, 3, MULTI_ZONE_WAIT_MS_MAX)
+        .unwrap_err();
+    let Error::ZonesShort { zones, need } = error else {
+        panic!("{error:?}");
     };
     assert_eq!((zones.len(), need), (2, 3));
-    assert_eq!(values(&world.shown(leader, 2, TICK_MS).unwrap()), ["v"]);
-    let alone = world.shown(cut, 1, TICK_MS).unwrap();
+    assert_eq!(
+        values(&world.read_zones(leader, 2, TICK_MS).unwrap()),
+        ["v"]
+    );
+    let alone = world.read_zones(isolated, 1, TICK_MS).unwrap();
     assert_eq!(values(&alone), ["v"], "what it holds itself");
 }
 
 #[test]
-fn a_zone_that_holds_what_nobody_committed_does_not_show_it() {
+fn multi_zone_read_does_not_return_an_uncommitted_write() {
     let mut world = World::new(1, Policy::default());
-    world.written(0, "old");
+    world.put_ok(0, "old");
     world.run(200);
     let leader = world.leader().unwrap();
-    world.cut[leader] = true;
+    world.isolated[leader] = true;
     world.put(leader, "nobody's");
-    let short = world.shown(leader, 1, STRONG_MS_MAX).unwrap_err();
-    assert!(matches!(short, Error::ZonesShort { .. }), "{short:?}");
+    let error = world
+        .read_zones(leader, 1, MULTI_ZONE_WAIT_MS_MAX)
+        .unwrap_err();
+    assert!(matches!(error, Error::ZonesShort { .. }), "{error:?}");
 }
 
 /// Returns a transaction that writes one key in each of two shards.
-fn over_two_shards() -> Transaction {
+fn two_shard_transaction() -> Transaction {
     let key = |shard: u16| {
         let keys = (0..100).map(|number| format!("k{number}"));
-        let mut of_shard = keys.filter(|key| shard_of(key.as_bytes(), 2).0 == shard);
-        Bytes::from(of_shard.next().unwrap())
+        let mut in_shard = keys.filter(|key| shard_of(key.as_bytes(), 2).0 == shard);
+        Bytes::from(in_shard.next().unwrap())
     };
     let put = |shard| Action::Write {
         key: key(shard),
@@ -540,25 +569,25 @@ fn over_two_shards() -> Transaction {
 }
 
 #[test]
-fn a_transaction_over_shards_is_acknowledged_when_all_zones_hold_it_wherever_one_is_cut_off() {
+fn cross_shard_ack_all_transaction_waits_for_all_zones_whenever_a_partition_starts() {
     let (mut acknowledged, mut unknown) = (0, 0);
     for delivered in 0..120 {
-        let mut world = World::of_shards(1, all_zones(OnZoneLoss::Refuse), 2);
+        let mut world = World::with_shards(1, ack_all_policy(OnZoneLoss::Refuse), 2);
         let leader = world.leader().unwrap();
-        let id = world.begin(leader, Request::Transact(Box::new(over_two_shards())));
+        let id = world.submit(leader, Request::Transact(Box::new(two_shard_transaction())));
         world.deliver(delivered);
-        let told = world.answer(id);
-        if told.is_none() {
-            world.cut[(leader + 1) % 3] = true;
-            world.run(STRONG_MS_MAX + 2 * TICK_MS);
+        let response = world.take_response(id);
+        if response.is_none() {
+            world.isolated[(leader + 1) % 3] = true;
+            world.run(MULTI_ZONE_WAIT_MS_MAX + 2 * TICK_MS);
         }
-        match told.or_else(|| world.answer(id)) {
+        match response.or_else(|| world.take_response(id)) {
             Some(Ok(Response::Transacted(transacted))) => {
-                assert_eq!(transacted.zones, ALL, "after {delivered} messages");
+                assert_eq!(transacted.zones, ALL_ZONES, "after {delivered} messages");
                 acknowledged += 1;
             }
             Some(Err(Error::OutcomeUnknown { .. })) => unknown += 1,
-            Some(Err(error)) => assert_eq!(error.effect(), EffectOf::None, "{error:?}"),
+            Some(Err(error)) => assert_eq!(error.effect(), EffectStatus::None, "{error:?}"),
             other => panic!("{other:?} after {delivered} messages"),
         }
     }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use crate::cores::{self, index, node_id, now};
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::fitness::Fitness;
-use meridian_core::api::levels::Shown;
+use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::Notice;
 use meridian_core::api::request::{
-    Answer, GroupStatus, Query, Read, ReadLevel, Receipt, Request, Response, Write,
+    GroupStatus, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, shard_of};
@@ -40,19 +40,19 @@ pub(crate) struct World {
     requests: u64,
     messages: VecDeque<(usize, usize, PeerMessage)>,
     /// For each node, whether all its messages to and from other nodes are dropped.
-    pub(crate) cut: Vec<bool>,
-    answers: BTreeMap<u64, Outcome>,
+    pub(crate) isolated: Vec<bool>,
+    responses: BTreeMap<u64, Outcome>,
 }
 
 impl World {
     /// Starts three zones of `per_zone` nodes with one shard, and runs them long enough to elect a
     /// leader.
     pub(crate) fn new(per_zone: usize, policy: Policy) -> Self {
-        Self::of_shards(per_zone, policy, SHARDS)
+        Self::with_shards(per_zone, policy, SHARDS)
     }
 
     /// Like `new`, but with the given number of shards.
-    pub(crate) fn of_shards(per_zone: usize, policy: Policy, shards: u16) -> Self {
+    pub(crate) fn with_shards(per_zone: usize, policy: Policy, shards: u16) -> Self {
         let policy = Policy {
             mode: Mode::Sync,
             ..policy
@@ -69,13 +69,13 @@ impl World {
         };
         let cores = engines.iter().enumerate().map(open).collect();
         let mut world = Self {
-            cut: vec![false; engines.len()],
+            isolated: vec![false; engines.len()],
             engines,
             cores,
             ms: 1_000,
             requests: 0,
             messages: VecDeque::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
         };
         world.run(10_000);
         world
@@ -84,46 +84,47 @@ impl World {
     fn input(&mut self, node: usize, input: Input) {
         let mut out = Outputs::default();
         self.cores[node].step(now(self.ms), input, &mut out);
-        self.take_turns(node, out);
+        self.run_turns(node, out);
     }
 
     /// Runs one turn of a node. Returns the durability of the turn's batch, or `None` if the node
     /// had no work.
-    fn turn(&mut self, node: usize, out: &mut Outputs) -> Option<Durability> {
+    fn run_turn(&mut self, node: usize, out: &mut Outputs) -> Option<Durability> {
         let now = now(self.ms);
         let turn = self.cores[node].turn(now, out)?;
         self.engines[node]
             .write(&turn.batch, turn.durability)
             .unwrap();
-        self.cores[node].wrote(now, out);
+        self.cores[node].on_batch_written(now, out);
         Some(turn.durability)
     }
 
-    fn take_turns(&mut self, node: usize, mut out: Outputs) {
-        while self.turn(node, &mut out).is_some() {}
-        self.hand_out(node, out);
+    fn run_turns(&mut self, node: usize, mut out: Outputs) {
+        while self.run_turn(node, &mut out).is_some() {}
+        self.route_outputs(node, out);
     }
 
-    fn hand_out(&mut self, node: usize, mut out: Outputs) {
+    fn route_outputs(&mut self, node: usize, mut out: Outputs) {
         for (to, message) in out.messages.drain(..) {
             let to = index(to);
-            if to == node || !(self.cut[node] || self.cut[to]) {
+            if to == node || !(self.isolated[node] || self.isolated[to]) {
                 self.messages.push_back((node, to, message));
             }
         }
         for notice in &out.notices {
             assert!(!matches!(notice, Notice::Damaged { .. }), "{notice:?}");
         }
-        for (id, answer) in out.replies {
-            self.answers.insert(id.0, answer);
+        for (id, response) in out.replies {
+            self.responses.insert(id.0, response);
         }
         for read in out.reads {
-            let answer = read.serve(&*self.engines[node], SHARDS);
-            self.answers.insert(read.id.0, answer.map(Response::Read));
+            let response = read.serve(&*self.engines[node], SHARDS);
+            self.responses
+                .insert(read.id.0, response.map(Response::Read));
         }
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.messages.pop_front() {
             let from = node_id(from);
             self.input(to, Input::Peer { from, message });
@@ -133,8 +134,8 @@ impl World {
     /// Advances time by `ms` without a tick, so a core runs a turn only if it has requested one.
     pub(crate) fn wake(&mut self, ms: u64) {
         self.ms += ms;
-        (0..self.cores.len()).for_each(|node| self.take_turns(node, Outputs::default()));
-        self.settle();
+        (0..self.cores.len()).for_each(|node| self.run_turns(node, Outputs::default()));
+        self.deliver_all();
     }
 
     /// Passes the next message and a new put to the message's receiver together, as if both had
@@ -150,11 +151,11 @@ impl World {
         let put = Input::Request {
             id: RequestId(self.requests),
             deadline_ns: now.after_ms(60_000),
-            request: Request::Write(self.write(value)),
+            request: Request::Write(self.build_write(value)),
         };
         self.cores[node].step(now, put, &mut out);
-        let durability = self.turn(node, &mut out).unwrap();
-        self.hand_out(node, out);
+        let durability = self.run_turn(node, &mut out).unwrap();
+        self.route_outputs(node, out);
         (durability, self.requests)
     }
 
@@ -163,23 +164,29 @@ impl World {
         for _ in 0..ms / TICK_MS {
             self.ms += TICK_MS;
             (0..self.cores.len()).for_each(|node| self.input(node, Input::Tick));
-            self.settle();
+            self.deliver_all();
         }
     }
 
     /// Sets the condition of a node and notifies all nodes of it.
-    pub(crate) fn is(&mut self, node: usize, fitness: Fitness) {
+    pub(crate) fn set_condition(&mut self, node: usize, condition: NodeCondition) {
         let id = node_id(node);
         for core in 0..self.cores.len() {
-            self.input(core, Input::Fitness { node: id, fitness });
+            self.input(
+                core,
+                Input::NodeCondition {
+                    node: id,
+                    condition,
+                },
+            );
         }
-        self.settle();
+        self.deliver_all();
     }
 
     /// Returns a node's status for each data group of which it has a replica.
     pub(crate) fn groups(&mut self, node: usize) -> Vec<GroupStatus> {
-        let id = self.ask(node, Request::Groups);
-        let Some(Ok(Response::Groups(groups))) = self.answer(id) else {
+        let id = self.send(node, Request::Groups);
+        let Some(Ok(Response::Groups(groups))) = self.take_response(id) else {
             panic!("groups are told at once");
         };
         let data = groups.into_iter();
@@ -189,11 +196,12 @@ impl World {
 
     /// Returns the leader among the nodes that are not isolated, if there is one.
     pub(crate) fn leader(&mut self) -> Option<usize> {
-        let free: Vec<usize> = (0..self.cores.len())
-            .filter(|node| !self.cut[*node])
+        let connected: Vec<usize> = (0..self.cores.len())
+            .filter(|node| !self.isolated[*node])
             .collect();
-        free.into_iter()
-            .find(|node| self.groups(*node).iter().any(|group| group.leads))
+        connected
+            .into_iter()
+            .find(|node| self.groups(*node).iter().any(|group| group.is_leader))
     }
 
     /// Delivers at most `count` messages.
@@ -207,14 +215,14 @@ impl World {
         }
     }
 
-    pub(crate) fn ask(&mut self, node: usize, request: Request) -> u64 {
-        let id = self.begin(node, request);
-        self.settle();
+    pub(crate) fn send(&mut self, node: usize, request: Request) -> u64 {
+        let id = self.submit(node, request);
+        self.deliver_all();
         id
     }
 
     /// Submits a request to a node without delivering any messages, and returns the request id.
-    pub(crate) fn begin(&mut self, node: usize, request: Request) -> u64 {
+    pub(crate) fn submit(&mut self, node: usize, request: Request) -> u64 {
         self.requests += 1;
         let input = Input::Request {
             id: RequestId(self.requests),
@@ -225,11 +233,11 @@ impl World {
         self.requests
     }
 
-    pub(crate) fn answer(&mut self, id: u64) -> Option<Outcome> {
-        self.answers.remove(&id)
+    pub(crate) fn take_response(&mut self, id: u64) -> Option<Outcome> {
+        self.responses.remove(&id)
     }
 
-    fn write(&self, value: &str) -> Write {
+    fn build_write(&self, value: &str) -> Write {
         let id = u128::from(self.requests);
         Write {
             keyspace: KeyspaceId::DEFAULT,
@@ -242,29 +250,34 @@ impl World {
     }
 
     pub(crate) fn put(&mut self, node: usize, value: &str) -> u64 {
-        let write = self.write(value);
-        self.ask(node, Request::Write(write))
+        let write = self.build_write(value);
+        self.send(node, Request::Write(write))
     }
 
     /// Submits a put without delivering any messages, and returns the request id.
-    pub(crate) fn begin_put(&mut self, node: usize, value: &str) -> u64 {
-        let write = self.write(value);
-        self.begin(node, Request::Write(write))
+    pub(crate) fn submit_put(&mut self, node: usize, value: &str) -> u64 {
+        let write = self.build_write(value);
+        self.submit(node, Request::Write(write))
     }
 
     /// Sends a put that must reach the given number of zones, and returns the request id.
-    pub(crate) fn put_at(&mut self, node: usize, value: &str, zones: u16) -> u64 {
-        let write = self.write(value);
-        self.ask(node, Request::WriteAt { write, zones })
+    pub(crate) fn put_to_zones(&mut self, node: usize, value: &str, zones: u16) -> u64 {
+        let write = self.build_write(value);
+        self.send(node, Request::WriteAt { write, zones })
     }
 
     /// Reads the key from the given number of zones, and returns the result, which must arrive
     /// within `ms`.
-    pub(crate) fn shown(&mut self, node: usize, zones: u16, ms: u64) -> Result<Shown, Error> {
+    pub(crate) fn read_zones(
+        &mut self,
+        node: usize,
+        zones: u16,
+        ms: u64,
+    ) -> Result<AnnotatedRead, Error> {
         let id = self.get(node, ReadLevel::Zones { count: zones });
         self.run(ms);
-        match self.answer(id) {
-            Some(Ok(Response::Read(Answer::Shown(shown)))) => Ok(*shown),
+        match self.take_response(id) {
+            Some(Ok(Response::Read(ReadResult::Annotated(annotated)))) => Ok(*annotated),
             Some(Err(error)) => Err(error),
             other => panic!("at node {node}: {other:?}"),
         }
@@ -279,14 +292,14 @@ impl World {
             },
             session: None,
         };
-        self.ask(node, Request::Read(read))
+        self.send(node, Request::Read(read))
     }
 
     /// Sends a put and returns its receipt. Panics unless the put is acknowledged without advancing
     /// time.
-    pub(crate) fn written(&mut self, node: usize, value: &str) -> Receipt {
+    pub(crate) fn put_ok(&mut self, node: usize, value: &str) -> Receipt {
         let id = self.put(node, value);
-        match self.answer(id) {
+        match self.take_response(id) {
             Some(Ok(Response::Written(receipt))) => receipt,
             other => panic!("{value} at node {node}: {other:?}"),
         }
@@ -294,11 +307,14 @@ impl World {
 
     /// Reads the key and returns its values. Panics unless the read succeeds without advancing
     /// time.
-    pub(crate) fn found(&mut self, node: usize, level: ReadLevel) -> Vec<Bytes> {
+    pub(crate) fn get_ok(&mut self, node: usize, level: ReadLevel) -> Vec<Bytes> {
         let id = self.get(node, level);
-        match self.answer(id) {
-            Some(Ok(Response::Read(Answer::Key(set)))) => {
-                let values = set.siblings().iter().filter_map(|one| one.content.value());
+        match self.take_response(id) {
+            Some(Ok(Response::Read(ReadResult::Key(set)))) => {
+                let values = set
+                    .siblings()
+                    .iter()
+                    .filter_map(|sibling| sibling.content.value());
                 values.cloned().collect()
             }
             other => panic!("at node {node}: {other:?}"),

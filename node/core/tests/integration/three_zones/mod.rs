@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Sibling, ZoneId};
-use meridian_core::api::inner::InnerResponse;
+use meridian_core::api::inner::InternalResponse;
 use meridian_core::api::message::{PeerMessage, Replication};
 use meridian_core::api::output::Notice;
 use meridian_core::api::request::{
-    Answer, Query, Read, ReadLevel, Receipt, Request, Response, Write,
+    Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::Announcement;
-use meridian_core::config::{CoreConfig, PlantedBugs};
+use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::config::{CoreConfig, InjectedBugs};
 use meridian_core::ids::{GroupId, KeyspaceId, RequestId, ShardId};
 use meridian_core::reads::serve;
 use meridian_core::{Core, Error, Input, Now, Outputs, Turn};
@@ -40,41 +40,41 @@ pub(crate) struct World {
     policy: Policy,
     per_zone: usize,
     /// The bugs to inject into nodes that are started from now on.
-    pub(crate) planted: PlantedBugs,
+    pub(crate) injected_bugs: InjectedBugs,
     /// Whether nodes that are started from now on behave as with `--join`. Such a node knows
     /// nothing about the cluster until it has received a catalog.
-    pub(crate) joins: bool,
+    pub(crate) is_joining: bool,
     operations: u128,
-    asked: u64,
-    answers: Vec<(RequestId, Result<Response, Error>)>,
+    requests: u64,
+    responses: Vec<(RequestId, Result<Response, Error>)>,
     pub(crate) messages: VecDeque<(usize, usize, PeerMessage)>,
     /// For each node, whether all its messages to and from other nodes are dropped.
-    pub(crate) cut: Vec<bool>,
+    pub(crate) isolated: Vec<bool>,
     /// The directed links, as `(from, to)`, on which messages are dropped.
-    pub(crate) cut_links: BTreeSet<(usize, usize)>,
+    pub(crate) blocked_links: BTreeSet<(usize, usize)>,
     /// A node whose outgoing replication messages are dropped. Its other messages are delivered.
-    pub(crate) replicates_nothing: Option<usize>,
-    pub(crate) damage: Vec<String>,
+    pub(crate) stalled_sender: Option<usize>,
+    pub(crate) damage_reports: Vec<String>,
     /// The bytes of keys and key states sent between zones, by anti-entropy and to mirrors.
-    pub(crate) crossed_bytes: usize,
+    pub(crate) cross_zone_bytes: usize,
     /// The largest number of bytes that any node has written in one turn.
-    pub(crate) turn_bytes: usize,
+    pub(crate) turn_bytes_max: usize,
     /// The number of `Subscribe` messages sent.
     pub(crate) subscriptions: usize,
     /// For each node, how far ahead the wall clock that it uses is.
-    pub(crate) ahead_ms: Vec<u64>,
+    pub(crate) clock_ahead_ms: Vec<u64>,
 }
 
 fn state_bytes(message: &PeerMessage) -> usize {
     let bytes = |pairs: &[(Bytes, Bytes)]| pairs.iter().map(|(k, v)| k.len() + v.len()).sum();
     if let PeerMessage::Replication { body, .. } = message
-        && let Replication::CompareStates { states, .. } = body
+        && let Replication::AntiEntropyStates { states, .. } = body
     {
         return bytes(states);
     }
-    if let PeerMessage::Forwarded { result, .. } = message
-        && let Ok(Response::Inner(inner)) = &**result
-        && let InnerResponse::MirrorPage(page) = &**inner
+    if let PeerMessage::ForwardResponse { result, .. } = message
+        && let Ok(Response::Internal(inner)) = &**result
+        && let InternalResponse::MirrorPage(page) = &**inner
     {
         return page.records.len();
     }
@@ -96,33 +96,33 @@ impl World {
 
     /// Like `new`, but with the given policy for the keyspace `default`.
     pub(crate) fn with_policy(shards: u16, policy: Policy) -> Self {
-        Self::of_nodes(1, shards, policy)
+        Self::with_zone_size(1, shards, policy)
     }
 
     /// Like `with_policy`, but with `per_zone` nodes in each zone. The nodes of a zone have
     /// consecutive indexes.
-    pub(crate) fn of_nodes(per_zone: usize, shards: u16, policy: Policy) -> Self {
+    pub(crate) fn with_zone_size(per_zone: usize, shards: u16, policy: Policy) -> Self {
         let mut world = Self {
             shards,
             policy,
             per_zone,
-            planted: PlantedBugs::default(),
-            joins: false,
-            crossed_bytes: 0,
+            injected_bugs: InjectedBugs::default(),
+            is_joining: false,
+            cross_zone_bytes: 0,
             nodes: Vec::new(),
             ms: 1_000,
             starts: 0,
             operations: 0,
-            asked: 0,
-            answers: Vec::new(),
+            requests: 0,
+            responses: Vec::new(),
             messages: VecDeque::new(),
-            cut: vec![false; ZONES * per_zone],
-            cut_links: BTreeSet::new(),
-            replicates_nothing: None,
-            damage: Vec::new(),
-            turn_bytes: 0,
+            isolated: vec![false; ZONES * per_zone],
+            blocked_links: BTreeSet::new(),
+            stalled_sender: None,
+            damage_reports: Vec::new(),
+            turn_bytes_max: 0,
             subscriptions: 0,
-            ahead_ms: vec![0; ZONES * per_zone],
+            clock_ahead_ms: vec![0; ZONES * per_zone],
         };
         for node in 0..ZONES * per_zone {
             world.nodes.push(Node {
@@ -137,10 +137,10 @@ impl World {
 
     /// Announces to every node that all nodes run this release, and raises the cluster to the
     /// release's feature level.
-    pub(crate) fn rise(&mut self) {
+    pub(crate) fn finish_upgrade(&mut self) {
         self.announce_release();
-        let risen = self.ask(0, Request::UpgradeFinish);
-        assert!(matches!(risen, Some(Ok(_))), "{risen:?}");
+        let response = self.request(0, Request::UpgradeFinish);
+        assert!(matches!(response, Some(Ok(_))), "{response:?}");
         self.run(2_000);
     }
 
@@ -148,13 +148,13 @@ impl World {
     pub(crate) fn announce_release(&mut self) {
         let count = self.nodes.len();
         for (node, other) in (0..count * count).map(|pair| (pair / count, pair % count)) {
-            let said = Some(Announcement::default());
+            let announcement = Some(VersionAnnouncement::default());
             let node_id = cores::node_id(other);
             self.input(
                 node,
                 Input::Announced {
                     node: node_id,
-                    said,
+                    announcement,
                 },
             );
         }
@@ -167,8 +167,8 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) {
         self.starts += 1;
         let config = CoreConfig {
-            planted: self.planted,
-            joins: self.joins,
+            injected_bugs: self.injected_bugs,
+            is_joining: self.is_joining,
             ..cores::config(
                 node,
                 self.starts,
@@ -184,7 +184,7 @@ impl World {
 
     /// Kills a node and restarts it with `image` as its store. Messages in flight to or from the
     /// node are dropped.
-    pub(crate) fn restore(&mut self, node: usize, image: MemoryEngine) {
+    pub(crate) fn replace_disk(&mut self, node: usize, image: MemoryEngine) {
         self.nodes[node] = Node {
             engine: Arc::new(image),
             core: None,
@@ -196,28 +196,28 @@ impl World {
 
     /// Removes a running node from the cluster and returns it, leaving a stopped node with an empty
     /// store at its index.
-    pub(crate) fn take(&mut self, node: usize) -> Node {
-        let nobody = Node {
+    pub(crate) fn take_node(&mut self, node: usize) -> Node {
+        let stopped = Node {
             engine: Arc::new(MemoryEngine::new()),
             core: None,
         };
-        std::mem::replace(&mut self.nodes[node], nobody)
+        std::mem::replace(&mut self.nodes[node], stopped)
     }
 
     /// Kills a node and restarts it with only its durable data.
     pub(crate) fn restart(&mut self, node: usize) {
         let image = self.nodes[node].engine.durable_copy();
-        self.restore(node, image);
+        self.replace_disk(node, image);
     }
 
     pub(crate) fn input(&mut self, node: usize, input: Input) {
-        self.turn(node, Some(input));
+        self.run_turns(node, Some(input));
     }
 
     /// Passes `input`, if any, to a node, runs the node's pending turns, and routes their outputs.
-    pub(crate) fn turn(&mut self, node: usize, input: Option<Input>) {
+    pub(crate) fn run_turns(&mut self, node: usize, input: Option<Input>) {
         let mut now = self.now();
-        now.wall_ms += self.ahead_ms[node];
+        now.wall_ms += self.clock_ahead_ms[node];
         let mut out = Outputs::default();
         let Node { engine, core } = &mut self.nodes[node];
         if let Some(core) = core {
@@ -225,38 +225,40 @@ impl World {
                 core.step(now, input, &mut out);
             }
             while let Some(turn) = core.turn(now, &mut out) {
-                self.turn_bytes = self.turn_bytes.max(turn.batch.size_bytes());
+                self.turn_bytes_max = self.turn_bytes_max.max(turn.batch.size_bytes());
                 engine.write(&turn.batch, turn.durability).unwrap();
-                core.wrote(now, &mut out);
+                core.on_batch_written(now, &mut out);
             }
         }
         for (to, message) in out.messages.drain(..) {
             let to = cores::index(to);
             self.subscriptions += usize::from(is_subscription(&message));
             if to != node {
-                self.crossed_bytes += state_bytes(&message);
+                self.cross_zone_bytes += state_bytes(&message);
             }
-            let is_cut = self.cut[node] || self.cut[to] || self.cut_links.contains(&(node, to));
-            let is_kept = self.replicates_nothing == Some(node)
+            let is_blocked = self.isolated[node]
+                || self.isolated[to]
+                || self.blocked_links.contains(&(node, to));
+            let is_stalled = self.stalled_sender == Some(node)
                 && matches!(message, PeerMessage::Replication { .. });
-            if to == node || !(is_cut || is_kept) {
+            if to == node || !(is_blocked || is_stalled) {
                 self.messages.push_back((node, to, message));
             }
         }
-        self.answers.append(&mut out.replies);
+        self.responses.append(&mut out.replies);
         for read in out.reads.drain(..) {
             let id = read.id;
-            let answer = read.serve(&**engine, self.shards);
-            self.answers.push((id, answer.map(Response::Read)));
+            let result = read.serve(&**engine, self.shards);
+            self.responses.push((id, result.map(Response::Read)));
         }
         for notice in &out.notices {
             if let Notice::Damaged { detail } = notice {
-                self.damage.push(detail.clone());
+                self.damage_reports.push(detail.clone());
             }
         }
     }
 
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn deliver_all(&mut self) {
         while self.deliver_one() {}
     }
 
@@ -276,12 +278,12 @@ impl World {
             for node in 0..self.nodes.len() {
                 self.input(node, Input::Tick);
             }
-            self.settle();
+            self.deliver_all();
         }
     }
 
     pub(crate) fn write(&mut self, node: usize, key: &str, text: &str) -> Result<Receipt, Error> {
-        self.put(
+        self.write_content(
             node,
             key,
             Content::Value(Bytes::copy_from_slice(text.as_bytes())),
@@ -289,24 +291,24 @@ impl World {
     }
 
     pub(crate) fn delete(&mut self, node: usize, key: &str) -> Result<Receipt, Error> {
-        self.put(node, key, Content::Tombstone)
+        self.write_content(node, key, Content::Tombstone)
     }
 
-    pub(crate) fn write_for(&mut self, node: usize, key: &str, text: &str, ttl_ms: u64) {
+    pub(crate) fn write_with_ttl(&mut self, node: usize, key: &str, text: &str, ttl_ms: u64) {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let write = Write {
             expires_at_ms: Some(self.now().wall_ms + ttl_ms),
-            ..self.write_of(node, key, content)
+            ..self.build_write(node, key, content)
         };
-        self.written(node, write).unwrap();
+        self.send_write(node, write).unwrap();
     }
 
-    pub(crate) fn add(&mut self, node: usize, key: &str) -> Result<Receipt, Error> {
-        self.put(node, key, Content::Add(1))
+    pub(crate) fn increment(&mut self, node: usize, key: &str) -> Result<Receipt, Error> {
+        self.write_content(node, key, Content::Add(1))
     }
 
     /// Sets the current contents of `key` to expire after `ttl_ms`.
-    pub(crate) fn end_after(
+    pub(crate) fn set_ttl(
         &mut self,
         node: usize,
         key: &str,
@@ -314,25 +316,30 @@ impl World {
     ) -> Result<Receipt, Error> {
         let write = Write {
             expires_at_ms: Some(self.now().wall_ms + ttl_ms),
-            ..self.write_of(node, key, Content::Same)
+            ..self.build_write(node, key, Content::SetExpiry)
         };
-        self.written(node, write)
+        self.send_write(node, write)
     }
 
-    fn put(&mut self, node: usize, key: &str, content: Content) -> Result<Receipt, Error> {
-        let write = self.write_of(node, key, content);
-        self.written(node, write)
+    fn write_content(
+        &mut self,
+        node: usize,
+        key: &str,
+        content: Content,
+    ) -> Result<Receipt, Error> {
+        let write = self.build_write(node, key, content);
+        self.send_write(node, write)
     }
 
-    fn written(&mut self, node: usize, write: Write) -> Result<Receipt, Error> {
-        match self.ask(node, Request::Write(write)) {
+    fn send_write(&mut self, node: usize, write: Write) -> Result<Receipt, Error> {
+        match self.request(node, Request::Write(write)) {
             Some(Ok(Response::Written(receipt))) => Ok(receipt),
             Some(Err(error)) => Err(error),
             other => panic!("answered at once, with everything delivered: {other:?}"),
         }
     }
 
-    fn write_of(&mut self, node: usize, key: &str, content: Content) -> Write {
+    fn build_write(&mut self, node: usize, key: &str, content: Content) -> Write {
         self.operations += 1;
         Write {
             keyspace: self.keyspace(node),
@@ -353,46 +360,50 @@ impl World {
     /// The `remote` node writes its key. Its messages then reach the `local` node together with a
     /// write of the `local` key. For each turn of the `local` node, returns whether the local write
     /// had been acknowledged by then, and whether the remote write had been merged.
-    pub(crate) fn meet(&mut self, theirs: (usize, &str), own: (usize, &str)) -> Vec<(bool, bool)> {
+    pub(crate) fn write_during_merge(
+        &mut self,
+        remote: (usize, &str),
+        local: (usize, &str),
+    ) -> Vec<(bool, bool)> {
         let content = || Content::Value(Bytes::from_static(b"v"));
-        let request = Request::Write(self.write_of(theirs.0, theirs.1, content()));
+        let request = Request::Write(self.build_write(remote.0, remote.1, content()));
         let input = |id, request| Input::Request {
             id: RequestId(id),
             deadline_ns: u64::MAX,
             request,
         };
-        self.input(theirs.0, input(u64::MAX, request));
+        self.input(remote.0, input(u64::MAX, request));
         let now = self.now();
-        let request = Request::Write(self.write_of(own.0, own.1, content()));
-        let keyspace = self.keyspace(own.0);
-        let mut core = self.nodes[own.0].core.take().unwrap();
+        let request = Request::Write(self.build_write(local.0, local.1, content()));
+        let keyspace = self.keyspace(local.0);
+        let mut core = self.nodes[local.0].core.take().unwrap();
         let mut out = Outputs::default();
         for (from, to, message) in std::mem::take(&mut self.messages) {
-            if to == own.0 {
+            if to == local.0 {
                 let from = cores::node_id(from);
                 core.step(now, Input::Peer { from, message }, &mut out);
             }
         }
         core.step(now, input(u64::MAX - 1, request), &mut out);
-        let mut seen = Vec::new();
+        let mut turns = Vec::new();
         while let Some(turn) = core.turn(now, &mut out) {
-            let engine = &self.nodes[own.0].engine;
+            let engine = &self.nodes[local.0].engine;
             engine.write(&turn.batch, turn.durability).unwrap();
-            core.wrote(now, &mut out);
-            let key = Bytes::copy_from_slice(theirs.1.as_bytes());
-            let there = serve(&**engine, keyspace, self.shards, &Query::Get { key });
-            let merged = matches!(there.unwrap(), Answer::Key(set) if !set.is_empty());
-            seen.push((!out.replies.is_empty(), merged));
+            core.on_batch_written(now, &mut out);
+            let key = Bytes::copy_from_slice(remote.1.as_bytes());
+            let stored = serve(&**engine, keyspace, self.shards, &Query::Get { key });
+            let merged = matches!(stored.unwrap(), ReadResult::Key(set) if !set.is_empty());
+            turns.push((!out.replies.is_empty(), merged));
         }
-        self.nodes[own.0].core = Some(core);
-        seen
+        self.nodes[local.0].core = Some(core);
+        turns
     }
 
     /// Submits a write to a node and returns the turn that the node starts for it. The turn's batch
     /// is not written to the engine.
     pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> Turn {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
-        let request = Request::Write(self.write_of(node, key, content));
+        let request = Request::Write(self.build_write(node, key, content));
         let (now, mut out) = (self.now(), Outputs::default());
         let core = self.nodes[node].core.as_mut().unwrap();
         let input = Input::Request {
@@ -417,11 +428,15 @@ impl World {
 
     /// Sends a request to a node and delivers all messages, without advancing time. Returns the
     /// response if there is one by then.
-    pub(crate) fn ask(&mut self, node: usize, request: Request) -> Option<Result<Response, Error>> {
-        self.asked += 1;
-        let id = RequestId(self.asked);
+    pub(crate) fn request(
+        &mut self,
+        node: usize,
+        request: Request,
+    ) -> Option<Result<Response, Error>> {
+        self.requests += 1;
+        let id = RequestId(self.requests);
         let deadline_ns = self.now().after_ms(1_000);
-        self.answers.clear();
+        self.responses.clear();
         self.input(
             node,
             Input::Request {
@@ -430,16 +445,18 @@ impl World {
                 request,
             },
         );
-        self.settle();
-        let answers = std::mem::take(&mut self.answers);
-        let own = answers.into_iter().find(|(of, _)| *of == id);
-        own.map(|(_, result)| result)
+        self.deliver_all();
+        let responses = std::mem::take(&mut self.responses);
+        let found = responses
+            .into_iter()
+            .find(|(request_id, _)| *request_id == id);
+        found.map(|(_, result)| result)
     }
 
     /// Sends a request with a long deadline to a node, and returns its id for `take_response`.
-    pub(crate) fn begin(&mut self, node: usize, request: Request) -> RequestId {
-        self.asked += 1;
-        let id = RequestId(self.asked);
+    pub(crate) fn submit(&mut self, node: usize, request: Request) -> RequestId {
+        self.requests += 1;
+        let id = RequestId(self.requests);
         let deadline_ns = self.now().after_ms(60_000);
         let input = Input::Request {
             id,
@@ -447,44 +464,50 @@ impl World {
             request,
         };
         self.input(node, input);
-        self.settle();
+        self.deliver_all();
         id
     }
 
     /// Removes and returns the response to the request `id`, if it has arrived.
-    pub(crate) fn answer_to(&mut self, id: RequestId) -> Option<Result<Response, Error>> {
-        let place = self.answers.iter().position(|(of, _)| *of == id)?;
-        Some(self.answers.remove(place).1)
+    pub(crate) fn take_response(&mut self, id: RequestId) -> Option<Result<Response, Error>> {
+        let index = self
+            .responses
+            .iter()
+            .position(|(request_id, _)| *request_id == id)?;
+        Some(self.responses.remove(index).1)
     }
 
-    pub(crate) fn request_to_write(&mut self, node: usize, key: &str, text: &str) -> Request {
+    pub(crate) fn write_request(&mut self, node: usize, key: &str, text: &str) -> Request {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
-        Request::Write(self.write_of(node, key, content))
+        Request::Write(self.build_write(node, key, content))
     }
 
     /// Sends a request to a node, and advances time until the node responds. Panics if it does not
     /// respond within `timeout_ms`.
-    pub(crate) fn ask_for(
+    pub(crate) fn request_within(
         &mut self,
         node: usize,
         request: Request,
         timeout_ms: u64,
     ) -> Result<Response, Error> {
-        self.asked += 1;
-        let id = RequestId(self.asked);
+        self.requests += 1;
+        let id = RequestId(self.requests);
         let deadline_ns = self.now().after_ms(timeout_ms);
-        self.answers.clear();
+        self.responses.clear();
         let input = Input::Request {
             id,
             deadline_ns,
             request,
         };
         self.input(node, input);
-        self.settle();
+        self.deliver_all();
         for _ in 0..=timeout_ms / TICK_MS {
-            let answer = self.answers.iter().position(|(of, _)| *of == id);
-            if let Some(place) = answer {
-                return self.answers.swap_remove(place).1;
+            let found = self
+                .responses
+                .iter()
+                .position(|(request_id, _)| *request_id == id);
+            if let Some(index) = found {
+                return self.responses.swap_remove(index).1;
             }
             self.run(TICK_MS);
         }
@@ -506,11 +529,11 @@ impl World {
             },
             session: None,
         });
-        let answer = self.ask(node, read).unwrap_or(Err(Error::NoQuorum))?;
-        let Response::Read(answer) = answer else {
-            panic!("another answer: {answer:?}")
+        let result = self.request(node, read).unwrap_or(Err(Error::NoQuorum))?;
+        let Response::Read(result) = result else {
+            panic!("another answer: {result:?}")
         };
-        let Answer::Key(set) = answer.unwrapped() else {
+        let ReadResult::Key(set) = result.without_mirror_stamp() else {
             panic!("another answer")
         };
         let versions = set.siblings().iter();
@@ -530,14 +553,14 @@ impl World {
         let query = Query::Get {
             key: Bytes::copy_from_slice(key.as_bytes()),
         };
-        let answer = serve(
+        let result = serve(
             &*self.nodes[node].engine,
             self.keyspace(node),
             self.shards,
             &query,
         )
         .unwrap();
-        let Answer::Key(set) = answer else {
+        let ReadResult::Key(set) = result else {
             panic!("another answer")
         };
         set.siblings().to_vec()
@@ -545,7 +568,7 @@ impl World {
 
     /// Asserts that all zones store the same siblings of `key`, and returns their values in sorted
     /// order.
-    pub(crate) fn everywhere(&self, key: &str) -> Vec<String> {
+    pub(crate) fn converged_values(&self, key: &str) -> Vec<String> {
         let first = self.siblings(0, key);
         for node in 1..ZONES {
             assert_eq!(
@@ -566,7 +589,7 @@ impl World {
         values
     }
 
-    pub(crate) fn same_digests(&self) {
+    pub(crate) fn assert_equal_digests(&self) {
         for shard in (0..self.shards).map(ShardId) {
             let query = Query::Digest { shard };
             let digest = |node: usize| {

@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
-use meridian_core::api::inner::InnerRequest;
+use meridian_core::api::inner::InternalRequest;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::{Notice, Observation, Stage};
-use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response, Write};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response, Write};
 use meridian_core::api::transaction::{Action, Compare, OpenView, Transaction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
@@ -38,33 +38,33 @@ const LONG_MS: u64 = 10_000;
 type Outcome = Result<Response, Error>;
 /// A predicate that selects the messages to delay. Its arguments are the cluster, the sender, the
 /// receiver and the message.
-type Stop = fn(&World, usize, usize, &PeerMessage) -> bool;
+type MessageFilter = fn(&World, usize, usize, &PeerMessage) -> bool;
 
 struct World {
     /// The number of nodes that bootstrap the cluster. Any further nodes join it.
-    founders: usize,
+    initial_members: usize,
     engines: Vec<Arc<MemoryEngine>>,
     cores: Vec<Option<Core>>,
     ms: u64,
     starts: u8,
     requests: u64,
     messages: VecDeque<(usize, usize, PeerMessage)>,
-    stopped: Vec<(usize, usize, PeerMessage)>,
-    stop: Option<Stop>,
+    delayed: Vec<(usize, usize, PeerMessage)>,
+    delay_if: Option<MessageFilter>,
     /// A node whose Raft messages to and from other nodes are dropped.
-    deaf: Option<usize>,
-    answers: BTreeMap<u64, Outcome>,
+    raft_isolated: Option<usize>,
+    responses: BTreeMap<u64, Outcome>,
     /// The next node that reaches this stage crashes.
-    deadly: Option<Stage>,
-    died: Option<usize>,
+    crash_at: Option<Stage>,
+    crashed: Option<usize>,
 }
 
-fn text(text: &str) -> Bytes {
+fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
 /// Returns a key that belongs to `shard`.
-fn key(shard: u16) -> String {
+fn shard_key(shard: u16) -> String {
     (0..1000)
         .map(|n| format!("k{n}"))
         .find(|key| shard_of(key.as_bytes(), SHARDS) == ShardId(shard))
@@ -73,14 +73,14 @@ fn key(shard: u16) -> String {
 
 fn put(key: &str, value: &str) -> Action {
     Action::Write {
-        key: text(key),
-        content: Content::Value(text(value)),
+        key: to_bytes(key),
+        content: Content::Value(to_bytes(value)),
         intent: WriteIntent::Blind,
         expires_at_ms: None,
     }
 }
 
-fn value(set: &SiblingSet) -> Option<String> {
+fn live_value(set: &SiblingSet) -> Option<String> {
     let live = set.siblings().iter().filter(|sibling| sibling.is_live());
     let values: Vec<String> = live
         .map(|sibling| {
@@ -92,12 +92,12 @@ fn value(set: &SiblingSet) -> Option<String> {
     values.into_iter().next()
 }
 
-fn inner(message: &PeerMessage) -> Option<&InnerRequest> {
+fn internal_request(message: &PeerMessage) -> Option<&InternalRequest> {
     let PeerMessage::Forward { request, .. } = message else {
         return None;
     };
-    if let Request::Inner(inner) = &**request {
-        Some(inner)
+    if let Request::Internal(internal) = &**request {
+        Some(internal)
     } else {
         None
     }
@@ -105,75 +105,85 @@ fn inner(message: &PeerMessage) -> Option<&InnerRequest> {
 
 fn is_resolve(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
     matches!(
-        inner(message),
-        Some(InnerRequest::Resolve { .. } | InnerRequest::Inquire { .. })
+        internal_request(message),
+        Some(InternalRequest::Resolve { .. } | InternalRequest::QueryOutcome { .. })
     )
 }
 
 fn is_pin(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
-    matches!(inner(message), Some(InnerRequest::ViewPin { .. }))
+    matches!(
+        internal_request(message),
+        Some(InternalRequest::ViewPin { .. })
+    )
 }
 
-fn is_pin_or_raft_to_the_second_leader(
+fn is_pin_or_raft_to_second_leader(
     world: &World,
     _: usize,
     to: usize,
     message: &PeerMessage,
 ) -> bool {
-    let raft = matches!(message, PeerMessage::Raft { .. }) && to == world.leader(1);
-    raft || matches!(inner(message), Some(InnerRequest::ViewPin { .. }))
+    let is_raft = matches!(message, PeerMessage::Raft { .. }) && to == world.leader(1);
+    is_raft
+        || matches!(
+            internal_request(message),
+            Some(InternalRequest::ViewPin { .. })
+        )
 }
 
-fn is_answer(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
-    matches!(message, PeerMessage::Forwarded { .. })
+fn is_forward_response(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::ForwardResponse { .. })
 }
 
 impl World {
     /// Returns a cluster in which the first two shards have different leaders, and one key per
     /// shard has the value `old`.
     fn new() -> Self {
-        let led_apart = (0..20)
-            .map(Self::begin)
+        let candidate = (0..20)
+            .map(Self::from_seed)
             .find(|world| world.leader(0) != world.leader(1));
-        let mut world = led_apart.unwrap();
+        let mut world = candidate.unwrap();
         for shard in 0..SHARDS {
-            let put = world.put(&key(shard), "old");
-            assert!(matches!(world.answer(put), Some(Ok(Response::Written(_)))));
+            let put = world.put(&shard_key(shard), "old");
+            assert!(matches!(
+                world.take_response(put),
+                Some(Ok(Response::Written(_)))
+            ));
         }
         world
     }
 
-    fn begin(starts: u8) -> Self {
-        Self::of(NODES, starts)
+    fn from_seed(seed: u8) -> Self {
+        Self::bootstrap(NODES, seed)
     }
 
-    fn of(founders: usize, starts: u8) -> Self {
+    fn bootstrap(initial_members: usize, seed: u8) -> Self {
         let mut world = Self {
-            founders,
+            initial_members,
             engines: Vec::new(),
             cores: Vec::new(),
             ms: 1_000,
-            starts: starts * 10,
+            starts: seed * 10,
             requests: 0,
             messages: VecDeque::new(),
-            stopped: Vec::new(),
-            stop: None,
-            deaf: None,
-            answers: BTreeMap::new(),
-            deadly: None,
-            died: None,
+            delayed: Vec::new(),
+            delay_if: None,
+            raft_isolated: None,
+            responses: BTreeMap::new(),
+            crash_at: None,
+            crashed: None,
         };
-        (0..founders).for_each(|_| world.add());
+        (0..initial_members).for_each(|_| world.add_node());
         world.run(LONG_MS);
         world
     }
 
     /// Returns a cluster in which the last node leads no shard.
-    fn leads_nothing(starts: u8) -> Self {
-        let mut world = Self::begin(starts);
-        world.deaf = Some(NODES - 1);
+    fn with_follower_only_node(seed: u8) -> Self {
+        let mut world = Self::from_seed(seed);
+        world.raft_isolated = Some(NODES - 1);
         world.run(LONG_MS);
-        world.deaf = None;
+        world.raft_isolated = None;
         world.run(LONG_MS);
         world
     }
@@ -183,7 +193,7 @@ impl World {
     }
 
     /// Adds a node with an empty disk and starts it.
-    fn add(&mut self) {
+    fn add_node(&mut self) {
         self.engines.push(Arc::new(MemoryEngine::new()));
         self.cores.push(None);
         self.start(self.cores.len() - 1);
@@ -193,12 +203,12 @@ impl World {
         self.starts += 1;
         let config = CoreConfig {
             observe: true,
-            joins: node >= self.founders,
+            is_joining: node >= self.initial_members,
             ..cores::config(
                 node,
                 self.starts,
                 1,
-                self.founders.max(node + 1),
+                self.initial_members.max(node + 1),
                 SHARDS,
                 &Policy::default(),
             )
@@ -214,42 +224,46 @@ impl World {
             return;
         };
         core.step(now, input, &mut out);
-        while !comes_to(self.deadly, &out)
+        while !reaches_stage(self.crash_at, &out)
             && let Some(turn) = core.turn(now, &mut out)
         {
-            if comes_to(self.deadly, &out) {
+            if reaches_stage(self.crash_at, &out) {
                 break;
             }
             let engine = &self.engines[node];
             engine.write(&turn.batch, turn.durability).unwrap();
-            core.wrote(now, &mut out);
+            core.on_batch_written(now, &mut out);
         }
-        if comes_to(self.deadly, &out) {
-            self.die(node);
+        if reaches_stage(self.crash_at, &out) {
+            self.crash(node);
         } else {
-            self.deliver(node, out);
+            self.route_outputs(node, out);
         }
     }
 
     /// Crashes a node. Its unsent outputs and unsynced writes are lost.
-    fn die(&mut self, node: usize) {
-        self.deadly = None;
-        self.died = Some(node);
+    fn crash(&mut self, node: usize) {
+        self.crash_at = None;
+        self.crashed = Some(node);
         self.cores[node] = None;
         self.engines[node] = Arc::new(self.engines[node].durable_copy());
         self.messages.retain(|(_, to, _)| *to != node);
     }
 
-    fn deliver(&mut self, node: usize, out: Outputs) {
+    fn route_outputs(&mut self, node: usize, out: Outputs) {
         for (to, message) in out.messages {
             let to = cores::index(to);
-            let raft = matches!(message, PeerMessage::Raft { .. });
-            let unheard = raft && to != node && [Some(node), Some(to)].contains(&self.deaf);
-            if unheard {
+            let is_raft = matches!(message, PeerMessage::Raft { .. });
+            let is_dropped =
+                is_raft && to != node && [Some(node), Some(to)].contains(&self.raft_isolated);
+            if is_dropped {
                 continue;
             }
-            if self.stop.is_some_and(|stop| stop(self, node, to, &message)) {
-                self.stopped.push((node, to, message));
+            if self
+                .delay_if
+                .is_some_and(|filter| filter(self, node, to, &message))
+            {
+                self.delayed.push((node, to, message));
             } else {
                 self.messages.push_back((node, to, message));
             }
@@ -257,16 +271,20 @@ impl World {
         for notice in &out.notices {
             assert!(!matches!(notice, Notice::Damaged { .. }), "{notice:?}");
         }
-        for (id, answer) in out.replies {
-            assert!(self.answers.insert(id.0, answer).is_none(), "answered once");
+        for (id, response) in out.replies {
+            assert!(
+                self.responses.insert(id.0, response).is_none(),
+                "answered once"
+            );
         }
         for read in out.reads {
-            let answer = read.serve(&*self.engines[node], SHARDS);
-            self.answers.insert(read.id.0, answer.map(Response::Read));
+            let response = read.serve(&*self.engines[node], SHARDS);
+            self.responses
+                .insert(read.id.0, response.map(Response::Read));
         }
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.messages.pop_front() {
             let from = cores::node_id(from);
             self.input(to, Input::Peer { from, message });
@@ -274,24 +292,24 @@ impl World {
     }
 
     /// Stops delaying messages, and delivers those that were delayed.
-    fn go_on(&mut self) {
-        self.stop = None;
-        self.messages.extend(self.stopped.drain(..));
-        self.settle();
+    fn release_delayed(&mut self) {
+        self.delay_if = None;
+        self.messages.extend(self.delayed.drain(..));
+        self.deliver_all();
     }
 
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.ms += TICK_MS;
             (0..self.cores.len()).for_each(|node| self.input(node, Input::Tick));
-            self.settle();
+            self.deliver_all();
         }
     }
 
     /// Returns the leader of `shard` according to `node`.
     fn leader_seen_by(&self, node: usize, shard: u16) -> Option<usize> {
         let core = self.cores[node].as_ref()?;
-        let leader = core.leader_of(KeyspaceId::DEFAULT, ShardId(shard))?;
+        let leader = core.shard_leader(KeyspaceId::DEFAULT, ShardId(shard))?;
         Some(cores::index(leader))
     }
 
@@ -301,7 +319,7 @@ impl World {
             .unwrap()
     }
 
-    fn ask(&mut self, node: usize, request: Request) -> u64 {
+    fn send(&mut self, node: usize, request: Request) -> u64 {
         self.requests += 1;
         let input = Input::Request {
             id: RequestId(self.requests),
@@ -309,12 +327,12 @@ impl World {
             request,
         };
         self.input(node, input);
-        self.settle();
+        self.deliver_all();
         self.requests
     }
 
-    fn answer(&mut self, id: u64) -> Option<Outcome> {
-        self.answers.remove(&id)
+    fn take_response(&mut self, id: u64) -> Option<Outcome> {
+        self.responses.remove(&id)
     }
 
     fn op_id(&self) -> OpId {
@@ -328,13 +346,13 @@ impl World {
         let node = self.leader(shard_of(key.as_bytes(), SHARDS).0);
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
-            key: text(key),
-            content: Content::Value(text(value)),
+            key: to_bytes(key),
+            content: Content::Value(to_bytes(value)),
             intent: WriteIntent::Blind,
             op_id: self.op_id(),
             expires_at_ms: None,
         };
-        self.ask(node, Request::Write(write))
+        self.send(node, Request::Write(write))
     }
 
     /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard is
@@ -345,15 +363,15 @@ impl World {
             keyspace: KeyspaceId::DEFAULT,
             op_id: self.op_id(),
             compare: vec![Compare::Exists {
-                key: text(&key(shards[0])),
+                key: to_bytes(&shard_key(shards[0])),
             }],
             then: shards
                 .iter()
-                .map(|shard| put(&key(*shard), value))
+                .map(|shard| put(&shard_key(*shard), value))
                 .collect(),
             otherwise: Vec::new(),
         };
-        self.ask(node, Request::Transact(Box::new(transaction)))
+        self.send(node, Request::Transact(Box::new(transaction)))
     }
 
     fn read(&mut self, node: usize, shard: u16, level: ReadLevel) -> u64 {
@@ -361,28 +379,28 @@ impl World {
             keyspace: KeyspaceId::DEFAULT,
             level,
             query: Query::Get {
-                key: text(&key(shard)),
+                key: to_bytes(&shard_key(shard)),
             },
             session: None,
         };
-        self.ask(node, Request::Read(read))
+        self.send(node, Request::Read(read))
     }
 
     fn read_view(&mut self, view: &OpenView, shard: u16) -> u64 {
         let node = view.pins[usize::from(shard)];
-        let at = usize::try_from(node.0).unwrap() - 1;
-        self.read(at, shard, ReadLevel::View { id: view.id, node })
+        let index = usize::try_from(node.0).unwrap() - 1;
+        self.read(index, shard, ReadLevel::View { id: view.id, node })
     }
 
-    fn value_read(&mut self, id: u64) -> Option<String> {
-        match self.answer(id) {
-            Some(Ok(Response::Read(Answer::Key(set)))) => value(&set),
+    fn expect_value(&mut self, id: u64) -> Option<String> {
+        match self.take_response(id) {
+            Some(Ok(Response::Read(ReadResult::Key(set)))) => live_value(&set),
             other => panic!("not read: {other:?}"),
         }
     }
 
     fn open_view(&mut self, node: usize) -> u64 {
-        self.ask(
+        self.send(
             node,
             Request::ViewOpen {
                 keyspace: KeyspaceId::DEFAULT,
@@ -390,33 +408,33 @@ impl World {
         )
     }
 
-    fn opened(&mut self, id: u64) -> OpenView {
-        match self.answer(id) {
+    fn expect_view(&mut self, id: u64) -> OpenView {
+        match self.take_response(id) {
             Some(Ok(Response::ViewOpened(view))) => view,
             other => panic!("not open: {other:?}"),
         }
     }
 
     /// Returns the value of each shard's key in `view`.
-    fn seen(&mut self, view: &OpenView, shards: &[u16]) -> Vec<String> {
+    fn view_values(&mut self, view: &OpenView, shards: &[u16]) -> Vec<String> {
         let reads: Vec<u64> = shards
             .iter()
             .map(|shard| self.read_view(view, *shard))
             .collect();
         reads
             .into_iter()
-            .map(|id| self.value_read(id).unwrap())
+            .map(|id| self.expect_value(id).unwrap())
             .collect()
     }
 
     /// Reads each shard's key linearizably, and returns their common value. Panics if the values
     /// differ, because a transaction must change all of the keys or none.
-    fn one_value(&mut self, shards: &[u16]) -> String {
+    fn common_value(&mut self, shards: &[u16]) -> String {
         let mut values = Vec::new();
         for shard in shards {
             let node = self.leader(*shard);
             let read = self.read(node, *shard, ReadLevel::Linearizable);
-            values.push(self.value_read(read).unwrap());
+            values.push(self.expect_value(read).unwrap());
         }
         assert!(
             values.windows(2).all(|pair| pair[0] == pair[1]),
@@ -427,23 +445,23 @@ impl World {
 
     /// Asserts that the keys of `shards` are not locked, by writing `after` to them in a new
     /// transaction.
-    fn expect_unlocked(&mut self, shards: &[u16]) {
+    fn assert_unlocked(&mut self, shards: &[u16]) {
         let id = self.transact(shards, "after");
-        let done = self.answer(id);
+        let response = self.take_response(id);
         assert!(
-            matches!(done, Some(Ok(Response::Transacted(_)))),
-            "{done:?}"
+            matches!(response, Some(Ok(Response::Transacted(_)))),
+            "{response:?}"
         );
         self.run(1_000);
-        assert_eq!(self.one_value(shards), "after");
+        assert_eq!(self.common_value(shards), "after");
     }
 }
 
-fn comes_to(deadly: Option<Stage>, out: &Outputs) -> bool {
-    out.observations.iter().any(|one| {
-        let Observation::Stage { stage, .. } = one else {
+fn reaches_stage(crash_at: Option<Stage>, out: &Outputs) -> bool {
+    out.observations.iter().any(|observation| {
+        let Observation::Stage { stage, .. } = observation else {
             return false;
         };
-        Some(*stage) == deadly
+        Some(*stage) == crash_at
     })
 }

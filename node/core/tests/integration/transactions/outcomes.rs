@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_node_that_dies_at_any_stage_leaves_all_or_nothing_and_no_lock() {
+fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
     let stages = [
         Stage::Began,
         Stage::Prepared,
@@ -18,15 +18,15 @@ fn a_node_that_dies_at_any_stage_leaves_all_or_nothing_and_no_lock() {
     ];
     for stage in stages {
         let mut world = World::new();
-        world.deadly = Some(stage);
+        world.crash_at = Some(stage);
         let id = world.transact(&[0, 1, 2], "new");
         world.run(500);
-        let died = world
-            .died
+        let crashed = world
+            .crashed
             .unwrap_or_else(|| panic!("nobody came to {stage:?}"));
         world.run(LONG_MS);
-        let value = world.one_value(&[0, 1, 2]);
-        if let Some(Ok(Response::Transacted(_))) = world.answer(id) {
+        let value = world.common_value(&[0, 1, 2]);
+        if let Some(Ok(Response::Transacted(_))) = world.take_response(id) {
             assert_eq!(value, "new", "{stage:?}");
         }
         let decided = [
@@ -41,103 +41,103 @@ fn a_node_that_dies_at_any_stage_leaves_all_or_nothing_and_no_lock() {
         if [Stage::Began, Stage::Voted, Stage::Deciding].contains(&stage) {
             assert_eq!(value, "old", "{stage:?}");
         }
-        world.expect_unlocked(&[0, 1, 2]);
-        world.start(died);
+        world.assert_unlocked(&[0, 1, 2]);
+        world.start(crashed);
         world.run(LONG_MS);
-        assert_eq!(world.one_value(&[0, 1, 2]), "after", "{stage:?}");
+        assert_eq!(world.common_value(&[0, 1, 2]), "after", "{stage:?}");
     }
 }
 
 #[test]
-fn a_transaction_over_nodes_that_all_live_takes_effect_everywhere() {
+fn transaction_without_failures_takes_effect_in_every_shard() {
     let mut world = World::new();
     let id = world.transact(&[0, 1, 2, 3], "new");
-    let Some(Ok(Response::Transacted(done))) = world.answer(id) else {
+    let Some(Ok(Response::Transacted(result))) = world.take_response(id) else {
         panic!("not answered")
     };
-    assert!(done.succeeded && !done.repeated);
-    assert_eq!((done.parts, done.results.len()), (4, 4));
-    assert_eq!(world.one_value(&[0, 1, 2, 3]), "new");
-    world.expect_unlocked(&[0, 1, 2, 3]);
+    assert!(result.succeeded && !result.repeated);
+    assert_eq!((result.parts, result.results.len()), (4, 4));
+    assert_eq!(world.common_value(&[0, 1, 2, 3]), "new");
+    world.assert_unlocked(&[0, 1, 2, 3]);
 }
 
 // Reads and writes of keys that a prepared transaction has locked.
 
 #[test]
-fn a_reader_of_a_prepared_key_waits_and_sees_what_was_decided() {
+fn read_of_a_prepared_key_waits_and_returns_the_committed_value() {
     let mut world = World::new();
-    world.stop = Some(is_resolve);
+    world.delay_if = Some(is_resolve);
     let transaction = world.transact(&[0, 1], "new");
     assert!(matches!(
-        world.answer(transaction),
+        world.take_response(transaction),
         Some(Ok(Response::Transacted(_)))
     ));
     let participant = world.leader(1);
     let read = world.read(participant, 1, ReadLevel::Linearizable);
-    let other = world.read(participant, 1, ReadLevel::Eventual);
-    assert!(world.answer(read).is_none(), "it waits");
+    let eventual = world.read(participant, 1, ReadLevel::Eventual);
+    assert!(world.take_response(read).is_none(), "it waits");
     assert_eq!(
-        world.value_read(other).unwrap(),
+        world.expect_value(eventual).unwrap(),
         "old",
         "at this level nobody waits"
     );
-    world.go_on();
-    assert_eq!(world.value_read(read).unwrap(), "new");
+    world.release_delayed();
+    assert_eq!(world.expect_value(read).unwrap(), "new");
 }
 
 #[test]
-fn a_reader_of_a_prepared_key_sees_what_was_there_when_nothing_is_decided() {
+fn read_of_a_prepared_key_returns_the_old_value_if_the_transaction_aborts() {
     let mut world = World::new();
-    world.stop = Some(is_answer);
+    world.delay_if = Some(is_forward_response);
     let transaction = world.transact(&[0, 1], "new");
-    assert!(world.answer(transaction).is_none());
+    assert!(world.take_response(transaction).is_none());
     let participant = world.leader(1);
     let read = world.read(participant, 1, ReadLevel::Linearizable);
-    assert!(world.answer(read).is_none(), "it waits");
+    assert!(world.take_response(read).is_none(), "it waits");
     world.run(2_500);
     assert!(matches!(
-        world.answer(transaction),
+        world.take_response(transaction),
         Some(Err(Error::Conflict { .. }))
     ));
-    assert_eq!(world.value_read(read).unwrap(), "old");
-    world.go_on();
+    assert_eq!(world.expect_value(read).unwrap(), "old");
+    world.release_delayed();
     world.run(1_000);
-    assert_eq!(world.one_value(&[0, 1]), "old");
-    world.expect_unlocked(&[0, 1]);
+    assert_eq!(world.common_value(&[0, 1]), "old");
+    world.assert_unlocked(&[0, 1]);
 }
 
 #[test]
-fn a_plain_write_of_a_prepared_key_waits_and_comes_after() {
+fn plain_write_of_a_prepared_key_waits_and_is_applied_after_the_transaction() {
     let mut world = World::new();
-    world.stop = Some(is_resolve);
+    world.delay_if = Some(is_resolve);
     world.transact(&[0, 1], "new");
-    let write = world.put(&key(1), "plain");
-    assert!(world.answer(write).is_none(), "it waits");
-    world.go_on();
+    let write = world.put(&shard_key(1), "plain");
+    assert!(world.take_response(write).is_none(), "it waits");
+    world.release_delayed();
     assert!(matches!(
-        world.answer(write),
+        world.take_response(write),
         Some(Ok(Response::Written(_)))
     ));
     let node = world.leader(1);
     let read = world.read(node, 1, ReadLevel::Linearizable);
-    assert_eq!(world.value_read(read).unwrap(), "plain");
+    assert_eq!(world.expect_value(read).unwrap(), "plain");
 }
 
 #[test]
-fn a_retry_of_a_decided_transaction_is_told_so() {
+fn retry_of_a_committed_transaction_is_reported_as_repeated() {
     let mut world = World::new();
     let first = world.transact(&[0, 1], "new");
     assert!(matches!(
-        world.answer(first),
+        world.take_response(first),
         Some(Ok(Response::Transacted(_)))
     ));
     world.run(1_000);
     // Reuse the previous op id, which is derived from the request counter.
     world.requests -= 1;
-    let again = world.transact(&[0, 1], "new");
-    let Some(Ok(Response::Transacted(repeated))) = world.answer(again) else {
+    let retry = world.transact(&[0, 1], "new");
+    let Some(Ok(Response::Transacted(repeated))) = world.take_response(retry) else {
         panic!("not answered")
     };
     assert!(repeated.repeated && repeated.succeeded);
-    world.expect_unlocked(&[0, 1]);
+    world.assert_unlocked(&[0, 1]);
 }

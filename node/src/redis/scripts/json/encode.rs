@@ -9,8 +9,8 @@
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::DEPTH_MAX;
-use crate::redis::scripts::progress::{Buffer, Run};
-use crate::redis::scripts::values::{self, general};
+use crate::redis::scripts::progress::{Buffer, ScriptRun};
+use crate::redis::scripts::values::{self, format_general};
 
 /// The number of significant digits in an encoded number, as in Redis.
 const DIGITS: usize = 14;
@@ -22,75 +22,77 @@ const SPARSE_SAFE: usize = 10;
 /// The number of bytes of a string that are escaped between two checks of the time limit.
 const CHUNK_BYTES: usize = 16 << 10;
 
-pub(super) fn encode(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<LuaString> {
+pub(super) fn encode(lua: &Lua, run: &ScriptRun, value: &Value) -> mlua::Result<LuaString> {
     let mut writer = Writer(Buffer::new(lua, run));
-    writer.value(value, DEPTH_MAX)?;
+    writer.write_value(value, DEPTH_MAX)?;
     writer.0.finish()
 }
 
-fn refused(why: &str) -> mlua::Error {
-    mlua::Error::runtime(why)
+fn encode_error(message: &str) -> mlua::Error {
+    mlua::Error::runtime(message)
 }
 
 /// Encodes Lua values as JSON into a buffer.
 struct Writer<'a>(Buffer<'a>);
 
 impl Writer<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+    fn write_value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
         self.0.run.step()?;
         match value {
-            Value::Nil => self.plain("null"),
-            _ if value.is_null() => self.plain("null"),
-            Value::Boolean(flag) => self.plain(&flag.to_string()),
-            Value::Integer(_) | Value::Number(_) => self.plain(&number(value)?),
-            Value::String(text) => self.text(&text.as_bytes()),
-            Value::Table(_) if depth == 0 => Err(refused("Cannot serialise, excessive depth")),
+            Value::Nil => self.write_raw("null"),
+            _ if value.is_null() => self.write_raw("null"),
+            Value::Boolean(flag) => self.write_raw(&flag.to_string()),
+            Value::Integer(_) | Value::Number(_) => self.write_raw(&format_number(value)?),
+            Value::String(text) => self.write_string(&text.as_bytes()),
+            Value::Table(_) if depth == 0 => Err(encode_error("Cannot serialise, excessive depth")),
             Value::Table(table) => match array_length(self.0.run, table)? {
-                Some(length) => self.array(table, length, depth - 1),
-                None => self.object(table, depth - 1),
+                Some(length) => self.write_array(table, length, depth - 1),
+                None => self.write_object(table, depth - 1),
             },
             other => {
                 let kind = other.type_name();
-                Err(refused(&format!(
+                Err(encode_error(&format!(
                     "Cannot serialise {kind}: type not supported"
                 )))
             }
         }
     }
 
-    fn plain(&mut self, text: &str) -> mlua::Result<()> {
+    fn write_raw(&mut self, text: &str) -> mlua::Result<()> {
         self.0.push(text.as_bytes())
     }
 
-    fn array(&mut self, table: &Table, length: usize, depth: usize) -> mlua::Result<()> {
+    fn write_array(&mut self, table: &Table, length: usize, depth: usize) -> mlua::Result<()> {
         for index in 1..=length {
-            self.plain(if index == 1 { "[" } else { "," })?;
-            self.value(&table.raw_get(index)?, depth)?;
+            self.write_raw(if index == 1 { "[" } else { "," })?;
+            self.write_value(&table.raw_get(index)?, depth)?;
         }
-        self.plain("]")
+        self.write_raw("]")
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        let mut before = "{";
+    fn write_object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        let mut separator = "{";
         for pair in table.pairs::<Value, Value>() {
             let (key, value) = pair?;
-            self.plain(std::mem::replace(&mut before, ","))?;
+            self.write_raw(std::mem::replace(&mut separator, ","))?;
             match &key {
-                Value::String(text) => self.text(&text.as_bytes())?,
-                Value::Integer(_) | Value::Number(_) => self.text(number(&key)?.as_bytes())?,
+                Value::String(text) => self.write_string(&text.as_bytes())?,
+                Value::Integer(_) | Value::Number(_) => {
+                    self.write_string(format_number(&key)?.as_bytes())?
+                }
                 _ => {
-                    let why = "Cannot serialise table: table key must be a number or string";
-                    return Err(refused(why));
+                    let message = "Cannot serialise table: table key must be a number or string";
+                    return Err(encode_error(message));
                 }
             }
-            self.plain(":")?;
-            self.value(&value, depth)?;
+            self.write_raw(":")?;
+            self.write_value(&value, depth)?;
         }
-        self.plain(if before == "{" { "{}" } else { "}" })
+        self.write_raw(if separator == "{" { "{}" } else { "}" })
     }
 
-    fn text(&mut self, text: &[u8]) -> mlua::Result<()> {
-        self.plain("\"")?;
+    fn write_string(&mut self, text: &[u8]) -> mlua::Result<()> {
+        self.write_raw("\"")?;
         for chunk in text.chunks(CHUNK_BYTES) {
             self.0.run.step()?;
             let mut escaped = Vec::with_capacity(chunk.len());
@@ -110,20 +112,20 @@ impl Writer<'_> {
             }
             self.0.push(&escaped)?;
         }
-        self.plain("\"")
+        self.write_raw("\"")
     }
 }
 
-fn number(value: &Value) -> mlua::Result<String> {
-    let number = values::number(value).filter(|number| number.is_finite());
+fn format_number(value: &Value) -> mlua::Result<String> {
+    let number = values::as_number(value).filter(|number| number.is_finite());
     let number =
-        number.ok_or_else(|| refused("Cannot serialise number: must not be NaN or Inf"))?;
-    Ok(general(number, DIGITS))
+        number.ok_or_else(|| encode_error("Cannot serialise number: must not be NaN or Inf"))?;
+    Ok(format_general(number, DIGITS))
 }
 
 /// Returns the length of `table` if it is encoded as an array, or `None` if it is encoded as an
 /// object. Fails if the array is too sparse.
-fn array_length(run: &Run, table: &Table) -> mlua::Result<Option<usize>> {
+fn array_length(run: &ScriptRun, table: &Table) -> mlua::Result<Option<usize>> {
     let (mut count, mut last) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
         run.step()?;
@@ -135,7 +137,9 @@ fn array_length(run: &Run, table: &Table) -> mlua::Result<Option<usize>> {
         (count, last) = (count + 1, last.max(index));
     }
     if last > SPARSE_SAFE && last > count * 2 {
-        return Err(refused("Cannot serialise table: excessively sparse array"));
+        return Err(encode_error(
+            "Cannot serialise table: excessively sparse array",
+        ));
     }
     Ok(Some(last).filter(|last| *last > 0))
 }

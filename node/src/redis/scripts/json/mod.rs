@@ -10,18 +10,18 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::progress::Run;
+use super::progress::ScriptRun;
 
 /// The maximum nesting depth of tables, as in Redis.
 const DEPTH_MAX: usize = 1000;
 
-pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     let cjson = lua.create_table()?;
-    let own = Rc::clone(run);
-    let encode = move |lua: &Lua, value: Value| encode::encode(lua, &own, &value);
+    let state = Rc::clone(run);
+    let encode = move |lua: &Lua, value: Value| encode::encode(lua, &state, &value);
     cjson.raw_set("encode", lua.create_function(encode)?)?;
-    let own = Rc::clone(run);
-    let decode = move |lua: &Lua, text: LuaString| decode::decode(lua, &own, &text.as_bytes());
+    let state = Rc::clone(run);
+    let decode = move |lua: &Lua, text: LuaString| decode::decode(lua, &state, &text.as_bytes());
     cjson.raw_set("decode", lua.create_function(decode)?)?;
     cjson.raw_set("null", Value::NULL)?;
     Ok(cjson)

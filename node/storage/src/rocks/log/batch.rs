@@ -12,48 +12,48 @@
 //! corruption from a crash. RocksDB merges concurrent batches into one record, and the mark of the
 //! first batch is used.
 
-use super::records::{Record, record};
+use super::records::{Record, parse_record};
 
 const MARK_KIND: u8 = 3;
 const MARK_BYTES: usize = 8;
 
 /// The number of bytes that the sync mark adds to a batch.
-pub(in crate::rocks) const MARKED_BYTES: usize = 2 + MARK_BYTES;
+pub(in crate::rocks) const SYNC_MARK_OVERHEAD_BYTES: usize = 2 + MARK_BYTES;
 
 /// The metadata of one batch in the WAL.
 #[derive(Debug)]
-pub(super) struct Logged {
+pub(super) struct WalBatch {
     /// The sequence number of the batch's first write.
-    pub(super) first: u64,
+    pub(super) first_sequence: u64,
     /// The sequence number of the first write after the batch.
-    pub(super) next: u64,
+    pub(super) next_sequence: u64,
     /// The sequence number up to which all writes were synced before this batch. `None` if the
     /// previous release wrote the batch, which then has no sync mark.
-    pub(super) synced: Option<u64>,
+    pub(super) synced_to: Option<u64>,
     /// The file offset at which the next batch begins.
     pub(super) end: usize,
 }
 
 /// Encodes the sync mark for a batch that is written when all writes up to `synced` are durable.
-pub(in crate::rocks) const fn mark(synced: u64) -> [u8; MARK_BYTES] {
+pub(in crate::rocks) const fn sync_mark(synced: u64) -> [u8; MARK_BYTES] {
     synced.to_le_bytes()
 }
 
 /// Parses the batch at `offset`. On failure, returns the offset of the invalid data.
-pub(super) fn logged(file: &[u8], at: usize) -> Result<Logged, usize> {
-    let Record { bytes, end } = record(file, at)?;
-    let (first, rest) = number(&bytes).ok_or(at)?;
-    let (count, writes) = rest.split_first_chunk().ok_or(at)?;
-    let marked = writes.strip_prefix(&[MARK_KIND, 8]);
-    Ok(Logged {
-        first,
-        next: first.saturating_add(u64::from(u32::from_le_bytes(*count))),
-        synced: marked.and_then(number).map(|(synced, _)| synced),
+pub(super) fn parse_batch(file: &[u8], offset: usize) -> Result<WalBatch, usize> {
+    let Record { bytes, end } = parse_record(file, offset)?;
+    let (first, rest) = split_u64(&bytes).ok_or(offset)?;
+    let (count, writes) = rest.split_first_chunk().ok_or(offset)?;
+    let mark_bytes = writes.strip_prefix(&[MARK_KIND, 8]);
+    Ok(WalBatch {
+        first_sequence: first,
+        next_sequence: first.saturating_add(u64::from(u32::from_le_bytes(*count))),
+        synced_to: mark_bytes.and_then(split_u64).map(|(synced, _)| synced),
         end,
     })
 }
 
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;
     Some((u64::from_le_bytes(*number), rest))
 }

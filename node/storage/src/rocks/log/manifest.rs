@@ -15,47 +15,48 @@
 
 use std::path::Path;
 
-use super::records::{is_end, is_torn, record};
-use super::{Place, as_u64, read, shorten};
+use super::records::{is_end, is_torn, parse_record};
+use super::{WalPosition, as_u64, read_file, truncate_file};
 use crate::StorageError;
 use crate::rocks::errors;
 
 /// The tag of the field with the oldest live WAL file. All earlier WAL files are obsolete.
-const FIRST_LOG: u64 = 10;
+const TAG_FIRST_WAL: u64 = 10;
 /// The tag of the field that records the sync of a WAL file.
-const LOG_SYNCED: u64 = 8199;
+const TAG_WAL_SYNCED: u64 = 8199;
 /// Unknown fields with this tag or a higher one are length-prefixed strings.
-const TEXTS: u64 = 8192;
+const STRING_TAGS_START: u64 = 8192;
 
 /// The WAL metadata from a manifest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Manifest {
     /// The number of the oldest live WAL file.
-    pub(super) first_log: u64,
+    pub(super) first_wal: u64,
     /// The position up to which the WAL is known to have been synced.
-    pub(super) synced: Place,
+    pub(super) synced: WalPosition,
 }
 
 impl Manifest {
     /// Reads the manifest that the file `CURRENT` names, and truncates a torn last edit.
-    pub(super) fn read(folder: &Path) -> Result<Self, StorageError> {
-        let current = folder.join("CURRENT");
+    pub(super) fn read(dir: &Path) -> Result<Self, StorageError> {
+        let current = dir.join("CURRENT");
         let name = std::fs::read_to_string(&current)
             .map_err(|error| errors::from_io("read", &current, &error))?;
-        let path = folder.join(name.trim_end());
-        let file = read(&path)?;
+        let path = dir.join(name.trim_end());
+        let file = read_file(&path)?;
         let mut manifest = Self::default();
-        let mut at = 0;
-        while !is_end(&file, at) {
-            match record(&file, at) {
+        let mut offset = 0;
+        while !is_end(&file, offset) {
+            match parse_record(&file, offset) {
                 Ok(edit) => {
-                    manifest.note(&edit.bytes);
-                    at = edit.end;
+                    manifest.apply_edit(&edit.bytes);
+                    offset = edit.end;
                 }
-                Err(place) => {
-                    let is_last = (at + 1..file.len()).all(|at| record(&file, at).is_err());
-                    if is_last && is_torn(&file, place) {
-                        shorten(&path, as_u64(at))?;
+                Err(fault_offset) => {
+                    let is_last =
+                        (offset + 1..file.len()).all(|offset| parse_record(&file, offset).is_err());
+                    if is_last && is_torn(&file, fault_offset) {
+                        truncate_file(&path, as_u64(offset))?;
                     }
                     break;
                 }
@@ -66,20 +67,22 @@ impl Manifest {
 
     /// Applies the WAL fields of one edit. Returns `None` when it reaches the end of the edit or a
     /// field that it cannot parse.
-    fn note(&mut self, mut edit: &[u8]) -> Option<()> {
+    fn apply_edit(&mut self, mut edit: &[u8]) -> Option<()> {
         loop {
-            match varint(&mut edit)? {
-                FIRST_LOG => self.first_log = self.first_log.max(varint(&mut edit)?),
-                LOG_SYNCED => self.synced = self.synced.max(synced_log(text(&mut edit)?)?),
+            match read_varint(&mut edit)? {
+                TAG_FIRST_WAL => self.first_wal = self.first_wal.max(read_varint(&mut edit)?),
+                TAG_WAL_SYNCED => {
+                    self.synced = self.synced.max(parse_synced_wal(read_string(&mut edit)?)?)
+                }
                 // Skip strings: the comparator name, a column family name, and fields added by
                 // later RocksDB versions.
-                1 | 201 | TEXTS.. => {
-                    text(&mut edit)?;
+                1 | 201 | STRING_TAGS_START.. => {
+                    read_string(&mut edit)?;
                 }
                 // Skip integers: WAL number, next file number, last sequence number, previous WAL
                 // number, column family id and largest column family id.
                 2 | 3 | 4 | 9 | 200 | 203 => {
-                    varint(&mut edit)?;
+                    read_varint(&mut edit)?;
                 }
                 _ => return None,
             }
@@ -87,14 +90,18 @@ impl Manifest {
     }
 }
 
-fn synced_log(mut log: &[u8]) -> Option<Place> {
-    let number = varint(&mut log)?;
-    let has_length = varint(&mut log)? == 2;
-    let bytes = if has_length { varint(&mut log)? } else { 0 };
+fn parse_synced_wal(mut field: &[u8]) -> Option<WalPosition> {
+    let number = read_varint(&mut field)?;
+    let has_length = read_varint(&mut field)? == 2;
+    let bytes = if has_length {
+        read_varint(&mut field)?
+    } else {
+        0
+    };
     Some((number, bytes))
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;
@@ -107,9 +114,9 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-fn text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(varint(bytes)?).ok()?;
-    let (text, rest) = bytes.split_at_checked(length)?;
+fn read_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(read_varint(bytes)?).ok()?;
+    let (string, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
-    Some(text)
+    Some(string)
 }

@@ -20,29 +20,29 @@ use std::path::{Path, PathBuf};
 use super::errors;
 use crate::StorageError;
 use manifest::Manifest;
-use reading::{Reading, Reason};
+use reading::{FaultCause, WalScan};
 
-pub(super) use batch::{MARKED_BYTES, mark};
+pub(super) use batch::{SYNC_MARK_OVERHEAD_BYTES, sync_mark};
 
 /// A position in the WAL: the file number and the byte offset in that file.
-type Place = (u64, u64);
+type WalPosition = (u64, u64);
 
 /// Truncates a WAL tail that a crash has torn. With `accept_loss`, also truncates a tail that may
 /// instead be corrupt.
-pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError> {
-    let manifest = Manifest::read(folder)?;
-    let logs = logs(folder, manifest.first_log)?;
-    let mut reading = Reading::new(manifest.synced);
-    for (number, path) in &logs {
-        reading.read(*number, &read(path)?);
+pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> {
+    let manifest = Manifest::read(dir)?;
+    let wal_files = list_wal_files(dir, manifest.first_wal)?;
+    let mut scan = WalScan::new(manifest.synced);
+    for (number, path) in &wal_files {
+        scan.scan_file(*number, &read_file(path)?);
     }
-    let Some((place, reason)) = reading.end() else {
+    let Some((position, reason)) = scan.finish() else {
         return Ok(());
     };
-    let torn = || (folder.join(format!("{:06}.log", place.0)), place.1);
+    let fault_location = || (dir.join(format!("{:06}.log", position.0)), position.1);
     match reason {
-        Reason::Damage => {
-            let (log, at) = torn();
+        FaultCause::Corruption => {
+            let (log, at) = fault_location();
             Err(StorageError::Corruption {
                 detail: format!(
                     "WAL file {}: fsynced writes are damaged or missing, starting at byte {at}",
@@ -50,46 +50,53 @@ pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError
                 ),
             })
         }
-        Reason::Unsure if !accepts_loss => {
-            let (log, at) = torn();
+        FaultCause::Ambiguous if !accept_loss => {
+            let (log, at) = fault_location();
             Err(StorageError::Torn { log, at })
         }
-        Reason::Unsure | Reason::Crash => cut(&logs, place),
+        FaultCause::Ambiguous | FaultCause::Crash => truncate_wal(&wal_files, position),
     }
 }
 
 /// Returns the number and path of each live WAL file, starting at number `first`, in ascending
 /// order.
-fn logs(folder: &Path, first: u64) -> Result<Vec<(u64, PathBuf)>, StorageError> {
-    let fail = |error: std::io::Error| errors::from_io("list", folder, &error);
-    let mut logs = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(fail)? {
+fn list_wal_files(dir: &Path, first: u64) -> Result<Vec<(u64, PathBuf)>, StorageError> {
+    let fail = |error: std::io::Error| errors::from_io("list", dir, &error);
+    let mut wal_files = Vec::new();
+    for entry in std::fs::read_dir(dir).map_err(fail)? {
         let path = entry.map_err(fail)?.path();
         let number = path
             .file_stem()
             .and_then(|stem| stem.to_str()?.parse().ok());
-        let is_log = path.extension().is_some_and(|extension| extension == "log");
-        logs.extend(
+        let is_wal = path.extension().is_some_and(|extension| extension == "log");
+        wal_files.extend(
             number
-                .filter(|number| is_log && *number >= first)
+                .filter(|number| is_wal && *number >= first)
                 .map(|number| (number, path)),
         );
     }
-    logs.sort_unstable();
-    Ok(logs)
+    wal_files.sort_unstable();
+    Ok(wal_files)
 }
 
 /// Truncates the WAL at a position. The newest file is truncated first, so that after an
 /// interruption the next startup finds the same fault.
-fn cut(logs: &[(u64, PathBuf)], (number, length): Place) -> Result<(), StorageError> {
-    for (log, path) in logs.iter().rev().take_while(|(log, _)| *log >= number) {
-        shorten(path, if *log == number { length } else { 0 })?;
+fn truncate_wal(
+    wal_files: &[(u64, PathBuf)],
+    (number, length): WalPosition,
+) -> Result<(), StorageError> {
+    for (file_number, path) in wal_files
+        .iter()
+        .rev()
+        .take_while(|(file_number, _)| *file_number >= number)
+    {
+        truncate_file(path, if *file_number == number { length } else { 0 })?;
     }
     Ok(())
 }
 
-fn shorten(path: &Path, length: u64) -> Result<(), StorageError> {
-    let shorten = || -> std::io::Result<()> {
+fn truncate_file(path: &Path, length: u64) -> Result<(), StorageError> {
+    let truncate = || -> std::io::Result<()> {
         let file = File::options().write(true).open(path)?;
         let before = file.metadata()?.len();
         if before > length {
@@ -99,10 +106,10 @@ fn shorten(path: &Path, length: u64) -> Result<(), StorageError> {
         }
         Ok(())
     };
-    shorten().map_err(|error| errors::from_io("truncate", path, &error))
+    truncate().map_err(|error| errors::from_io("truncate", path, &error))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, StorageError> {
+fn read_file(path: &Path) -> Result<Vec<u8>, StorageError> {
     std::fs::read(path).map_err(|error| {
         if error.kind() == ErrorKind::NotFound {
             let detail = format!("{} is missing", path.display());

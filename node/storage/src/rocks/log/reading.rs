@@ -15,120 +15,126 @@
 //! The last synced batch has no later batch whose mark could cover it. If the disk loses exactly
 //! that batch and leaves zeros, the loss is indistinguishable from a crash.
 
-use super::batch::{Logged, logged};
+use super::batch::{WalBatch, parse_batch};
 use super::records::{is_end, is_torn};
-use super::{Place, as_u64};
+use super::{WalPosition, as_u64};
 
 /// The cause of a fault in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum FaultCause {
     /// Synced writes are damaged or missing.
-    Damage,
+    Corruption,
     /// The machine lost power before the remaining writes reached the disk.
     Crash,
     /// The evidence fits both corruption and a crash.
-    Unsure,
+    Ambiguous,
 }
 
 /// The first invalid record or sequence gap in the WAL.
 #[derive(Debug)]
 struct Fault {
     /// The position up to which the WAL is valid.
-    place: Place,
+    position: WalPosition,
     /// The sequence number of the first missing write, if it is known from a preceding batch.
-    missing: Option<u64>,
-    reason: Reason,
+    first_missing: Option<u64>,
+    cause: FaultCause,
 }
 
 /// The state of a scan over the WAL files.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct WalScan {
     /// The position up to which the WAL is known to have been synced.
-    synced: Place,
+    synced: WalPosition,
     /// The position at which the last valid batch ends. `next_sequence` is the sequence number that
     /// must follow that batch.
-    good: Place,
-    next: Option<u64>,
+    valid_end: WalPosition,
+    next_sequence: Option<u64>,
     fault: Option<Fault>,
 }
 
-impl Reading {
-    pub(super) fn new(synced: Place) -> Self {
+impl WalScan {
+    pub(super) fn new(synced: WalPosition) -> Self {
         Self {
             synced,
-            good: Place::default(),
-            next: None,
+            valid_end: WalPosition::default(),
+            next_sequence: None,
             fault: None,
         }
     }
 
     /// Scans the next WAL file. Files must be passed in ascending order.
-    pub(super) fn read(&mut self, number: u64, file: &[u8]) {
-        let mut at = 0;
-        while self.fault.is_none() && !is_end(file, at) {
-            match logged(file, at) {
-                Ok(batch) if self.next.is_none_or(|next| next == batch.first) => {
-                    at = batch.end;
-                    self.next = Some(batch.next);
-                    self.good = (number, as_u64(at));
+    pub(super) fn scan_file(&mut self, number: u64, file: &[u8]) {
+        let mut offset = 0;
+        while self.fault.is_none() && !is_end(file, offset) {
+            match parse_batch(file, offset) {
+                Ok(batch)
+                    if self
+                        .next_sequence
+                        .is_none_or(|next| next == batch.first_sequence) =>
+                {
+                    offset = batch.end;
+                    self.next_sequence = Some(batch.next_sequence);
+                    self.valid_end = (number, as_u64(offset));
                 }
                 Ok(batch) => {
-                    let is_gap = self.next < Some(batch.first);
-                    self.stop(self.good, is_gap);
+                    let is_gap = self.next_sequence < Some(batch.first_sequence);
+                    self.record_fault(self.valid_end, is_gap);
                 }
-                Err(place) => {
-                    self.stop((number, as_u64(at)), is_torn(file, place));
-                    at += 1;
+                Err(fault_offset) => {
+                    self.record_fault((number, as_u64(offset)), is_torn(file, fault_offset));
+                    offset += 1;
                 }
             }
         }
-        self.look_behind(file, at);
+        self.scan_after_fault(file, offset);
     }
 
     /// Returns the position at which the valid WAL ends and the cause of the fault, or `None` if
     /// there is no fault.
-    pub(super) fn end(self) -> Option<(Place, Reason)> {
-        self.fault.map(|fault| (fault.place, fault.reason))
+    pub(super) fn finish(self) -> Option<(WalPosition, FaultCause)> {
+        self.fault.map(|fault| (fault.position, fault.cause))
     }
 
-    fn stop(&mut self, place: Place, is_torn: bool) {
-        let reason = if place < self.synced {
-            Reason::Damage
+    fn record_fault(&mut self, position: WalPosition, is_torn: bool) {
+        let cause = if position < self.synced {
+            FaultCause::Corruption
         } else if is_torn {
-            Reason::Crash
+            FaultCause::Crash
         } else {
-            Reason::Unsure
+            FaultCause::Ambiguous
         };
         self.fault = Some(Fault {
-            place,
-            missing: self.next,
-            reason,
+            position,
+            first_missing: self.next_sequence,
+            cause,
         });
     }
 
     /// Uses the sync marks of the batches after the fault to refine its cause.
-    fn look_behind(&mut self, file: &[u8], mut at: usize) {
+    fn scan_after_fault(&mut self, file: &[u8], mut offset: usize) {
         let Some(fault) = &mut self.fault else { return };
-        while fault.reason != Reason::Damage && at < file.len() {
-            match logged(file, at) {
+        while fault.cause != FaultCause::Corruption && offset < file.len() {
+            match parse_batch(file, offset) {
                 Ok(batch) => {
-                    fault.ask(&batch);
-                    at = batch.end;
+                    fault.refine_cause(&batch);
+                    offset = batch.end;
                 }
-                Err(_) => at += 1,
+                Err(_) => offset += 1,
             }
         }
     }
 }
 
 impl Fault {
-    fn ask(&mut self, behind: &Logged) {
+    fn refine_cause(&mut self, later_batch: &WalBatch) {
         // If no batch precedes the fault, the missing writes end where this batch begins.
-        let missing = *self.missing.get_or_insert(behind.first.saturating_sub(1));
-        match behind.synced {
-            Some(synced) if synced >= missing => self.reason = Reason::Damage,
+        let missing = *self
+            .first_missing
+            .get_or_insert(later_batch.first_sequence.saturating_sub(1));
+        match later_batch.synced_to {
+            Some(synced) if synced >= missing => self.cause = FaultCause::Corruption,
             Some(_) => {}
-            None => self.reason = Reason::Unsure,
+            None => self.cause = FaultCause::Ambiguous,
         }
     }
 }

@@ -12,12 +12,12 @@
 //! are treated as corruption.
 
 /// The size of a block.
-const BLOCK: usize = 32 << 10;
+const BLOCK_BYTES: usize = 32 << 10;
 /// The size of the header of each fragment.
-const HEAD: usize = 7;
+const HEADER_BYTES: usize = 7;
 /// The smallest unit that a disk writes atomically. After a power loss, each sector has either its
 /// old or its new contents.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 /// A complete record whose checksums are valid.
 #[derive(Debug)]
@@ -27,23 +27,23 @@ pub(super) struct Record {
     pub(super) end: usize,
 }
 
-struct Head {
+struct FragmentHeader {
     checksum: u32,
     length: usize,
     kind: u8,
 }
 
-impl Head {
+impl FragmentHeader {
     /// Parses the fragment header at the start of `bytes`, and returns it with the bytes that
     /// follow it.
-    fn of(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let (&[a, b, c, d, low, high, kind], rest) = bytes.split_first_chunk::<HEAD>()?;
-        let head = Self {
+    fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (&[a, b, c, d, low, high, kind], rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+        let header = Self {
             checksum: u32::from_le_bytes([a, b, c, d]),
             length: usize::from(u16::from_le_bytes([low, high])),
             kind,
         };
-        Some((head, rest))
+        Some((header, rest))
     }
 }
 
@@ -56,24 +56,26 @@ struct Fragment<'a> {
 
 /// Returns `true` if the file has no more data after a record that ends at `offset`, ignoring block
 /// padding.
-pub(super) fn is_end(file: &[u8], at: usize) -> bool {
-    at == file.len() || (file.len().is_multiple_of(BLOCK) && head_from(at) == file.len())
+pub(super) fn is_end(file: &[u8], offset: usize) -> bool {
+    offset == file.len()
+        || (file.len().is_multiple_of(BLOCK_BYTES) && next_header_offset(offset) == file.len())
 }
 
 /// Parses the record at `offset`. On failure, returns the offset of the invalid fragment.
-pub(super) fn record(file: &[u8], at: usize) -> Result<Record, usize> {
+pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<Record, usize> {
     let mut bytes = Vec::new();
-    let mut place = head_from(at);
+    let mut fragment_offset = next_header_offset(offset);
     let mut is_first = true;
     loop {
-        let fragment = fragment(file, place).filter(|found| found.is_first == is_first);
-        let fragment = fragment.ok_or(place)?;
+        let fragment =
+            parse_fragment(file, fragment_offset).filter(|found| found.is_first == is_first);
+        let fragment = fragment.ok_or(fragment_offset)?;
         bytes.extend_from_slice(fragment.bytes);
         if fragment.is_last {
             let end = fragment.end;
             return Ok(Record { bytes, end });
         }
-        place = head_from(fragment.end);
+        fragment_offset = next_header_offset(fragment.end);
         is_first = false;
     }
 }
@@ -83,51 +85,53 @@ pub(super) fn record(file: &[u8], at: usize) -> Result<Record, usize> {
 /// A file grows by complete records, and contains zeros where data has not reached the disk yet.
 /// After a crash, either the file ends inside the fragment, or a sector of the fragment is all
 /// zeros.
-pub(super) fn is_torn(file: &[u8], at: usize) -> bool {
-    let rest = file.get(at..).unwrap_or_default();
-    let Some((head, bytes)) = Head::of(rest) else {
+pub(super) fn is_torn(file: &[u8], offset: usize) -> bool {
+    let rest = file.get(offset..).unwrap_or_default();
+    let Some((header, bytes)) = FragmentHeader::parse(rest) else {
         return true;
     };
-    let end = at + HEAD + head.length;
-    if end > file.len() && end <= block_end(at) {
-        return !is_whole_but_for_its_length(&head, bytes);
+    let end = offset + HEADER_BYTES + header.length;
+    if end > file.len() && end <= block_end(offset) {
+        return !is_valid_except_for_length(&header, bytes);
     }
-    let end = end.min(block_end(at)).min(file.len());
-    let mut sectors = (at / SECTOR * SECTOR..end).step_by(SECTOR);
+    let end = end.min(block_end(offset)).min(file.len());
+    let mut sectors = (offset / SECTOR_BYTES * SECTOR_BYTES..end).step_by(SECTOR_BYTES);
     sectors.any(|sector| {
-        let to = (sector + SECTOR).min(file.len());
-        let sector = file.get(sector.max(at)..to).unwrap_or_default();
+        let to = (sector + SECTOR_BYTES).min(file.len());
+        let sector = file.get(sector.max(offset)..to).unwrap_or_default();
         sector.iter().all(|byte| *byte == 0)
     })
 }
 
 /// Returns the offset of the first fragment header at or after `offset`, skipping the padding at
 /// the end of a block.
-fn head_from(at: usize) -> usize {
-    if block_end(at) - at < HEAD {
-        block_end(at)
+fn next_header_offset(offset: usize) -> usize {
+    if block_end(offset) - offset < HEADER_BYTES {
+        block_end(offset)
     } else {
-        at
+        offset
     }
 }
 
-const fn block_end(at: usize) -> usize {
-    (at / BLOCK + 1) * BLOCK
+const fn block_end(offset: usize) -> usize {
+    (offset / BLOCK_BYTES + 1) * BLOCK_BYTES
 }
 
-fn fragment(file: &[u8], at: usize) -> Option<Fragment<'_>> {
-    let (head, rest) = Head::of(file.get(at..)?)?;
-    let end = at + HEAD + head.length;
-    let (is_first, is_last) = match head.kind {
+fn parse_fragment(file: &[u8], offset: usize) -> Option<Fragment<'_>> {
+    let (header, rest) = FragmentHeader::parse(file.get(offset..)?)?;
+    let end = offset + HEADER_BYTES + header.length;
+    let (is_first, is_last) = match header.kind {
         1 => (true, true),
         2 => (true, false),
         3 => (false, false),
         4 => (false, true),
         _ => return None,
     };
-    let bytes = rest.get(..head.length).filter(|_| end <= block_end(at))?;
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(&[head.kind]), bytes);
-    (masked(checksum) == head.checksum).then_some(Fragment {
+    let bytes = rest
+        .get(..header.length)
+        .filter(|_| end <= block_end(offset))?;
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&[header.kind]), bytes);
+    (mask_checksum(checksum) == header.checksum).then_some(Fragment {
         is_first,
         is_last,
         bytes,
@@ -137,16 +141,16 @@ fn fragment(file: &[u8], at: usize) -> Option<Fragment<'_>> {
 
 /// Returns `true` if the checksum matches some prefix of `bytes`, which means that only the length
 /// field is corrupt. The checksum does not cover the length.
-fn is_whole_but_for_its_length(head: &Head, bytes: &[u8]) -> bool {
-    let mut checksum = crc32c::crc32c(&[head.kind]);
+fn is_valid_except_for_length(header: &FragmentHeader, bytes: &[u8]) -> bool {
+    let mut checksum = crc32c::crc32c(&[header.kind]);
     bytes.iter().any(|byte| {
         checksum = crc32c::crc32c_append(checksum, &[*byte]);
-        masked(checksum) == head.checksum
+        mask_checksum(checksum) == header.checksum
     })
 }
 
 /// Masks a checksum as RocksDB does before storing it. The masking exists because a record may
 /// itself contain records with checksums.
-const fn masked(checksum: u32) -> u32 {
+const fn mask_checksum(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }

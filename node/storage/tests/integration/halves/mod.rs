@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    ApartEngine, Engine, Files, MemoryEngine, MemoryFiles, PlantedValueBugs, StorageError,
-    ValueOptions,
+    Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError,
+    ValueLogEngine, ValueOptions,
 };
 
 /// A simulated disk that holds the records and the value files.
@@ -30,36 +30,39 @@ pub(crate) fn locate(
         .for_each(found);
 }
 
-pub(crate) fn apart() -> ApartEngine {
-    Disk::default().open(PlantedValueBugs::default())
+pub(crate) fn new_engine() -> ValueLogEngine {
+    Disk::default().open(InjectedValueBugs::default())
 }
 
 impl Disk {
     /// Opens an engine on this disk, with value files so small that each holds only a few values.
-    pub(crate) fn open(&self, planted: PlantedValueBugs) -> ApartEngine {
-        self.open_with(self.files.clone(), planted).unwrap()
+    pub(crate) fn open(&self, injected_bugs: InjectedValueBugs) -> ValueLogEngine {
+        self.open_with(self.files.clone(), injected_bugs).unwrap()
     }
 
     /// Opens the records of this disk with a different set of value files.
-    pub(crate) fn open_over(&self, files: Arc<dyn Files>) -> Result<ApartEngine, StorageError> {
-        self.open_with(files, PlantedValueBugs::default())
+    pub(crate) fn open_with_files(
+        &self,
+        files: Arc<dyn FileBackend>,
+    ) -> Result<ValueLogEngine, StorageError> {
+        self.open_with(files, InjectedValueBugs::default())
     }
 
     fn open_with(
         &self,
-        files: Arc<dyn Files>,
-        planted: PlantedValueBugs,
-    ) -> Result<ApartEngine, StorageError> {
+        files: Arc<dyn FileBackend>,
+        injected_bugs: InjectedValueBugs,
+    ) -> Result<ValueLogEngine, StorageError> {
         let options = ValueOptions {
             locate,
             value_bytes_min: 2,
             write_bytes_min: 1,
-            alone_bytes_min: 1,
+            single_value_bytes_min: 1,
             file_bytes: 12,
-            planted,
+            injected_bugs,
         };
-        let engine = ApartEngine::open(self.records.clone(), files, options)?;
-        engine.keep_values_apart();
+        let engine = ValueLogEngine::open(self.records.clone(), files, options)?;
+        engine.enable_value_log();
         Ok(engine)
     }
 

@@ -2,92 +2,94 @@
 
 use super::*;
 
-fn pass(zones: &mut [Zone; 2], now_ms: u64) {
+fn run_expiry(zones: &mut [Zone; 2], now_ms: u64) {
     for zone in zones {
-        zone.pass(now_ms);
+        zone.run_expiry(now_ms);
     }
 }
 
 #[test]
-fn an_end_holds_for_what_another_zone_writes_meanwhile_and_leaves_no_record() {
-    let mut zones = two_zones();
-    zones[0].end_at("k", 5_000);
-    zones[1].change(&[("c", to("1"))]);
+fn expiry_applies_to_concurrently_written_fields_and_leaves_no_records() {
+    let mut zones = zones_with_map();
+    zones[0].set_expiry("k", 5_000);
+    zones[1].write_fields(&[("c", put("1"))]);
     replicate(&mut zones);
-    assert_eq!(zones[1].whole().siblings()[0].expires_at_ms, Some(5_000));
-    pass(&mut zones, 5_000);
-    expect_everywhere(&mut zones, &[]);
-    collect_all(&mut zones);
     assert_eq!(
-        zones.map(|zone| (zone.records(), zone.meta().keys)),
+        zones[1].load_with_map().siblings()[0].expires_at_ms,
+        Some(5_000)
+    );
+    run_expiry(&mut zones, 5_000);
+    expect_everywhere(&mut zones, &[]);
+    run_full_gc(&mut zones);
+    assert_eq!(
+        zones.map(|zone| (zone.record_count(), zone.meta().keys)),
         [(0, 0); 2]
     );
 }
 
 #[test]
-fn a_map_that_another_zone_has_prolonged_comes_back_whole() {
-    let mut zones = two_zones();
-    zones[0].end_at("k", 5_000);
+fn expired_map_reappears_with_all_fields_if_another_zone_extended_its_ttl() {
+    let mut zones = zones_with_map();
+    zones[0].set_expiry("k", 5_000);
     replicate(&mut zones);
-    zones[1].end_at("k", 9_000);
-    pass(&mut zones, 6_000);
+    zones[1].set_expiry("k", 9_000);
+    run_expiry(&mut zones, 6_000);
     for _ in 0..4 {
-        zones[0].collect(&[1, 2]);
+        zones[0].run_gc(&[1, 2]);
     }
-    assert_eq!(zones[0].texts(), [""; 0]);
+    assert_eq!(zones[0].visible_texts(), [""; 0]);
     expect_everywhere(&mut zones, &[r#"{"a":"1","b":"1"}"#]);
-    collect_all(&mut zones);
+    run_full_gc(&mut zones);
     expect_everywhere(&mut zones, &[r#"{"a":"1","b":"1"}"#]);
 }
 
 #[test]
-fn whoever_writes_after_the_end_begins_another_map_though_that_is_not_logged_yet() {
-    let mut zones = two_zones();
-    zones[0].end_at("k", 5_000);
+fn write_after_the_expiry_time_starts_a_new_map_before_the_expiry_is_logged() {
+    let mut zones = zones_with_map();
+    zones[0].set_expiry("k", 5_000);
     zones[0].agreed_ms = Some(5_000);
-    assert_eq!(zones[0].change(&[("a", FieldChange::Add(7))]), 7);
+    assert_eq!(zones[0].write_fields(&[("a", FieldChange::Add(7))]), 7);
     expect_everywhere(&mut zones, &[r#"{"a":"7"}"#]);
-    assert_eq!(zones[1].whole().siblings()[0].expires_at_ms, None);
+    assert_eq!(zones[1].load_with_map().siblings()[0].expires_at_ms, None);
 }
 
 #[test]
-fn what_a_zone_writes_after_an_end_that_it_never_knew_stays_but_for_a_count_from_before() {
-    let mut zones = two_zones();
-    zones[0].change(&[("n", FieldChange::Add(1))]);
+fn fields_written_after_an_unseen_expiry_survive_except_for_older_counters() {
+    let mut zones = zones_with_map();
+    zones[0].write_fields(&[("n", FieldChange::Add(1))]);
     replicate(&mut zones);
-    zones[0].end_at("k", 5_000);
-    pass(&mut zones, 6_000);
-    zones[1].change(&[("late", to("1")), ("n", FieldChange::Add(1))]);
+    zones[0].set_expiry("k", 5_000);
+    run_expiry(&mut zones, 6_000);
+    zones[1].write_fields(&[("late", put("1")), ("n", FieldChange::Add(1))]);
     replicate(&mut zones);
-    pass(&mut zones, 7_000);
-    collect_all(&mut zones);
+    run_expiry(&mut zones, 7_000);
+    run_full_gc(&mut zones);
     expect_everywhere(&mut zones, &[r#"{"late":"1"}"#]);
 }
 
 #[test]
-fn a_field_that_a_clock_far_ahead_has_written_ends_with_the_others() {
-    let mut zones = two_zones();
+fn field_with_a_far_future_timestamp_expires_with_the_map() {
+    let mut zones = zones_with_map();
     zones[1].agreed_ms = Some(9_000_000);
-    zones[1].change(&[("c", to("1"))]);
+    zones[1].write_fields(&[("c", put("1"))]);
     replicate(&mut zones);
-    zones[0].end_at("k", 5_000);
-    zones[0].change(&[("c", to("2"))]);
-    zones[0].pass(5_000);
-    assert_eq!(zones[0].texts(), [""; 0]);
+    zones[0].set_expiry("k", 5_000);
+    zones[0].write_fields(&[("c", put("2"))]);
+    zones[0].run_expiry(5_000);
+    assert_eq!(zones[0].visible_texts(), [""; 0]);
 }
 
 #[test]
-fn the_end_goes_with_the_last_field_and_a_map_that_is_told_to_stay_outlasts_an_end_given_meanwhile()
-{
-    let mut zones = two_zones();
-    zones[0].end_at("k", 5_000);
-    zones[0].change(&[("a", FieldChange::Delete), ("b", FieldChange::Delete)]);
-    zones[0].change(&[("c", to("1"))]);
-    assert_eq!(zones[0].whole().siblings()[0].expires_at_ms, None);
+fn deleting_the_last_field_clears_the_ttl_and_persist_overrides_a_concurrent_ttl() {
+    let mut zones = zones_with_map();
+    zones[0].set_expiry("k", 5_000);
+    zones[0].write_fields(&[("a", FieldChange::Delete), ("b", FieldChange::Delete)]);
+    zones[0].write_fields(&[("c", put("1"))]);
+    assert_eq!(zones[0].load_with_map().siblings()[0].expires_at_ms, None);
     replicate(&mut zones);
-    zones[0].end_at("k", 6_000);
-    zones[1].written("k", Content::Same, WriteIntent::Blind);
+    zones[0].set_expiry("k", 6_000);
+    zones[1].write_ok("k", Content::SetExpiry, WriteIntent::Blind);
     replicate(&mut zones);
-    pass(&mut zones, 7_000);
+    run_expiry(&mut zones, 7_000);
     expect_everywhere(&mut zones, &[r#"{"c":"1"}"#]);
 }

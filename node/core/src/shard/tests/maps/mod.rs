@@ -8,9 +8,9 @@ mod readers;
 use meridian_causal::{FieldChange, MapChange};
 
 use super::*;
-use crate::shard::whole::Whole;
+use crate::shard::whole::LogicalKeyReader;
 
-fn asked(fields: &[(&str, FieldChange)]) -> Content {
+fn field_changes(fields: &[(&str, FieldChange)]) -> Content {
     let fields = fields
         .iter()
         .map(|(name, change)| (bytes(name), change.clone()));
@@ -20,15 +20,15 @@ fn asked(fields: &[(&str, FieldChange)]) -> Content {
     }))
 }
 
-fn to(text: &str) -> FieldChange {
+fn put(text: &str) -> FieldChange {
     FieldChange::Put(bytes(text))
 }
 
 impl Zone {
     /// Changes fields of the map at the key `k`. Returns the new value for an increment, and
     /// otherwise the number of fields added or removed.
-    fn change(&mut self, fields: &[(&str, FieldChange)]) -> i64 {
-        let outcome = self.write("k", asked(fields), WriteIntent::Blind);
+    fn write_fields(&mut self, fields: &[(&str, FieldChange)]) -> i64 {
+        let outcome = self.write("k", field_changes(fields), WriteIntent::Blind);
         let WriteOutcome::Written {
             number: Some(number),
             ..
@@ -39,16 +39,25 @@ impl Zone {
         number
     }
 
-    fn whole(&self) -> SiblingSet {
-        Whole::logged(&self.engine, PLACE).load(b"k").unwrap()
+    fn load_with_map(&self) -> SiblingSet {
+        LogicalKeyReader::as_logged(&self.engine, SHARD_PREFIX)
+            .load(b"k")
+            .unwrap()
     }
 
     /// Checks the shard's indexes, and returns the visible versions of the key `k` as sorted
     /// strings. A map is returned as JSON.
-    fn texts(&self) -> Vec<String> {
+    fn visible_texts(&self) -> Vec<String> {
         self.check();
-        let set = self.meta().shows.read(&self.whole()).into_owned();
-        let texts = set.versions().into_iter().filter_map(|one| one.value());
+        let set = self
+            .meta()
+            .conflict_policy
+            .read(&self.load_with_map())
+            .into_owned();
+        let texts = set
+            .versions()
+            .into_iter()
+            .filter_map(|version| version.value());
         let mut texts: Vec<_> = texts
             .map(|text| String::from_utf8(text.to_vec()).unwrap())
             .collect();
@@ -56,9 +65,9 @@ impl Zone {
         texts
     }
 
-    fn records(&self) -> usize {
+    fn record_count(&self) -> usize {
         let mut records = 0;
-        let scanned = versions::scan(&self.engine, PLACE, (&[], None), &mut |_, _| {
+        let scanned = versions::scan(&self.engine, SHARD_PREFIX, (&[], None), &mut |_, _| {
             records += 1;
             Ok(std::ops::ControlFlow::Continue(()))
         });
@@ -67,32 +76,35 @@ impl Zone {
 }
 
 /// Returns two zones that both have the map `{"a":"1","b":"1"}` at the key `k`.
-fn two_zones() -> [Zone; 2] {
-    let mut zones = [Zone::counting(1), Zone::counting(2)];
-    assert_eq!(zones[0].change(&[("a", to("1")), ("b", to("1"))]), 2);
+fn zones_with_map() -> [Zone; 2] {
+    let mut zones = [Zone::with_counters(1), Zone::with_counters(2)];
+    assert_eq!(
+        zones[0].write_fields(&[("a", put("1")), ("b", put("1"))]),
+        2
+    );
     replicate(&mut zones);
     zones
 }
 
 #[track_caller]
-fn expect_everywhere(zones: &mut [Zone; 2], texts: &[&str]) {
+fn expect_everywhere(zones: &mut [Zone; 2], expected: &[&str]) {
     replicate(zones);
     for zone in zones {
-        assert_eq!(zone.texts(), texts);
+        assert_eq!(zone.visible_texts(), expected);
     }
 }
 
 /// Runs enough rounds of replication and garbage collection to drop all data that can be dropped.
-fn collect_all(zones: &mut [Zone; 2]) {
+fn run_full_gc(zones: &mut [Zone; 2]) {
     for _ in 0..6 {
         replicate(zones);
-        let said = zones.each_mut().map(|zone| {
-            let ends_by_ms = zone.shard.nothing_ends_by_ms(&zone.engine).unwrap();
-            (zone.meta().incarnation, ends_by_ms)
+        let reports = zones.each_mut().map(|zone| {
+            let until_ms = zone.shard.no_expiry_until_ms(&zone.engine).unwrap();
+            (zone.meta().incarnation, until_ms)
         });
         for zone in zones.iter_mut() {
-            zone.endings.extend(said);
-            zone.collect(&[1, 2]);
+            zone.peer_no_expiry_until_ms.extend(reports);
+            zone.run_gc(&[1, 2]);
             zone.check();
         }
     }

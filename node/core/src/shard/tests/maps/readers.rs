@@ -1,135 +1,137 @@
 //! Tests of how maps appear to scans, watchers, transactions and multi-zone reads.
 
-use meridian_causal::{PARTS_TO, Sibling};
+use meridian_causal::{SUBKEY_RANGE_END, Sibling};
 
 use super::*;
-use crate::api::request::{Answer, Filter, Query};
-use crate::reads::changes::{self, Changes, PageLimits, Selection};
+use crate::api::request::{Filter, Query, ReadResult};
+use crate::reads::changes::{self, PageLimits, Selection, WatchResult};
 
 #[test]
-fn a_scan_shows_the_map_as_one_key_and_keys_behind_all_parts() {
-    let [mut zone, _] = two_zones();
+fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
+    let [mut zone, _] = zones_with_map();
     let op = WriteOp {
-        key: Bytes::from_static(PARTS_TO),
+        key: Bytes::from_static(SUBKEY_RANGE_END),
         content: value("last"),
         intent: WriteIntent::Blind,
         op_id: zone.new_op_id(),
         expires_at_ms: None,
         waiter: Waiter::default(),
     };
-    zone.entry(vec![Op::Write(op)]);
+    zone.apply(vec![Op::Write(op)]);
     let query = Query::Scan {
-        shard: PLACE.shard,
+        shard: SHARD_PREFIX.shard,
         from: Bytes::new(),
         to: None,
         limit: 10,
         filter: Filter::Live,
         keys_only: false,
     };
-    let Ok(Answer::Page { keys, .. }) =
-        crate::reads::serve(&zone.engine, PLACE.keyspace, 8, &query)
+    let Ok(ReadResult::Page { keys, .. }) =
+        crate::reads::serve(&zone.engine, SHARD_PREFIX.keyspace, 8, &query)
     else {
         panic!("no page")
     };
     assert_eq!(
         keys.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>(),
-        [b"k", PARTS_TO]
+        [b"k", SUBKEY_RANGE_END]
     );
-    assert_eq!(keys[0].1, zone.whole());
+    assert_eq!(keys[0].1, zone.load_with_map());
 }
 
 #[test]
-fn the_stamp_of_a_key_changes_with_a_field_and_not_with_its_tombstone() {
-    let mut zones = two_zones();
-    let stamp = |zone: &Zone| versions::stamp(&zone.engine, PLACE, b"k").unwrap();
+fn key_stamp_changes_with_a_visible_field_but_not_with_a_field_tombstone() {
+    let mut zones = zones_with_map();
+    let stamp = |zone: &Zone| versions::stamp(&zone.engine, SHARD_PREFIX, b"k").unwrap();
     let before = stamp(&zones[0]);
-    zones[0].change(&[("a", FieldChange::Delete)]);
+    zones[0].write_fields(&[("a", FieldChange::Delete)]);
     let after = stamp(&zones[0]);
-    zones[0].change(&[("none", FieldChange::Delete)]);
-    collect_all(&mut zones);
+    zones[0].write_fields(&[("none", FieldChange::Delete)]);
+    run_full_gc(&mut zones);
     assert_ne!(before, after);
-    assert_eq!((stamp(&zones[0]), zones[0].records()), (after, 2));
+    assert_eq!((stamp(&zones[0]), zones[0].record_count()), (after, 2));
 }
 
 #[test]
-fn a_watcher_is_told_the_whole_map_once_and_then_that_it_is_gone() {
-    let [mut zone, _] = two_zones();
-    let told = |zone: &mut Zone, act: fn(&mut Zone)| {
-        let (group, all) = (zone.shard.group, Selection::Key(bytes("k")));
-        let from = changes::present(&zone.engine, group).unwrap().unwrap();
-        act(zone);
+fn watcher_receives_the_complete_map_once_and_then_its_deletion() {
+    let [mut zone, _] = zones_with_map();
+    let events_of = |zone: &mut Zone, action: fn(&mut Zone)| {
+        let (group, selection) = (zone.shard.group, Selection::Key(bytes("k")));
+        let from = changes::current_position(&zone.engine, group)
+            .unwrap()
+            .unwrap();
+        action(zone);
         let limits = PageLimits {
             changes: 100,
             bytes: 1 << 20,
         };
-        let Ok(Changes::Page { changes, .. }) =
-            changes::page(&zone.engine, group, from, &all, limits)
+        let Ok(WatchResult::Page { changes, .. }) =
+            changes::read_page(&zone.engine, group, from, &selection, limits)
         else {
             panic!("no page")
         };
         changes
             .into_iter()
-            .map(|one| (one.key, one.content.shown()))
+            .map(|change| (change.key, change.content.visible_value()))
             .collect::<Vec<_>>()
     };
-    let changed = told(&mut zone, |zone| {
-        assert_eq!(zone.change(&[("b", to("2")), ("c", to("3"))]), 1);
+    let changed = events_of(&mut zone, |zone| {
+        assert_eq!(zone.write_fields(&[("b", put("2")), ("c", put("3"))]), 1);
     });
     assert_eq!(
         changed,
         [(bytes("k"), Some(bytes(r#"{"a":"1","b":"2","c":"3"}"#)))]
     );
     assert_eq!(
-        told(&mut zone, |zone| drop(zone.delete("k"))),
+        events_of(&mut zone, |zone| drop(zone.delete("k"))),
         [(bytes("k"), None)]
     );
 }
 
 #[test]
-fn what_two_zones_show_travels_and_is_joined_field_by_field() {
-    let mut zones = two_zones();
-    zones[0].change(&[("a", FieldChange::Delete), ("c", to("1"))]);
-    zones[1].change(&[("b", to("2"))]);
-    let travelled = |zone: &Zone| {
+fn maps_read_in_two_zones_survive_encoding_and_merge_field_by_field() {
+    let mut zones = zones_with_map();
+    zones[0].write_fields(&[("a", FieldChange::Delete), ("c", put("1"))]);
+    zones[1].write_fields(&[("b", put("2"))]);
+    let round_trip = |zone: &Zone| {
         let mut bytes = Vec::new();
-        zone.whole().encode(&mut bytes);
+        zone.load_with_map().encode(&mut bytes);
         SiblingSet::decode(&bytes).unwrap()
     };
-    let mut joined = travelled(&zones[0]);
-    assert_eq!(joined, zones[0].whole());
-    joined.merge(&travelled(&zones[1]));
-    let shown: Vec<_> = joined
+    let mut joined = round_trip(&zones[0]);
+    assert_eq!(joined, zones[0].load_with_map());
+    joined.merge(&round_trip(&zones[1]));
+    let visible: Vec<_> = joined
         .siblings()
         .iter()
-        .map(|one: &Sibling| one.content.shown())
+        .map(|sibling: &Sibling| sibling.content.visible_value())
         .collect();
-    assert_eq!(shown, [Some(bytes(r#"{"b":"2","c":"1"}"#))]);
+    assert_eq!(visible, [Some(bytes(r#"{"b":"2","c":"1"}"#))]);
 }
 
 #[test]
-fn a_delete_with_the_context_of_a_scan_of_keys_alone_takes_all_fields() {
-    let [mut zone, _] = two_zones();
+fn delete_with_the_context_of_a_keys_only_scan_removes_all_fields() {
+    let [mut zone, _] = zones_with_map();
     let query = Query::Scan {
-        shard: PLACE.shard,
+        shard: SHARD_PREFIX.shard,
         from: Bytes::new(),
         to: None,
         limit: 10,
         filter: Filter::Live,
         keys_only: true,
     };
-    let Ok(Answer::Page { keys, .. }) =
-        crate::reads::serve(&zone.engine, PLACE.keyspace, 8, &query)
+    let Ok(ReadResult::Page { keys, .. }) =
+        crate::reads::serve(&zone.engine, SHARD_PREFIX.keyspace, 8, &query)
     else {
         panic!("no page")
     };
-    let mut travelled = Vec::new();
-    keys[0].1.encode(&mut travelled);
-    let bare = SiblingSet::decode(&travelled).unwrap();
-    assert_eq!(bare.map().unwrap().fields(), []);
-    zone.written(
+    let mut encoded = Vec::new();
+    keys[0].1.encode(&mut encoded);
+    let decoded = SiblingSet::decode(&encoded).unwrap();
+    assert_eq!(decoded.map().unwrap().fields(), []);
+    zone.write_ok(
         "k",
         Content::Tombstone,
-        WriteIntent::Context(bare.read_context()),
+        WriteIntent::Context(decoded.read_context()),
     );
-    assert_eq!(zone.texts(), [""; 0]);
+    assert_eq!(zone.visible_texts(), [""; 0]);
 }

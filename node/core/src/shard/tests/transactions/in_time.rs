@@ -2,22 +2,22 @@
 //! expiry time, even if no expiry round has run yet.
 
 use super::*;
-use crate::catalog::level::Level;
+use crate::catalog::level::FeatureLevel;
 
 impl Zone {
     /// Creates a zone in which the key `k` has the value 100 and expires at 5,000 ms. Later entries
     /// carry `agreed_ms` as the agreed time.
-    fn with_an_end(agreed_ms: Option<u64>) -> Self {
+    fn with_expiring_key(agreed_ms: Option<u64>) -> Self {
         let mut zone = Self::new(1);
-        let level = Level::NEWEST;
-        zone.entry(vec![Op::Rise { level }]);
-        zone.put_until("k", "100", 5_000);
+        let level = FeatureLevel::NEWEST;
+        zone.apply(vec![Op::RaiseLevel { level }]);
+        zone.put_with_expiry("k", "100", 5_000);
         zone.agreed_ms = agreed_ms;
         zone
     }
 
-    fn added(&mut self, by: i64) -> Option<i64> {
-        let outcome = self.write("k", Content::Add(by), WriteIntent::Blind);
+    fn try_increment(&mut self, delta: i64) -> Option<i64> {
+        let outcome = self.write("k", Content::Add(delta), WriteIntent::Blind);
         let WriteOutcome::Written { number, .. } = outcome else {
             return None;
         };
@@ -25,7 +25,7 @@ impl Zone {
     }
 
     /// Runs a transaction with one comparison and one put. Returns whether its `then` branch ran.
-    fn holds(&mut self, compare: Compare) -> bool {
+    fn comparison_holds(&mut self, compare: Compare) -> bool {
         let write = Action::Write {
             key: bytes("k"),
             content: value("2"),
@@ -33,7 +33,7 @@ impl Zone {
             expires_at_ms: None,
         };
         let get = Action::Get { key: bytes("k") };
-        let part = Part {
+        let part = TransactionPart {
             compare: vec![compare],
             then: vec![write],
             otherwise: vec![get],
@@ -42,52 +42,52 @@ impl Zone {
     }
 }
 
-const IN_TIME: Option<u64> = Some(4_999);
-const OVER: Option<u64> = Some(5_000);
+const BEFORE_EXPIRY: Option<u64> = Some(4_999);
+const AT_EXPIRY: Option<u64> = Some(5_000);
 
 #[test]
-fn a_key_whose_time_is_up_is_free_for_a_put_that_wants_nothing_there() {
-    for (agreed_ms, written) in [(IN_TIME, false), (OVER, true), (None, false)] {
-        let mut zone = Zone::with_an_end(agreed_ms);
+fn if_absent_holds_once_the_agreed_time_reaches_the_expiry_time() {
+    for (agreed_ms, should_write) in [(BEFORE_EXPIRY, false), (AT_EXPIRY, true), (None, false)] {
+        let mut zone = Zone::with_expiring_key(agreed_ms);
         // A clock that was ahead has advanced the log's timestamps. They must not cause the key to
         // expire.
         zone.clock_ms = 90_000;
         let outcome = zone.write("k", value("mine"), WriteIntent::IfAbsent);
         let was_written = matches!(outcome, WriteOutcome::Written { .. });
-        assert_eq!(was_written, written, "{agreed_ms:?}: {outcome:?}");
+        assert_eq!(was_written, should_write, "{agreed_ms:?}: {outcome:?}");
         zone.check();
     }
 }
 
 #[test]
-fn a_count_whose_time_is_up_begins_anew_and_has_no_end() {
-    let mut zone = Zone::with_an_end(IN_TIME);
-    assert_eq!(zone.added(1), Some(101));
-    zone.agreed_ms = OVER;
-    assert_eq!(zone.added(1), Some(1));
+fn increment_of_an_expired_counter_restarts_it_without_a_ttl() {
+    let mut zone = Zone::with_expiring_key(BEFORE_EXPIRY);
+    assert_eq!(zone.try_increment(1), Some(101));
+    zone.agreed_ms = AT_EXPIRY;
+    assert_eq!(zone.try_increment(1), Some(1));
     assert!(
-        zone.set("k")
+        zone.sibling_set("k")
             .siblings()
             .iter()
-            .all(|one| !one.is_live() || one.expires_at_ms.is_none())
+            .all(|sibling| !sibling.is_live() || sibling.expires_at_ms.is_none())
     );
     zone.check();
 }
 
 #[test]
-fn another_end_does_not_bring_back_what_is_over() {
-    let mut zone = Zone::with_an_end(OVER);
-    let outcome = zone.write("k", Content::Same, WriteIntent::Blind);
+fn changing_the_ttl_does_not_revive_an_expired_key() {
+    let mut zone = Zone::with_expiring_key(AT_EXPIRY);
+    let outcome = zone.write("k", Content::SetExpiry, WriteIntent::Blind);
     assert!(
-        matches!(outcome, WriteOutcome::NotCounted(_)),
+        matches!(outcome, WriteOutcome::UpdateFailed(_)),
         "{outcome:?}"
     );
-    assert!(!zone.set("k").has_live());
+    assert!(!zone.sibling_set("k").has_live());
     zone.check();
 }
 
 #[test]
-fn comparisons_find_nothing_where_time_is_up() {
+fn comparisons_treat_an_expired_key_as_absent() {
     let key = || bytes("k");
     let value = bytes("100");
     let compare: [(&dyn Fn() -> Compare, bool); 3] = [
@@ -101,24 +101,30 @@ fn comparisons_find_nothing_where_time_is_up() {
             false,
         ),
     ];
-    for (compare, when_over) in compare {
-        assert_eq!(Zone::with_an_end(IN_TIME).holds(compare()), !when_over);
-        assert_eq!(Zone::with_an_end(OVER).holds(compare()), when_over);
+    for (compare, holds_when_expired) in compare {
+        assert_eq!(
+            Zone::with_expiring_key(BEFORE_EXPIRY).comparison_holds(compare()),
+            !holds_when_expired
+        );
+        assert_eq!(
+            Zone::with_expiring_key(AT_EXPIRY).comparison_holds(compare()),
+            holds_when_expired
+        );
     }
 }
 
 #[test]
-fn a_key_that_a_transaction_holds_stays_as_it_is() {
-    let mut zone = Zone::with_an_end(IN_TIME);
+fn write_does_not_expire_a_key_locked_by_a_transaction() {
+    let mut zone = Zone::with_expiring_key(BEFORE_EXPIRY);
     let get = Action::Get { key: bytes("k") };
     zone.prepare(
         7,
-        Part {
+        TransactionPart {
             then: vec![get],
-            ..Part::default()
+            ..TransactionPart::default()
         },
     );
-    zone.agreed_ms = OVER;
+    zone.agreed_ms = AT_EXPIRY;
     let op = WriteOp {
         key: bytes("k"),
         content: value("mine"),
@@ -127,7 +133,7 @@ fn a_key_that_a_transaction_holds_stays_as_it_is() {
         expires_at_ms: None,
         waiter: Waiter::default(),
     };
-    assert_eq!(zone.entry(vec![Op::Write(op)]).locked.len(), 1);
+    assert_eq!(zone.apply(vec![Op::Write(op)]).blocked_writes.len(), 1);
     assert_eq!(zone.values("k"), ["100"]);
     zone.check();
 }

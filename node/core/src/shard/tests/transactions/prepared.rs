@@ -5,8 +5,8 @@ use super::*;
 use crate::store::keys::VersionKey;
 
 #[test]
-fn a_prepared_write_locks_its_key_until_it_is_resolved() {
-    for verdict in [COMMITTED, Verdict::Aborted] {
+fn prepared_write_locks_its_key_until_it_is_resolved() {
+    for verdict in [COMMITTED, TxnDecision::Aborted] {
         let mut zone = Zone::new(1);
         zone.put("k", "1");
         zone.prepare(7, part(vec![], vec![put("k", "2")]));
@@ -30,8 +30,8 @@ fn a_prepared_write_locks_its_key_until_it_is_resolved() {
 }
 
 #[test]
-fn who_reads_between_two_changes_of_one_entry_finds_the_key_changed_afterwards() {
-    let stamp_after = |more: bool| {
+fn read_between_two_changes_of_one_entry_fails_validation() {
+    let stamp_after = |writes_again: bool| {
         let mut zone = Zone::new(1);
         zone.prepare(7, part(vec![], vec![put("k", "between")]));
         let mut ops = vec![Op::Resolve(ResolveOp {
@@ -39,23 +39,25 @@ fn who_reads_between_two_changes_of_one_entry_finds_the_key_changed_afterwards()
             verdict: COMMITTED,
             waiter: Waiter::default(),
         })];
-        if more {
+        if writes_again {
             ops.push(Op::Write(zone.write_op("k")));
         }
-        let applied = zone.entry(ops);
-        let (stored, record) = &applied.resolved[0].records[0];
-        let shown = versions::of_its_moment(&zone.engine, stored, record.as_ref().unwrap());
-        let stamp = Some(VersionKey::header(stored, &shown).unwrap().index);
+        let applied = zone.apply(ops);
+        let (store_key, record) = &applied.resolved[0].records[0];
+        let visible =
+            versions::mark_if_overwritten(&zone.engine, store_key, record.as_ref().unwrap());
+        let stamp = Some(VersionKey::header(store_key, &visible).unwrap().index);
         let key = bytes("k");
         let unchanged = part(vec![Compare::Unchanged { key, stamp }], vec![put("w", "1")]);
-        zone.transact(unchanged).is_ok_and(|done| done.succeeded)
+        zone.transact(unchanged)
+            .is_ok_and(|response| response.succeeded)
     };
     assert!(stamp_after(false));
     assert!(!stamp_after(true));
 }
 
 #[test]
-fn what_a_prepared_part_compares_may_be_read_and_not_written() {
+fn keys_compared_by_a_prepared_part_can_be_read_but_not_written() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let compared = || {
@@ -75,13 +77,13 @@ fn what_a_prepared_part_compares_may_be_read_and_not_written() {
     zone.resolve(7, COMMITTED);
     assert!(zone.is_locked("k"), "the other one still reads it");
     assert!(!zone.is_locked("none"));
-    zone.resolve(8, Verdict::Aborted);
+    zone.resolve(8, TxnDecision::Aborted);
     assert!(!zone.is_locked("k"));
     zone.expect_unlocked();
 }
 
 #[test]
-fn a_compared_range_is_locked_for_keys_that_do_not_exist() {
+fn range_lock_covers_keys_that_do_not_exist() {
     let mut zone = Zone::new(1);
     let range = zone.range_unchanged("m", "n");
     zone.prepare(7, part(vec![range], vec![put("w", "1")]));
@@ -92,41 +94,41 @@ fn a_compared_range_is_locked_for_keys_that_do_not_exist() {
 }
 
 #[test]
-fn a_range_that_a_prepared_part_writes_into_cannot_be_compared() {
+fn range_comparison_conflicts_with_a_prepared_write_in_the_range() {
     let mut zone = Zone::new(1);
-    let (inside, beside) = (
+    let (inside, outside) = (
         zone.range_unchanged("m", "n"),
         zone.range_unchanged("n", "o"),
     );
     zone.prepare(7, part(vec![], vec![put("mm", "1")]));
     assert!(is_conflict(&zone.transact(part(vec![inside], vec![]))));
-    assert!(zone.transact(part(vec![beside], vec![])).is_ok());
+    assert!(zone.transact(part(vec![outside], vec![])).is_ok());
 }
 
 #[test]
-fn a_part_that_does_not_hold_is_refused_or_promised_with_the_other_list() {
+fn failed_comparison_rejects_a_prepare_unless_it_has_an_otherwise_branch() {
     let mut zone = Zone::new(1);
-    let refused = zone.try_prepare(7, part(vec![exists("k")], vec![put("k", "1")]));
-    assert!(is_conflict(&refused));
+    let rejected = zone.try_prepare(7, part(vec![exists("k")], vec![put("k", "1")]));
+    assert!(is_conflict(&rejected));
     zone.expect_unlocked();
-    let asked = Part {
+    let request = TransactionPart {
         compare: vec![exists("k")],
         then: vec![put("k", "then")],
         otherwise: vec![put("k", "else"), get("r")],
     };
-    let vote = zone.try_prepare(8, asked).unwrap();
+    let vote = zone.try_prepare(8, request).unwrap();
     assert!(!vote.holds);
     assert_eq!(vote.otherwise.len(), 1);
-    let verdict = Verdict::Committed {
+    let verdict = TxnDecision::Committed {
         succeeded: false,
-        at: 1,
+        index: 1,
     };
     zone.resolve(8, verdict);
     assert_eq!(zone.values("k"), ["else"]);
 }
 
 #[test]
-fn a_condition_of_a_prepared_write_is_checked_when_it_is_promised() {
+fn write_conditions_are_checked_at_prepare() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let write = |text: &str| {
@@ -135,8 +137,8 @@ fn a_condition_of_a_prepared_write_is_checked_when_it_is_promised() {
             vec![put_if("k", "2", WriteIntent::IfValue(bytes(text)))],
         )
     };
-    let refused = zone.try_prepare(7, write("0"));
-    assert!(matches!(refused, Err(Error::VersionMismatch { .. })));
+    let rejected = zone.try_prepare(7, write("0"));
+    assert!(matches!(rejected, Err(Error::VersionMismatch { .. })));
     zone.expect_unlocked();
     zone.prepare(8, write("1"));
     zone.resolve(8, COMMITTED);
@@ -144,11 +146,14 @@ fn a_condition_of_a_prepared_write_is_checked_when_it_is_promised() {
 }
 
 #[test]
-fn a_merge_goes_through_a_lock_and_its_version_stays_beside_the_commit() {
+fn merge_ignores_locks_and_becomes_a_sibling_of_the_committed_write() {
     let [mut a, mut b] = [Zone::new(1), Zone::new(2)];
     a.put("k", "old");
     b.pull_all(&a);
-    a.prepare(7, part(vec![is_value("k", "old")], vec![put("k", "new")]));
+    a.prepare(
+        7,
+        part(vec![value_equals("k", "old")], vec![put("k", "new")]),
+    );
     b.put("k", "elsewhere");
     a.pull_all(&b);
     assert_eq!(a.values("k"), ["elsewhere"]);
@@ -157,46 +162,46 @@ fn a_merge_goes_through_a_lock_and_its_version_stays_beside_the_commit() {
     values.sort();
     assert_eq!(values, ["elsewhere", "new"]);
     b.pull_all(&a);
-    assert_eq!(b.set("k").siblings(), a.set("k").siblings());
+    assert_eq!(b.sibling_set("k").siblings(), a.sibling_set("k").siblings());
     a.check();
     b.check();
 }
 
 #[test]
-fn a_resolution_of_nothing_does_nothing() {
+fn resolving_an_unknown_or_resolved_transaction_has_no_effect() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let before = zone.received().clone();
-    for verdict in [COMMITTED, Verdict::Aborted] {
+    for verdict in [COMMITTED, TxnDecision::Aborted] {
         assert!(zone.resolve(7, verdict).resolved.is_empty());
     }
     assert_eq!(zone.received(), &before);
     zone.prepare(8, part(vec![], vec![put("k", "2")]));
     zone.resolve(8, COMMITTED);
-    let once = zone.received().clone();
+    let after_commit = zone.received().clone();
     zone.resolve(8, COMMITTED);
-    zone.resolve(8, Verdict::Aborted);
-    assert_eq!(zone.received(), &once);
+    zone.resolve(8, TxnDecision::Aborted);
+    assert_eq!(zone.received(), &after_commit);
     assert_eq!(zone.values("k"), ["2"]);
 }
 
 #[test]
-fn a_prepare_again_gives_the_same_vote_and_one_after_the_commit_is_refused() {
+fn repeated_prepare_returns_the_same_vote_and_is_rejected_after_the_commit() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let op = zone.prepare_op(7, part(vec![exists("k")], vec![get("k"), put("k", "2")]));
-    let vote = zone.prepare_again(op.clone()).unwrap();
-    assert_eq!(zone.prepare_again(op.clone()).unwrap(), vote);
+    let vote = zone.apply_prepare(op.clone()).unwrap();
+    assert_eq!(zone.apply_prepare(op.clone()).unwrap(), vote);
     zone.resolve(7, COMMITTED);
-    zone.restart(PlantedBugs::default());
-    assert!(is_conflict(&zone.prepare_again(op.clone())));
+    zone.restart(InjectedBugs::default());
+    assert!(is_conflict(&zone.apply_prepare(op.clone())));
     let through_index = zone.index;
-    zone.entry(vec![Op::EvictOpIds {
+    zone.apply(vec![Op::EvictOpIds {
         through_index,
         floor_ms: 0,
     }]);
     assert!(
-        is_conflict(&zone.prepare_again(op)),
+        is_conflict(&zone.apply_prepare(op)),
         "its stamp is below the floor"
     );
     zone.expect_unlocked();
@@ -204,7 +209,7 @@ fn a_prepare_again_gives_the_same_vote_and_one_after_the_commit_is_refused() {
 }
 
 #[test]
-fn locks_and_decisions_are_what_the_store_says_after_a_restart() {
+fn locks_and_decisions_are_reloaded_after_a_restart() {
     let mut zone = Zone::new(1);
     zone.put("k", "1");
     let range = zone.range_unchanged("m", "n");
@@ -217,63 +222,63 @@ fn locks_and_decisions_are_what_the_store_says_after_a_restart() {
         3
     );
     let decided_at = zone.index;
-    zone.restart(PlantedBugs::default());
+    zone.restart(InjectedBugs::default());
     for key in ["k", "w", "mm"] {
         assert!(zone.is_locked(key), "{key}");
     }
     let decided = zone.shard.locks().decided();
-    let (at, decision) = decided.get(&TransactionId(9)).unwrap();
-    assert_eq!((*at, decision.succeeded), (decided_at, true));
+    let (index, decision) = decided.get(&TransactionId(9)).unwrap();
+    assert_eq!((*index, decision.succeeded), (decided_at, true));
     assert_eq!(decision.others, [ShardId(3), ShardId(5)]);
-    zone.entry(vec![Op::Forget {
+    zone.apply(vec![Op::ForgetDecisions {
         ids: vec![TransactionId(9)],
     }]);
-    zone.restart(PlantedBugs::default());
+    zone.restart(InjectedBugs::default());
     assert!(zone.shard.locks().decided().is_empty());
     zone.resolve(7, COMMITTED);
-    zone.restart(PlantedBugs::default());
+    zone.restart(InjectedBugs::default());
     zone.expect_unlocked();
     assert_eq!(zone.values("w"), ["1"]);
 }
 
 #[test]
-fn a_bug_that_forgets_locks_at_a_restart_is_one() {
+fn injected_bug_loses_locks_on_restart() {
     let mut zone = Zone::new(1);
     zone.prepare(7, part(vec![], vec![put("k", "1")]));
-    let forgets = PlantedBugs {
+    let injected_bugs = InjectedBugs {
         forget_locks_at_restart: BugSwitch::ON,
-        ..PlantedBugs::default()
+        ..InjectedBugs::default()
     };
-    zone.restart(forgets);
+    zone.restart(injected_bugs);
     assert!(!zone.is_locked("k"));
 }
 
 // Decisions in the anchor shard.
 
 #[test]
-fn a_decision_is_taken_once_per_op_id_and_refused_without_effect() {
+fn op_id_is_decided_once_and_a_rejected_decision_has_no_effect() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
-    let refused = zone.decide(1, op_id, part(vec![exists("k")], vec![put("k", "1")]));
-    assert!(is_conflict(&refused));
+    let rejected = zone.decide(1, op_id, part(vec![exists("k")], vec![put("k", "1")]));
+    assert!(is_conflict(&rejected));
     assert!(zone.shard.locks().decided().is_empty());
-    let done = zone
+    let response = zone
         .decide(2, op_id, part(vec![absent("k")], vec![put("k", "1")]))
         .unwrap();
-    assert!(done.succeeded && !done.repeated);
-    let again = zone
+    assert!(response.succeeded && !response.repeated);
+    let retry = zone
         .decide(3, op_id, part(vec![absent("k")], vec![put("k", "2")]))
         .unwrap();
-    assert!(again.repeated && again.succeeded);
+    assert!(retry.repeated && retry.succeeded);
     let attempts: Vec<_> = zone.shard.locks().decided().keys().copied().collect();
     assert_eq!(attempts, [TransactionId(2)]);
     assert_eq!(zone.values("k"), ["1"]);
-    let tag = zone.set("k").siblings()[0].transaction.unwrap();
+    let tag = zone.sibling_set("k").siblings()[0].transaction.unwrap();
     assert_eq!((tag.id, tag.parts), (op_id.id, 3));
 }
 
 #[test]
-fn a_decision_meets_locks_as_any_other_part() {
+fn decision_conflicts_with_locks_like_any_other_part() {
     let mut zone = Zone::new(1);
     zone.prepare(7, part(vec![], vec![put("k", "1")]));
     let op_id = zone.new_op_id();
@@ -282,7 +287,7 @@ fn a_decision_meets_locks_as_any_other_part() {
         op_id,
         part(vec![], vec![put("k", "2")])
     )));
-    zone.resolve(7, Verdict::Aborted);
+    zone.resolve(7, TxnDecision::Aborted);
     assert!(
         zone.decide(9, op_id, part(vec![], vec![put("k", "2")]))
             .is_ok()
@@ -290,7 +295,7 @@ fn a_decision_meets_locks_as_any_other_part() {
 }
 
 #[test]
-fn a_decision_without_a_write_of_its_own_is_remembered_too() {
+fn decision_without_local_writes_still_records_its_op_id() {
     let mut zone = Zone::new(1);
     let op_id = zone.new_op_id();
     assert!(
@@ -310,7 +315,7 @@ fn a_decision_without_a_write_of_its_own_is_remembered_too() {
 // Interaction with limits, new incarnations and expiry.
 
 #[test]
-fn too_many_prepared_parts_are_refused_and_room_is_room_again() {
+fn prepare_over_the_limit_is_rejected_until_a_part_is_resolved() {
     let mut zone = Zone::new(1);
     let ids = 1..=u128::try_from(PREPARED_MAX).unwrap();
     let ops = ids.map(|id| {
@@ -319,59 +324,59 @@ fn too_many_prepared_parts_are_refused_and_room_is_room_again() {
         ))
     });
     let ops: Vec<Op> = ops.collect();
-    let applied = zone.entry(ops);
+    let applied = zone.apply(ops);
     assert!(applied.transactions.iter().all(|(_, vote)| vote.is_ok()));
-    let more = || part(vec![], vec![put("more", "1")]);
-    let refused = zone.try_prepare(0, more());
-    assert!(matches!(refused, Err(Error::Overloaded { .. })));
-    zone.resolve(1, Verdict::Aborted);
-    zone.prepare(0, more());
+    let extra_part = || part(vec![], vec![put("more", "1")]);
+    let rejected = zone.try_prepare(0, extra_part());
+    assert!(matches!(rejected, Err(Error::Overloaded { .. })));
+    zone.resolve(1, TxnDecision::Aborted);
+    zone.prepare(0, extra_part());
 }
 
 #[test]
-fn another_incarnation_renames_what_a_prepared_write_replaces() {
+fn incarnation_switch_renames_the_context_of_a_prepared_write() {
     let mut zone = Zone::new(1);
     let old = zone.meta().incarnation;
     zone.put("k", "kept");
     let resume = zone.received().get(old);
-    let (since, _) = zone.put("k", "since");
+    let (restored_dot, _) = zone.put("k", "since");
     zone.prepare(7, part(vec![], vec![put("k", "new")]));
     let new = Incarnation::new(ZoneId(1), 99);
-    zone.entry(vec![Op::Quarantine {
+    zone.apply(vec![Op::Quarantine {
         incarnation: old,
         resume,
     }]);
-    zone.entry(vec![Op::TakeIncarnation { old, new }]);
-    let stored = IntentKey::encode(PLACE, TransactionId(7));
-    let record = zone.engine.get(&stored).unwrap().unwrap();
-    let (_, intent) = IntentKey::decode_record(&stored, &record).unwrap();
+    zone.apply(vec![Op::TakeIncarnation { old, new }]);
+    let store_key = IntentKey::encode(SHARD_PREFIX, TransactionId(7));
+    let record = zone.engine.get(&store_key).unwrap().unwrap();
+    let (_, intent) = IntentKey::decode_record(&store_key, &record).unwrap();
     assert!(
         intent.then[0]
             .replaced
-            .covers(Dot::new(new, since.counter - resume))
+            .covers(Dot::new(new, restored_dot.counter - resume))
     );
-    assert!(!intent.then[0].replaced.covers(since));
+    assert!(!intent.then[0].replaced.covers(restored_dot));
     zone.resolve(7, COMMITTED);
     assert_eq!(zone.values("k"), ["new"]);
-    assert_eq!(zone.set("k").siblings()[0].dot.incarnation, new);
+    assert_eq!(zone.sibling_set("k").siblings()[0].dot.incarnation, new);
     zone.check();
 }
 
 #[test]
-fn a_locked_version_does_not_expire_before_its_transaction_is_resolved() {
+fn locked_version_does_not_expire_until_its_transaction_is_resolved() {
     let mut zone = Zone::new(1);
     let op = WriteOp {
         expires_at_ms: Some(5_000),
         ..zone.write_op("k")
     };
-    zone.entry(vec![Op::Write(op)]);
+    zone.apply(vec![Op::Write(op)]);
     zone.prepare(7, part(vec![exists("k")], vec![put("x", "1")]));
     zone.clock_ms = 6_000;
-    let keys = zone.shard.due(&zone.engine, 6_000, 10).unwrap();
+    let keys = zone.shard.due_keys(&zone.engine, 6_000, 10).unwrap();
     assert_eq!(keys.len(), 1);
-    zone.entry(vec![Op::Expire { keys: keys.clone() }]);
+    zone.apply(vec![Op::Expire { keys: keys.clone() }]);
     assert_eq!(zone.values("k"), ["plain"]);
     zone.resolve(7, COMMITTED);
-    zone.entry(vec![Op::Expire { keys }]);
+    zone.apply(vec![Op::Expire { keys }]);
     assert_eq!(zone.values("k"), ["-"]);
 }

@@ -3,70 +3,77 @@
 
 use super::*;
 use crate::api::request::Query;
-use crate::api::touched::{Position, Touched, TouchedKeys};
-use crate::limits::TOUCHED_CHANGES_MAX;
+use crate::api::touched::{ChangePosition, InvalidatedKeys, Invalidation};
+use crate::limits::INVALIDATION_CHANGES_MAX;
 
 impl Zone {
-    fn touched(&self, prefix: &str, after: Option<Position>) -> TouchedKeys {
-        let (shard, prefix) = (PLACE.shard, bytes(prefix));
-        let query = Query::Touched(Touched {
+    fn read_invalidations(&self, prefix: &str, after: Option<ChangePosition>) -> InvalidatedKeys {
+        let (shard, prefix) = (SHARD_PREFIX.shard, bytes(prefix));
+        let query = Query::Invalidation(Invalidation {
             shard,
             prefix,
             after,
         });
-        match crate::reads::serve(&self.engine, PLACE.keyspace, 1, &query) {
-            Ok(Answer::Touched(touched)) => touched,
+        match crate::reads::serve(&self.engine, SHARD_PREFIX.keyspace, 1, &query) {
+            Ok(ReadResult::Invalidation(invalidations)) => invalidations,
             other => panic!("{other:?}"),
         }
     }
 
-    fn stands(&self) -> Position {
-        self.touched("", None).through
+    fn current_position(&self) -> ChangePosition {
+        self.read_invalidations("", None).through
     }
 }
 
 #[test]
-fn keys_that_begin_alike_are_named_once_and_not_again() {
+fn changed_keys_with_the_prefix_are_invalidated_exactly_once() {
     let mut zone = Zone::new(1);
     zone.put("a/before", "1");
-    let after = Some(zone.stands());
+    let after = Some(zone.current_position());
     for key in ["a/2", "b/1", "a/1", "a/2"] {
         zone.put(key, "1");
     }
-    assert_eq!(zone.touched("a/", after).keys.unwrap(), ["a/1", "a/2"]);
-    assert_eq!(zone.touched("", Some(zone.stands())).keys, Some(Vec::new()));
+    assert_eq!(
+        zone.read_invalidations("a/", after).keys.unwrap(),
+        ["a/1", "a/2"]
+    );
+    assert_eq!(
+        zone.read_invalidations("", Some(zone.current_position()))
+            .keys,
+        Some(Vec::new())
+    );
 }
 
 #[test]
-fn the_keys_of_a_transaction_are_named_as_soon_as_it_may_be_acknowledged() {
+fn keys_written_by_a_transaction_are_invalidated_once_it_is_prepared() {
     let mut zone = Zone::new(1);
-    let after = Some(zone.stands());
+    let after = Some(zone.current_position());
     zone.prepare(7, part(vec![absent("compared")], vec![put("k", "2")]));
-    assert_eq!(zone.touched("", after).keys.unwrap(), ["k"]);
-    zone.resolve(7, Verdict::Aborted);
-    assert_eq!(zone.touched("", after).keys, Some(Vec::new()));
+    assert_eq!(zone.read_invalidations("", after).keys.unwrap(), ["k"]);
+    zone.resolve(7, TxnDecision::Aborted);
+    assert_eq!(zone.read_invalidations("", after).keys, Some(Vec::new()));
 }
 
 #[test]
-fn who_is_new_far_behind_ahead_or_of_another_log_is_to_forget_everything() {
+fn missing_stale_future_or_foreign_position_invalidates_all_keys() {
     let mut zone = Zone::new(1);
-    let first = Some(zone.stands());
-    for _ in 0..TOUCHED_CHANGES_MAX {
+    let first = Some(zone.current_position());
+    for _ in 0..INVALIDATION_CHANGES_MAX {
         zone.put("k", "1");
     }
-    assert_eq!(zone.touched("", first).keys.unwrap(), ["k"]);
+    assert_eq!(zone.read_invalidations("", first).keys.unwrap(), ["k"]);
     zone.put("k", "1");
-    let now = zone.stands();
-    let ahead = Position {
-        change: now.change + 1,
-        ..now
+    let current = zone.current_position();
+    let ahead = ChangePosition {
+        change: current.change + 1,
+        ..current
     };
-    let other = Position {
-        incarnation: !now.incarnation,
-        ..now
+    let other = ChangePosition {
+        incarnation: !current.incarnation,
+        ..current
     };
     for after in [None, first, Some(ahead), Some(other)] {
-        let touched = zone.touched("", after);
-        assert_eq!((touched.keys, touched.through), (None, now));
+        let invalidations = zone.read_invalidations("", after);
+        assert_eq!((invalidations.keys, invalidations.through), (None, current));
     }
 }
