@@ -24,18 +24,19 @@
 //! Start with `manifest`, then read `object` (encoding), `merge` (layers) and `inventory`
 //! (pruning).
 
-mod contents;
 mod id;
+mod inventory;
+mod lww;
 mod manifest;
 mod merge;
 mod object;
 pub mod paths;
 mod settings;
-mod shown;
-mod tally;
+mod stats;
 
-pub use contents::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
 pub use id::{Id, InvalidId};
+pub use inventory::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
+pub use lww::lww_winners;
 pub use manifest::{
     FORMAT, FORMAT_WITH_MAPS, Keyspace, LAYERS_MAX, Layer, LogPosition, Manifest, MissingKeyspace,
     Object, Shard,
@@ -43,8 +44,7 @@ pub use manifest::{
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
 pub use settings::Settings;
-pub use shown::lww_winners;
-pub use tally::{Counts, Digest, EntryStats};
+pub use stats::{Counts, Digest, EntryStats};
 
 /// The reason why a backup file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

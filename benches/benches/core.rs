@@ -11,7 +11,7 @@ use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{Bounds, ClusterSeed, InjectedBugs, NodeSeed, Timing, ZoneSeed};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId};
 use meridian_core::time::MS;

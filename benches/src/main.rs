@@ -30,8 +30,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
-use meridian_chaos::processes::ends::ShutdownSignals;
-use meridian_chaos::processes::plan::ClusterShape;
+use meridian_chaos::processes::signals::ShutdownSignals;
+use meridian_chaos::processes::topology::ClusterShape;
 use meridian_client::Client;
 use tempfile::TempDir;
 use tokio::task::LocalSet;

@@ -13,11 +13,11 @@
 //! A checker never relies on a core's own opinion of whether the core is correct.
 
 pub mod checkers;
-#[cfg(feature = "local")]
-pub mod drive;
+pub mod experiments;
 pub mod histories;
-pub mod lab;
 #[cfg(feature = "local")]
 pub mod processes;
-pub mod serial;
+pub mod serializability;
 pub mod sim;
+#[cfg(feature = "local")]
+pub mod workloads;

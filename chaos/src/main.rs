@@ -12,11 +12,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
-use meridian_chaos::histories::judge::Workload;
+use meridian_chaos::experiments;
+use meridian_chaos::histories::check::Workload;
 use meridian_chaos::histories::report::check_file;
 use meridian_chaos::histories::simulated;
-use meridian_chaos::lab;
-use meridian_chaos::sim::plant::InjectedBug;
+use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::swarm::{SwarmLimits, SwarmTotals, run_seeds};
@@ -48,16 +48,16 @@ enum Command {
     Local(meridian_chaos::processes::LocalArgs),
     /// Run a workload against an existing cluster, record the history of operations, and check it for anomalies.
     #[cfg(feature = "local")]
-    Drive(meridian_chaos::drive::DriveArgs),
+    Drive(meridian_chaos::workloads::DriveArgs),
     /// Run bank transfers while local node processes are killed, and check that the total balance stays constant.
     #[cfg(feature = "local")]
     Bank(meridian_chaos::processes::BankArgs),
     /// Check a recorded history of operations for consistency anomalies.
     Check(CheckArgs),
     /// Run a fault experiment defined in a TOML file, and report which guarantees held.
-    Run(lab::RunArgs),
+    Run(experiments::RunArgs),
     /// Compare the results of several experiments in one report.
-    Compare(lab::CompareArgs),
+    Compare(experiments::CompareArgs),
     /// Clean up after killed experiments: stop their nodes, and undo their faults on containers.
     #[cfg(feature = "local")]
     Heal,
@@ -76,13 +76,13 @@ enum Command {
     Lag(meridian_chaos::processes::lag::LagArgs),
     /// Partition a zone under load, reconnect it, and measure how fast the replication backlog drains.
     #[cfg(feature = "local")]
-    Drain(meridian_chaos::processes::drain::DrainArgs),
+    Drain(meridian_chaos::processes::catch_up::DrainArgs),
     /// Measure the staleness of a client cache during writes, a network partition and a node restart.
     #[cfg(feature = "local")]
     Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
     #[cfg(feature = "local")]
-    Leader(meridian_chaos::processes::leader::LeaderArgs),
+    Leader(meridian_chaos::processes::failover::LeaderArgs),
     /// Kill a mirror (a read-only copy of a snapshot keyspace) during transfers, and check that it never serves a partial snapshot.
     #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
@@ -213,7 +213,7 @@ fn main() -> ExitCode {
         #[cfg(feature = "local")]
         Command::Local(args) => return meridian_chaos::processes::main(&args),
         #[cfg(feature = "local")]
-        Command::Drive(args) => return meridian_chaos::drive::main(&args),
+        Command::Drive(args) => return meridian_chaos::workloads::main(&args),
         #[cfg(feature = "local")]
         Command::Bank(args) => return meridian_chaos::processes::bank_main(&args),
         #[cfg(feature = "local")]
@@ -223,11 +223,11 @@ fn main() -> ExitCode {
         #[cfg(feature = "local")]
         Command::Modes(args) => return meridian_chaos::processes::modes::main(&args),
         #[cfg(feature = "local")]
-        Command::Drain(args) => return meridian_chaos::processes::drain::main(&args),
+        Command::Drain(args) => return meridian_chaos::processes::catch_up::main(&args),
         #[cfg(feature = "local")]
         Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         #[cfg(feature = "local")]
-        Command::Leader(args) => return meridian_chaos::processes::leader::main(&args),
+        Command::Leader(args) => return meridian_chaos::processes::failover::main(&args),
         #[cfg(feature = "local")]
         Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),
         #[cfg(feature = "local")]
@@ -237,10 +237,10 @@ fn main() -> ExitCode {
         #[cfg(feature = "local")]
         Command::Watch(args) => return meridian_chaos::processes::watch::main(&args),
         Command::Check(check) => return check_file(&check.file, check.workload),
-        Command::Run(args) => return lab::run(&args),
-        Command::Compare(args) => return lab::compare(&args),
+        Command::Run(args) => return experiments::run(&args),
+        Command::Compare(args) => return experiments::compare(&args),
         #[cfg(feature = "local")]
-        Command::Heal => return lab::heal(),
+        Command::Heal => return experiments::heal(),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

@@ -22,7 +22,7 @@ use crate::endpoints::Endpoints;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
 use crate::login::Channel;
-use crate::place::{NodeAddress, Transport};
+use crate::node_address::{NodeAddress, Transport};
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 

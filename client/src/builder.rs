@@ -11,7 +11,7 @@ use crate::discover::discover_initial;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::login::Login;
-use crate::place::Transport;
+use crate::node_address::Transport;
 use crate::routes::Routes;
 
 /// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.

@@ -28,7 +28,7 @@ use tonic::{ConnectError, Status};
 
 use crate::identity::{Handshake, Identity, handshake};
 use crate::login::Login;
-use crate::place::CONNECT_TIME_MAX;
+use crate::node_address::CONNECT_TIME_MAX;
 
 /// Timeout for connecting and receiving the server's identity, which takes one more round trip than
 /// connecting alone.

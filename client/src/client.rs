@@ -11,17 +11,17 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::builder::ClientBuilder;
-use crate::cache::own::CacheRegistry;
+use crate::cache::registry::CacheRegistry;
 use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::execute::{RetryLoop, can_fail_over};
 use crate::identity::Identity;
 use crate::ids::SessionToken;
 use crate::link::{Link, Reply};
-use crate::place::{NodeAddress, Transport};
+use crate::node_address::{NodeAddress, Transport};
 use crate::results::ServedBy;
 use crate::retry::{RetryBudget, attempt_timeout};
+use crate::retry_loop::{RetryLoop, can_fail_over};
 use crate::routes::{Routes, RoutingScope};
 use crate::session::{RequestTokens, Session};
 

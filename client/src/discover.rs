@@ -18,7 +18,7 @@ use crate::client::LinkPool;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::identity::Identity;
-use crate::place::{CONNECT_TIME_MAX, NodeAddress};
+use crate::node_address::{CONNECT_TIME_MAX, NodeAddress};
 use crate::reason;
 use crate::retry::backoff;
 use crate::routes::is_witness;

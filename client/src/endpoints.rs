@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use meridian_proto::admin::v1::TopologyResponse;
 
 use crate::error::Error;
-use crate::place::NodeAddress;
+use crate::node_address::NodeAddress;
 
 /// The endpoints that a client was configured with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use meridian_proto::routing::shard_of;
 
 use crate::error::{Error, ErrorKind};
 use crate::link::Link;
-use crate::place::NodeAddress;
+use crate::node_address::NodeAddress;
 use crate::reason;
 
 /// Marks a shard whose leader is unknown.
@@ -257,7 +257,7 @@ fn unknown_zone(zone: &str, topology: &TopologyResponse) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::place::Transport;
+    use crate::node_address::Transport;
     use meridian_proto::admin::v1::{Keyspace, LeaderHint, Node, Zone};
 
     use super::*;

@@ -17,23 +17,23 @@
 //!   does not name has responded.
 //! * A zone or node that is merely slow is never reported as partitioned.
 
-mod ailing;
-mod apart;
-mod effect;
+mod client_impact;
+mod cluster_view;
+mod degraded;
 mod finding;
+mod format;
 mod remedy;
-mod survey;
 #[cfg(test)]
 mod tests;
-mod words;
+mod unreachable;
 
 use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
+use cluster_view::ClusterView;
 pub use finding::{Finding, Severity};
+use format::pluralize;
 pub use remedy::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
-use survey::ClusterView;
-use words::pluralize;
 
 /// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -55,19 +55,19 @@ impl HealthSummary {
         now_ms: u64,
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
-        let mut findings = apart::findings(&view);
-        findings.extend(ailing::findings(&view));
+        let mut findings = unreachable::findings(&view);
+        findings.extend(degraded::findings(&view));
         if findings
             .iter()
             .all(|finding| finding.severity < Severity::Bad)
         {
-            findings.extend(ailing::check_serving(&view));
+            findings.extend(degraded::check_serving(&view));
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         let (severity, text) = match findings.first() {
             Some(first) => (
                 first.severity,
-                format!("{}. {}", first.what, effect::describe(&view, first)),
+                format!("{}. {}", first.what, client_impact::describe(&view, first)),
             ),
             None => (Severity::Well, healthy_text(&view)),
         };

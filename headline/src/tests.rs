@@ -262,10 +262,10 @@ fn most_severe_finding_comes_first() {
 #[test]
 fn time_on_another_day_includes_the_date_and_long_lists_are_shortened() {
     assert_eq!(
-        words::format_time(60_000, words::DAY_MS),
+        format::format_time(60_000, format::DAY_MS),
         "1970-01-01 00:01 UTC"
     );
-    assert_eq!(words::join_names(&NODES), "a1, a2, b1 and 3 more");
+    assert_eq!(format::join_names(&NODES), "a1, a2, b1 and 3 more");
 }
 
 #[test]

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
-use meridian_core::time::clocks::{AgreedClock, CLOCK_SKEW_MS_MAX, ClusterClock};
-use meridian_core::time::reading::ClockReport;
-use meridian_core::time::stamps::OpIdClock;
+use meridian_core::time::clock_sample::ClockReport;
+use meridian_core::time::cluster_clock::{AgreedClock, CLOCK_SKEW_MS_MAX, ClusterClock};
+use meridian_core::time::op_id_clock::OpIdClock;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 

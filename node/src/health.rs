@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::GroupStatus;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};

@@ -23,32 +23,32 @@
 
 mod access;
 mod availability;
-mod calls;
-mod channels;
+mod change_notifier;
 mod clock;
 pub mod config;
 mod connections;
 mod console;
 mod convert;
+mod core_client;
 mod cores;
 pub mod datadir;
+mod glob;
 mod health;
-mod hearing;
 mod history;
 mod join;
 mod limits;
 mod links;
 mod memory;
 mod metrics;
-mod pattern;
+mod node_state;
+mod pubsub;
+mod reachability;
 mod redis;
 mod run;
 mod script_files;
 mod service;
-mod shared;
 mod task;
 mod tls;
-mod watched;
 
 pub use join::{JoinError, join};
 pub use run::{RunError, run};

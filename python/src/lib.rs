@@ -22,7 +22,6 @@
 //! `pending` drives calls from blocking and asynchronous Python, and `keyspace` defines the
 //! single-key operations.
 
-mod bell;
 mod cache;
 mod columns;
 mod connection;
@@ -38,6 +37,7 @@ mod runtime;
 mod transaction;
 mod update;
 mod view;
+mod waker;
 
 use pyo3::pymodule;
 

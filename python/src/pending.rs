@@ -18,9 +18,9 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
-use crate::bell::waker;
 use crate::errors::Failure;
 use crate::runtime::{ProcessLocal, runtime};
+use crate::waker::waker;
 
 /// Interval at which a blocking call checks for signals. It bounds the time to react to Ctrl-C.
 const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -15,9 +15,9 @@ use tokio_rustls::server::TlsStream;
 
 use crate::credentials::{Credentials, OwnCert};
 use crate::files::TlsError;
+use crate::handshake_error::HandshakeError;
 use crate::identity::{self, Identity};
 use crate::provider;
-use crate::trouble::HandshakeError;
 
 /// The application protocol that a listener negotiates through ALPN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

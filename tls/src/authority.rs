@@ -14,8 +14,8 @@ use rcgen::{
 };
 
 use crate::description::CertInfo;
+use crate::file_error::{CertFileError, PemKind};
 use crate::files::{TlsError, read};
-use crate::flaw::{CertFileError, PemKind};
 pub use crate::host::parse_host;
 use crate::host::subject_alt_name;
 use crate::identity::{self, Identity, Role};

@@ -31,11 +31,11 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
 use crate::credentials::Credentials;
-use crate::explained::DiagnosticStream;
+use crate::diagnostic_stream::DiagnosticStream;
+use crate::handshake_error::HandshakeError;
 use crate::identity::{self, Role};
-use crate::keeper::CertReloader;
 use crate::provider;
-use crate::trouble::HandshakeError;
+use crate::reload::CertReloader;
 
 /// The timeout for the TCP connection, which is the same as for plaintext connections. A running
 /// machine accepts within one round trip, and the timeout allows for one lost packet.

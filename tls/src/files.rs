@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::flaw;
+use crate::file_error;
 
 /// Maximum number of bytes that are read from a file. A bundle of many CAs has a few hundred
 /// kilobytes.
@@ -72,7 +72,7 @@ impl TlsError {
     /// Returns the error for a failed read. If the supposed path is actually a private key or
     /// certificate, the error omits it so that no key is disclosed.
     fn unreadable(path: &Path, source: io::Error) -> Self {
-        if flaw::is_key_material(&path.to_string_lossy()) {
+        if file_error::is_key_material(&path.to_string_lossy()) {
             return Self::NotAPath;
         }
         Self::Read {

@@ -21,33 +21,33 @@ mod accept;
 pub mod authority;
 mod credentials;
 mod description;
+mod diagnostic_stream;
 mod dial;
-mod explained;
+mod file_error;
 mod files;
-mod flaw;
-#[cfg(feature = "authority")]
-mod host;
-mod identity;
-mod keeper;
-mod pem;
-mod taken;
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "rustls has dozens of errors, and will have more"
 )]
-mod trouble;
-mod unsaid;
+mod handshake_error;
+#[cfg(feature = "authority")]
+mod host;
+mod identity;
+mod pem;
+mod redact;
+mod reload;
+mod self_check;
 
 pub use accept::{AcceptedStream, AppProtocol, PeerCert, accept};
 pub use credentials::{Credentials, OwnCert};
 pub use description::CertInfo;
+pub use diagnostic_stream::DiagnosticStream;
 pub use dial::{Dialer, connect_plain, connector};
-pub use explained::DiagnosticStream;
 pub use files::{CertFiles, TlsError};
+pub use handshake_error::HandshakeError;
 pub use identity::{Identity, Role};
-pub use keeper::{CertReloader, ReloadOutcome};
-pub use trouble::HandshakeError;
-pub use unsaid::{format_parse_error, redact_parse_error};
+pub use redact::{format_parse_error, redact_parse_error};
+pub use reload::{CertReloader, ReloadOutcome};
 
 use std::sync::{Arc, LazyLock};
 

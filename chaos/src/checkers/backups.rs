@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, ZoneId};
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::ids::ShardId;
 
 use super::cuts::CutHistory;

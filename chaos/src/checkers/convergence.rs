@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
-use super::state::{FinalState, ReplicaState};
+use super::final_state::{FinalState, ReplicaState};
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 

@@ -13,7 +13,7 @@ use meridian_causal::SiblingSet;
 use meridian_core::api::output::Observation;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
-use super::state::CutIndexes;
+use super::final_state::CutIndexes;
 use crate::sim::keys::{TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::sim::transact::program::is_transactional;
 

@@ -5,8 +5,8 @@
 //! write is not among the siblings, another write that may have replaced it must have taken effect.
 //! `no_lost_updates` checks whether that write was allowed to replace it.
 
-use super::key::KeyHistory;
-use super::state::FinalState;
+use super::final_state::FinalState;
+use super::key_history::KeyHistory;
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{NEVER_MS, OpId};
 
-use super::state::FinalState;
+use super::final_state::FinalState;
 use crate::sim::history::{Action, format_set};
 use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::rng::MS;

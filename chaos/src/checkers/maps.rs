@@ -14,8 +14,8 @@ use meridian_core::api::request::Write;
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::GroupId;
 
-use super::sight::Visibility;
-use super::state::FinalState;
+use super::final_state::FinalState;
+use super::visibility::Visibility;
 use crate::sim::keys::MAP_PREFIX;
 use crate::sim::violation::{CheckerResult, Violation};
 

@@ -20,7 +20,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::cuts::CutHistory;
 use crate::sim::history::Action;
-use crate::sim::lineage::PromotedKeyspace;
+use crate::sim::keyspace_history::PromotedKeyspace;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies a mirror generation by keyspace, zone and generation number.

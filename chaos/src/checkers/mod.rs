@@ -20,62 +20,62 @@
 //! where the store decides, are they taken from the receipt, and `no_lost_updates` checks that
 //! decision against rule 2.
 
+mod alter;
 mod apply;
 mod backups;
-mod bits;
+mod bit_set;
 mod caches;
+mod causal_history;
 mod convergence;
-mod counts;
+mod counters;
 mod cuts;
 mod dots;
 mod durability;
-mod evidence;
 mod expiry;
-mod justified;
-mod key;
-mod linear;
+mod final_state;
+mod key_history;
+mod linearizability;
 mod locks;
-mod losers;
+mod lww_losers;
 mod maps;
 mod mirrors;
-mod moves;
+mod no_lost_updates;
 mod op_ids;
 mod placement;
 mod promotions;
 mod registers;
 mod sessions;
-mod sight;
-mod state;
+mod sync_durability;
 mod tombstones;
-mod zones;
+mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use evidence::{CausalHistory, describe_key};
+use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
 use meridian_core::api::output::Observation;
 use meridian_core::api::request::Write;
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 
 use crate::sim::backup::CompletedBackup;
 use crate::sim::history::{Action, History};
 use crate::sim::keys::COUNTER_PREFIX;
-use crate::sim::lineage::{Lineage, PromotedKeyspace};
+use crate::sim::keyspace_history::{Lineage, PromotedKeyspace};
 use crate::sim::rng::MS;
 use crate::sim::transact::program::is_transactional;
 use crate::sim::violation::CheckerResult;
 
 pub use backups::check_restored;
 pub use caches::CacheChecker;
-pub use counts::CounterUpdate;
+pub use counters::CounterUpdate;
+pub use final_state::{CutIndexes, FinalState, RecoveredWrites, ReplicaState};
 pub use locks::{Holder, Lock};
 pub use mirrors::MirrorRead;
 pub use placement::find_misplacement;
-pub use state::{CutIndexes, FinalState, RecoveredWrites, ReplicaState};
-pub use zones::WriteAck;
+pub use sync_durability::WriteAck;
 
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
@@ -83,15 +83,15 @@ pub struct Observer {
     apply: apply::ApplyChecker,
     dots: dots::DotChecker,
     op_ids: op_ids::OpIdChecker,
-    sync: zones::SyncDurabilityChecker,
+    sync: sync_durability::SyncDurabilityChecker,
     causal_history: CausalHistory,
     cuts: cuts::CutHistory,
     mirrors: mirrors::MirrorChecker,
     lineage: Lineage,
     expiry: expiry::ExpiryChecker,
-    counters: counts::CounterChecker,
+    counters: counters::CounterChecker,
     maps: maps::MapChecker,
-    losers: losers::LoserChecker,
+    losers: lww_losers::LoserChecker,
     locks: locks::LockChecker,
     /// Keys from which an LWW loser was removed. No client requested such a removal.
     keys_with_removed_losers: BTreeSet<Bytes>,
@@ -286,7 +286,7 @@ impl Observer {
                     self.keys_with_removed_losers.insert(effect.key);
                     return Ok(());
                 }
-                moves::check_opened(now, &effect, &self.causal_history, &self.lineage)?;
+                alter::check_opened(now, &effect, &self.causal_history, &self.lineage)?;
                 self.op_ids.check_effect(now, &effect, &self.lineage)?;
                 self.causal_history.record_effect(now, effect);
                 Ok(())
@@ -341,12 +341,12 @@ impl Observer {
             .filter(|key| !self.keys_with_removed_losers.contains(&key.name))
         {
             let checks = [
-                linear::check_values,
-                justified::check,
+                linearizability::check_values,
+                no_lost_updates::check,
                 durability::check,
                 tombstones::check,
-                linear::check_order,
-                moves::check_key,
+                linearizability::check_order,
+                alter::check_key,
                 promotions::check_recovered,
             ];
             for check in checks {
@@ -356,7 +356,7 @@ impl Observer {
             }
         }
         op_ids::check_receipts(history)?;
-        moves::check_cutover(history, &state.lineage, state.at_ns)?;
+        alter::check_cutover(history, &state.lineage, state.at_ns)?;
         promotions::check_fence(history, &state.lineage, state.at_ns)?;
         sessions::check(history, &state.lineage)?;
         registers::check(history, &state.lineage, &self.wiped_zones)

@@ -12,7 +12,7 @@ use meridian_core::ids::KeyspaceId;
 
 use super::dots::ObservedEffect;
 use crate::sim::history::History;
-use crate::sim::lineage::Lineage;
+use crate::sim::keyspace_history::Lineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// One execution of an operation: its dot, and the keyspace and zone of the group that assigned the

@@ -113,7 +113,7 @@ fn find_imbalance(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::catalog::level::FeatureLevel;
+    use meridian_core::catalog::feature_level::FeatureLevel;
     use meridian_core::catalog::mirrors::MirrorPlacement;
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};

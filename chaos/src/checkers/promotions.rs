@@ -15,15 +15,15 @@
 //! cut contains every entry up to the index at which that shard pinned the view. If the shard
 //! pinned the view more than once, the writes between those indexes are not checked.
 
+use meridian_core::api::recovered_writes::RecoveryOutcome;
 use meridian_core::api::request::ReadLevel;
-use meridian_core::api::returned::RecoveryOutcome;
 use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::RECOVERED_WRITES_MAX;
 
-use super::key::{KeyHistory, KeyWrite, may_be_tombstone};
-use super::state::FinalState;
+use super::final_state::FinalState;
+use super::key_history::{KeyHistory, KeyWrite, may_be_tombstone};
 use crate::sim::history::{History, Operation, Outcome};
-use crate::sim::lineage::Lineage;
+use crate::sim::keyspace_history::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 

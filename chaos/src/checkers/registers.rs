@@ -27,7 +27,7 @@ use meridian_core::api::request::ReadLevel;
 use meridian_core::api::write::WriteIntent;
 
 use crate::sim::history::{Action, History, Operation};
-use crate::sim::lineage::Lineage;
+use crate::sim::keyspace_history::Lineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// The write of one value together with the reads that returned it.

@@ -28,10 +28,10 @@ use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::request::{ReadLevel, ReadResult};
 use meridian_core::ids::KeyspaceId;
 
-use super::evidence::{describe_action, describe_outcome};
+use super::causal_history::{describe_action, describe_outcome};
 use crate::sim::history::{Action, History, Operation, Outcome};
 use crate::sim::keys::TTL_PREFIX;
-use crate::sim::lineage::Lineage;
+use crate::sim::keyspace_history::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 

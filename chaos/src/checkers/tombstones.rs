@@ -6,8 +6,8 @@
 //! enough that the read's context covers the replacing write, because a client may bring a context
 //! from another zone whose writes have not arrived yet.
 
-use super::key::KeyHistory;
-use super::state::FinalState;
+use super::final_state::FinalState;
+use super::key_history::KeyHistory;
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 

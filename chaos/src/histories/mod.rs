@@ -11,14 +11,14 @@
 //! Invariant: an operation with an unknown outcome is written as `info` and is never omitted. Its
 //! process invokes no further operations.
 
+pub mod bank_transfers;
+pub mod check;
 pub mod edn;
-pub mod elements;
-pub mod journal;
-pub mod judge;
-pub mod money;
+pub mod jepsen_log;
 pub mod registers;
 pub mod report;
 pub mod samples;
+pub mod set;
 pub mod simulated;
 pub mod transactions;
 

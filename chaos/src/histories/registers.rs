@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 
 use super::HistoryError;
-use crate::serial::Status;
-use crate::serial::finding::Finding;
-use crate::serial::linear::{self, Action, Operation, Verdict};
+use crate::serializability::Status;
+use crate::serializability::anomaly::Finding;
+use crate::serializability::linearizability::{self, Action, Operation, Verdict};
 
 /// The type of a single-key operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,7 +131,7 @@ pub fn check(records: &[Record]) -> RegisterCheckResult {
     }
     let mut result = RegisterCheckResult::default();
     for (key, (values, operations)) in &keys {
-        match linear::check(key, operations, &|number| values.resolve(number)) {
+        match linearizability::check(key, operations, &|number| values.resolve(number)) {
             Verdict::Linearizable => {}
             Verdict::NotLinearizable(finding) => result.findings.push(*finding),
             Verdict::Undecided => result.undecided.push((*key).to_owned()),

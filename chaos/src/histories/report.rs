@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::judge::{CheckResult, Workload, check_history};
+use super::check::{CheckResult, Workload, check_history};
 
 /// Maximum number of findings that are printed in full.
 const PRINTED_FINDINGS_MAX: usize = 5;

@@ -9,14 +9,14 @@
 use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::request::{ReadLevel, ReadResult};
 
-use super::judge::Workload;
+use super::check::Workload;
 use super::registers::{Record, RecordStatus, RegisterOp};
 use super::{registers, transactions};
-use crate::serial::{MicroOp, Txn};
+use crate::serializability::{MicroOp, Txn};
 use crate::sim::history::{Action, Operation, Outcome};
-use crate::sim::lineage::is_in_first_era;
+use crate::sim::keyspace_history::is_in_first_era;
 use crate::sim::run::Report;
-use crate::sim::transact::judge;
+use crate::sim::transact::check;
 use crate::sim::transact::program::Program;
 
 /// The size of each zone's range of key numbers. A zone's keys start at a multiple of this value.
@@ -116,7 +116,7 @@ fn lossy_string(bytes: &bytes::Bytes) -> String {
 }
 
 fn collect_txns(report: &Report, workload: Workload) -> Vec<Txn> {
-    let is_in_workload = |record: &judge::TxnRecord| match record.program {
+    let is_in_workload = |record: &check::TxnRecord| match record.program {
         Program::Lists(..) => workload == Workload::Append,
         Program::Registers(..) | Program::Swap { .. } => workload == Workload::Rw,
         Program::Transfer { .. }
@@ -128,7 +128,7 @@ fn collect_txns(report: &Report, workload: Workload) -> Vec<Txn> {
         | Program::ForkWrite { .. }
         | Program::ForkRead(..) => false,
     };
-    let to_txn = |record: &judge::TxnRecord| {
+    let to_txn = |record: &check::TxnRecord| {
         let key_offset = u64::try_from(record.key_zone).unwrap_or(0) * KEYS_PER_ZONE;
         let mut txn = record.to_txn()?;
         for op in &mut txn.ops {
@@ -142,7 +142,7 @@ fn collect_txns(report: &Report, workload: Workload) -> Vec<Txn> {
     };
     let records = report.records.iter();
     let records =
-        records.filter_map(|candidate| judge::in_first_era(candidate, report.first_promoted));
+        records.filter_map(|candidate| check::in_first_era(candidate, report.first_promoted));
     let records = records.filter(|candidate| is_in_workload(candidate));
     records.filter_map(|candidate| to_txn(&candidate)).collect()
 }

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 
 use super::HistoryError;
 use super::edn::Edn;
-use super::journal::{self, Entry};
-use crate::serial::{MicroOp, Status, Txn};
+use super::jepsen_log::{self, Entry};
+use crate::serializability::{MicroOp, Status, Txn};
 
 /// The data type of the keys in a history. A read has the same syntax for both types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl KeyType {
 /// Writes a history of transactions.
 pub fn write(txns: &[Txn], out: &mut dyn Write) -> io::Result<()> {
     let entries: Vec<Entry> = txns.iter().map(to_entry).collect();
-    journal::write(&entries, out)
+    jepsen_log::write(&entries, out)
 }
 
 fn to_entry(txn: &Txn) -> Entry {
@@ -78,7 +78,7 @@ fn to_edn(op: &MicroOp) -> Edn {
 /// key has the type `default_type`, or, if that is `None`, the type of the first write in the
 /// history.
 pub fn read(text: &str, default_type: Option<KeyType>) -> Result<Vec<Txn>, HistoryError> {
-    let entries = journal::read(text)?;
+    let entries = jepsen_log::read(text)?;
     let key_types = KeyTypeMap::infer(
         &entries,
         default_type.unwrap_or_else(|| KeyType::detect(text)),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::plan::ClusterShape;
+use super::topology::ClusterShape;
 
 /// Kills real processes under load, and checks that no acknowledged write is lost.
 #[derive(Clone, Debug, Args)]

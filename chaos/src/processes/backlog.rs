@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use meridian_client::DEFAULT_KEYSPACE;
 use meridian_client::proto::admin::v1 as admin;
 
-use super::zones::ThreeZoneCluster;
+use super::three_zones::ThreeZoneCluster;
 
 /// The interval between two polls. Each poll queries every shard of every zone, so an experiment
 /// that compares two phases must poll at the same rate in both.

@@ -21,15 +21,15 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::ends::ShutdownSignals;
-use super::plan::ClusterShape;
 use super::process::log_tail;
-use crate::drive::{BankRun, Session, WorkloadSettings, drive_bank};
-use crate::histories::judge::CheckResult;
+use super::signals::ShutdownSignals;
+use super::topology::ClusterShape;
+use crate::histories::check::CheckResult;
 use crate::histories::report::print_result;
-use crate::histories::{journal, money};
-use crate::serial::Anomaly;
-use crate::serial::finding::Finding;
+use crate::histories::{bank_transfers, jepsen_log};
+use crate::serializability::Anomaly;
+use crate::serializability::anomaly::Finding;
+use crate::workloads::{BankRun, Session, WorkloadSettings, drive_bank};
 
 /// The timeout of a client call. It is longer than a zone needs to elect a new leader.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -197,7 +197,7 @@ async fn kill_and_restart(
 }
 
 fn write_history(path: &Path, run: &BankRun) -> std::io::Result<()> {
-    journal::write(&run.entries, &mut BufWriter::new(File::create(path)?))
+    jepsen_log::write(&run.entries, &mut BufWriter::new(File::create(path)?))
 }
 
 fn print_summary(run: &BankRun) {
@@ -229,7 +229,7 @@ fn check_run(run: BankRun, session: &Session, fault_result: Result<(), String>) 
             format!("the final read of all accounts failed: {message}"),
         )
     }));
-    findings.extend(money::check(&run.entries));
+    findings.extend(bank_transfers::check(&run.entries));
     CheckResult {
         operations: run.entries.len(),
         findings,

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use meridian_client::{Client, ClientBuilder, ReadOptions};
 
-use super::certified::TlsSetup;
-use super::plan::{ClusterShape, Node, Topology};
 use super::process::{LaunchConfig, NodeProcess};
+use super::tls::TlsSetup;
+use super::topology::{ClusterShape, Node, Topology};
 
 const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client, ReadOptions};
 
-use super::ledger::WriteLedger;
+use super::acked_writes::WriteLedger;
 use super::workload::observed_siblings;
 
 const CONVERGED_TIME_MAX: Duration = Duration::from_mins(2);

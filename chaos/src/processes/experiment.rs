@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::ends::ShutdownSignals;
+use super::signals::ShutdownSignals;
 use crate::sim::run::build_commit;
 
 /// The maximum number of failures of each kind that are printed.

@@ -23,36 +23,36 @@
 //! * `cache`, `lag`, `catch_up`, `failover` and `mirrors` each measure one guarantee, on three
 //!   zones with network delays between them.
 
+pub mod acked_writes;
 mod args;
-mod ask;
 mod backlog;
 mod bank;
 pub mod cache;
-mod certified;
+pub mod catch_up;
 pub mod cluster;
 pub(crate) mod converge;
-pub mod drain;
-pub mod ends;
+mod cpu_steal;
 mod experiment;
+pub mod failover;
 pub mod lag;
-pub mod leader;
-pub mod ledger;
 pub mod locks;
-pub mod lossy;
+pub mod lossy_fs;
+mod max_rate;
 pub mod mirrors;
 pub mod modes;
-mod over;
-pub mod plan;
+mod probe;
 pub mod process;
-mod puts;
-mod rate;
+mod put_load;
 pub mod redis;
+mod repeated_runs;
 mod run;
-mod steal;
+pub mod signals;
 mod table;
+mod three_zones;
+mod tls;
+pub mod topology;
 pub mod watch;
 pub(crate) mod workload;
-mod zones;
 
 pub use args::LocalArgs;
 pub use bank::{BankArgs, main as bank_main};

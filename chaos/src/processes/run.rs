@@ -17,14 +17,15 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 
+use super::acked_writes::{WriteAttempt, WriteLedger};
 use super::args::LocalArgs;
 use super::cluster::{Cluster, ClusterConfig};
 use super::converge::{check_zone, wait_for_convergence};
-use super::ends::ShutdownSignals;
-use super::ledger::{WriteAttempt, WriteLedger};
-use super::lossy::{LossyDisk, disk::LostChanges, unavailable_reason};
-use super::plan::Node;
+use super::lossy_fs::disk::LostChanges;
+use super::lossy_fs::{LossyDisk, unavailable_reason};
 use super::process::log_tail;
+use super::signals::ShutdownSignals;
+use super::topology::Node;
 use super::workload::Writer;
 
 /// The timeout of a writer's operation.

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use meridian_client::{Client, Context, Effect, ReadOptions, Versions, WriteOptions};
 
-use super::ledger::{ObservedSibling, WriteAttempt, WriteOutcome};
-use crate::drive::Session;
+use super::acked_writes::{ObservedSibling, WriteAttempt, WriteOutcome};
+use crate::workloads::Session;
 
 /// The number of its own keys that each writer cycles through.
 const OWN_KEYS: u64 = 25;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use meridian_causal::parse_integer;
 use meridian_core::config::InjectedBugs;
-use meridian_core::log::values;
+use meridian_core::log::value_locator;
 use meridian_storage::{
     Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles,
     StorageError, ValueLogEngine, ValueOptions,
@@ -40,7 +40,7 @@ fn open_engine(
     injected_bugs: InjectedBugs,
 ) -> Arc<ValueLogEngine> {
     let options = ValueOptions {
-        locate: values::locate,
+        locate: value_locator::locate,
         value_bytes_min: 4,
         write_bytes_min: 8,
         single_value_bytes_min: 8,

@@ -4,7 +4,7 @@
 //! random stream, so that the fault schedule of a seed stays the same when the workload changes.
 //! Every fault is undone when its duration ends, or at the latest when the safety phase is over.
 
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, MS, RngStreams, SEC};

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::copies::ReplicaHealth;
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::output::{Observation, ReleasedRead};
+use meridian_core::api::replica_health::ReplicaHealth;
 use meridian_core::api::request::ReadResult;
-use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::users::Users;
 use meridian_core::catalog::{Catalog, NodeRecord};
 use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, Timing, ZoneSeed};
@@ -29,10 +29,10 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::sim::clock::NodeClock;
+use crate::sim::cluster_clock::SimClusterClock;
 use crate::sim::disk::SimDisk;
 use crate::sim::rng::{Draw, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
-use crate::sim::times::SimClusterClock;
 
 /// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;

@@ -6,7 +6,7 @@ use meridian_core::ids::KeyspaceId;
 
 use crate::sim::arrivals::EffectArrivals;
 use crate::sim::history::History;
-use crate::sim::plant::InjectedBug;
+use crate::sim::injected_bugs::InjectedBug;
 use crate::sim::scenario::{Occurrence, Options, Scenario, Topology};
 use crate::sim::trace::Trace;
 use crate::sim::violation::Violation;
@@ -24,7 +24,7 @@ pub struct Report {
     /// The client requests and their responses. Empty after a panic.
     pub history: History,
     /// The transactions of the run. Empty after a panic.
-    pub records: Vec<crate::sim::transact::judge::TxnRecord>,
+    pub records: Vec<crate::sim::transact::check::TxnRecord>,
     /// The first keyspace that was created by promoting a mirror, if any.
     pub first_promoted: Option<KeyspaceId>,
     /// The violated guarantee, if the run failed.

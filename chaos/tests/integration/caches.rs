@@ -6,7 +6,7 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --caches always` runs hundreds.
 
-use meridian_chaos::sim::plant::InjectedBug;
+use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Occurrence, Options};
 use meridian_chaos::sim::trace::Trace;

@@ -3,7 +3,7 @@
 //! They check that all guarantees hold, and that the checkers detect a replica that stores the
 //! stand-in (the placeholder for a damaged value) as if it were the value.
 
-use meridian_chaos::sim::plant::InjectedBug;
+use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
 use meridian_chaos::sim::trace::Trace;

@@ -9,43 +9,44 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::parse;
 
-mod ask;
 mod backup;
 mod certs;
+mod command_properties;
+mod confirm;
 mod counter;
 mod examples;
 mod fault;
-mod groups;
+mod help_sections;
 mod keys;
 mod keyspace;
+mod lease_watch;
 mod local;
 mod map;
 mod mirror;
 mod node;
 mod policy;
 mod promote;
-mod running;
 #[cfg(test)]
 mod tests;
 mod transfer;
 mod txn;
 mod users;
-mod waiting;
 
-pub(crate) use ask::ConfirmArgs;
 pub(crate) use backup::{
     BackupCommand, BackupCreateArgs, BackupPruneArgs, BackupRehearseArgs, BackupShowArgs, DestArgs,
     RestoreArgs,
 };
 pub(crate) use certs::{CertsCommand, IssueArgs};
+pub(crate) use confirm::ConfirmArgs;
 pub(crate) use counter::CounterCommand;
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
-pub(crate) use groups::{command_list, command_sections};
+pub(crate) use help_sections::{command_list, command_sections};
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs, ScanArgs,
     WriteArgs,
 };
 pub(crate) use keyspace::KeyspaceCommand;
+pub(crate) use lease_watch::{AcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 pub(crate) use local::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
@@ -60,7 +61,6 @@ pub(crate) use transfer::{
 };
 pub(crate) use txn::TxnArgs;
 pub(crate) use users::{GrantArgs, RoleCommand, ScopeArgs, UserCommand};
-pub(crate) use waiting::{AcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 
 /// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -77,7 +77,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     name = "kv",
     version = VERSION.as_str(),
     max_term_width = 100,
-    help_template = groups::help_template(),
+    help_template = help_sections::help_template(),
     after_help = examples::KV
 )]
 pub(crate) struct Cli {

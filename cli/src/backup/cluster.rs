@@ -5,7 +5,7 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client};
 
 use crate::app::App;
-use crate::commands::topology::fetch_topology;
+use crate::commands::control::topology::fetch_topology;
 use crate::exit::Failure;
 use crate::settings::Settings;
 

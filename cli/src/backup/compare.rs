@@ -8,7 +8,7 @@ use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, reason};
 use super::cluster::{self, Cluster};
 use super::nodes::ZoneNodes;
 use super::restore::{LoadStats, TargetCluster, visible_digest};
-use super::viewed::ViewReader;
+use super::view_reader::ViewReader;
 use crate::app::App;
 use crate::exit::Failure;
 

@@ -7,14 +7,14 @@ use meridian_backup::{BackupInventory, Id, paths};
 use serde_json::json;
 
 use super::dest::Dest;
-use super::{now_ms, shelf};
+use super::{index, now_ms};
 use crate::app::App;
 use crate::args::BackupPruneArgs;
 use crate::exit::{CommandStatus, Failure, Outcome};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
     let dest = Dest::open_for_read(&args.dest.place).await?;
-    let mut inventory = shelf::read_inventory(&dest).await?;
+    let mut inventory = index::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
     // that is ahead could make a running backup look abandoned.
     let written_ms = inventory.written_ms.values().max().copied();
@@ -66,7 +66,7 @@ async fn restore_needed_manifests(
     now_ms: u64,
 ) -> Result<BTreeSet<Id>, Failure> {
     let known = inventory.manifests.keys().copied().collect();
-    inventory.running = shelf::read_markers(dest, &dest.list().await?, &known).await?;
+    inventory.running = index::read_markers(dest, &dest.list().await?, &known).await?;
     for id in inventory.active_bases(now_ms) {
         if let Some(manifest) = inventory.manifests.get(&id)
             && deleted.remove(&id)

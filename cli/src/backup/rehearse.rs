@@ -11,14 +11,14 @@ use serde_json::json;
 
 use super::compare;
 use super::dest::Dest;
+use super::index;
 use super::restore::{
     LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
 };
-use super::shelf;
 use super::show::require_complete;
 use crate::app::App;
 use crate::args::BackupRehearseArgs;
-use crate::commands::keyspace::await_keyspace;
+use crate::commands::keyspaces::await_keyspace;
 use crate::commands::signals::Signals;
 use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
@@ -43,8 +43,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
     let requested = args.keyspace.as_deref();
     let is_match =
         |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
-    let manifest = shelf::find(&dest, args.at.at, is_match).await?;
-    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
+    let manifest = index::find(&dest, args.at.at, is_match).await?;
+    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
     let target = TargetCluster::connect(app).await?;
     let now_ms = target.client.time_ms().await?;
     let chosen = manifest.keyspaces.iter();

@@ -6,7 +6,7 @@ use meridian_backup::{Keyspace, Manifest, MissingKeyspace, Object, paths};
 use serde_json::json;
 
 use super::dest::Dest;
-use super::shelf;
+use super::index;
 use crate::app::App;
 use crate::args::{BackupShowArgs, DestArgs};
 use crate::exit::{CommandStatus, Failure, Outcome};
@@ -16,7 +16,7 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> Outcome {
     let dest = Dest::open_for_read(&args.place).await?;
     let listing = dest.list().await?;
     let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
-    for (id, manifest) in shelf::newest_first(&dest, &listing).await.into_iter().rev() {
+    for (id, manifest) in index::newest_first(&dest, &listing).await.into_iter().rev() {
         let manifest = match manifest {
             Ok(manifest) => manifest,
             Err(failure) => {
@@ -106,8 +106,8 @@ fn total_bytes<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
 
 pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     let dest = Dest::open_for_read(&args.dest.place).await?;
-    let manifest = shelf::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
+    let manifest = index::find(&dest, args.at.at, |_| true).await?;
+    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
     if app.out.json {
         for keyspace in &manifest.keyspaces {
             app.out.object(&keyspace_json(&manifest, keyspace))?;
@@ -183,13 +183,13 @@ fn keyspace_json(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value 
 /// Runs `kv backup verify`, which reads and verifies every object that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     let dest = Dest::open_for_read(&args.dest.place).await?;
-    let manifest = shelf::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| shelf::no_backup_error(&dest))?;
+    let manifest = index::find(&dest, args.at.at, |_| true).await?;
+    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
     let bar = super::progress_bar(app.out);
     let mut rows = Vec::new();
     for keyspace in &manifest.keyspaces {
         bar.set_message(keyspace.name.clone());
-        let counts = super::reading::verify(&dest, keyspace, &bar).await?;
+        let counts = super::reader::verify(&dest, keyspace, &bar).await?;
         if app.out.json {
             app.out.object(&json!({
                 "id": manifest.id.to_string(),

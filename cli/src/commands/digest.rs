@@ -10,7 +10,7 @@ use meridian_client::NodeAdmin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-use super::measure::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
+use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
 use crate::app::App;
 use crate::args::WaitArgs;
 use crate::exit::Outcome;
@@ -30,10 +30,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
         let stores_keyspace = !rows.is_empty();
         stores_keyspace
             .then_some(rows)
-            .ok_or_else(|| measure::keyspace_not_found(&keyspace))
+            .ok_or_else(|| zone_query::keyspace_not_found(&keyspace))
     };
     loop {
-        let reports = measure::query_zones(&admin, &keyspace, call).await;
+        let reports = zone_query::query_zones(&admin, &keyspace, call).await;
         let comparison = DigestComparison::from_reports(&reports);
         let equal = comparison.missing.is_empty() && comparison.differing().is_empty();
         if equal || Instant::now() >= deadline {
@@ -41,7 +41,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
             let errors: Vec<ZoneQueryError<'_>> =
                 reports.iter().filter_map(ZoneReport::error).collect();
             let is_complete = comparison.missing.is_empty();
-            return measure::finish(app, &errors, is_complete && (equal || args.wait.is_none()));
+            return zone_query::finish(app, &errors, is_complete && (equal || args.wait.is_none()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -5,50 +5,22 @@
 //! * Monitoring: `status`, `lag` and `digest`. The last two query each zone through `zone_query`.
 //! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.
 
-mod alter;
-mod amiss;
-pub(crate) mod ask;
 mod backup;
+mod broken_pipe;
 mod cluster;
-mod conflicts;
-mod console;
-mod control;
-mod copies;
-mod counter;
-mod cut_off;
-mod delete_many;
+pub(crate) mod confirm;
+pub(crate) mod control;
 mod digest;
-mod drain;
-mod elsewhere;
-mod explain;
-mod fault;
-mod get;
-mod headline;
-mod job;
 mod keys;
-pub(crate) mod keyspace;
+pub(crate) mod keyspaces;
 mod lag;
-mod lease;
-mod lock;
-mod map;
-mod measure;
-mod mirror;
-mod node;
-mod only_here;
-mod promote;
-mod reader;
-mod resolve;
-mod retire;
-mod scan;
+mod locks;
+mod process_tree;
 pub(crate) mod signals;
-mod survey;
-mod tls;
-pub(crate) mod topology;
+mod status;
 mod txn;
-mod upgrade;
 mod users;
-mod watch;
-mod weaker;
+mod zone_query;
 
 use crate::app::App;
 use crate::args::{ClusterCommand, RangeArgs};
@@ -73,7 +45,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     tokio::select! {
         biased;
         outcome = running => outcome,
-        () = reader::closed() => Ok(CommandStatus::Success),
+        () = broken_pipe::closed() => Ok(CommandStatus::Success),
     }
 }
 
@@ -83,42 +55,44 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
 )]
 async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     match command {
-        ClusterCommand::Put(args) => keys::put(app, *args).await,
-        ClusterCommand::Get(args) => get::run(app, args).await,
-        ClusterCommand::Delete(args) => keys::delete(app, args).await,
-        ClusterCommand::Scan(args) => scan::run(app, args).await,
+        ClusterCommand::Put(args) => keys::put_delete::put(app, *args).await,
+        ClusterCommand::Get(args) => keys::get::run(app, args).await,
+        ClusterCommand::Delete(args) => keys::put_delete::delete(app, args).await,
+        ClusterCommand::Scan(args) => keys::scan::run(app, args).await,
         ClusterCommand::Txn(args) => Box::pin(txn::run(app, args)).await,
-        ClusterCommand::Watch(args) => watch::run(app, args).await,
+        ClusterCommand::Watch(args) => keys::watch::run(app, args).await,
         ClusterCommand::Import(args) => transfer::import(app, args).await,
         ClusterCommand::Export(args) => transfer::export(app, args).await,
         ClusterCommand::Backup(command) => Box::pin(backup::run(app, *command)).await,
         ClusterCommand::Restore(args) => Box::pin(backup::restore(app, *args)).await,
-        ClusterCommand::Explain(key) => explain::run(app, key).await,
-        ClusterCommand::Conflicts(args) => conflicts::run(app, args).await,
-        ClusterCommand::Counter(command) => counter::run(app, command).await,
-        ClusterCommand::Map(command) => map::run(app, command).await,
-        ClusterCommand::Resolve(args) => resolve::run(app, args).await,
-        ClusterCommand::Keyspace(command) => Box::pin(keyspace::run(app, command)).await,
-        ClusterCommand::Mirror(command) => Box::pin(mirror::run(app, command)).await,
+        ClusterCommand::Explain(key) => keys::explain::run(app, key).await,
+        ClusterCommand::Conflicts(args) => keys::conflicts::run(app, args).await,
+        ClusterCommand::Counter(command) => keys::counter::run(app, command).await,
+        ClusterCommand::Map(command) => keys::map::run(app, command).await,
+        ClusterCommand::Resolve(args) => keys::resolve::run(app, args).await,
+        ClusterCommand::Keyspace(command) => Box::pin(keyspaces::run(app, command)).await,
+        ClusterCommand::Mirror(command) => Box::pin(keyspaces::mirror::run(app, command)).await,
         ClusterCommand::Failover { keyspace, to, wait } => {
-            Box::pin(keyspace::failover(app, keyspace, to, wait)).await
+            Box::pin(keyspaces::failover(app, keyspace, to, wait)).await
         }
-        ClusterCommand::Promote(args) => Box::pin(promote::promote(app, args)).await,
-        ClusterCommand::Divergence(args) => Box::pin(promote::divergence(app, args)).await,
-        ClusterCommand::Status => cluster::run(app).await,
-        ClusterCommand::Console => console::run(app).await,
-        ClusterCommand::Health { local: true } => cluster::liveness(app).await,
-        ClusterCommand::Health { local: false } => cluster::health(app).await,
+        ClusterCommand::Promote(args) => Box::pin(keyspaces::promote::promote(app, args)).await,
+        ClusterCommand::Divergence(args) => {
+            Box::pin(keyspaces::promote::divergence(app, args)).await
+        }
+        ClusterCommand::Status => status::run(app).await,
+        ClusterCommand::Console => cluster::console::run(app).await,
+        ClusterCommand::Health { local: true } => status::liveness(app).await,
+        ClusterCommand::Health { local: false } => status::health(app).await,
         ClusterCommand::Lag(args) => lag::run(app, args).await,
         ClusterCommand::Digest(args) => digest::run(app, args).await,
-        ClusterCommand::Fault(command) => fault::run(app, command).await,
-        ClusterCommand::Node(command) => Box::pin(node::run(app, command)).await,
-        ClusterCommand::Zones(command) => node::run_zone(app, command).await,
-        ClusterCommand::Upgrade(command) => upgrade::run(app, command).await,
+        ClusterCommand::Fault(command) => cluster::fault::run(app, command).await,
+        ClusterCommand::Node(command) => Box::pin(cluster::node::run(app, command)).await,
+        ClusterCommand::Zones(command) => cluster::node::run_zone(app, command).await,
+        ClusterCommand::Upgrade(command) => cluster::upgrade::run(app, command).await,
         ClusterCommand::Whoami => users::whoami(app).await,
         ClusterCommand::Role(command) => users::roles::run(app, command).await,
         ClusterCommand::User(command) => Box::pin(users::run(app, command)).await,
-        ClusterCommand::Lock(args) => lock::run(app, args).await,
-        ClusterCommand::Lease(command) => lease::run(app, command).await,
+        ClusterCommand::Lock(args) => locks::lock::run(app, args).await,
+        ClusterCommand::Lease(command) => locks::lease::run(app, command).await,
     }
 }

@@ -10,9 +10,9 @@ use meridian_client::{Admin, Client, NodeAdmin};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::plan::{DELAYS_MS, Node, Topology, ZONES};
 use super::process::{NodePaths, Process};
-use super::serving;
+use super::readiness;
+use super::topology::{DELAYS_MS, Node, Topology, ZONES};
 use crate::exit::Failure;
 
 pub(super) const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -128,7 +128,7 @@ impl Cluster {
             zone_nodes.map(Node::addr).collect()
         };
         for zone in ZONES {
-            serving::wait_for_zone(zone, endpoints(zone)).await?;
+            readiness::wait_for_zone(zone, endpoints(zone)).await?;
         }
         self.set_delays().await
     }

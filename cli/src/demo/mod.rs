@@ -2,17 +2,17 @@
 //! latency between the zones.
 
 pub(crate) mod cluster;
-mod plan;
 mod process;
-mod serving;
+mod readiness;
 mod subnet;
+mod topology;
 
 use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::cluster::Cluster;
-use self::plan::{DELAYS_MS, Topology, ZONES};
+use self::topology::{DELAYS_MS, Topology, ZONES};
 use crate::args::DemoArgs;
 use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::out::Out;

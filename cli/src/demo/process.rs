@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::plan::Node;
+use super::topology::Node;
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -192,7 +192,7 @@ mod tests {
             log: path_of("log"),
         };
         std::fs::write(&paths.log, "why it failed\n").unwrap();
-        let topology = super::super::plan::Topology {
+        let topology = super::super::topology::Topology {
             subnet: 1,
             nodes_per_zone: 1,
         };

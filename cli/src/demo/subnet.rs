@@ -3,7 +3,7 @@
 
 use std::net::TcpListener;
 
-use super::plan::Topology;
+use super::topology::Topology;
 use crate::exit::Failure;
 
 /// Returns a topology whose addresses are all free.
@@ -26,7 +26,11 @@ pub(super) fn find_free_topology(nodes_per_zone: u8) -> Result<Topology, Failure
 /// that no address is counted twice.
 fn is_free(topology: Topology) -> bool {
     let mut listeners = Vec::new();
-    for addr in topology.nodes().iter().flat_map(super::plan::Node::addrs) {
+    for addr in topology
+        .nodes()
+        .iter()
+        .flat_map(super::topology::Node::addrs)
+    {
         match TcpListener::bind(addr) {
             Ok(listener) => listeners.push(listener),
             Err(_taken) => return false,

@@ -14,14 +14,14 @@ use futures::stream::FuturesUnordered;
 use indicatif::ProgressBar;
 use meridian_client::{Client, DEFAULT_KEYSPACE, ErrorKind};
 
-use super::pace::SendWindow;
+use super::flow_control::SendWindow;
 use super::records::Record;
 use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile, is_stream};
-use super::sending::{AttemptResult, OutageTimer, PendingWrite, is_congestion, remaining_ttl};
+use super::send::{AttemptResult, OutageTimer, PendingWrite, is_congestion, remaining_ttl};
 use super::siblings::SiblingTracker;
 use super::source::{Entries, Entry, ParseError, Source};
-use super::tally::{ImportStats, StopReason};
-use super::{choosing, preview};
+use super::stats::{ImportStats, StopReason};
+use super::{format_prompt, preview};
 use crate::app::App;
 use crate::args::ImportArgs;
 use crate::exit::{CommandStatus, Failure, Outcome};
@@ -35,7 +35,7 @@ const REPORTED_FAILURES_MAX: u64 = 50;
 const DEFAULT_FAILURES_MAX: u64 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> Outcome {
-    let (source, args) = choosing::open_source(app, args).await?;
+    let (source, args) = format_prompt::open_source(app, args).await?;
     if args.preview {
         return preview::print_full(app, &source);
     }

@@ -1,20 +1,20 @@
 //! The `kv import` and `kv export` commands, which copy records between a keyspace and a file.
 
-mod choosing;
 mod export;
+mod flow_control;
+mod format_prompt;
 mod import;
-mod pace;
 mod preview;
 mod records;
 mod resume;
-mod sending;
+mod send;
 mod siblings;
 mod source;
-mod tally;
+mod stats;
 mod target;
 
 #[cfg(test)]
-mod round_trip;
+mod round_trip_tests;
 
 pub(crate) use export::run as export;
 pub(crate) use import::run as import;

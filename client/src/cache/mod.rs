@@ -11,9 +11,9 @@
 //! that this client writes. The protocol is described in
 //! `docs/internals/parallel-reads-and-caches.md`.
 
-mod follow;
-mod held;
-pub(crate) mod own;
+mod invalidation;
+pub(crate) mod registry;
+mod store;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,11 +31,11 @@ use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::ReadLevel;
 use crate::task::Task;
-use follow::LastPoll;
-use held::CacheStore;
-use own::CacheState;
+use invalidation::LastPoll;
+use registry::CacheState;
+use store::CacheStore;
 
-pub use held::CacheStats;
+pub use store::CacheStats;
 
 /// The capacity, staleness bound and key prefix of a [`Cache`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Cache {
             .caches
             .register(client.keyspace_name(), options.prefix, store);
         let (poll_sender, last_poll) = watch::channel(None);
-        let poller = follow::poll_invalidations(
+        let poller = invalidation::poll_invalidations(
             client.clone(),
             Arc::clone(&state),
             options.max_age,
@@ -180,7 +180,7 @@ impl Cache {
         // Cache only responses from the client's zone. Another zone may be missing a write whose
         // invalidation this zone has already sent.
         if let Some(ticket) = ticket.filter(|_| via.zone == self.client.zone()) {
-            let (entry, bytes) = held::copy_response(key.clone(), &get)?;
+            let (entry, bytes) = store::copy_response(key.clone(), &get)?;
             self.state.lock_store().fill(ticket, entry, bytes);
         }
         Ok(Entry::from_wire(key, get))

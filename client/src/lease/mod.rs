@@ -12,7 +12,7 @@
 //!   provided that clock rates differ by at most 10%.
 //! * A lost lease never becomes valid again.
 
-mod held;
+mod types;
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ use crate::reason;
 use crate::retry::backoff;
 use crate::routes::{RouteNode, RoutingScope};
 
-pub use held::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
+pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
 /// Timeout of one attempt to acquire a lease. A request that is still waiting for the lease is then
 /// sent again, in case its node has lost the request.

@@ -10,7 +10,7 @@
 //! * The link reports an error without effect only for an operation that was never written to the
 //!   stream.
 
-mod session;
+mod stream;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -26,10 +26,10 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::channel::Dialer;
 use crate::error::Error;
 use crate::login::Channel;
-use crate::place::{NodeAddress, Transport};
-use session::OperateStream;
+use crate::node_address::{NodeAddress, Transport};
+use stream::OperateStream;
 
-pub(crate) use session::payload_size;
+pub(crate) use stream::payload_size;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long a node is suspect after a failure. Other nodes are preferred during this time.

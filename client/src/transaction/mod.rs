@@ -20,19 +20,19 @@
 //! write sets, `one_shot` one-shot transactions, and `view` read-only snapshots.
 
 mod anchor;
-mod once;
+mod one_shot;
 mod options;
 mod outcome;
 mod range;
+mod read_interval;
 mod reads;
 mod run;
-mod together;
 mod txn;
 mod view;
 mod writes;
 
 pub(crate) use anchor::{ShardRef, shard_for_compare, shard_for_transact};
-pub use once::{Action, Compare, Transaction};
+pub use one_shot::{Action, Compare, Transaction};
 pub use options::TxnOptions;
 pub use outcome::{ActionOutcome, Committed, TransactionOutcome};
 pub use range::KeyRange;

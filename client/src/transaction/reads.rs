@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use super::together::ReadInterval;
+use super::read_interval::ReadInterval;
 use crate::entry::Entry;
 use crate::error::Error;
 

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use futures::stream;
 use tokio::time::sleep;
 
+use super::dedup::WatchDedup;
 use super::event::Followed;
-use super::outage::ReconnectBudget;
-use super::shown::WatchDedup;
+use super::reconnect::ReconnectBudget;
 use super::{Watch, WatchQuery};
 use crate::client::Client;
 use crate::error::Error;

@@ -13,11 +13,11 @@
 //! `reconnect` implements the retry policy, and `follow` combines a scan with a watch. The protocol
 //! is described in `docs/internals/watch.md`.
 
+mod dedup;
 mod event;
 mod follow;
-mod outage;
 mod query;
-mod shown;
+mod reconnect;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ use crate::reason;
 use crate::retry::backoff;
 use crate::routes::{RouteNode, RoutingScope};
 use crate::streams::Changes;
-use outage::ReconnectBudget;
+use reconnect::ReconnectBudget;
 
 pub use event::{Followed, WatchBatch, WatchEvent};
 pub(crate) use follow::follow;

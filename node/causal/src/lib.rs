@@ -27,46 +27,44 @@
 
 mod codec;
 mod context;
-mod count;
+mod counter;
 mod digest;
-mod ends;
 mod hlc;
 mod ids;
-mod life;
+mod lww;
 mod map;
-mod newest;
 mod op_id;
-mod over;
-mod part;
-mod rename;
-mod replace;
+mod rename_actor;
+mod resolve_write;
 mod session;
-mod set;
 mod set_codec;
 mod sibling;
+mod sibling_set;
+mod subkey;
 pub mod token;
-mod vector;
 mod version;
+mod version_vector;
+mod write_context;
 
 pub use codec::DecodeError;
 pub use context::CausalContext;
-pub use count::{CounterState, parse_integer};
+pub use counter::expiry::{CounterWrite, OverdueCounter};
+pub use counter::{CounterState, parse_integer};
 pub use digest::content_digest;
-pub use ends::{CounterWrite, OverdueCounter};
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
 pub use map::{Field, FieldChange, Map, MapBuilder, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
-pub use over::UpdateError;
-pub use part::{
+pub use rename_actor::{CounterSplit, Renaming};
+pub use resolve_write::UpdateError;
+pub use session::SessionVector;
+pub use sibling::{Content, Sibling, TransactionTag};
+pub use sibling_set::SiblingSet;
+pub use subkey::{
     SUBKEY_OVERHEAD_BYTES, SUBKEY_PREFIX, SUBKEY_RANGE_END, Subkey, SubkeyKind, parent_key,
     subkey_prefix,
 };
-pub use rename::{CounterSplit, Renaming};
-pub use replace::{Replace, put_context};
-pub use session::SessionVector;
-pub use set::SiblingSet;
-pub use sibling::{Content, Sibling, TransactionTag};
 pub use token::{TokenError, TokenKey, TokenScope};
-pub use vector::VersionVector;
 pub use version::{NEVER_MS, SiblingDedup, Version};
+pub use version_vector::VersionVector;
+pub use write_context::{Replace, put_context};

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 
-use crate::ends;
+use crate::counter::expiry;
 use crate::{
     CausalContext, Content, CounterState, Dot, Sibling, SiblingSet, ZoneId, parse_integer,
 };
@@ -138,8 +138,8 @@ impl<'a> Version<'a> {
         let live = self.siblings.iter().filter(|sibling| sibling.is_live());
         if self.is_counter {
             let siblings = self.siblings.iter().copied();
-            let last = if ends::has_lifetimes(siblings.clone()) {
-                ends::live_expiries(siblings).latest_ms()
+            let last = if expiry::has_lifetimes(siblings.clone()) {
+                expiry::live_expiries(siblings).latest_ms()
             } else {
                 live.filter_map(|sibling| sibling.expires_at_ms).max()
             };

@@ -4,7 +4,7 @@ use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::level::VersionAnnouncement;
+use crate::catalog::feature_level::VersionAnnouncement;
 use crate::catalog::policy::Policy;
 use crate::ids::{GroupId, NodeId};
 

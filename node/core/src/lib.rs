@@ -27,30 +27,30 @@
 //! (how they are committed) and `replication` (how their effects reach other zones).
 
 pub mod api;
-mod calls;
+mod cancel_waiters;
 pub mod catalog;
 pub mod config;
 mod consensus;
 mod control;
 mod core;
-mod desk;
-mod ending;
 pub mod error;
 pub mod ids;
-mod lead;
+mod leader;
 mod leases;
 pub mod limits;
 pub mod log;
 mod membership;
 pub mod mirror;
-mod node;
+mod node_context;
 pub mod reads;
 mod replica;
 mod replication;
+mod requests;
 pub mod shard;
 pub mod store;
 pub mod time;
 mod timers;
+mod tracker;
 mod transactions;
 mod turn;
 

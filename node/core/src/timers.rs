@@ -9,8 +9,8 @@ use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CLEANUP_PER_TICK;
-use crate::membership::fenced::{advance_retirements, has_retirement_work};
-use crate::membership::moving::{target_members, voter_correction};
+use crate::membership::rebalance::{target_members, voter_correction};
+use crate::membership::zone_fencing::{advance_retirements, has_retirement_work};
 use crate::replication::Replicator;
 
 /// The ticket of a command that no request waits for.

@@ -15,7 +15,7 @@ use crate::consensus::{Group, TurnContext};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::lead::holds::ReadyResponses;
+use crate::leader::view_barrier::ReadyResponses;
 use crate::replication::Replicator;
 use crate::store::record_cache::CachedReader;
 use crate::store::workspace::Workspace;

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-use super::bearer::{Principal, UserDirectory};
 use super::caller::{Caller, Login};
 use super::passwords::Passwords;
+use super::principal::{Principal, UserDirectory};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 

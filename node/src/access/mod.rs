@@ -16,16 +16,16 @@
 //! `passwords`.
 
 mod audit;
-mod bearer;
-mod bearers;
+mod authorize;
 mod caller;
+mod connection_principals;
 mod denials;
-mod inside;
+mod in_process;
 mod login;
 mod passwords;
-mod rights;
-mod rules;
-mod standing;
+mod principal;
+mod rpc_policy;
+mod stream_revocation;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -38,15 +38,15 @@ use tower::{Layer, Service};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 
-pub(crate) use bearer::{Principal, UserDirectory};
-pub(crate) use bearers::ConnectionPrincipals;
+pub(crate) use authorize::{Authorized, Permissions, Resource, RolePermissions};
 pub(crate) use caller::Caller;
+pub(crate) use connection_principals::ConnectionPrincipals;
 pub(crate) use denials::Denials;
-pub(crate) use inside::InProcessChannel;
+pub(crate) use in_process::InProcessChannel;
 pub(crate) use login::{log_in, log_in_with_password};
 pub(crate) use passwords::Passwords;
-pub(crate) use rights::{Authorized, Permissions, Resource, RolePermissions};
-pub(crate) use standing::while_authorized;
+pub(crate) use principal::{Principal, UserDirectory};
+pub(crate) use stream_revocation::while_authorized;
 
 /// Middleware that authenticates and authorizes calls to all gRPC services on a port.
 #[derive(Clone, Debug)]
@@ -78,7 +78,7 @@ impl Access {
     }
 
     fn authorize(&self, principal: &Principal, path: &str) -> Result<(), ApiError> {
-        let authorization = rules::authorize_call(principal, &self.cluster, path);
+        let authorization = rpc_policy::authorize_call(principal, &self.cluster, path);
         if let Err(error) = &authorization {
             self.directory.denials.count(error.reason());
         }
@@ -190,7 +190,7 @@ where
 pub(crate) mod tests {
     use meridian_core::catalog::users::Users;
 
-    use super::bearer::tests::directory_with;
+    use super::principal::tests::directory_with;
     use super::{Caller, Principal};
 
     /// Returns an anonymous principal on a cluster that does not require authentication.

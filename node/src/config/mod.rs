@@ -15,9 +15,9 @@ mod cluster;
 mod error;
 mod file;
 mod grants;
-mod joining;
-mod listening;
-mod only_here;
+mod join;
+mod listen;
+mod loopback_names;
 #[cfg(test)]
 pub(crate) mod reference_tests;
 #[cfg(test)]
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use crate::limits::DEADLINE_MAX;
 
-use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{Bounds, ClusterSeed, NodeSeed, Timing};
 use meridian_core::limits::SHARDS_MAX;
 
@@ -40,9 +40,9 @@ pub(crate) use cluster::check_address;
 pub use error::ConfigError;
 pub use file::{ConfigFile, LogFormat};
 pub use grants::GrantPolicy;
-pub use joining::JoinConfig;
-use listening::{ListenAddrs, Resolver};
-pub use only_here::LoopbackName;
+pub use join::JoinConfig;
+use listen::{ListenAddrs, Resolver};
+pub use loopback_names::LoopbackName;
 pub use tls::{TlsConfig, TlsMode};
 
 /// Maximum number of core threads. It exceeds the number of CPUs of any machine that a node is
@@ -130,7 +130,7 @@ pub struct NodeConfig {
 impl NodeConfig {
     /// Reads the files named in `args`, merges them with the flags and validates the result.
     pub fn load(args: &Args) -> Result<Self, ConfigError> {
-        Self::load_with_resolver(args, &listening::system_resolver)
+        Self::load_with_resolver(args, &listen::system_resolver)
     }
 
     /// Like `load`, but resolves host names with `resolver`, which tests replace.

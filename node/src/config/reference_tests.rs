@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory as _;
 
-use super::{Args, Cluster, ConfigFile, NodeConfig, listening};
+use super::{Args, Cluster, ConfigFile, NodeConfig, listen};
 
 const PAGE: &str = "docs/reference/configuration.md";
 const NODE_SECTION: &str = "Node configuration file";
@@ -110,7 +110,7 @@ fn effective_settings(text: &str) -> String {
         &file,
         cluster,
         PathBuf::new(),
-        &listening::system_resolver,
+        &listen::system_resolver,
     );
     let config = config.unwrap();
     format!("{config:?} {:?} {}", file.log_format, file.insecure)

@@ -43,7 +43,7 @@ fn load(
     config: &str,
     change: impl FnOnce(&mut Args),
 ) -> Result<NodeConfig, ConfigError> {
-    load_with_resolver(cluster, config, change, &listening::system_resolver)
+    load_with_resolver(cluster, config, change, &listen::system_resolver)
 }
 
 fn load_with_resolver(

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
-use super::door::Acceptor;
+use super::acceptor::Acceptor;
 use super::stream::Stream;
 use crate::access::{Caller, ConnectionPrincipals};
 

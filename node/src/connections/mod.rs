@@ -9,9 +9,9 @@
 //!   sent an error;
 //! * any further connection is closed immediately.
 
+mod acceptor;
 mod connection;
-mod door;
-pub(crate) mod files;
+pub(crate) mod fd_budget;
 mod serve;
 mod stream;
 
@@ -34,11 +34,11 @@ use crate::access::Caller;
 use crate::convert::ApiError;
 use crate::links::log_limit::LogLimiter;
 
-use door::AcceptedConnection;
+use acceptor::AcceptedConnection;
 use stream::Stream;
 
+pub(crate) use acceptor::Acceptor;
 pub(crate) use connection::{Connection, RemoteInfo};
-pub(crate) use door::Acceptor;
 pub(crate) use serve::{serve, wait_for_shutdown};
 
 /// Pause after a failed `accept`, for example when the whole system has run out of file

@@ -4,15 +4,15 @@
 use crate::service::CallContext;
 use std::time::Duration;
 
-use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::{GrantScope, Permission};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::read_level::Kind;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::text;
-use super::visitor::ConsoleUser;
+use super::encoding;
+use super::user::ConsoleUser;
 
 /// Maximum number of entries (keys and directories) in one page.
 const PAGE_ENTRIES: u32 = 50;
@@ -26,13 +26,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// stale.
 pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
     let (keyspace, prefix) = (
-        text::string_field(params, "keyspace"),
-        text::bytes_field(params, "prefix")?,
+        encoding::string_field(params, "keyspace"),
+        encoding::bytes_field(params, "prefix")?,
     );
     let (service, permissions) = (&user.console.service, user.session.principal.permissions());
     let dir_len =
         (service.calls.shared.catalog().level >= FeatureLevel::KEY_COUNTS).then_some(prefix.len());
-    let page_token = text::bytes_field(params, "from")?;
+    let page_token = encoding::bytes_field(params, "from")?;
     let scan = kv::Scan {
         prefix,
         page_token,
@@ -76,12 +76,12 @@ fn page_to_json(page: &kv::ScanResponse, may_be_stale: bool) -> Value {
         .iter()
         .map(|entry| entry_to_json(&entry.key, entry.siblings.len()))
         .collect();
-    json!({ "names": names, "next": text::to_base64(&page.next_page_token), "may_be_old": may_be_stale })
+    json!({ "names": names, "next": encoding::to_base64(&page.next_page_token), "may_be_old": may_be_stale })
 }
 
 /// Encodes one entry of a listing. `versions` is 0 for a directory.
 fn entry_to_json(key: &[u8], versions: usize) -> Value {
-    json!({ "id": text::to_base64(key), "versions": versions })
+    json!({ "id": encoding::to_base64(key), "versions": versions })
 }
 
 /// Lists, as directories, the prefixes under `requested` that the user may read. Used when the user

@@ -9,9 +9,9 @@ use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::link::link_to_json;
-use super::others::{ReportsByNode, decode_reports};
-use super::visitor::ConsoleUser;
+use super::status_cache::{ReportsByNode, decode_reports};
+use super::user::ConsoleUser;
+use super::zone_link::link_to_json;
 
 pub(super) async fn overview(user: &ConsoleUser<'_>) -> Result<Value, Status> {
     let topology = user.admin().topology(pb::TopologyRequest {}).await?;

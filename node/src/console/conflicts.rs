@@ -4,8 +4,8 @@ use meridian_proto::kv::v1 as kv;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::text;
-use super::visitor::ConsoleUser;
+use super::encoding;
+use super::user::ConsoleUser;
 
 /// Maximum number of keys in one page.
 pub(super) const PAGE_KEYS: u32 = 50;
@@ -21,25 +21,25 @@ pub(super) async fn list_conflicts(
     let scan = kv::Scan {
         limit: PAGE_KEYS,
         conflicts_only: true,
-        page_token: text::bytes_field(params, "from")?,
+        page_token: encoding::bytes_field(params, "from")?,
         ..kv::Scan::default()
     };
     let request = kv::ScanRequest {
-        keyspace: text::string_field(params, "keyspace"),
+        keyspace: encoding::string_field(params, "keyspace"),
         scan: Some(scan),
     };
     let page = user.kv().scan(request).await?.into_inner();
     let entries = page.entries.iter().map(|entry| {
         json!({
-            "key": text::preview(&entry.key, usize::MAX),
-            "id": text::to_base64(&entry.key),
-            "context": text::to_base64(&entry.context),
+            "key": encoding::preview(&entry.key, usize::MAX),
+            "id": encoding::to_base64(&entry.key),
+            "context": encoding::to_base64(&entry.context),
             "versions": siblings_to_json(&entry.siblings, PREVIEW_BYTES_MAX),
         })
     });
     Ok(json!({
         "entries": entries.collect::<Vec<_>>(),
-        "next": text::to_base64(&page.next_page_token),
+        "next": encoding::to_base64(&page.next_page_token),
     }))
 }
 
@@ -52,7 +52,7 @@ pub(super) fn siblings_to_json(siblings: &[kv::Sibling], bytes_max: usize) -> Ve
             "written_at_ms": sibling.written_at_ms,
             "deleted": sibling.deleted,
             "expires_in_ms": (sibling.expires_at_ms > 0).then_some(sibling.expires_in_ms),
-            "value": text::preview(&sibling.value, bytes_max / siblings.len()),
+            "value": encoding::preview(&sibling.value, bytes_max / siblings.len()),
             "count": sibling.count,
             "map": sibling.map.as_ref().map(|map| json!({ "fields": map.fields.len(), "lost": map.lost.len() })),
             "held_by": sibling.held_by,

@@ -21,28 +21,28 @@
 //! * No data is returned and no action is performed without a session.
 //! * A page from another site cannot call the API, even in a browser that has a session.
 
-mod acts;
+mod actions;
+mod backup_rehearsal;
 mod browse;
 mod cluster;
 mod conflicts;
-mod counts;
-mod editing;
-mod guard;
-mod hour;
-mod link;
-mod marks;
-mod others;
-mod questions;
-mod refused;
-mod rehearsal;
+mod csrf;
+mod edit_key;
+mod encoding;
+mod error;
+mod events;
+mod history;
+mod key_counts;
+mod key_versions;
+mod resolution;
+mod resolve;
+mod routes;
 mod series;
-mod serve;
+mod server;
 mod sessions;
-mod settling;
-mod text;
-mod versions;
-mod visitor;
-mod wish;
+mod status_cache;
+mod user;
+mod zone_link;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,15 +50,15 @@ use std::sync::Arc;
 use tonic::service::Routes;
 
 use crate::access::Access;
-use crate::calls::CoreClient;
 use crate::config::NodeConfig;
+use crate::core_client::CoreClient;
 use crate::links::StatusProvider;
 use crate::service::KvService;
-use counts::KeyCountCache;
-use others::StatusCache;
-use rehearsal::BackupRehearsal;
+use backup_rehearsal::BackupRehearsal;
+use key_counts::KeyCountCache;
+use status_cache::StatusCache;
 
-pub(crate) use serve::serve;
+pub(crate) use server::serve;
 pub(crate) use sessions::Sessions;
 
 /// The state that all console requests on this node share.

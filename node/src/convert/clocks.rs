@@ -1,6 +1,6 @@
 //! Wire conversions for the clock reports that nodes exchange.
 
-use meridian_core::time::reading::ClockReport;
+use meridian_core::time::clock_sample::ClockReport;
 use meridian_proto::peer::v1 as pb;
 
 pub(crate) const fn to_wire(clocks: ClockReport) -> pb::Clocks {

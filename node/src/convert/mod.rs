@@ -11,7 +11,6 @@
 //! * `views`, `revisions` and `sessions`: the tokens of views, watches and sessions.
 //! * `policy`: the replication policies of keyspaces.
 
-pub(crate) mod answers;
 pub(crate) mod backups;
 pub(crate) mod clocks;
 pub(crate) mod failure;
@@ -22,6 +21,7 @@ pub(crate) mod peer;
 pub(crate) mod policy;
 mod raft;
 mod replication;
+pub(crate) mod responses;
 pub(crate) mod revisions;
 pub(crate) mod scope;
 pub(crate) mod sessions;
@@ -29,7 +29,7 @@ pub(crate) mod sessions;
 mod tests;
 pub(crate) mod transactions;
 #[cfg(test)]
-mod unknown;
+mod unknown_enums;
 pub(crate) mod users;
 pub(crate) mod views;
 pub(crate) mod wire;

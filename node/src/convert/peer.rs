@@ -3,9 +3,9 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::detour::RelayedMessage;
-use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::message::{Admission, BootstrapState, PeerMessage, RaftSnapshot};
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::relay::RelayedMessage;
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::ids::{KeyspaceId, NodeId, ReplicationSide, RequestId, ShardId};

@@ -3,7 +3,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::api::request::AlterRequest;
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{
     Ack, Alter, Catalog, DefaultReadLevel, Divergence, Keyspace, Mode, OnBreach, OnZoneLoss,
     Policy, PolicyChange, RecoveryStatus,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::reads::changes::ChangePosition;
+use meridian_core::reads::watch::ChangePosition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -15,9 +15,9 @@ use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::answers::mirror_to_wire;
 use super::failure::ApiError;
 use super::operations::check_session;
+use super::responses::mirror_to_wire;
 use super::scope::Scope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 

@@ -14,7 +14,7 @@ use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
 use super::FailedRead;
-use super::replies::{Completion, ResponseQueue, Ticket};
+use super::response_queue::{Completion, ResponseQueue, Ticket};
 use super::thread::CoreThread;
 
 /// Maximum number of comparisons in a validation that runs on the core's own thread.

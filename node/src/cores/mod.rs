@@ -11,9 +11,9 @@
 //! collects responses, and `local_messages` passes messages between the cores of this node.
 
 mod deliver;
-mod own;
-pub(crate) mod replies;
-mod stall;
+mod disk_full;
+mod local_messages;
+pub(crate) mod response_queue;
 mod thread;
 
 use std::sync::Arc;
@@ -23,21 +23,21 @@ use std::time::Duration;
 
 use meridian_core::Error;
 use meridian_core::api::address;
-use meridian_core::api::clearance::{StoreRejection, StoreValidity};
-use meridian_core::api::detour::RelayRoutes;
-use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::message::PeerMessage;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::output::ReleasedRead;
+use meridian_core::api::relay::RelayRoutes;
 use meridian_core::api::request::Request;
+use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{NodeId, ShardId};
 
 use crate::convert::transactions;
 use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
 
-pub(crate) use replies::{Completion, RequestKind, ResponseQueue, Ticket};
+pub(crate) use response_queue::{Completion, RequestKind, ResponseQueue, Ticket};
 pub(crate) use thread::{StartError, start};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.

@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::clearance::StoreValidity;
-use meridian_core::api::detour::RelayRoutes;
+use meridian_core::api::relay::RelayRoutes;
+use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
 use meridian_core::ids::RequestId;
@@ -26,12 +26,12 @@ use meridian_core::{Core, CoreConfig, Input, Now, OpenError, Outputs, Turn};
 use meridian_storage::{Engine, StorageError};
 use thiserror::Error as ThisError;
 
-use super::replies::Ticket;
+use super::response_queue::Ticket;
 use super::{Cores, FailedRead, Inbox, InboxDepth, Submission, Work};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
 use crate::links::log_limit::LogLimiter;
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
 
 /// The reason that the cores could not be started.
 #[derive(Debug, ThisError)]

@@ -9,7 +9,7 @@ use meridian_tls::{Dialer, HandshakeError, connector};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::place::PeerAddress;
+use super::peer_address::PeerAddress;
 use crate::config::TlsMode;
 use crate::limits::WINDOW_BYTES;
 use crate::tls::Tls;

@@ -8,7 +8,7 @@ use meridian_tls::Identity;
 use thiserror::Error;
 use tonic::Status;
 
-use super::place::PeerAddress;
+use super::peer_address::PeerAddress;
 
 /// The version of the `peer.v1` protocol that this build implements.
 pub(super) const PROTOCOL: u32 = 1;

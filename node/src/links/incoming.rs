@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::catalog::level::{FeatureLevel, VersionAnnouncement};
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
@@ -19,13 +19,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Links;
+use super::acl_propagation;
 use super::handshake::{
     LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
 };
-use super::in_force;
 use super::log_limit::LogLimiter;
-use super::looking::StatusProvider;
-use super::place::PeerAddress;
+use super::peer_address::PeerAddress;
+use super::peer_status::StatusProvider;
 use crate::access::Caller;
 use crate::clock::PeerClockReport;
 use crate::connections::RemoteInfo;
@@ -33,7 +33,7 @@ use crate::convert::wire::WireError;
 use crate::convert::{clocks, peer};
 use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
 
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -232,7 +232,7 @@ impl Peer for PeerService {
         request: Request<UsersRequest>,
     ) -> Result<Response<UsersResponse>, Status> {
         let revision = request.into_inner().revision;
-        let revision = in_force::await_users_revision(&self.shared, revision).await;
+        let revision = acl_propagation::await_users_revision(&self.shared, revision).await;
         Ok(Response::new(UsersResponse { revision }))
     }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 use meridian_core::api::node::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse, Member};
 use tonic::Status;
 
 use super::PeerService;
 use crate::access::Caller;
-use crate::calls::{CoreCall, CoreClient};
+use crate::core_client::{CoreCall, CoreClient};
 use crate::cores::RequestKind;
 
 /// How long to wait for the new node to be added, and for it to appear in this node's catalog.

@@ -11,24 +11,24 @@
 //! plain-text connections, `framing` handles oversized messages, and `fault_injection` holds the
 //! injected faults.
 
-mod announced;
-mod asking;
-pub(crate) mod conditioner;
+mod acl_propagation;
 mod connect;
-mod fit;
+mod delay_queue;
+pub(crate) mod fault_injection;
+mod framing;
 mod handshake;
-mod in_force;
 mod incoming;
 mod join;
-mod line;
 pub(crate) mod log_limit;
-mod looking;
+mod message_size;
 mod outgoing;
-mod place;
+mod peer_address;
+mod peer_rpc;
+mod peer_status;
+mod peer_versions;
 mod queue;
-mod weight;
 
-pub(crate) use weight::estimate_size;
+pub(crate) use message_size::estimate_size;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -42,15 +42,15 @@ use meridian_proto::peer::v1::{Handshake, Published};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::shared::NodeState;
-use announced::PeerVersions;
-use conditioner::FaultInjector;
+use crate::node_state::NodeState;
+use fault_injection::FaultInjector;
 use outgoing::OutgoingLink;
-use place::PeerAddress;
+use peer_address::PeerAddress;
+use peer_versions::PeerVersions;
 
 pub(crate) use connect::connect_to;
 pub(crate) use incoming::PeerService;
-pub(crate) use looking::{PeerStatusSample, StatusProvider};
+pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 
 /// This node's links to all of its peers.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(crate) struct Links {
     /// Peer addresses from the cluster file.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
-    status_cache: looking::PeerStatusCache,
+    status_cache: peer_status::PeerStatusCache,
     /// Cached channels for peer RPCs, each with the address that it is connected to.
     rpc_channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     runtime: tokio::runtime::Handle,
@@ -80,7 +80,7 @@ impl Links {
                 .map(|node| (node.id, node.peer_addr.clone()))
                 .collect(),
             outgoing: RwLock::default(),
-            status_cache: looking::PeerStatusCache::default(),
+            status_cache: peer_status::PeerStatusCache::default(),
             rpc_channels: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         });

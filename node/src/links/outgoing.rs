@@ -17,19 +17,19 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::conditioner::{FaultInjector, FaultRule};
 use super::connect::{CONNECT_TIMEOUT, connect};
-use super::fit;
+use super::delay_queue::DelayQueue;
+use super::fault_injection::{FaultInjector, FaultRule};
+use super::framing;
 use super::handshake::PROTOCOL;
-use super::line::DelayQueue;
 use super::log_limit::LogLimiter;
-use super::place::PeerAddress;
+use super::peer_address::PeerAddress;
 use super::queue::SendQueue;
-use crate::channels::Mailbox;
 use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
+use crate::pubsub::Mailbox;
 
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 2_000;
@@ -319,7 +319,7 @@ impl OutgoingLink {
     }
 
     async fn send_batch(&self, frames: &FrameSender, batch: Batch) -> Result<(), Status> {
-        let (batches, dropped) = fit::split_batch(batch, frames.limit);
+        let (batches, dropped) = framing::split_batch(batch, frames.limit);
         if dropped > 0 {
             self.shared.metrics.record_dropped_out(dropped);
             if let Some(suppressed) = self.log_limiter.allow() {

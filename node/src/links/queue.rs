@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use meridian_core::api::message::PeerMessage;
 use tokio::sync::Notify;
 
-use super::weight::estimate_size;
+use super::message_size::estimate_size;
 use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
 
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@
 //! otherwise.
 
 mod http;
-mod refused;
+mod rejections;
 mod scrape;
 #[cfg(test)]
 mod tests;
@@ -24,7 +24,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::cores::RequestKind;
 
 pub(crate) use http::serve;
-pub(crate) use refused::{RejectionCounters, RejectionReason};
+pub(crate) use rejections::{RejectionCounters, RejectionReason};
 pub(crate) use scrape::Scraper;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

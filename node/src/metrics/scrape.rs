@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{GroupStatus, ZoneLag};
 use meridian_core::catalog::Mode;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -15,8 +15,8 @@ use prometheus_client::encoding::text::encode;
 
 use super::{ClockLabels, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels};
 use crate::access::Access;
-use crate::calls::CoreClient;
-use crate::service::status_others;
+use crate::core_client::CoreClient;
+use crate::service::admin_api::peer_status;
 
 /// How long a scrape waits for the cores.
 const CORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -241,7 +241,7 @@ impl Scraper {
         let shared = &self.calls.shared;
         let gauges = &shared.metrics.unreachable_seconds;
         gauges.clear();
-        for peer in status_others::peer_statuses(&self.calls, &shared.catalog()) {
+        for peer in peer_status::peer_statuses(&self.calls, &shared.catalog()) {
             let labels = PeerLabels {
                 of_node: peer.node,
                 of_zone: peer.zone,

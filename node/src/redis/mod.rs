@@ -20,41 +20,15 @@
 //! * Commands on the same keys take effect in command order.
 //! * An unsupported feature is rejected with an error that names it.
 
-mod about;
-mod alone;
-mod arguments;
-mod asking;
-mod batch;
-mod census;
-mod chunks;
+mod backend;
 mod commands;
-mod commit;
-mod crowds;
-mod cursors;
-mod framing;
-mod gathering;
-mod greeting;
-mod info;
-mod inline;
-mod messages;
-mod outlet;
-mod parts;
-mod read_set;
-mod refusals;
-mod reply;
-mod retries;
-mod scanning;
+mod connection;
+mod introspection;
+mod overlay;
+mod protocol;
+mod pubsub;
 mod scripts;
-mod session;
-mod simple;
-mod steps;
-mod talk;
-mod telling;
-mod time;
-mod transaction;
-mod turns;
-mod view;
-mod waiting;
+mod transactions;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -69,12 +43,12 @@ use crate::connections::{LimitedListener, wait_for_shutdown};
 use crate::links::log_limit::LogLimiter;
 use crate::service::KvService;
 use crate::task::AbortOnDrop;
-use census::KeyCountCache;
-use crowds::ScriptBatcher;
-use cursors::Cursors;
+use backend::cursors::Cursors;
+use introspection::key_count_cache::KeyCountCache;
+use introspection::unique_times::UniqueTimes;
 use scripts::ScriptEngine;
-use time::UniqueTimes;
-use turns::KeyLatches;
+use transactions::key_latches::KeyLatches;
+use transactions::script_batching::ScriptBatcher;
 
 /// The state that all Redis connections of this node share.
 pub(crate) struct RedisFrontend {
@@ -148,7 +122,7 @@ impl RedisFrontend {
             tokio::select! {
                 () = &mut shutdown_signal => break,
                 connection = listener.next_connection() => {
-                    connections.spawn(talk::serve_connection(connection, Arc::clone(&self), shutdown.clone()));
+                    connections.spawn(connection::serve_connection(connection, Arc::clone(&self), shutdown.clone()));
                 }
                 Some(_) = connections.join_next() => {}
             }

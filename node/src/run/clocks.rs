@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_core::ids::NodeId;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. It is short so that a step of the system clock is detected quickly.

@@ -12,7 +12,7 @@ use meridian_core::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
 use meridian_storage::{DamagedRecord, Engine};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::CoreClient;
+use crate::core_client::CoreClient;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. The list is in memory, so a poll is cheap.

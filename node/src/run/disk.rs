@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_storage::RocksOptions;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::CoreClient;
+use crate::core_client::CoreClient;
 use crate::links::log_limit::LogLimiter;
 use crate::task::AbortOnDrop;
 

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::peer::v1::{Behind, Event, Sample, Traffic};
 use meridian_storage::Engine;
 
-use crate::calls::{CoreClient, millis};
+use crate::core_client::{CoreClient, millis};
 use crate::history::{STEP_MS, traffic};
 use crate::memory::resident_bytes;
-use crate::service::status_others;
+use crate::service::admin_api::peer_status;
 use crate::task::AbortOnDrop;
 
 const POLL_INTERVAL_MS: u64 = 1_000;
@@ -106,7 +106,7 @@ async fn add_lag(
 
 fn current_faults(calls: &CoreClient, now_ms: u64) -> Vec<Event> {
     let shared = &calls.shared;
-    let peers = status_others::peer_statuses(calls, &shared.catalog());
+    let peers = peer_status::peer_statuses(calls, &shared.catalog());
     let unreachable = peers
         .iter()
         .filter(|peer| peer.silent_ms > 0)

@@ -9,17 +9,17 @@
 //!    If a store write fails or a core stops: respond to all requests, exit with code 1.
 //! ```
 
+mod bootstrap;
 mod clocks;
 mod damage;
 mod disk;
-mod founding;
 mod history;
+mod identity_check;
 mod ready;
-mod record;
 mod reflection;
 mod removed;
 mod servers;
-mod stop;
+mod shutdown;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -31,24 +31,24 @@ use std::time::Duration;
 use meridian_core::CoreConfig;
 use meridian_core::catalog::Policy;
 use meridian_core::config::InjectedBugs;
-use meridian_core::log::values;
+use meridian_core::log::value_locator;
 use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 use tokio::net::TcpListener;
 
-use crate::calls::CoreClient;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
-use crate::connections::files::{self, ConnectionLimits};
+use crate::connections::fd_budget::{self, ConnectionLimits};
 use crate::connections::{Acceptor, LimitedListener};
+use crate::core_client::CoreClient;
 use crate::cores::{self, StartError};
 use crate::datadir::{DataDir, DataDirError};
 use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use crate::links::Links;
-use crate::shared::NodeState;
+use crate::node_state::NodeState;
 use crate::tls::Tls;
-use stop::ShutdownSignals;
+use shutdown::ShutdownSignals;
 
 /// How long to wait for an exiting process to release the data directory. A killed process first
 /// has to close its large files.
@@ -191,10 +191,10 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
         &config.node.name,
         LOCK_TIMEOUT,
     )?;
-    let max_connections = files::allocate(config.cluster.nodes.len());
-    let engine = DiskEngine::open(dir.store_dir(), &config.store, values::locate)?;
+    let max_connections = fd_budget::allocate(config.cluster.nodes.len());
+    let engine = DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate)?;
     let engine: Arc<dyn Engine> = Arc::new(engine);
-    let config = record::apply_stored_zone(config, &*engine);
+    let config = identity_check::apply_stored_zone(config, &*engine);
     let listeners = Listeners::bind(&config, max_connections, &tls).await?;
     let node = Node::start(&config, engine, &tls).await?;
     let _certificates = tls.spawn_reloader();
@@ -211,7 +211,7 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     drop(history);
     health_task.abort();
     drop(health_task.await);
-    stop::shut_down(&config, node, servers, reason).await
+    shutdown::shut_down(&config, node, servers, reason).await
 }
 
 impl Listeners {
@@ -323,7 +323,7 @@ impl Node {
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
         let shared = NodeState::new(config, clock, tls);
-        if record::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
+        if identity_check::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
             shared.begin_bootstrap();
         }
         let links = Links::start(&config.cluster, &shared);

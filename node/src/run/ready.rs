@@ -9,7 +9,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::clearance::StoreValidity;
+use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
 use tokio::task::JoinHandle;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use super::founding;
+use super::bootstrap;
 use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, Servers, set_health};
 use crate::availability::Liveness;
-use crate::calls::CoreClient;
 use crate::config::NodeConfig;
+use crate::core_client::CoreClient;
 use crate::health::{self, HealthHistory};
 
 /// How long to wait for all groups to have leaders. Without leaders, the node can still serve
@@ -55,7 +55,7 @@ pub(super) fn announce(
         {
             return;
         }
-        founding::finish(&calls).await;
+        bootstrap::finish(&calls).await;
         let mut validity = calls.shared.watch_store_validity();
         let validated = validity.wait_for(|validity| *validity == StoreValidity::Valid);
         if validated.await.is_err() {

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_core::api::clearance::StoreRejection;
+use meridian_core::api::store_validity::StoreRejection;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::calls::CoreClient;
+use crate::core_client::CoreClient;
 use crate::task::AbortOnDrop;
 
 /// The polling interval. It is shorter than the time after which a starting node serves without

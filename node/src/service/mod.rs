@@ -10,33 +10,12 @@
 //! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
 //! * `deadline` and `size_limit`: the time and size limits that the services share.
 
-mod acquiring;
-mod admin;
-mod attempts;
-mod backups;
-mod counts;
+pub(crate) mod admin_api;
+mod client_api;
 mod deadline;
-mod faults;
-mod inside;
-mod kept;
-mod lease;
-mod measures;
-mod mirrors;
-mod nodes;
-mod operate;
-mod page_token;
+mod measurements;
 mod readers;
-mod returned;
-mod scan;
-mod serving;
-mod size;
-mod status;
-pub(crate) mod status_others;
-mod telling;
-mod transact;
-mod unary;
-mod unlock;
-mod users;
+mod size_limit;
 mod watch;
 
 use std::sync::Arc;
@@ -45,11 +24,11 @@ use std::time::Duration;
 use tonic::Request;
 
 use crate::access::{Passwords, Permissions, Principal, UserDirectory};
-use crate::calls::CoreClient;
 use crate::console::Sessions;
+use crate::core_client::CoreClient;
 
+pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
 pub(crate) use readers::ReadersService;
-pub(crate) use serving::{ShardOp, WireResponse, fresh_op_id};
 
 /// Returns the current permissions of the principal that sent `request`.
 fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {

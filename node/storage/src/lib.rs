@@ -25,29 +25,29 @@
 //! restarts, and `memory/` injects faults. Every engine must pass
 //! `tests/integration/conformance.rs`.
 
-mod apart;
 mod batch;
 mod bug_switch;
+mod directory;
 mod engine;
 mod error;
-mod folder;
 mod keys;
 mod memory;
 #[cfg(feature = "rocks")]
 mod rocks;
 mod tolerant;
+mod value_log;
 
-pub use apart::{
-    DamagedRecord, DamagedValue, FileBackend, InjectedValueBugs, MemoryFiles, PartialRecord,
-    ValueLocator, ValueLogEngine, ValueOptions, checksum,
-};
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
+pub use directory::create_dir_durably;
 pub use engine::{Durability, Engine, PartialVisitor, Read, View, Visitor};
 pub use error::StorageError;
-pub use folder::create_dir_durably;
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]
 pub use rocks::{DiskEngine, RocksEngine, RocksOptions};
 pub use tolerant::TolerantRead;
+pub use value_log::{
+    DamagedRecord, DamagedValue, FileBackend, InjectedValueBugs, MemoryFiles, PartialRecord,
+    ValueLocator, ValueLogEngine, ValueOptions, checksum,
+};

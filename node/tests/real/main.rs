@@ -7,28 +7,22 @@ mod access;
 #[cfg(test)]
 mod alter;
 #[cfg(test)]
-mod answers;
-#[cfg(test)]
 mod backups;
+#[cfg(test)]
+mod bootstrap;
 #[cfg(test)]
 #[path = "../../../tls/tests/integration/broken/mod.rs"]
 mod broken;
 #[cfg(test)]
 mod certs;
 #[cfg(test)]
-mod clocks;
-#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod connections;
 #[cfg(test)]
-mod cut_off;
+mod damaged_values;
 #[cfg(test)]
-mod damage;
-#[cfg(test)]
-mod forgotten;
-#[cfg(test)]
-mod founding;
+mod disk_loss;
 #[cfg(test)]
 mod grants;
 #[cfg(test)]
@@ -36,23 +30,27 @@ mod health;
 #[cfg(test)]
 mod identity;
 #[cfg(test)]
-mod joining;
+mod join;
+#[cfg(test)]
+mod key_redaction;
+#[cfg(test)]
+mod lag_and_digests;
+#[cfg(test)]
+mod large_responses;
 #[cfg(test)]
 mod leases;
 #[cfg(test)]
 mod levels;
 #[cfg(test)]
+mod lww;
+#[cfg(test)]
 mod manual;
 #[cfg(test)]
-mod measures;
-#[cfg(test)]
-mod messages;
-#[cfg(test)]
-mod newest;
-#[cfg(test)]
-mod old_disk;
-#[cfg(test)]
 mod one_zone;
+#[cfg(test)]
+mod op_id_stamps;
+#[cfg(test)]
+mod partitions;
 #[cfg(test)]
 mod promotion;
 #[cfg(test)]
@@ -64,15 +62,17 @@ mod redis_guarantees;
 #[cfg(test)]
 mod redis_limits;
 #[cfg(test)]
+mod redis_pubsub;
+#[cfg(test)]
+mod redis_scripts;
+#[cfg(test)]
 mod reflection;
 #[cfg(test)]
-mod refusals;
-#[cfg(test)]
-mod scripts;
-#[cfg(test)]
-mod secrets;
+mod rejections;
 #[cfg(test)]
 mod snapshot;
+#[cfg(test)]
+mod stale_disk;
 #[cfg(test)]
 mod sync;
 #[cfg(test)]

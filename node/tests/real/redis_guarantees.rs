@@ -10,7 +10,7 @@ use meridian_proto::admin::v1::nodes_client::NodesClient;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis::Client;
-use crate::scripts::{load_script, start_with_long_timeout};
+use crate::redis_scripts::{load_script, start_with_long_timeout};
 
 /// The SHA-1 digest of the script `return 7`.
 const SEVEN: &str = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";

@@ -1,7 +1,7 @@
 //! Limits on the memory that Redis commands and scripts use on a real node.
 
 use crate::redis::Client;
-use crate::scripts::start_with_long_timeout;
+use crate::redis_scripts::start_with_long_timeout;
 
 /// How much a node's peak memory may grow: a script's budget, one batch of values, and the
 /// allocator's overhead.

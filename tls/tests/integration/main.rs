@@ -6,4 +6,4 @@
 mod broken;
 mod handshakes;
 mod secrets;
-mod taken;
+mod self_check;

@@ -27,7 +27,7 @@ use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
 use super::experiment::Experiment;
-use super::zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
+use super::three_zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
 use load::CacheLoad;
 use report::Report;
 

@@ -31,11 +31,11 @@ use clap::Args;
 use meridian_client::DEFAULT_KEYSPACE;
 
 use super::backlog;
+use super::cpu_steal::{CpuTicks, stolen_percent};
 use super::experiment::{Experiment, raise_cpu_priority};
-use super::puts::PutLoad;
-use super::rate::{MaxRate, measure_max_rate};
-use super::steal::{CpuTicks, stolen_percent};
-use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
+use super::max_rate::{MaxRate, measure_max_rate};
+use super::put_load::PutLoad;
+use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
 use report::{Report, RunResult};
 use samples::Sampler;
 

@@ -8,11 +8,11 @@ use serde::Serialize;
 
 use super::samples::LagSample;
 use crate::processes::experiment::{ExperimentReport, Failures};
-use crate::processes::over::RunSummary;
-use crate::processes::puts::{LoadResults, percentile};
-use crate::processes::rate::MaxRate;
+use crate::processes::max_rate::MaxRate;
+use crate::processes::put_load::{LoadResults, percentile};
+use crate::processes::repeated_runs::RunSummary;
 use crate::processes::table::print;
-use crate::processes::zones::ThreeZoneCluster;
+use crate::processes::three_zones::ThreeZoneCluster;
 
 /// The raw measurements of one run.
 pub(super) struct RunResult {

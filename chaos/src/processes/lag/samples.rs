@@ -10,9 +10,9 @@ use tokio::task::JoinHandle;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::processes::ask::level;
-use crate::processes::puts::put;
-use crate::processes::zones::ThreeZoneCluster;
+use crate::processes::probe::level;
+use crate::processes::put_load::put;
+use crate::processes::three_zones::ThreeZoneCluster;
 
 /// The pause between two polls. On average it adds half of this time to the measured lag. It is not
 /// shorter because polling uses the same CPUs as the nodes.

@@ -9,9 +9,9 @@
 //! `contender` implements one competing process, `fenced_register` implements the resource and
 //! pauses the holders, and `checker` lists and checks the guarantees.
 
+mod checker;
 mod contender;
-mod judge;
-mod register;
+mod fenced_register;
 
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -22,10 +22,10 @@ use clap::Args;
 use tokio::net::UnixListener;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::ends::ShutdownSignals;
-use super::plan::ClusterShape;
+use super::signals::ShutdownSignals;
+use super::topology::ClusterShape;
 pub use contender::contend;
-use register::FencedRegister;
+use fenced_register::FencedRegister;
 
 /// The average time that an acquisition may take before the experiment is aborted, in milliseconds.
 const ACQUISITION_MS_MAX: u64 = 2_000;
@@ -152,7 +152,7 @@ pub fn main(args: &LocksArgs) -> ExitCode {
     ExitCode::from(u8::from(has_violations))
 }
 
-async fn run_experiment(args: &LocksArgs) -> Result<judge::Verdict, String> {
+async fn run_experiment(args: &LocksArgs) -> Result<checker::Verdict, String> {
     let dir = tempfile::Builder::new()
         .prefix("kv-chaos-locks-")
         .tempdir()
@@ -164,7 +164,7 @@ async fn run_experiment(args: &LocksArgs) -> Result<judge::Verdict, String> {
     }
 }
 
-async fn run_in_dir(args: &LocksArgs, dir: &std::path::Path) -> Result<judge::Verdict, String> {
+async fn run_in_dir(args: &LocksArgs, dir: &std::path::Path) -> Result<checker::Verdict, String> {
     let mut cluster = Cluster::create(&ClusterConfig {
         shape: args.cluster,
         program: args.node_bin.clone(),
@@ -196,7 +196,7 @@ async fn run_in_dir(args: &LocksArgs, dir: &std::path::Path) -> Result<judge::Ve
     if let Some(exited) = cluster.exited_nodes().first() {
         return Err(format!("node {exited} exited unexpectedly"));
     }
-    Ok(judge::check_events(&register.events()))
+    Ok(checker::check_events(&register.events()))
 }
 
 /// The child processes that compete for the lease. Dropping this value kills them.

@@ -18,7 +18,7 @@
 //! `writers` and `readers` generate the load, and `consistency` defines which contents are valid at
 //! a single point in time.
 
-mod cut;
+mod consistency;
 mod readers;
 mod report;
 mod writers;
@@ -33,9 +33,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::experiment::Experiment;
-use super::plan::Node;
 use super::process::log_tail;
-use super::zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
+use super::three_zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
+use super::topology::Node;
 use readers::Readers;
 use report::Report;
 use writers::{WriteSummary, Writers};

@@ -9,7 +9,7 @@ use meridian_client::{Client, ReadLevel, ReadOptions, ScanQuery};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::cut::KeyspaceContents;
+use super::consistency::KeyspaceContents;
 
 /// The pause after each scan, whether it succeeded or failed.
 const SCAN_PAUSE: Duration = Duration::from_millis(10);
@@ -206,7 +206,7 @@ async fn scan_mirror(client: &Client) -> Result<Option<(u64, KeyspaceContents)>,
 
 #[cfg(test)]
 mod tests {
-    use super::super::cut::indexed_key;
+    use super::super::consistency::indexed_key;
     use super::*;
 
     fn contents(number: u64) -> KeyspaceContents {

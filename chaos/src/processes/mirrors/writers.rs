@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::MirrorsArgs;
-use super::cut::{BATCH, CHAIN, KeyspaceContents, batch_key, indexed_key};
+use super::consistency::{BATCH, CHAIN, KeyspaceContents, batch_key, indexed_key};
 
 /// The pause before a failed write is retried, for example a transaction that conflicted with a
 /// cut.

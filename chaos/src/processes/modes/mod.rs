@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::ends::ShutdownSignals;
-use super::zones::{StartOptions, ThreeZoneCluster, three_delays};
+use super::signals::ShutdownSignals;
+use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
 use phases::ModesBenchmark;
 
 /// Measures the modes on real processes with slow links.

@@ -31,10 +31,10 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::ask::level;
 use super::experiment::{Experiment, ExperimentReport, Failures};
-use super::plan::Node;
-use super::zones::{StartOptions, ThreeZoneCluster, error_text};
+use super::probe::level;
+use super::three_zones::{StartOptions, ThreeZoneCluster, error_text};
+use super::topology::Node;
 use connection::Connection;
 use workload::{Operation, Outcome, SHARED_KEY};
 

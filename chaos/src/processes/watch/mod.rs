@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::ends::ShutdownSignals;
-use super::plan::{ClusterShape, Node};
+use super::signals::ShutdownSignals;
+use super::topology::{ClusterShape, Node};
 use load::{KeyResult, Progress};
 use sequence::SequenceChecker;
 

@@ -17,7 +17,7 @@ use meridian_core::api::request::{
     Request, Response,
 };
 use meridian_core::api::write::Effect;
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::SCAN_KEYS_MAX;

@@ -7,11 +7,11 @@
 //! active in many seeds and absent in many others.
 
 mod changes;
+mod environment;
 mod options;
 mod profiles;
-mod retires;
-mod surroundings;
 mod topology;
+mod zone_retirement;
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ use meridian_core::config::{Bounds, InjectedBugs};
 
 pub use options::{Occurrence, Options};
 pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
-pub use retires::{ZoneFailure, ZoneRetirement};
 pub use topology::Topology;
+pub use zone_retirement::{ZoneFailure, ZoneRetirement};
 
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, RngStreams, SEC};
@@ -30,7 +30,7 @@ use changes::{
     draw_absent, draw_alters, draw_disk_poll_ns, draw_expiry, draw_members, draw_snapshot_policy,
     draw_sole_disk_loss, draw_stale_disks, draw_sync_policy,
 };
-use surroundings::{
+use environment::{
     draw_bounds, draw_cores, draw_disk, draw_faults, draw_network, draw_time_faults, draw_topology,
     draw_workload, zone_delays_ns,
 };

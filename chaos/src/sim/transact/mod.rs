@@ -9,10 +9,10 @@
 //! `world::txn_clients` sends the requests and receives the responses. The checkers for transaction
 //! histories are in `serializability`.
 
-pub mod attempt;
-pub mod judge;
+pub mod check;
+pub mod execution;
 pub mod program;
-pub mod stamped;
+pub mod stamps;
 pub mod values;
 
 use meridian_causal::OpId;
@@ -21,7 +21,7 @@ use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, MS};
 use crate::sim::scenario::WorkloadProfile;
-use attempt::TxnExecution;
+use execution::TxnExecution;
 use program::Program;
 
 /// A simulated client that runs one transaction after the other.

@@ -6,7 +6,7 @@ use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::transaction::Action;
 use meridian_core::api::write::WriteIntent;
 
-use super::attempt::{TxnRead, write_action};
+use super::execution::{TxnRead, write_action};
 use super::program::{self, OPENING_BALANCE, Program};
 
 /// Encodes a number as a value.

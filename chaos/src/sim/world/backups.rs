@@ -8,14 +8,14 @@ use meridian_core::api::request::Response;
 use meridian_core::error::Error;
 
 use super::World;
-use super::askers::BACKUPS;
-use super::queued::Event;
-use crate::serial::Status;
+use super::event::Event;
+use super::request_ids::BACKUPS;
+use crate::serializability::Status;
 use crate::sim::backup::CompletedBackup;
 use crate::sim::backup::client::BackupClient;
 use crate::sim::rng::{MS, RngStreams, SEC};
-use crate::sim::transact::attempt::TxnRead;
-use crate::sim::transact::judge::TxnRecord;
+use crate::sim::transact::check::TxnRecord;
+use crate::sim::transact::execution::TxnRead;
 use crate::sim::transact::program::Program;
 
 /// No backup starts before this time, so that the cluster can bootstrap first.

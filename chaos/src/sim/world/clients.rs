@@ -10,11 +10,11 @@ use meridian_core::error::Error;
 use meridian_core::ids::KeyspaceId;
 
 use super::World;
-use super::askers::{
+use super::event::Event;
+use super::request_ids::{
     BACKUPS, CACHES, COUNTERS, LOCKS, OPERATOR, USERS, WORLD_CLIENT, attempt_id, split_attempt_id,
     split_txn_id,
 };
-use super::queued::Event;
 use crate::checkers::MirrorRead;
 use crate::sim::client::{RetryDecision, RunningOp, build_request};
 use crate::sim::history::{Action, Operation, Outcome};

@@ -1,9 +1,9 @@
 //! The exchange of clock reports between nodes, and the skipping of idle hours.
 
 use super::World;
-use super::queued::Event;
+use super::event::Event;
+use crate::sim::cluster_clock::ClockMessage;
 use crate::sim::rng::SEC;
-use crate::sim::times::ClockMessage;
 
 const HOUR_MS: u64 = 3_600_000;
 

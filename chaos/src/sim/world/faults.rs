@@ -1,15 +1,15 @@
 //! Applies the faults that the nemesis chooses, and ends them again.
 
-use meridian_core::api::fitness::NodeCondition;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::Mode;
 
 use super::World;
-use super::queued::Event;
+use super::event::Event;
+use crate::sim::cluster_clock::SimClusterClock;
 use crate::sim::nemesis::FaultAction;
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
 use crate::sim::rng::MS;
-use crate::sim::times::SimClusterClock;
 use crate::sim::violation::CheckerResult;
 
 /// The time that is simulated for each skipped hour. It is long enough for nodes to read their
@@ -342,7 +342,7 @@ impl World {
             self.queue.after(0, Event::WakeBackup);
         }
         self.queue
-            .after(super::settle::POLL_NS, Event::PollLiveness);
+            .after(super::liveness::POLL_NS, Event::PollLiveness);
         Ok(())
     }
 }

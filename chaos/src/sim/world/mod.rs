@@ -16,37 +16,37 @@
 //! Start with `event_loop`. The load and the faults come from `clients`, `backups` and `faults`.
 //! The end of a run is in `liveness`, `final_state` and `restore`.
 
-mod applied;
-mod askers;
+mod applied_indexes;
 mod backups;
-mod caching;
+mod cache_clients;
 mod clients;
 mod clocks;
 mod corruption;
-mod counting;
-mod cut_off;
-mod disks;
-mod events;
+mod counter_clients;
+mod disk_full;
+mod disk_replacement;
+mod event;
+mod event_loop;
 mod faults;
-mod holdings;
-mod locking;
-mod members;
+mod final_state;
+mod liveness;
+mod lock_clients;
+mod membership;
 mod mirrors;
-mod names;
-mod old_disks;
-mod only_disks;
+mod mixed_versions;
+mod name_resolution;
 mod operators;
 mod outputs;
-mod people;
-mod queued;
-mod releases;
-mod restoring;
-mod retiring;
-mod room;
-mod scripts;
-mod settle;
-mod stages;
-mod transactors;
+mod partial_partition;
+mod request_ids;
+mod restore;
+mod scripted_faults;
+mod stale_disks;
+mod txn_clients;
+mod txn_crash_points;
+mod users;
+mod zone_disk_loss;
+mod zone_retirement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ use crate::sim::arrivals::EffectArrivals;
 use crate::sim::backup::BackupCounts;
 use crate::sim::client::{Client, WorkloadKeys};
 use crate::sim::history::{Action, History, level_name};
-use crate::sim::lineage::AlterCounts;
+use crate::sim::keyspace_history::AlterCounts;
 use crate::sim::nemesis::{FaultKind, Nemesis};
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
@@ -70,9 +70,9 @@ use crate::sim::rng::RngStreams;
 use crate::sim::scenario::Scenario;
 use crate::sim::trace::Trace;
 use crate::sim::transact::TxnClient;
-use crate::sim::transact::judge::{TxnRecord, count_by_status};
+use crate::sim::transact::check::{TxnRecord, count_by_status};
 use crate::sim::violation::{CheckerResult, Violation};
-use queued::Event;
+use event::Event;
 
 /// Statistics about a run, for reports.
 #[derive(Clone, Debug, Default)]
@@ -166,21 +166,21 @@ pub struct World {
     synced_revision: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
-    stale_disks: old_disks::StaleDisks,
+    stale_disks: stale_disks::StaleDisks,
     /// The time until which some wall clock may be wrong.
     clocks_wrong_until: u64,
     /// Holds a violation that was found in a response, until the event loop returns it.
     deferred_check: CheckerResult,
-    liveness: settle::LivenessState,
+    liveness: liveness::LivenessState,
     operator: operators::OperatorState,
     /// The backup client, in runs that have one.
     backups: Option<backups::BackupState>,
-    users: people::UserWorkload,
-    counters: counting::CounterClients,
-    locks: locking::LockClients,
-    caches: caching::CacheClients,
+    users: users::UserWorkload,
+    counters: counter_clients::CounterClients,
+    locks: lock_clients::LockClients,
+    caches: cache_clients::CacheClients,
     corruption: corruption::Corruption,
-    restore: Option<restoring::RestoreState>,
+    restore: Option<restore::RestoreState>,
     /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
     /// The time at which each effect reached each zone. Recorded only in scripted runs.
@@ -277,16 +277,16 @@ impl World {
             latest_catalog: Arc::default(),
             synced_revision: 0,
             wiped: Vec::new(),
-            stale_disks: old_disks::StaleDisks::default(),
+            stale_disks: stale_disks::StaleDisks::default(),
             clocks_wrong_until: 0,
             deferred_check: Ok(()),
-            liveness: settle::LivenessState::default(),
+            liveness: liveness::LivenessState::default(),
             operator: operators::OperatorState::new(streams),
-            users: people::UserWorkload::new(streams),
-            counters: counting::CounterClients::new(usize::from(topology.zones), streams),
-            locks: locking::LockClients::new(usize::from(topology.zones), streams),
+            users: users::UserWorkload::new(streams),
+            counters: counter_clients::CounterClients::new(usize::from(topology.zones), streams),
+            locks: lock_clients::LockClients::new(usize::from(topology.zones), streams),
             corruption: corruption::Corruption::new(streams),
-            caches: caching::CacheClients::new(&scenario, streams),
+            caches: cache_clients::CacheClients::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
                 .map(|pause_ns| backups::BackupState::new(scenario.shards, pause_ns, streams)),

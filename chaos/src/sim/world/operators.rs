@@ -10,9 +10,9 @@ use meridian_core::error::Error;
 use rand::rngs::SmallRng;
 
 use super::World;
-use super::askers::OPERATOR;
-use super::names::KEYSPACE_NAME;
-use super::queued::Event;
+use super::event::Event;
+use super::name_resolution::KEYSPACE_NAME;
+use super::request_ids::OPERATOR;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
 use crate::sim::operator::{self, OperatorAction};

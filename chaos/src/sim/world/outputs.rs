@@ -11,7 +11,7 @@ use meridian_core::ids::NodeId;
 use meridian_core::{Input, Outputs};
 
 use super::World;
-use super::queued::Event;
+use super::event::Event;
 use crate::checkers::WriteAck;
 use crate::sim::node::{SimNode, node_index, zone_id};
 use crate::sim::rng::Draw;

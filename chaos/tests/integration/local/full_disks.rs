@@ -10,8 +10,8 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
-use meridian_chaos::processes::lossy::{LossyDisk, unavailable_reason};
-use meridian_chaos::processes::plan::ClusterShape;
+use meridian_chaos::processes::lossy_fs::{LossyDisk, unavailable_reason};
+use meridian_chaos::processes::topology::ClusterShape;
 use meridian_client::proto::admin::v1::{StatusRequest, StatusResponse};
 use meridian_client::{Client, Error, Health, ReadOptions, WriteOptions};
 

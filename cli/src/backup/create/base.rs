@@ -10,8 +10,8 @@ use meridian_backup::{Id, Keyspace, Manifest, RunningMarker, Shard, paths};
 use meridian_client::proto::admin::v1 as wire;
 
 use super::super::dest::Dest;
-use super::super::remembered;
-use super::super::shelf::{self, Listing};
+use crate::backup::index::{self, Listing};
+use crate::backup::known_destinations;
 use crate::exit::Failure;
 use crate::human;
 
@@ -101,7 +101,7 @@ async fn find_bases(
 ) -> Result<(Bases, bool), Failure> {
     let (mut bases, mut newest_ms) = (Bases::new(), None);
     let mut any_unreadable = false;
-    for (id, manifest) in shelf::newest_first(dest, listing).await {
+    for (id, manifest) in index::newest_first(dest, listing).await {
         // A manifest that is damaged or from a later release is an error only if some keyspace has
         // no newer base.
         let manifest = match manifest {
@@ -120,7 +120,7 @@ async fn find_bases(
     // An unreadable manifest may be that of the latest backup, and shows that the destination is
     // mounted.
     if !any_unreadable && newest_ms < spec.last_backup_ms {
-        return Err(remembered::missing_backup_error(dest.name()));
+        return Err(known_destinations::missing_backup_error(dest.name()));
     }
     bases.retain(|name, _| {
         spec.incremental

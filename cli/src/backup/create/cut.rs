@@ -14,9 +14,9 @@ use meridian_client::proto::admin::v1 as wire;
 use super::super::SHARD_CONCURRENCY;
 use super::super::dest::Dest;
 use super::super::nodes::ZoneNodes;
-use super::super::reading::ShardReader;
-use super::super::viewed::ViewReader;
 use super::shard::{CopyError, ShardCopier};
+use crate::backup::reader::ShardReader;
+use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
 
 /// Maximum number of views to open for one cut. A view is lost when any node that holds a part of

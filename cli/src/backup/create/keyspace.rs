@@ -8,9 +8,9 @@ use meridian_client::{Client, NodeAdmin};
 use super::super::cluster;
 use super::super::dest::Dest;
 use super::super::nodes::{self, ZoneNodes};
+use super::await_zones::{self, UnconfirmedZone};
 use super::base::StartedBackup;
 use super::cut::CutCopier;
-use super::zones::{self, UnconfirmedZone};
 use crate::app::App;
 use crate::exit::Failure;
 
@@ -90,7 +90,7 @@ async fn await_other_zones(
     if policy.mode != "async" {
         return Vec::new();
     }
-    let unconfirmed = zones::wait_for_all(&app.settings, client, name, &policy.zones).await;
+    let unconfirmed = await_zones::wait_for_all(&app.settings, client, name, &policy.zones).await;
     for (zone, error) in &unconfirmed {
         app.out.note(&format!(
             "the backup of keyspace {name} may be missing the latest writes from zone {zone}: {error}"

@@ -8,15 +8,15 @@
 //!   -> BackupDone
 //! ```
 
-mod all;
+mod all_keyspaces;
+mod await_zones;
 mod base;
 mod cut;
-mod elsewhere;
 mod keyspace;
 mod layer;
+mod new_destination;
+mod report;
 mod shard;
-mod told;
-mod zones;
 
 use std::time::Instant;
 
@@ -24,13 +24,13 @@ use meridian_backup::{Manifest, paths};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, NodeAdmin};
 
-use self::all::CopiedKeyspaces;
+use self::all_keyspaces::CopiedKeyspaces;
 use self::base::{BackupSpec, StartedBackup};
 use self::keyspace::BackupContext;
 use super::cluster::Cluster;
 use super::dest::Dest;
+use super::known_destinations;
 use super::nodes::{self, ZoneNodes};
-use super::remembered;
 use crate::app::App;
 use crate::args::BackupCreateArgs;
 use crate::commands::signals::Signals;
@@ -43,7 +43,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
     let cluster = Cluster::fetch(&client.admin()).await?;
     let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
     let location = &args.dest.place;
-    let last_ms = remembered::last_backup_ms(location).filter(|_| !args.anew);
+    let last_ms = known_destinations::last_backup_ms(location).filter(|_| !args.anew);
     let dest = Dest::open_for_write(location, last_ms.is_some()).await?;
     let spec = BackupSpec {
         cluster: &cluster.name,
@@ -53,7 +53,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
     };
     let started = StartedBackup::start(&dest, &spec).await?;
     if started.is_first && !args.anew {
-        elsewhere::warn_if_backed_up(app, &client.admin(), location).await;
+        new_destination::warn_if_backed_up(app, &client.admin(), location).await;
     }
     let bar = super::progress_bar(app.out);
     let unreachable = nodes::unreachable_zones(&client.admin(), &cluster.zones).await;
@@ -66,7 +66,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
         check: args.check,
     };
     let copied = tokio::select! {
-        copied = all::copy(app, &ctx, &keyspaces) => copied,
+        copied = all_keyspaces::copy(app, &ctx, &keyspaces) => copied,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
@@ -83,7 +83,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
     commit(app, &dest, &manifest).await?;
     record_destination(app, location, &manifest);
     send_backup_done(app, &client, &manifest).await;
-    told::print(app, &manifest, dest.name(), started_at.elapsed())?;
+    report::print(app, &manifest, dest.name(), started_at.elapsed())?;
     if !manifest.missing.is_empty() {
         return Err(Failure::some_failed());
     }
@@ -120,7 +120,7 @@ async fn commit(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 /// Records on this machine that `location` contains this backup, so that the next backup can check
 /// that it is still there.
 fn record_destination(app: &mut App<'_>, location: &str, manifest: &Manifest) {
-    if let Err(error) = remembered::record(location, manifest.taken_ms()) {
+    if let Err(error) = known_destinations::record(location, manifest.taken_ms()) {
         app.out.hint(&format!(
             "note: could not record on this machine that {location} contains a backup: {error}. Without this record, the next backup may \
              not notice if the destination's disk is not mounted"

@@ -10,8 +10,8 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, reason};
 
 use super::super::dest::Dest;
-use super::super::viewed::ViewReader;
 use super::layer::LayerWriter;
+use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
 
 /// Limit on the total size of a shard's deleted keys. Above it, the shard is copied in full. Nodes

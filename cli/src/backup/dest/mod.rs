@@ -7,9 +7,9 @@
 mod addressing;
 mod bucket;
 mod claim;
-mod explain;
+mod errors;
+mod location;
 mod open;
-mod place;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -89,7 +89,7 @@ impl Dest {
     }
 
     fn store_failure(&self, error: &Error) -> Failure {
-        Failure::other(explain::describe(&self.name, error))
+        Failure::other(errors::describe(&self.name, error))
     }
 
     /// Lists all files under `backups/`, by path.
@@ -116,7 +116,7 @@ impl Dest {
         let read = self.retry_slow(|| async { self.store.get(&location).await?.bytes().await });
         match read.await {
             Ok(bytes) => Ok(Some(bytes)),
-            Err(error @ Error::NotFound { .. }) if !explain::is_bucket_missing(&error) => Ok(None),
+            Err(error @ Error::NotFound { .. }) if !errors::is_bucket_missing(&error) => Ok(None),
             Err(error) => Err(self.store_failure(&error)),
         }
     }

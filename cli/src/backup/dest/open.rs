@@ -9,9 +9,9 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 
 use super::bucket::{self, Bucket};
-use super::place::Location;
-use super::{Dest, RetryPolicy, explain};
-use crate::backup::remembered;
+use super::location::Location;
+use super::{Dest, RetryPolicy, errors};
+use crate::backup::known_destinations;
 use crate::exit::Failure;
 
 /// Entries that operating systems create on a disk or network share. A directory that has only
@@ -62,7 +62,7 @@ impl Dest {
     ) -> Result<Self, Failure> {
         if let Location::Directory(dir) = Location::parse(text)? {
             if expect_backups && !dir.is_dir() {
-                return Err(remembered::missing_backup_error(text));
+                return Err(known_destinations::missing_backup_error(text));
             }
             let created = std::fs::create_dir_all(&dir);
             created.map_err(|error| {
@@ -76,7 +76,7 @@ impl Dest {
             return Ok(dest);
         }
         if expect_backups {
-            return Err(remembered::missing_backup_error(text));
+            return Err(known_destinations::missing_backup_error(text));
         }
         if let Some(other) = dest.find_user_file().await? {
             return Err(dest.failure(&format!(
@@ -99,7 +99,7 @@ impl Dest {
 
     fn from_dir(name: &str, dir: PathBuf) -> Result<Self, Failure> {
         let store = LocalFileSystem::new_with_prefix(&dir);
-        let store = store.map_err(|error| Failure::other(explain::describe(name, &error)))?;
+        let store = store.map_err(|error| Failure::other(errors::describe(name, &error)))?;
         let store: Arc<dyn ObjectStore> =
             Arc::new(store.with_fsync(true).with_automatic_cleanup(true));
         Ok(Self {

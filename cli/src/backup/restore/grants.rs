@@ -6,7 +6,7 @@
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, NodeAdmin, reason};
 
-use super::site::TargetCluster;
+use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::human;
 

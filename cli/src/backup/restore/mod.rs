@@ -7,29 +7,29 @@
 //!   -> RestoreEnd: publish the keyspace under its name
 //! ```
 
-mod choice;
-mod fill;
+mod filter;
 mod grants;
-mod lane;
-mod parts;
+mod load;
 mod plans;
 mod policy;
-mod receiver;
-mod site;
-mod told;
+mod report;
+mod sender;
+mod split;
+mod stream;
+mod target_cluster;
 
 use std::time::Instant;
 
-use self::fill::LoadedKeyspace;
-pub(super) use self::fill::{LoadStats, TtlPolicy, load, visible_digest};
 use self::grants::Grants;
+use self::load::LoadedKeyspace;
+pub(super) use self::load::{LoadStats, TtlPolicy, load, visible_digest};
 pub(super) use self::plans::RestorePlan;
 pub(super) use self::policy::{applicable_args, resolve_policy};
-pub(super) use self::site::TargetCluster;
+pub(super) use self::target_cluster::TargetCluster;
 use super::dest::Dest;
 use crate::app::App;
 use crate::args::RestoreArgs;
-use crate::commands::keyspace::await_keyspace;
+use crate::commands::keyspaces::await_keyspace;
 use crate::commands::signals::Signals;
 use crate::exit::{CommandStatus, Failure, Outcome};
 
@@ -70,11 +70,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
             return Err(failure);
         }
     };
-    told::print(app, &manifest, &restored, started_at.elapsed())?;
+    report::print(app, &manifest, &restored, started_at.elapsed())?;
     if !grants_kept {
         return Err(Failure::some_failed());
     }
-    if told::warn_excluded_zones(app, &plans) {
+    if report::warn_excluded_zones(app, &plans) {
         return Err(Failure::incomplete());
     }
     Ok(CommandStatus::Success)

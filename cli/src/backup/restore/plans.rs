@@ -6,11 +6,11 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::super::cluster::{self, Cluster};
 use super::super::dest::Dest;
-use super::super::shelf;
 use super::policy;
-use super::site::TargetCluster;
+use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
+use crate::backup::index;
 use crate::exit::Failure;
 use crate::out::Out;
 
@@ -49,7 +49,7 @@ pub(super) async fn select_backup(
             None => manifest.all || !args.all,
         }
     };
-    let found = shelf::find(dest, args.at.at, is_match).await?;
+    let found = index::find(dest, args.at.at, is_match).await?;
     if let Some(manifest) = found {
         reject_partial(&manifest, dest.name(), args)?;
         for newer in skipped {

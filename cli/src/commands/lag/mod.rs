@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, NodeAdmin};
 
-use super::measure::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
+use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
 use crate::app::App;
 use crate::args::WaitArgs;
 use crate::exit::{Failure, Outcome};
@@ -39,7 +39,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
                 app.out
                     .failure(&Failure::Other(timeout_message(wait, &pending)));
             }
-            return measure::finish(app, &failed, timed_out.is_none());
+            return zone_query::finish(app, &failed, timed_out.is_none());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -72,7 +72,7 @@ async fn query_lag(admin: &Admin, keyspace: &str) -> Vec<ZoneReport<wire::LagRow
         let response = node.lag(wire::LagRequest { keyspace }).await?;
         Ok(response.rows)
     };
-    measure::query_zones(admin, keyspace, call).await
+    zone_query::query_zones(admin, keyspace, call).await
 }
 
 /// Returns one row per pair of zones and keyspace. The leaders of a `sync` keyspace are queried

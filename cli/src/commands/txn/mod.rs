@@ -7,11 +7,11 @@
 //! The client library handles conflicts by retrying the transaction. This module only reports the
 //! outcome.
 
-mod once;
-mod play;
+mod execute;
+mod interactive;
+mod one_shot;
+mod output;
 mod script;
-mod show;
-mod typed;
 
 use std::io::IsTerminal as _;
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {
         .as_ref()
         .is_none_or(|file| file.as_os_str() == "-");
     if from_stdin && (args.interactive || std::io::stdin().is_terminal()) {
-        return typed::run(app, &args).await;
+        return interactive::run(app, &args).await;
     }
     let text = match &args.file {
         Some(file) if !from_stdin => {
@@ -41,9 +41,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {
         Some(_) | None => read_text(tokio::io::stdin(), "standard input").await?,
     };
     if text.trim_start().starts_with('{') {
-        once::run(app, &args, &text).await
+        one_shot::run(app, &args, &text).await
     } else {
-        play::run(app, &args, &text).await
+        execute::run(app, &args, &text).await
     }
 }
 

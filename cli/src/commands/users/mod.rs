@@ -1,21 +1,21 @@
 //! `kv user` and `kv whoami`: manage users and inspect their permissions.
 
-mod kept;
-mod moving;
+mod file_format;
+mod import_export;
+mod output;
 pub(crate) mod roles;
-mod words;
 
 use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 use serde_json::{Value, json};
 
-use super::ask;
+use super::confirm;
 use crate::app::{App, arg_bytes};
 use crate::args::UserCommand;
 use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, password};
-use words::{describe_grants, grant_json, print_change};
+use output::{describe_grants, grant_json, print_change};
 
 /// Sends a change of users or roles to the control group. The response lists the nodes that have
 /// not confirmed the change.
@@ -44,8 +44,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
     let admin = app.client().await?.admin();
     match command {
         UserCommand::List => list_users(app, &admin).await,
-        UserCommand::Export { file } => moving::export(app, &admin, file.as_deref()).await,
-        UserCommand::Import { file } => Box::pin(moving::import(app, &admin, &file)).await,
+        UserCommand::Export { file } => import_export::export(app, &admin, file.as_deref()).await,
+        UserCommand::Import { file } => Box::pin(import_export::import(app, &admin, &file)).await,
         UserCommand::Check {
             name,
             right,
@@ -93,11 +93,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             Ok(CommandStatus::Success)
         }
         UserCommand::Delete { name, confirm: ask } => {
-            if ask::should_prompt(app, ask) {
+            if confirm::should_prompt(app, ask) {
                 let warning = format!(
                     "This deletes user {name} and invalidates the user's password and certificates"
                 );
-                ask::prompt(app, &warning).await?;
+                confirm::prompt(app, &warning).await?;
             }
             let request = wire::UserDeleteRequest { user: name.clone() };
             let response = change!(&admin, user_delete, request);

@@ -4,11 +4,11 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-use super::words::{describe_grants, grant_json, print_change};
+use super::output::{describe_grants, grant_json, print_change};
 use super::{CHANGED, change, fetch_users};
 use crate::app::{App, optional_bytes};
 use crate::args::{GrantArgs, RoleCommand, ScopeArgs};
-use crate::commands::ask;
+use crate::commands::confirm;
 use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::human;
 
@@ -21,8 +21,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
             (name, change!(&admin, role_create, request))
         }
         RoleCommand::Delete { name, confirm: ask } => {
-            if ask::should_prompt(app, ask) {
-                ask::prompt(
+            if confirm::should_prompt(app, ask) {
+                confirm::prompt(
                     app,
                     &format!("This deletes role {name} and removes it from all users"),
                 )

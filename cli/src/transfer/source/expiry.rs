@@ -3,8 +3,8 @@
 
 use std::time::SystemTime;
 
+use super::ambiguity::Ambiguity;
 use super::content::FieldContent;
-use super::doubt::Ambiguity;
 use crate::args::TtlUnit;
 use crate::json::millis;
 use crate::parse::utc_offset_ms;

@@ -18,33 +18,33 @@
 //! If a stream is too long to buffer, these checks apply to its beginning, and the rest is checked
 //! as it arrives.
 
-mod check;
-mod coding;
+mod alternating_lines;
+mod ambiguity;
+mod byte_stats;
 mod content;
+mod csv;
+mod decode;
+mod detect_format;
 mod dialect;
-mod doubt;
+mod duplicates;
+mod encoding;
 mod entry;
 mod escapes;
 mod expiry;
-mod exported;
-mod facts;
-mod fields;
-mod heading;
+mod export_tsv;
+mod field_mapping;
+mod header_row;
 mod input;
 mod json;
-mod kind;
 mod lines;
+mod magic_bytes;
 mod map;
-mod opened;
-mod propose;
-mod repeats;
-mod rows;
-mod rules;
-mod shape;
+mod options;
+mod record_builder;
+mod rewindable;
+mod suggest;
 mod table;
-mod text;
-mod turns;
-mod wanted;
+mod validate;
 
 use std::io;
 use std::ops::ControlFlow;
@@ -56,16 +56,16 @@ use tokio::sync::mpsc;
 
 use crate::exit::Failure;
 
-pub(super) use check::Findings;
+pub(super) use byte_stats::END_OF_EXPORT;
+pub(super) use detect_format::DetectedFormat;
 pub(super) use entry::{Entry, ParseError};
-pub(super) use exported::AmbiguityDetector;
-pub(super) use facts::END_OF_EXPORT;
+pub(super) use export_tsv::AmbiguityDetector;
 use input::Input;
-use opened::RewindableInput;
-pub(super) use propose::Proposal;
-pub(super) use shape::DetectedFormat;
-use wanted::SourceError;
-pub(super) use wanted::SourceOptions;
+use options::SourceError;
+pub(super) use options::SourceOptions;
+use rewindable::RewindableInput;
+pub(super) use suggest::Proposal;
+pub(super) use validate::Findings;
 
 /// Maximum number of records that are parsed ahead of the import. Each may be as large as the
 /// largest value.
@@ -83,7 +83,7 @@ pub(super) struct RejectedSource {
     pub(super) failure: Failure,
     /// The input, and the suggested options with which it might be parsed. `None` if there is no
     /// input to retry.
-    suggestions: Option<(Arc<Input>, Vec<doubt::Suggestion>)>,
+    suggestions: Option<(Arc<Input>, Vec<ambiguity::Suggestion>)>,
 }
 
 impl RejectedSource {
@@ -96,13 +96,13 @@ impl RejectedSource {
 
     pub(super) async fn with_proposals(
         self,
-        resolve_options: impl propose::OptionResolver + Send + 'static,
+        resolve_options: impl suggest::OptionResolver + Send + 'static,
     ) -> (Failure, Vec<Proposal>) {
         let Some((input, suggestions)) = self.suggestions else {
             return (self.failure, Vec::new());
         };
         let task = tokio::task::spawn_blocking(move || {
-            propose::find_proposals(&input, suggestions, &resolve_options)
+            suggest::find_proposals(&input, suggestions, &resolve_options)
         });
         (self.failure, task.await.unwrap_or_default())
     }
@@ -113,7 +113,7 @@ impl Source {
     pub(super) async fn open(path: &Path, options: SourceOptions) -> Result<Self, RejectedSource> {
         let file = path.to_owned();
         let task = tokio::task::spawn_blocking(move || {
-            let input = opened::open_input(&file, &options);
+            let input = rewindable::open_input(&file, &options);
             let input = input.map_err(|rejection| {
                 RejectedSource::without_suggestions(rejection.to_failure(&file))
             })?;
@@ -189,6 +189,6 @@ impl Entries {
 }
 
 #[cfg(test)]
-mod proposed;
+mod suggest_tests;
 #[cfg(test)]
 mod tests;

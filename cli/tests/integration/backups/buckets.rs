@@ -2,7 +2,7 @@
 
 use s3s::S3ErrorCode;
 
-use super::server::{self, PutFilter};
+use super::s3_server::{self, PutFilter};
 use super::{Fixture, stderr_text};
 
 impl Fixture {
@@ -17,7 +17,7 @@ impl Fixture {
         let mut fixture = Self::new().await;
         let root = fixture.dir.path().join("s3");
         std::fs::create_dir_all(root.join("vault")).unwrap();
-        fixture.node.env_vars = server::serve(&root, filter).await;
+        fixture.node.env_vars = s3_server::serve(&root, filter).await;
         fixture
     }
 }

@@ -3,10 +3,10 @@
 
 mod buckets;
 mod damaged;
-mod missing;
-mod newest;
-mod places;
-mod server;
+mod destinations;
+mod ordering;
+mod partial;
+mod s3_server;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

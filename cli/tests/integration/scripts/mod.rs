@@ -1,7 +1,7 @@
 //! Tests of `kv` as it is used from shell scripts and terminals, against a mock node.
 
-mod answers;
-mod lines;
+mod captured_output;
+mod safeguards;
 mod streams;
 mod terminal;
 

@@ -5,8 +5,8 @@
 //! guarantee their order.
 
 mod backups;
-mod changes;
 mod transactions;
+mod watch;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;

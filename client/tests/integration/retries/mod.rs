@@ -2,8 +2,8 @@
 //! respond late.
 
 mod topology;
-mod updating;
-mod watching;
+mod update;
+mod watch;
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Tests the guarantees of client transactions against an in-memory store with concurrent writes.
 
-mod store;
+mod mock_store;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use meridian_client::{
     Action, ActionOutcome, Client, Compare, Effect, Error, KeyRange, ScanQuery, Transaction,
     TxnOptions, Versions,
 };
-use store::MockStore;
+use mock_store::MockStore;
 
 use crate::support;
 use crate::support::{Backend as _, MockNode, Reaction, cluster, error, transient_rejections};

@@ -10,17 +10,17 @@
 //! `change` defines the updates that clients request, `assemble` builds a map from its subkeys, and
 //! `json` formats a map for clients without map support.
 
+mod assemble;
 mod change;
-mod parts;
-mod text;
+mod json;
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+pub use assemble::MapBuilder;
 pub use change::{FieldChange, MapChange};
-pub use parts::MapBuilder;
 
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{CausalContext, Dot, Hlc, VersionVector};
@@ -69,7 +69,7 @@ impl Map {
             losers.extend(fields.pop_if(|older| older.name == version.name));
             fields.push(version);
         }
-        let text = text::to_json(&fields);
+        let text = json::to_json(&fields);
         (!fields.is_empty()).then_some(Self {
             fields,
             losers,

@@ -5,9 +5,9 @@
 #[cfg(test)]
 mod codec;
 #[cfg(test)]
-mod counts;
+mod counter_expiry;
 #[cfg(test)]
-mod ends;
+mod counters;
 #[cfg(test)]
 mod laws;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::request::KeyspaceCreate;
 use crate::api::write::Effect;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
 
 /// A position in the Raft log of a group.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 use raft::eraftpb;
 
-use crate::api::detour::RelayedMessage;
+use crate::api::relay::RelayedMessage;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;

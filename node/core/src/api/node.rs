@@ -3,7 +3,7 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{NodeId, StoreGeneration};
 
 /// A change to the cluster's nodes or zones. A caller that gets no response may safely retry.

@@ -6,7 +6,7 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use super::level::FeatureLevel;
+use super::feature_level::FeatureLevel;
 use super::{Catalog, Keyspace, Mode, Policy};
 use crate::ids::KeyspaceId;
 

@@ -16,7 +16,7 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, GroupRecord, NodeRecord};
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirrors::MirrorPlacement;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, StoreGeneration};
 

@@ -4,15 +4,15 @@
 //! Every node has a copy, and most nodes receive it as Raft learners. The data plane reads the
 //! catalog but never waits for it.
 
-pub mod conflicts;
-pub(crate) mod ends;
+mod alter;
+pub mod conflict_policy;
+pub mod feature_level;
 pub mod handover;
-pub mod leases;
-pub mod level;
+pub mod lease_grace;
 pub mod members;
 pub mod mirrors;
-mod moving;
 pub mod policy;
+pub(crate) mod replication_peers;
 pub mod users;
 pub mod zones;
 
@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::leases::LeaseGrace;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::lease_grace::LeaseGrace;
 use crate::catalog::members::MemberStates;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
-pub use moving::{
+pub use alter::{
     Alter, AlterReport, Divergence, LeaseReport, MirrorStep, Promotion, PromotionPoint,
     RecoveryStatus,
 };

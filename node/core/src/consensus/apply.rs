@@ -8,10 +8,10 @@ use bytes::Bytes;
 use meridian_causal::{Dot, parent_key};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
-use super::collect::{PendingTurn, TurnContext};
 use super::events::{AppliedCommand, GroupEvent};
-use super::history::RollbackDetector;
-use super::{Group, Outcome, StateMachine, members};
+use super::ready::{PendingTurn, TurnContext};
+use super::recovery::rollback_detection::RollbackDetector;
+use super::{Group, Outcome, StateMachine, conf_change};
 use crate::api::output::{Observation, Outputs, Stage};
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
@@ -21,8 +21,8 @@ use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op};
 use crate::shard;
-use crate::shard::versions;
-use crate::shard::whole::LogicalKeyReader;
+use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::records::versions;
 use crate::store::keys::{RecordKind, VersionKey};
 use crate::store::workspace::Workspace;
 
@@ -95,7 +95,7 @@ impl Group {
                 }
             },
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                let change = members::decode(&entry.context);
+                let change = conf_change::decode(&entry.context);
                 let (change, revision) =
                     change.map_err(|error| self.corrupt_entry_error(index, &error))?;
                 EntryContent::ConfChange(change, revision)

@@ -29,7 +29,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 
-use super::members::can_bypass_voters;
+use super::conf_change::can_bypass_voters;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
 use crate::log::entry::{ENTRY_FORMAT, EntryRecord};

@@ -37,79 +37,66 @@
 //! * `feature_level`: copies settings from the catalog into the log.
 //! * `applied_timeline`: the applied index at earlier times, for op id eviction.
 
-pub(crate) mod acks;
-mod apart;
+pub(crate) mod applied_timeline;
 mod apply;
-mod behind;
-mod collect;
-mod confirming;
-mod damage;
-mod demand;
+pub(crate) mod commit_notify;
+pub(crate) mod conf_change;
 pub(crate) mod events;
-pub(crate) mod forgotten;
-pub(crate) mod gate;
-mod handover;
-mod history;
-mod install;
-mod level;
-mod locked;
+mod feature_level;
+mod leadership;
 pub(crate) mod log;
-pub(crate) mod members;
-mod merges;
-pub(crate) mod past;
-mod peer_activity;
-mod proposed;
-mod proposer;
-mod reads;
-mod rest;
-pub(crate) mod snapshots;
-mod spanning;
-mod survivor;
-pub(crate) mod telling;
+mod multi_zone;
+pub(crate) mod preconditions;
+mod proposals;
+mod quiescence;
+pub(crate) mod raft_snapshot;
+mod read_index;
+mod ready;
+mod recovery;
+mod single_replica;
 #[cfg(test)]
 mod tests;
-mod unlogged;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use confirming::ConfChangeBarrier;
-use damage::DamageState;
-use handover::LeaderTransfer;
-use history::RollbackDetector;
-use install::SnapshotDownload;
+use applied_timeline::AppliedTimeline;
+use commit_notify::NotifiedCommits;
+use conf_change::barrier::ConfChangeBarrier;
+use leadership::peer_activity::PeerActivity;
+use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
-use merges::MergeQueue;
 use meridian_causal::Hlc;
-use past::AppliedTimeline;
-use peer_activity::PeerActivity;
-use proposed::ProposalCache;
+use multi_zone::MultiZoneState;
+use proposals::cache::ProposalCache;
+use proposals::merge_queue::MergeQueue;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
+use raft_snapshot::receive::SnapshotDownload;
 use rand::Rng;
 use rand::rngs::StdRng;
-use reads::ReadIndexQueue;
-use spanning::MultiZoneState;
-use telling::NotifiedCommits;
+use read_index::ReadIndexQueue;
+use recovery::damage::DamageState;
+use recovery::rollback_detection::RollbackDetector;
 
-use crate::api::fitness::IneligibleNodes;
 use crate::api::message::PeerMessage;
+use crate::api::node_condition::IneligibleNodes;
 use crate::api::output::{Notice, Observation};
 use crate::api::request::{GroupStatus, RejectReasons, ShardCounts};
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{ControlCommand, ControlState};
-use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::{ResolvedPart, Shard};
 use crate::time::Now;
-use crate::time::stamps::OP_ID_RETENTION_MS_MIN;
+use crate::time::op_id_clock::OP_ID_RETENTION_MS_MIN;
+use crate::tracker::RequestTracker;
 
-pub(crate) use collect::{PendingTurn, TurnContext};
 pub(crate) use events::Outcome;
-pub(crate) use proposer::Proposer;
+pub(crate) use proposals::proposer::Proposer;
+pub(crate) use ready::{PendingTurn, TurnContext};
 
 /// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
 /// the backlog that a follower must catch up on at one time.

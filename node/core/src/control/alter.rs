@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 
-use super::{leases, placement, promote};
+use super::{lease_grace, placement, promote};
 use crate::api::request::{AlterRequest, KeyspaceAlter, Response};
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{
     Alter, AlterReport, Catalog, Divergence, Keyspace, Mode, Policy, PolicyChange, Promotion,
     RecoveryStatus,
@@ -41,7 +41,7 @@ pub(super) fn alter_keyspace(
         return Err(Error::KeyspaceNotFound);
     };
     if let AlterRequest::FreeLeases { zone } = request.request {
-        return leases::end_grace_period(catalog, old.id, zone);
+        return lease_grace::end_grace_period(catalog, old.id, zone);
     }
     drop_lingering_predecessor(catalog, &old);
     let old = catalog.keyspaces.get(&old.id).cloned().unwrap_or(old);

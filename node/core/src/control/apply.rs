@@ -1,9 +1,11 @@
 //! Applies each control command to the catalog.
 
 use super::balance::GroupPlan;
-use super::{ControlOp, alter, incarnations, leases, mirrors, nodes, placement, restore, retire};
+use super::{
+    ControlOp, alter, incarnations, lease_grace, mirrors, nodes, placement, restore, retire,
+};
 use crate::api::request::{KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Response};
-use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::{AlterReport, Catalog};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
@@ -103,7 +105,7 @@ fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
     } else if let AlterReport::Mirror { zone, round, step } = report {
         mirrors::apply_report(catalog, (group.keyspace, zone), round, step);
     } else if let AlterReport::Leases(report) = report {
-        leases::apply_report(catalog, group, report);
+        lease_grace::apply_report(catalog, group, report);
     } else {
         alter::apply_report(catalog, group, report);
     }

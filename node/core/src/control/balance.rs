@@ -238,7 +238,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::level::FeatureLevel;
+    use crate::catalog::feature_level::FeatureLevel;
     use crate::catalog::{Mode, NodeRecord, Policy};
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
     use crate::control::{initial_catalog, nodes};

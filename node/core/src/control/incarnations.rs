@@ -4,7 +4,7 @@
 use meridian_causal::Incarnation;
 
 use super::{nodes, placement, retire};
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 

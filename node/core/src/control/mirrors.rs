@@ -234,7 +234,7 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::level::FeatureLevel;
+    use crate::catalog::feature_level::FeatureLevel;
     use crate::catalog::{Mode, NodeRecord, Policy};
 
     const MIRROR: (KeyspaceId, ZoneId) = (KeyspaceId(1), ZoneId(2));

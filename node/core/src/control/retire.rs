@@ -226,7 +226,7 @@ fn advance_stage(catalog: &mut Catalog, zone: ZoneId) {
 mod tests {
     use super::*;
     use crate::catalog::Policy;
-    use crate::catalog::level::FeatureLevel;
+    use crate::catalog::feature_level::FeatureLevel;
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
     use crate::control::initial_catalog;
     use crate::ids::{KeyspaceId, NodeId};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::api::users::{GrantScopeByName, RoleGrant, UsersRequest};
 use crate::catalog::Catalog;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::users::{GrantScope, Grants, Permission, User, Users, built_in_grants};
 use crate::error::Error;
 use crate::limits::{GRANTS_MAX, USER_NAME_BYTES_MAX, USERS_BYTES_MAX, USERS_MAX};

@@ -7,7 +7,7 @@ use meridian_causal::ZoneId;
 use super::nodes::{check_name, invalid_argument};
 use crate::api::request::Response;
 use crate::catalog::Catalog;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::ZONES_MAX;
 

@@ -13,16 +13,16 @@
 //! `attachment_checks` handles keys that are attached to leases of other shards. `grace_period`
 //! handles leases that were granted on a disk that has been lost.
 
-mod asks;
-mod forgotten;
+mod attachment_checks;
+mod grace_period;
 
 use bytes::Bytes;
 
 use crate::api::lease::LeaseAcquire;
 use crate::core::Core;
-use crate::desk::Routed;
 use crate::ids::GroupId;
-use crate::lead::lease_requests::propose_acquire;
+use crate::leader::leases::requests::propose_acquire;
+use crate::tracker::Routed;
 
 impl Core {
     /// Handles a lease acquisition at the leader of the lease's shard.

@@ -3,4 +3,4 @@
 pub mod command;
 pub(crate) mod entry;
 pub mod two_phase;
-pub mod values;
+pub mod value_locator;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::transaction::{Action, Compare, TransactionId, TransactionPart, TxnDecision};
 use crate::api::write::{Waiter, WriteIntent};
 use crate::ids::ShardId;
-use crate::store::promises::Intent;
+use crate::store::txn_records::Intent;
 
 /// A transaction in one shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

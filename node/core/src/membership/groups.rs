@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::clearance::{StoreRejection, StoreValidity};
 use crate::api::output::Notice;
-use crate::catalog::level::FeatureLevel;
+use crate::api::store_validity::{StoreRejection, StoreValidity};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
 use crate::consensus::log::GroupLog;
@@ -13,16 +13,16 @@ use crate::consensus::{Group, StateMachine};
 use crate::control;
 use crate::control::ControlState;
 use crate::core::Core;
-use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId, StoreGeneration};
 use crate::membership::Membership;
-use crate::membership::clearance::is_replaced;
-use crate::node::NodeContext;
+use crate::membership::store_validity::is_replaced;
+use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::keys::{NodeIdentity, NodeIdentityKey};
 use crate::time::Now;
+use crate::tracker::RequestTracker;
 
 impl Core {
     /// Loads the catalog from the store at startup, and opens the groups that it places on this

@@ -5,17 +5,17 @@
 use meridian_causal::ZoneId;
 use rand::Rng;
 
-use crate::api::clearance::{StoreRejection, StoreValidity};
 use crate::api::message::Admission;
 use crate::api::request::Response;
+use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::AlterReport;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::control::ControlOp;
 use crate::core::Core;
-use crate::desk::Routed;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId};
-use crate::membership::clearance::StoreReport;
+use crate::membership::store_validity::StoreReport;
+use crate::tracker::Routed;
 
 impl Core {
     /// Returns whether this node may serve from its store.

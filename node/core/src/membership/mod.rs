@@ -21,38 +21,38 @@
 //! * `group_loss`: groups that have lost all their disks.
 //! * `retire_progress` and `zone_fencing`: permanently lost zones.
 
-pub(crate) mod admission;
-mod clearance;
+mod alter;
+pub(crate) mod bootstrap;
 mod contacts;
-mod copied;
-mod copies;
-mod detours;
-pub(crate) mod fenced;
-pub(crate) mod fitness;
+mod group_loss;
 mod groups;
 mod handlers;
-pub(crate) mod hearing;
-mod leftovers;
-mod lost;
-pub(crate) mod moving;
-mod retired;
-mod sealing;
+pub(crate) mod node_condition;
+mod orphan_cleanup;
+pub(crate) mod reachability;
+pub(crate) mod rebalance;
+mod relay;
+mod replica_health;
+mod retire_progress;
+mod rollback_detection;
 mod store_id;
+mod store_validity;
 pub(crate) mod upgrade;
+pub(crate) mod zone_fencing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::clearance::StoreValidity;
-use crate::api::detour::RelayRoutes;
-use crate::api::fitness::IneligibleNodes;
+use crate::api::node_condition::IneligibleNodes;
+use crate::api::relay::RelayRoutes;
+use crate::api::store_validity::StoreValidity;
 use crate::ids::{KeyspaceId, ReplicaId};
-use crate::membership::admission::Bootstrap;
-use crate::membership::clearance::ValidityPoll;
+use crate::membership::bootstrap::Bootstrap;
 use crate::membership::contacts::Contacts;
-use crate::membership::hearing::Reachability;
+use crate::membership::reachability::Reachability;
+use crate::membership::store_validity::ValidityPoll;
 use crate::membership::upgrade::UpgradeTracker;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::time::Now;
 
 /// A core's membership state: its knowledge of the cluster's nodes, and of this node's role
@@ -81,8 +81,8 @@ pub(crate) struct Membership {
     /// Whether groups were placed on this core while others were being erased. They are opened once
     /// the erasure is complete.
     open_deferred: bool,
-    empty_replicas: lost::EmptyReplicas,
-    retire_progress: retired::RetireProgress,
+    empty_replicas: group_loss::EmptyReplicas,
+    retire_progress: retire_progress::RetireProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
     rollback_detected_at: Option<Now>,
     /// The last catalog revision for which the planner found nothing to move.

@@ -11,7 +11,7 @@
 //! Releases up to `9b32469` generate all 128 bits at random.
 
 use crate::catalog::Catalog;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 
 /// Distinguishes a store id that contains a feature level from a fully random one: `MRDN` in ASCII.
 const TAG: u128 = 0x4d52_444e;

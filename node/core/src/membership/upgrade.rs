@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
-use crate::catalog::level::{FeatureLevel, VersionAnnouncement};
+use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use crate::control::ControlOp;
 use crate::error::Error;
 use crate::ids::NodeId;
 use crate::membership::Membership;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::time::Now;
 
 /// This node's knowledge of the releases that the cluster's nodes run.

@@ -15,19 +15,19 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_causal::ZoneId;
 
 use super::Mirrors;
-use super::nodes::{NodeCutProgress, nodes_in_zones};
-use crate::api::inner::InternalResponse;
+use super::await_cut::{NodeCutProgress, nodes_in_zones};
+use crate::api::internal::InternalResponse;
 use crate::api::mirror::{Cut, MirrorRequest, MirrorStatus, ZoneMirror, ZoneReport};
 use crate::api::request::{Request, Response};
 use crate::api::transaction::OpenView;
 use crate::catalog::mirrors::mirror_zones;
-use crate::desk::pending::{InternalWait, MirrorCall, WaitReason};
-use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
 use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_CONTACT_TIMEOUT_MS, MIRROR_WAITERS_MAX};
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
+use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
 
 /// Timeout for opening a cut, in milliseconds. It covers every attempt to open the view, plus a
 /// margin.

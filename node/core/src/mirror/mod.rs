@@ -43,41 +43,41 @@
 //!   a mirror to other nodes), `delta_base` (reuses a predecessor keyspace's data), `reads`,
 //!   `freeze` and `seed`.
 
+mod await_cut;
+mod codec;
+mod coordinator;
 mod cuts;
-mod known;
-mod moving;
-mod nodes;
-mod packing;
-mod part;
-mod reading;
-mod released;
+mod delta_base;
+mod freeze;
+mod reads;
+mod relocation;
 mod seed;
+mod serve_read;
+mod shard;
 mod source;
-mod stop;
 mod timers;
-mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator::MirrorCoordinator;
 use cuts::KeyspaceCuts;
-use part::MirrorShard;
 use seed::SeedSession;
-use zone::MirrorCoordinator;
+use shard::MirrorShard;
 
 use crate::api::request::Response;
 use crate::catalog::AlterReport;
 use crate::catalog::mirrors::mirror_zones;
-use crate::desk::pending::MirrorCall;
-use crate::desk::{InternalCall, RequestTracker};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
+use crate::replica::alter_report::LastAlterReport;
 use crate::replica::groups::Groups;
-use crate::replica::told::LastAlterReport;
 use crate::store::keys::{MirrorPointerKey, ShardPrefix, mirror_ranges, successor};
 use crate::store::workspace::Workspace;
+use crate::tracker::wait_reason::MirrorCall;
+use crate::tracker::{InternalCall, RequestTracker};
 
-pub(crate) use reading::serve;
+pub(crate) use reads::serve;
 
 /// A core's mirroring state, both for keyspaces whose home is this zone and for keyspaces that this
 /// zone mirrors.

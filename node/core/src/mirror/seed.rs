@@ -14,21 +14,21 @@ use meridian_causal::VersionVector;
 use meridian_storage::View;
 
 use super::Mirrors;
-use super::reading::MirrorRead;
+use super::reads::MirrorRead;
 use crate::api::message::{PeerMessage, Replication};
 use crate::catalog::mirrors::has_mirror;
-use crate::desk::RequestTracker;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ReplicationSide, ShardId};
 use crate::limits::{
     ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX,
     VIEW_IDLE_MS_MAX, VIEWS_MAX,
 };
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::replication::InboundMessage;
-use crate::shard::anti_entropy;
+use crate::shard::replication::anti_entropy;
 use crate::store::keys::{CompleteGeneration, ShardPrefix};
 use crate::time::Now;
+use crate::tracker::RequestTracker;
 
 /// An anti-entropy session that fills a group from one mirror generation.
 pub(super) struct SeedSession {

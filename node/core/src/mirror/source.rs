@@ -11,19 +11,20 @@ use bytes::Bytes;
 use meridian_causal::Incarnation;
 use meridian_storage::Read;
 
-use super::known::{DeltaPage, delta_page};
-use super::packing;
-use super::packing::Records;
-use crate::api::inner::{InternalResponse, MirrorFetch};
+use super::codec;
+use super::codec::Records;
+use super::delta_base::{DeltaPage, delta_page};
+use crate::api::internal::{InternalResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
 use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::replica::mirror_progress::MirrorProgress;
-use crate::shard::{load_meta, versions};
+use crate::shard::load_meta;
+use crate::shard::records::versions;
 use crate::store::keys::{ShardPrefix, VersionKey};
 use crate::transactions::views::PinnedView;
 
@@ -104,7 +105,7 @@ fn build_mirror_page(
         received,
         full: base.is_none(),
         from,
-        records: packing::encode_page(&delta.records),
+        records: codec::encode_page(&delta.records),
         unchanged: delta.equal_ranges,
         next: delta.next,
     })))

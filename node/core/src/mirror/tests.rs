@@ -10,10 +10,10 @@ use meridian_causal::{
 use meridian_storage::{Durability, Engine, MemoryEngine};
 use proptest::prelude::*;
 
-use super::part::{MirrorShard, ReceivedPage};
-use super::reading::MirrorRead;
+use super::coordinator::MirrorCoordinator;
+use super::reads::MirrorRead;
+use super::shard::{MirrorShard, ReceivedPage};
 use super::source::changed_records;
-use super::zone::MirrorCoordinator;
 use super::*;
 use crate::api::mirror::Cut;
 use crate::api::mirror::MirrorPage;
@@ -21,7 +21,7 @@ use crate::api::mirror::ReceiveOrder;
 use crate::api::mirror::ShardMirrorReport;
 use crate::config::BugSwitch;
 use crate::ids::NodeId;
-use crate::shard::versions;
+use crate::shard::records::versions;
 use crate::store::keys::{ShardPrefix, VersionKey};
 use crate::store::record::Header;
 
@@ -88,7 +88,7 @@ impl HomeShard {
             index: self.index,
             full,
             from: from.clone(),
-            records: packing::encode_page(&records),
+            records: codec::encode_page(&records),
             unchanged: Vec::new(),
             next,
         }

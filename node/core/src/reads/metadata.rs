@@ -8,7 +8,7 @@ use meridian_causal::{Content, Dot, SiblingSet};
 
 use crate::api::request::ReadResult;
 use crate::error::Error;
-use crate::shard::whole::LogicalKeyReader;
+use crate::shard::records::key_reader::LogicalKeyReader;
 
 /// Maximum length of a value that is returned unchanged. Any number fits within it, and a summary
 /// is always longer.

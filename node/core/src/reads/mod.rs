@@ -7,16 +7,16 @@
 //! implements the read levels that have to wait, and `merge` combines the pages of a keyspace's
 //! shards.
 
-mod change;
-mod changed;
-pub mod changes;
-mod count;
+mod backup_delta;
+mod key_count;
 pub(crate) mod levels;
 pub mod merge;
 pub mod metadata;
+pub mod watch;
+mod watch_event;
 
+mod invalidation;
 mod scan;
-mod touched;
 
 pub use merge::merge_pages;
 pub use scan::dir_of;
@@ -30,8 +30,11 @@ use crate::api::request::{Query, ReadResult, ShardDigest};
 use crate::catalog::shard_of;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::shard::whole::LogicalKeyReader;
-use crate::shard::{conditions, leases, range, returned, versions};
+use crate::shard::leases;
+use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::records::versions;
+use crate::shard::replication::recovered_writes;
+use crate::shard::transactions::{conditions, range};
 use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
 /// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
@@ -103,13 +106,16 @@ pub(crate) fn serve_at(
             .map(|name| leases::load(read, place(*shard), name))
             .collect::<Result<_, _>>()
             .map(ReadResult::Leases),
-        Query::RecoveredWrites { shard, from } => returned::read_page(read, place(*shard), from),
-        Query::Count { shard, kind } => {
-            count::count_shard(read, place(*shard), kind, expired_by_ms).map(ReadResult::Count)
+        Query::RecoveredWrites { shard, from } => {
+            recovered_writes::read_page(read, place(*shard), from)
         }
-        Query::BackupDelta(request) => changed::read_page(read, place(request.shard), request),
+        Query::Count { shard, kind } => {
+            key_count::count_shard(read, place(*shard), kind, expired_by_ms).map(ReadResult::Count)
+        }
+        Query::BackupDelta(request) => backup_delta::read_page(read, place(request.shard), request),
         Query::Invalidation(request) => {
-            touched::changed_keys(read, place(request.shard), request).map(ReadResult::Invalidation)
+            invalidation::changed_keys(read, place(request.shard), request)
+                .map(ReadResult::Invalidation)
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::api::request::{Filter, ReadResult};
 use crate::api::script_keys;
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
-use crate::shard::whole::{LogicalKeyReader, map_bytes};
+use crate::shard::records::key_reader::{LogicalKeyReader, map_bytes};
 use crate::store::keys::{ConflictKey, VersionKey, successor};
 
 /// Returns the directory that contains `key`, relative to a parent directory of `within` bytes.

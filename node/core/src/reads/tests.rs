@@ -7,10 +7,10 @@ use meridian_causal::{
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
 use super::*;
-use crate::api::count::{CountKind, KeyCount};
+use crate::api::key_count::{CountKind, KeyCount};
 use crate::api::request::Filter;
 use crate::api::write::{Waiter, WriteIntent};
-use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::config::InjectedBugs;
 use crate::ids::GroupId;
 use crate::limits::{KEY_COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
@@ -353,7 +353,7 @@ fn count(engine: &MemoryEngine, kind: CountKind, now_ms: u64) -> KeyCount {
         keyspace: KEYSPACE,
         shard: SHARD,
     };
-    count::count_shard(engine, place, &kind, Some(now_ms)).unwrap()
+    key_count::count_shard(engine, place, &kind, Some(now_ms)).unwrap()
 }
 
 #[test]

@@ -5,16 +5,16 @@
 
 use meridian_causal::{VersionVector, ZoneId};
 
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Alter, AlterReport, Keyspace};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
-use crate::lead::handover::{HandoverPolls, is_handover_complete};
+use crate::leader::handover::{HandoverPolls, is_handover_complete};
 use crate::log::command::Op;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
-use crate::time::reading::CLOCK_TOLERANCE_MS;
+use crate::time::clock_sample::CLOCK_TOLERANCE_MS;
 
 /// A successor group counts as filled if it trails the old groups by at most this time. Once writes
 /// stop, it then receives the rest within the same time.

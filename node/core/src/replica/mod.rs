@@ -4,31 +4,31 @@
 //! operations through a [`Proposer`](crate::consensus::Proposer). [`Replica`] implements only the
 //! steps that involve several components. All other methods are called on the component itself.
 
-pub(crate) mod ages;
 mod alter_progress;
+pub(crate) mod alter_report;
 pub(crate) mod groups;
 pub(crate) mod mirror_progress;
-pub(crate) mod told;
+pub(crate) mod staleness;
 mod waiting_reads;
 
-use ages::StalenessTracker;
 use alter_progress::AlterProgress;
+use alter_report::LastAlterReport;
 use mirror_progress::MirrorProgress;
-use told::LastAlterReport;
+use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
 
 use crate::api::origin::Origin;
 use crate::api::request::{GroupStatus, RejectReasons};
 use crate::consensus::events::GroupEvent;
-use crate::consensus::gate::AccessKind;
+use crate::consensus::preconditions::AccessKind;
 use crate::consensus::{Group, PendingTurn, TurnContext};
-use crate::desk::RequestTracker;
 use crate::error::Error;
-use crate::lead::LeaderState;
-use crate::lead::zone_progress::ZoneProgress;
-use crate::node::NodeContext;
+use crate::leader::LeaderState;
+use crate::leader::zone_progress::ZoneProgress;
+use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
+use crate::tracker::RequestTracker;
 
 /// A Raft group with the components that this core keeps for it.
 pub(crate) struct Replica {

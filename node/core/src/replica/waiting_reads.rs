@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use crate::api::request::Read;
-use crate::desk::pending::{LevelWait, WaitReason};
-use crate::desk::{RequestTracker, Routed};
 use crate::ids::RequestId;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
+use crate::tracker::wait_reason::{LevelWait, WaitReason};
+use crate::tracker::{RequestTracker, Routed};
 
 /// The reads that wait for one replica.
 #[derive(Default)]

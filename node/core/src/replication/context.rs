@@ -10,7 +10,7 @@ use crate::catalog::Catalog;
 use crate::config::CoreConfig;
 use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::time::Now;
-use crate::time::stamps::StampTime;
+use crate::time::op_id_clock::StampTime;
 
 /// The parts of the core that replication uses during one call.
 pub(crate) struct ReplicationContext<'a> {

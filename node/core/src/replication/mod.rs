@@ -29,34 +29,33 @@
 //! that no zone needs any longer.
 
 mod anti_entropy;
-mod compared;
+pub(crate) mod batching;
 mod context;
-mod ended;
-mod garbage;
+mod early_expiry;
+mod effect_cache;
+mod gc;
 mod peer_vectors;
 mod quarantine;
+mod rebuild;
 mod receiver;
-mod refill;
-mod restored;
-pub(crate) mod rhythm;
-mod ring;
+mod restore;
 mod seeding;
 mod sender;
 
 use anti_entropy::AntiEntropy;
-use garbage::GarbageCollector;
+use gc::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector};
 use peer_vectors::PeerVectors;
 use quarantine::{can_receive, can_send};
+use rebuild::RebuildProgress;
 use receiver::Receiver;
-use refill::RebuildProgress;
 use seeding::seed_mirror;
 use sender::Sender;
 
 use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::ends::{find_peer, same_shard_groups};
+use crate::catalog::replication_peers::{find_peer, same_shard_groups};
 use crate::consensus::events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationSide};

@@ -9,7 +9,7 @@ use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
-use crate::catalog::ends::{find_peer, source_groups};
+use crate::catalog::replication_peers::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::limits::REPLICATION_INTERVAL_MS;

@@ -21,8 +21,8 @@
 use meridian_causal::VersionVector;
 
 use super::ReplicationContext;
-use crate::catalog::ends::{find_peer, same_shard_groups, source_keyspace};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
+use crate::catalog::replication_peers::{find_peer, same_shard_groups, source_keyspace};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicationSide};

@@ -11,9 +11,9 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
 use super::ReplicationContext;
+use super::effect_cache::EffectCache;
 use super::quarantine::can_send_own_writes;
 use super::receiver::Receiver;
-use super::ring::EffectCache;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
@@ -24,7 +24,8 @@ use crate::limits::{
     BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES,
     REPLICATION_WINDOW_BYTES,
 };
-use crate::shard::{Shard, outbox};
+use crate::shard::Shard;
+use crate::shard::replication::outbox;
 use crate::time::Now;
 
 /// A subscriber that has not renewed its subscription for this long is dropped. Its leader has

@@ -16,12 +16,12 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, OpId, SiblingSet};
 use meridian_storage::Read;
 
-use super::step::Applier;
+use super::applier::Applier;
 use crate::api::lease::{
     self, AcquireOp, LeaseChange, LeaseGrant, LeaseOutcome, LeaseRecord, LeaseRef,
 };
 use crate::api::write::Waiter;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::LEASED_KEYS_DELETED_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};

@@ -29,47 +29,31 @@
 //! * `cleanup`: expiry and garbage collection;
 //! * `seal` and `handover`: the transfer of a shard to its successor when the keyspace is altered.
 
-pub mod anti_entropy;
-pub(crate) mod conditions;
-pub(crate) mod damaged_values;
-pub mod expiry;
-pub mod garbage;
-mod gone;
+pub mod cleanup;
 pub(crate) mod handover;
 pub mod leases;
-pub mod lost;
 pub mod op_ids;
-pub mod outbox;
-pub(crate) mod range;
-pub mod returned;
-pub mod versions;
-pub mod whole;
+pub mod records;
+pub mod replication;
+pub(crate) mod transactions;
 
-mod changes;
-mod crowding;
-mod fronts;
-mod incarnation;
-mod join;
-mod living;
-mod locks;
+mod applier;
+mod change_sequence;
 mod maps;
-mod merge;
 mod op_index;
-mod retired;
 mod seal;
-mod step;
-mod transact;
+mod sibling_limits;
 mod write;
 
-pub use locks::{Locks, PreparedPart};
-pub use transact::ResolvedPart;
-pub(crate) use transact::action_results;
+pub use transactions::commit::ResolvedPart;
+pub(crate) use transactions::commit::action_results;
+pub use transactions::locks::{Locks, PreparedPart};
 
-use fronts::LowWatermarks;
+use applier::Applier;
+use cleanup::index_watermarks::LowWatermarks;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
 use op_index::OpIndex;
-use step::Applier;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;

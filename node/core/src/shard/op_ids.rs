@@ -17,9 +17,9 @@ use meridian_causal::{CausalContext, Content, Dot, MapChange, OpId, Version, par
 use meridian_storage::Read;
 
 use super::Shard;
+use super::applier::Applier;
 use super::op_index::OpIndex;
-use super::step::Applier;
-use super::versions;
+use super::records::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;

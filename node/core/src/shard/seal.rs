@@ -16,7 +16,7 @@ use meridian_causal::{OpId, VersionVector};
 use meridian_storage::Read;
 
 use super::Shard;
-use super::step::Applier;
+use super::applier::Applier;
 use crate::error::Error;
 use crate::limits::LEASED_KEYS_DELETED_MAX;
 use crate::store::keys::{LeasedKey, ShardPrefix};

@@ -9,13 +9,13 @@ use meridian_causal::{
     put_context,
 };
 
-use super::damaged_values::needs_value;
-use super::step::{Applier, KeyState};
-use super::versions;
+use super::applier::{Applier, KeyState};
+use super::records::damaged_values::needs_value;
+use super::records::versions;
 use crate::api::write::{Effect, SiblingOverflow, WriteIntent};
 use crate::error::Error;
 use crate::log::command::{WriteOp, WriteOutcome};
-use crate::store::promises::IntentWrite;
+use crate::store::txn_records::IntentWrite;
 
 impl Applier<'_, '_, '_> {
     /// Applies a client write and records its outcome for the waiting request. A write to a locked

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{CausalContext, Hlc, Incarnation, SiblingDedup, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::returned::RecoveredCounts;
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::level::FeatureLevel;
+use crate::api::recovered_writes::RecoveredCounts;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
 
 /// The state of a shard, apart from its per-key records.
 ///

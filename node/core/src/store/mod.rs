@@ -3,7 +3,7 @@
 
 pub mod keys;
 pub mod meta;
-pub mod promises;
 pub mod record;
 pub(crate) mod record_cache;
+pub mod txn_records;
 pub mod workspace;

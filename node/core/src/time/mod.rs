@@ -1,9 +1,9 @@
 //! Time in the core. The core has no clock of its own: the driver passes the current time to each
 //! step.
 
-pub mod clocks;
-pub mod reading;
-pub mod stamps;
+pub mod clock_sample;
+pub mod cluster_clock;
+pub mod op_id_clock;
 
 /// A reading of the machine's monotonic clock and wall clock, which the server or the simulator
 /// takes once per step.

@@ -26,28 +26,28 @@ use std::collections::BTreeMap;
 use meridian_causal::OpId;
 use rand::Rng;
 
-use crate::api::fitness::needs_disk_space;
-use crate::api::inner::{InternalRequest, InternalResponse, Prepare};
+use crate::api::internal::{InternalRequest, InternalResponse, Prepare};
+use crate::api::node_condition::needs_disk_space;
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
 };
-use crate::calls::writable::admit_transaction;
 use crate::catalog::shard_of;
 use crate::consensus::Group;
 use crate::core::Core;
-use crate::desk::pending::{InternalWait, WaitReason};
-use crate::desk::waiting::Waiter;
-use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, ShardId};
-use crate::lead::zone_progress::ZoneProgress;
+use crate::leader::zone_progress::ZoneProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
+use crate::requests::validate_write::admit_transaction;
 use crate::shard::action_results;
+use crate::tracker::wait_reason::{InternalWait, WaitReason};
+use crate::tracker::waiters::Waiter;
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
 use crate::transactions::attempts::Coordination;
 
 /// The maximum number of times that a `Prepare` is redirected to a participant's new leader.

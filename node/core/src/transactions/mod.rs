@@ -7,6 +7,6 @@
 
 pub(crate) mod attempts;
 mod coordinator;
-mod parts;
 mod recovery;
+mod split;
 pub(crate) mod views;

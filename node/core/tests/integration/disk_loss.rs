@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
-use meridian_core::api::copies::is_fully_replicated;
 use meridian_core::api::node::NodeRequest;
+use meridian_core::api::replica_health::is_fully_replicated;
 use meridian_core::api::request::{
     AlterRequest, KeyspaceAlter, ReadLevel, Request, Response, Write,
 };

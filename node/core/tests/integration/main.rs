@@ -10,26 +10,26 @@
 )]
 
 mod alter;
-mod catching_up;
-mod clocks;
+mod alter_handover;
+mod cancel_waiters;
+mod catch_up;
+mod cluster_clock;
 mod cores;
-mod cut_off;
+mod disk_full;
 mod disk_loss;
-mod ended;
 mod expiry;
-mod forgotten;
-mod full_zone;
-mod handover;
 mod leases;
-mod losers;
-mod old_disk;
+mod lost_op_ids_and_leases;
+mod lww_losers;
+mod partial_partition;
 mod promotion;
 mod quarantine;
+mod replication_batching;
 mod restore;
 mod retirement;
-mod rhythm;
+mod single_replica;
+mod stale_disk;
 mod sync;
 mod three_zones;
 mod transactions;
 mod two_cores;
-mod unlogged;

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
+use meridian_core::api::recovered_writes::RecoveryOutcome;
 use meridian_core::api::request::{
     AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
-use meridian_core::api::returned::RecoveryOutcome;
 use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, RecoveryStatus, shard_of};
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::ShardId;

@@ -11,7 +11,7 @@ use meridian_core::api::request::{
     KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::write::{Effect, WriteIntent};
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
@@ -108,7 +108,7 @@ fn stored_versions(world: &World, node: usize, keyspace: KeyspaceId) -> Vec<(u16
     let engine = &*world.nodes[node].engine;
     let shard = ShardId(0);
     let prefix = meridian_core::store::keys::ShardPrefix { keyspace, shard };
-    let set = meridian_core::shard::versions::load(engine, prefix, b"k").unwrap();
+    let set = meridian_core::shard::records::versions::load(engine, prefix, b"k").unwrap();
     let versions = set.siblings().iter().map(|sibling| {
         let zone = sibling.dot.zone().0;
         (zone, sibling.written_at.wall_ms(), sibling.is_live())

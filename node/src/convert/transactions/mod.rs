@@ -10,8 +10,8 @@
 //! `clauses` converts comparisons and actions, `stamps` encodes the stamps that identify the
 //! versions that were read, and `response` builds the response.
 
-mod answer;
-mod parts;
+mod clauses;
+mod response;
 pub(crate) mod stamps;
 #[cfg(test)]
 mod tests;
@@ -50,7 +50,7 @@ impl Scope<'_> {
             let message = "a transaction must contain at least one comparison or action";
             return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
-        check_size(operations, parts::transaction_size(&transact))?;
+        check_size(operations, clauses::transaction_size(&transact))?;
         let op_id = self.resolve_op_id(transact.op_id, new_id)?;
         let transaction = Transaction {
             keyspace: self.keyspace.id,
@@ -81,7 +81,7 @@ impl Scope<'_> {
         &self,
         validate: kv::Validate,
     ) -> Result<Vec<ShardCompare>, ApiError> {
-        let bytes = parts::comparisons_size(&validate.compare);
+        let bytes = clauses::comparisons_size(&validate.compare);
         check_size(validate.compare.len(), bytes)?;
         let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
         for compare in self.comparisons_from_wire(validate.compare)? {

@@ -5,9 +5,9 @@ use meridian_core::catalog::{Catalog, GroupRecord, Keyspace, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 
-use super::super::answers::ResponseMeta;
 use super::*;
 use crate::access::Permissions;
+use crate::convert::responses::ResponseMeta;
 
 const OP_ID: OpId = OpId { stamp_ms: 5, id: 6 };
 

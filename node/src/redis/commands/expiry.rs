@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::words::CommandArgs;
-use crate::redis::arguments::{ExpiryUnit, is_keyword};
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
-use crate::redis::view::TxnOverlay;
+use super::args::CommandArgs;
+use crate::redis::overlay::TxnOverlay;
+use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 pub(super) fn expire(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     set_expiry(overlay, args, ExpiryUnit::SECONDS, "expire")
@@ -93,7 +93,7 @@ fn set_expiry(
 ) -> Result<Reply, Reply> {
     let conditions = ExpireCondition::parse_all(args.tail(3))?;
     let at_ms = unit.to_unix_ms(args.at(2), overlay.now_ms)?;
-    let at_ms = at_ms.ok_or_else(|| refusals::invalid_expire_time(command))?;
+    let at_ms = at_ms.ok_or_else(|| errors::invalid_expire_time(command))?;
     // A time before the Unix epoch is in the past, so it has the same effect as the epoch itself.
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let found = match overlay

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::words::CommandArgs;
-use crate::pattern;
-use crate::redis::arguments::{self, is_keyword, parse_integer};
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
-use crate::redis::view::TxnOverlay;
+use super::args::CommandArgs;
+use crate::glob;
+use crate::redis::overlay::TxnOverlay;
+use crate::redis::protocol::arguments::{self, is_keyword, parse_integer};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 /// Returns the field names and values that follow the key, or `None` if a value is missing. If a
 /// name is repeated, its last value wins.
@@ -26,7 +26,7 @@ fn put_fields(
     command: &str,
 ) -> Result<usize, Reply> {
     let pairs = field_pairs(args)
-        .ok_or_else(|| refusals::arity(command))?
+        .ok_or_else(|| errors::arity(command))?
         .into_iter();
     overlay.write_fields(
         args.key(),
@@ -122,9 +122,8 @@ pub(super) fn hscan(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
     cursor.ok_or_else(|| Reply::error("ERR invalid cursor"))?;
     let fields = overlay.fields(args.key())?;
     let (pattern, per_field) = parse_scan_options(args.tail(3))?;
-    let matches = |(name, _): &(&Bytes, &Bytes)| {
-        pattern.is_none_or(|pattern| pattern::matches(pattern, name))
-    };
+    let matches =
+        |(name, _): &(&Bytes, &Bytes)| pattern.is_none_or(|pattern| glob::matches(pattern, name));
     let found = fields.iter().filter(matches);
     let found = found.flat_map(|(name, value)| [name, value].into_iter().take(per_field));
     Ok(Reply::List(vec![Reply::text("0"), bulk_list(found)]))
@@ -140,11 +139,11 @@ fn parse_scan_options(options: &[Bytes]) -> Result<(Option<&Bytes>, usize), Repl
             per_field = 1;
             continue;
         }
-        let value = options.next().ok_or_else(refusals::syntax)?;
+        let value = options.next().ok_or_else(errors::syntax)?;
         if is_keyword(option, "MATCH") {
             pattern = Some(arguments::check_pattern(value)?);
         } else if !is_keyword(option, "COUNT") || parse_integer(value)? < 1 {
-            return Err(refusals::syntax());
+            return Err(errors::syntax());
         }
     }
     Ok((pattern, per_field))

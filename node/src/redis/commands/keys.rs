@@ -2,12 +2,12 @@
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one form")]
 
+use super::args::{CommandArgs, KeySpec};
 use super::set::{Condition, parse_condition};
-use super::words::{CommandArgs, KeySpec};
-use crate::redis::arguments::is_keyword;
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
-use crate::redis::view::{StoredValue, TxnOverlay};
+use crate::redis::overlay::{StoredValue, TxnOverlay};
+use crate::redis::protocol::arguments::is_keyword;
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 fn count_matching<'a>(
     args: CommandArgs<'a>,
@@ -40,7 +40,7 @@ pub(super) fn delex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
         (Some(Condition::IfEqual(value)), Some(found)) => found.bytes == value,
         (Some(Condition::IfNotEqual(value)), Some(found)) => found.bytes != value,
         (Some(Condition::IfEqual(_) | Condition::IfNotEqual(_)), None) => false,
-        _ => return Err(refusals::syntax()),
+        _ => return Err(errors::syntax()),
     };
     Ok(Reply::flag(is_met && overlay.delete(args.key())))
 }
@@ -63,7 +63,7 @@ pub(super) fn copy(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Re
             let message = "ERR COPY to another database is not supported; omit the DB option";
             return Err(Reply::error(message));
         }
-        _ => return Err(refusals::syntax()),
+        _ => return Err(errors::syntax()),
     };
     if from == to {
         let message = "ERR source and destination objects are the same";

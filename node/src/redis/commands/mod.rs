@@ -5,23 +5,23 @@
 //! values of its keys. The same code therefore runs a single command and a transaction of many, and
 //! its tests need no store.
 
+mod args;
+mod counters;
 mod expiry;
 mod hashes;
 mod keys;
-mod numbers;
 mod set;
 mod strings;
 #[cfg(test)]
 mod tests;
-mod words;
 
-use super::reply::Reply;
-use super::view::TxnOverlay;
-use crate::channels::TopicKind;
+use super::overlay::TxnOverlay;
+use super::protocol::reply::Reply;
+use crate::pubsub::TopicKind;
 
+pub(super) use args::{CommandArgs, KeySpec};
 pub(super) use hashes::field_pairs;
 pub(super) use set::{Condition, SetOptions};
-pub(super) use words::{CommandArgs, KeySpec};
 
 /// The implementation of a data command, which reads and changes its keys through the overlay.
 pub(super) type CommandFn = fn(&mut TxnOverlay, CommandArgs<'_>) -> Result<Reply, Reply>;
@@ -159,8 +159,8 @@ pub(super) static ALL: &[CommandSpec] = &[
     other("config", -2, Handler::Local(LocalCommand::Config)),
     data("copy", -3, KeySpec::FirstTwo, keys::copy),
     other("dbsize", 1, Handler::Standalone(StandaloneCommand::Dbsize)),
-    data("decr", 2, KeySpec::First, numbers::decr),
-    data("decrby", 3, KeySpec::First, numbers::decrby),
+    data("decr", 2, KeySpec::First, counters::decr),
+    data("decrby", 3, KeySpec::First, counters::decrby),
     data("del", -2, KeySpec::All, keys::del),
     data("delex", -2, KeySpec::First, keys::delex),
     other("discard", 1, Handler::Multi(MultiCommand::Discard)),
@@ -204,8 +204,8 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("hsetnx", 4, KeySpec::First, hashes::hsetnx),
     data("hstrlen", 3, KeySpec::First, hashes::hstrlen),
     data("hvals", 2, KeySpec::First, hashes::hvals),
-    data("incr", 2, KeySpec::First, numbers::incr),
-    data("incrby", 3, KeySpec::First, numbers::incrby),
+    data("incr", 2, KeySpec::First, counters::incr),
+    data("incrby", 3, KeySpec::First, counters::incrby),
     other("info", -1, Handler::Local(LocalCommand::Info)),
     other("keys", 2, Handler::Standalone(StandaloneCommand::Keys)),
     data("mget", -2, KeySpec::All, strings::mget),

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::words::CommandArgs;
-use crate::redis::arguments::{ExpiryUnit, is_keyword};
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
-use crate::redis::view::{TxnOverlay, Value};
+use super::args::CommandArgs;
+use crate::redis::overlay::{TxnOverlay, Value};
+use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 /// The condition under which `SET` writes its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,21 +82,20 @@ impl SetOptions {
             } else if let Some(unit) = ExpiryUnit::from_option(option) {
                 let conflicts = expiry.is_some_and(|(previous, _)| previous != unit);
                 let argument = options.next().filter(|_| !conflicts);
-                expiry = Some((unit, argument.ok_or_else(refusals::syntax)?));
+                expiry = Some((unit, argument.ok_or_else(errors::syntax)?));
             } else {
-                let condition =
-                    parse_condition(option, &mut options).ok_or_else(refusals::syntax)?;
+                let condition = parse_condition(option, &mut options).ok_or_else(errors::syntax)?;
                 let conflicts =
                     parsed.condition != Condition::Always && parsed.condition != condition;
                 if conflicts {
-                    return Err(refusals::syntax());
+                    return Err(errors::syntax());
                 }
                 parsed.condition = condition;
             }
         }
         if let Some((unit, argument)) = expiry {
             if parsed.keeps_ttl {
-                return Err(refusals::syntax());
+                return Err(errors::syntax());
             }
             parsed.expires_at_ms = Some(parse_expiry(unit, argument, "set", now_ms)?);
         }
@@ -141,8 +140,8 @@ pub(super) fn parse_expiry(
     command: &str,
     now_ms: u64,
 ) -> Result<u64, Reply> {
-    let invalid = || refusals::invalid_expire_time(command);
-    if crate::redis::arguments::parse_integer(argument)? <= 0 {
+    let invalid = || errors::invalid_expire_time(command);
+    if crate::redis::protocol::arguments::parse_integer(argument)? <= 0 {
         return Err(invalid());
     }
     let at_ms = unit.to_unix_ms(argument, now_ms)?;

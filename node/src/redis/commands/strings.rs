@@ -5,12 +5,12 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
+use super::args::{CommandArgs, KeySpec};
 use super::set;
-use super::words::{CommandArgs, KeySpec};
-use crate::redis::arguments::{ExpiryUnit, is_keyword, parse_integer};
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
-use crate::redis::view::{TxnOverlay, Value};
+use crate::redis::overlay::{TxnOverlay, Value};
+use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 fn bulk_or_null(found: Option<Value>) -> Reply {
     found.map_or(Reply::Null, |found| Reply::Bulk(found.bytes))
@@ -42,10 +42,10 @@ pub(super) fn getex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
         [] => None,
         [option] if is_keyword(option, "PERSIST") => Some(None),
         [option, argument] => {
-            let unit = ExpiryUnit::from_option(option).ok_or_else(refusals::syntax)?;
+            let unit = ExpiryUnit::from_option(option).ok_or_else(errors::syntax)?;
             Some(Some((unit, argument)))
         }
-        _ => return Err(refusals::syntax()),
+        _ => return Err(errors::syntax()),
     };
     let Some(found) = overlay.string_value(args.key())? else {
         return Ok(Reply::Null);
@@ -82,7 +82,7 @@ fn check_pairs(args: CommandArgs<'_>, command: &str) -> Result<(), Reply> {
     if args.tail(1).len().is_multiple_of(2) {
         Ok(())
     } else {
-        Err(refusals::arity(command))
+        Err(errors::arity(command))
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) fn msetnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<
 pub(super) fn strlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     match overlay.metadata(args.key())? {
         None => Ok(Reply::Number(0)),
-        Some(found) if found.fields.is_some() => Err(refusals::wrong_type()),
+        Some(found) if found.fields.is_some() => Err(errors::wrong_type()),
         Some(found) => Ok(Reply::count(
             found.omitted_bytes.unwrap_or(found.bytes.len()),
         )),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::words::CommandArgs;
+use super::args::CommandArgs;
 use super::{ALL, Handler, lookup};
-use crate::redis::inline;
-use crate::redis::reply::Reply;
-use crate::redis::view::{StoredValue, TxnOverlay, Value};
+use crate::redis::overlay::{StoredValue, TxnOverlay, Value};
+use crate::redis::protocol::inline;
+use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -348,10 +348,13 @@ fn hash_fields_can_be_changed_and_deleting_the_last_deletes_the_key() {
 
 #[test]
 fn hash_and_string_commands_reject_the_other_type() {
-    let wrong_type = crate::redis::refusals::wrong_type;
+    let wrong_type = crate::redis::protocol::errors::wrong_type;
     Fixture::new(&[("text", "1")]).expect(&[
         ("HSET h a x", Reply::Number(1)),
-        ("HSET h a 1 b", crate::redis::refusals::arity("hset")),
+        (
+            "HSET h a 1 b",
+            crate::redis::protocol::errors::arity("hset"),
+        ),
         (
             "HINCRBY h a 1",
             Reply::error("ERR hash value is not an integer"),
@@ -370,7 +373,7 @@ fn hash_and_string_commands_reject_the_other_type() {
 
 #[test]
 fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
-    use crate::redis::view::{FieldChange, change_fields_op};
+    use crate::redis::overlay::{FieldChange, change_fields_op};
     use meridian_proto::kv::v1 as kv;
     let fields = [("kept", "1"), ("n", "5")].map(|(name, value)| (name.into(), value.into()));
     let hash = Value {

@@ -6,14 +6,15 @@ use bytes::Bytes;
 use meridian_core::catalog::users::Permission;
 
 use super::ScriptCall;
-use super::known::SentBy;
-use super::text::Script;
-use crate::redis::arguments::{is_keyword, parse_integer};
+use super::cache::SentBy;
+use super::source::Script;
 use crate::redis::commands::ScriptCommand;
-use crate::redis::reply::Reply;
-use crate::redis::session::Session;
-use crate::redis::steps::Step;
-use crate::redis::{about, refusals};
+use crate::redis::connection::session::Session;
+use crate::redis::introspection::server_commands;
+use crate::redis::protocol::arguments::{is_keyword, parse_integer};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
+use crate::redis::transactions::steps::Step;
 use crate::script_files::{is_script_name, script_name};
 
 fn no_script() -> Reply {
@@ -48,7 +49,7 @@ impl Session {
         (is_named, may_write): (bool, bool),
     ) -> Result<Step, Reply> {
         let [_, text, count, rest @ ..] = args else {
-            return Err(refusals::arity("eval"));
+            return Err(errors::arity("eval"));
         };
         let count = usize::try_from(parse_integer(count)?);
         let count =
@@ -161,9 +162,11 @@ impl Session {
             }
             [_, subcommand, ..] => {
                 let known = ["exists", "flush", "kill", "load"];
-                Err(about::subcommand_error("script", subcommand, &known))
+                Err(server_commands::subcommand_error(
+                    "script", subcommand, &known,
+                ))
             }
-            _ => Err(refusals::arity("script")),
+            _ => Err(errors::arity("script")),
         }
     }
 }

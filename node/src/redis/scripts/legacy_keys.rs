@@ -13,9 +13,9 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
 use crate::redis::RedisFrontend;
-use crate::redis::asking::Backend;
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
+use crate::redis::backend::Backend;
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 use crate::script_files::script_name;
 use crate::service::{ShardOp, WireResponse};
 
@@ -63,7 +63,7 @@ impl RedisFrontend {
         let result = database.execute_one(ShardOp::Put(put)).await;
         result
             .map(drop)
-            .map_err(|error| refusals::from_service(&error))
+            .map_err(|error| errors::from_service(&error))
     }
 
     pub(super) async fn get_script_key(&self, name: &str) -> Option<Bytes> {
@@ -147,7 +147,7 @@ impl RedisFrontend {
                     .with_new_deadline()
                     .execute_one(ShardOp::Delete(delete))
                     .await;
-                deleted.map_err(|error| refusals::from_service(&error))?;
+                deleted.map_err(|error| errors::from_service(&error))?;
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {

@@ -20,32 +20,32 @@
 //!   limit.
 
 mod bits;
+mod cache;
 mod commands;
-mod functions;
 mod json;
-mod known;
 mod legacy_keys;
-pub(super) mod machine;
 mod msgpack;
-mod packed;
 mod patterns;
 mod pool;
-mod progress;
 mod random;
+mod redis_lib;
+mod run_state;
 mod sharing;
+mod source;
+mod struct_lib;
 #[cfg(test)]
 mod tests;
-mod text;
 mod values;
+pub(super) mod vm;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::links::log_limit::LogLimiter;
-use known::ScriptCache;
+use cache::ScriptCache;
 use pool::ScriptPool;
-use text::Script;
+use source::Script;
 
 /// The scripting state that all connections share: the thread pool and the cache of compiled
 /// scripts.

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::progress::{Buffer, ScriptRun};
+use super::run_state::{Buffer, ScriptRun};
 use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use crate::limits::{REDIS_SCRIPT_TIME_MAX, REDIS_SCRIPTS_MAX, REDIS_SCRIPTS_WAITING_MAX};
-use crate::redis::reply::Reply;
+use crate::redis::protocol::reply::Reply;
 
 /// The extra time to wait for a script after its time limit. A script normally stops itself at the
 /// limit; if it does not, its thread is abandoned.

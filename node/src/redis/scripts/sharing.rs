@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::catalog::level::FeatureLevel;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::peer::v1::ScriptsRequest;
 use meridian_proto::peer::v1::scripts_request::Action;
 use tokio::time::timeout;
 
 use crate::redis::RedisFrontend;
-use crate::redis::reply::Reply;
+use crate::redis::protocol::reply::Reply;
 use crate::script_files::script_name;
 
 /// The maximum time that a command waits for peers to store a new script. A slower peer fetches the

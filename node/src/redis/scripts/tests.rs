@@ -8,10 +8,10 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::pool::STACK_BYTES;
-use super::text::Script;
-use super::{ScriptCall, machine};
-use crate::redis::reply::Reply;
-use crate::redis::view::{StoredValue, TxnOverlay, Value};
+use super::source::Script;
+use super::{ScriptCall, vm};
+use crate::redis::overlay::{StoredValue, TxnOverlay, Value};
+use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_123;
 
@@ -51,7 +51,7 @@ fn run_call_with_timeout(call: &ScriptCall, time: Duration) -> (TxnOverlay, Repl
     let deadline = Instant::now() + time;
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        let run = || machine::run(call, TxnOverlay::new(NOW_MS, held), deadline);
+        let run = || vm::run(call, TxnOverlay::new(NOW_MS, held), deadline);
         thread.spawn_scoped(scope, run).unwrap().join().unwrap()
     })
 }
@@ -402,7 +402,7 @@ fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
                 .filter(|_| copy.contains("exists")),
         );
         let deadline = Instant::now() + Duration::from_mins(1);
-        let (overlay, _) = machine::run(
+        let (overlay, _) = vm::run(
             &call(&format!("{many} {copy}"), &[]),
             TxnOverlay::new(NOW_MS, stored),
             deadline,

@@ -9,10 +9,10 @@ use std::fmt::Write as _;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::progress::ScriptRun;
+use super::run_state::ScriptRun;
 use crate::limits::REDIS_SCRIPT_REPLY_MAX;
-use crate::redis::refusals;
-use crate::redis::reply::Reply;
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 
 /// The maximum nesting depth of the tables that a script returns.
 const DEPTH_MAX: usize = 100;
@@ -237,7 +237,7 @@ pub(super) fn is_memory_error(error: &mlua::Error) -> bool {
 /// Returns the message for an error of the Lua VM.
 pub(super) fn describe_error(error: &mlua::Error) -> String {
     match error {
-        mlua::Error::MemoryError(_) => refusals::script_memory(),
+        mlua::Error::MemoryError(_) => errors::script_memory(),
         mlua::Error::CallbackError { cause, .. } => describe_error(cause),
         mlua::Error::RuntimeError(text) => text.clone(),
         other => other.to_string(),

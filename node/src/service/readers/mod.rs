@@ -8,11 +8,11 @@
 //! all parts are read, `page` reads one page of a part, `rate_limit` limits the load from parallel
 //! reads, and `invalidation` serves caches.
 
-mod caller;
-mod moment;
-mod pace;
+mod call_context;
+mod invalidation;
 mod page;
-mod touched;
+mod rate_limit;
+mod read_point;
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::readers_server::Readers;
 use tonic::{Request, Response, Status};
 
-use super::{KvService, size};
-use caller::ReaderCall;
-use pace::RateLimiter;
+use super::{KvService, size_limit};
+use call_context::ReaderCall;
+use rate_limit::RateLimiter;
 
 /// Implements the `Readers` service of `kv.v1`.
 #[derive(Clone, Debug)]
@@ -51,8 +51,8 @@ impl Readers for ReadersService {
         request: Request<kv::PartsOpenRequest>,
     ) -> Result<Response<kv::PartsOpenResponse>, Status> {
         let (caller, message) = self.admit(request)?;
-        let opened = moment::open(&self.kv, &caller, &message).await;
-        size::check_response(opened, caller.size_limit, size::no_effect)
+        let opened = read_point::open(&self.kv, &caller, &message).await;
+        size_limit::check_response(opened, caller.size_limit, size_limit::no_effect)
     }
 
     async fn parts_keep(
@@ -60,8 +60,8 @@ impl Readers for ReadersService {
         request: Request<kv::PartsKeepRequest>,
     ) -> Result<Response<kv::PartsKeepResponse>, Status> {
         let (caller, message) = self.admit(request)?;
-        let renewed = moment::renew(&self.kv, &caller, &message).await;
-        size::check_response(renewed, caller.size_limit, size::no_effect)
+        let renewed = read_point::renew(&self.kv, &caller, &message).await;
+        size_limit::check_response(renewed, caller.size_limit, size_limit::no_effect)
     }
 
     async fn part_read(
@@ -70,7 +70,7 @@ impl Readers for ReadersService {
     ) -> Result<Response<kv::PartReadResponse>, Status> {
         let (caller, message) = self.admit(request)?;
         let page = page::read_page(&self.kv, &self.rate_limiter, &caller, &message).await;
-        size::check_response(page, caller.size_limit, size::no_effect)
+        size_limit::check_response(page, caller.size_limit, size_limit::no_effect)
     }
 
     async fn touched(
@@ -78,7 +78,7 @@ impl Readers for ReadersService {
         request: Request<kv::TouchedRequest>,
     ) -> Result<Response<kv::TouchedResponse>, Status> {
         let (caller, message) = self.admit(request)?;
-        let changed = touched::poll_invalidations(&self.kv, &caller, &message).await;
-        size::check_response(changed, caller.size_limit, size::no_effect)
+        let changed = invalidation::poll_invalidations(&self.kv, &caller, &message).await;
+        size_limit::check_response(changed, caller.size_limit, size_limit::no_effect)
     }
 }

@@ -5,25 +5,25 @@ use bytes::Bytes;
 use meridian_causal::{SiblingDedup, SiblingSet, Version};
 use meridian_core::Error;
 use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
-use meridian_core::catalog::conflicts::ConflictPolicy;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, SCAN_KEYS_MAX};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::caller::ReaderCall;
-use super::moment::read_level_at;
-use super::pace::RateLimiter;
+use super::call_context::ReaderCall;
+use super::rate_limit::RateLimiter;
+use super::read_point::read_level_at;
 use crate::access::Resource;
-use crate::calls::CoreCall;
 use crate::convert::ApiError;
 use crate::convert::scope::Scope;
+use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PART_ROW_OVERHEAD_BYTES;
 use crate::service::KvService;
-use crate::service::scan::range_end;
-use crate::service::size::{ENVELOPE_BYTES, PageBudget};
+use crate::service::client_api::scan::range_end;
+use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
 type ScannedKeys = Vec<(Bytes, SiblingSet)>;
 

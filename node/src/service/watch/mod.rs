@@ -10,7 +10,7 @@
 //! Positions are the same on every replica, so a client can resume on another node where it left
 //! off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
 
-mod outlet;
+mod queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -21,12 +21,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use meridian_core::Error;
-use meridian_core::api::clearance::StoreValidity;
+use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
-use meridian_core::reads::changes::{
+use meridian_core::reads::watch::{
     self, Change, ChangePosition, PageLimits, Selection, WatchResult,
 };
 use meridian_proto::kv::v1 as kv;
@@ -34,8 +34,9 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::KvService;
-use super::size::{ENVELOPE_BYTES, PageBudget};
+use super::size_limit::{ENVELOPE_BYTES, PageBudget};
 use crate::access::{Permissions, Principal, Resource, while_authorized};
+use crate::change_notifier::Registration;
 use crate::convert::ApiError;
 use crate::convert::operations::check_key;
 use crate::convert::revisions::{self, Positions};
@@ -44,8 +45,7 @@ use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
-use crate::watched::Registration;
-use outlet::EventSender;
+use queue::EventSender;
 
 pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
@@ -105,7 +105,7 @@ impl KvService {
         } else {
             revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
         };
-        let (sender, receiver) = outlet::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
+        let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
         let task = WatchTask {
             service: self.clone(),
             catalog: Arc::clone(&catalog),
@@ -147,7 +147,7 @@ impl KvService {
             let view = engine.0.view().map_err(storage_error)?;
             let position = |(shard, group)| {
                 let current =
-                    changes::current_position(&*view, group).map_err(ApiError::from_core)?;
+                    watch::current_position(&*view, group).map_err(ApiError::from_core)?;
                 let current = current.ok_or_else(|| ApiError::no_replica(shard))?;
                 Ok((shard, current))
             };
@@ -259,7 +259,7 @@ impl WatchTask {
         let read = move || -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
             let view = engine.0.view().map_err(storage_error)?;
             let page = |(shard, group, position)| {
-                let page = changes::read_page(&*view, group, position, &selection, PAGE_LIMITS);
+                let page = watch::read_page(&*view, group, position, &selection, PAGE_LIMITS);
                 page.map(|page| (shard, page)).map_err(ApiError::from_core)
             };
             cursors.into_iter().map(page).collect()

@@ -15,17 +15,17 @@
 //! * The directory stays locked until the engine and all of its views are dropped.
 
 mod background;
+mod column_family;
 mod errors;
-mod family;
-mod log;
+mod free_space;
 mod options;
-mod reclaim;
+mod reclaim_space;
 mod recovery;
 mod scan;
-mod space;
 mod store;
-mod values;
+mod value_files;
 mod view;
+mod wal;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -38,17 +38,17 @@ use rocksdb::{
 };
 
 use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, StorageError, View, Visitor};
-use family::Family;
-use reclaim::SpaceReclaimer;
+use column_family::Family;
+use free_space::SpaceBudget;
+use reclaim_space::SpaceReclaimer;
 use scan::Direction;
-use space::SpaceBudget;
 
 pub use options::RocksOptions;
 pub use store::DiskEngine;
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
 /// batch, so that it is not copied as it grows.
-const BATCH_HEADER_BYTES: usize = 12 + log::SYNC_MARK_OVERHEAD_BYTES;
+const BATCH_HEADER_BYTES: usize = 12 + wal::SYNC_MARK_OVERHEAD_BYTES;
 const BATCH_OP_BYTES: usize = 12;
 
 /// The RocksDB handle. The column families are fixed when the database is opened, so looking them
@@ -90,7 +90,7 @@ impl RocksEngine {
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let (db, lock) = recovery::open(path, options)?;
-        space::remove_old_hard_links(path);
+        free_space::remove_old_hard_links(path);
         let mut point_read = ReadOptions::default();
         point_read.set_verify_checksums(true);
         let mut synced = WriteOptions::default();
@@ -101,7 +101,7 @@ impl RocksEngine {
             db,
             path: path.to_path_buf(),
             poisoned: AtomicBool::new(false),
-            space: SpaceBudget::new(path, options.reserve_bytes, space::AMPLIFICATION),
+            space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
             point_read,
             synced_write: synced,
             buffered_write: WriteOptions::default(),
@@ -142,7 +142,7 @@ impl SharedDb {
         };
         let encoded_bytes = BATCH_HEADER_BYTES + batch.size_bytes() + BATCH_OP_BYTES * batch.len();
         let mut encoded = WriteBatch::with_capacity_bytes(encoded_bytes);
-        encoded.put_log_data(log::sync_mark(self.synced_to.load(Ordering::Acquire)));
+        encoded.put_log_data(wal::sync_mark(self.synced_to.load(Ordering::Acquire)));
         for op in batch {
             match op {
                 Op::Put { key, value } => encoded.put_cf(handle(Family::for_key(key)), key, value),

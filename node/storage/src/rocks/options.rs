@@ -5,7 +5,7 @@ use rocksdb::{
     Options,
 };
 
-use super::family::Family;
+use super::column_family::Family;
 
 const MIB: u64 = 1 << 20;
 

@@ -10,8 +10,8 @@ use std::path::Path;
 
 use rocksdb::DBRecoveryMode;
 
-use super::space::FreeSpace;
-use super::{Db, errors, log, options};
+use super::free_space::FreeSpace;
+use super::{Db, errors, options, wal};
 use crate::{RocksOptions, StorageError};
 
 /// The file that stays locked for the lifetime of the engine. RocksDB has its own lock, but takes
@@ -26,7 +26,7 @@ pub(super) fn open(path: &Path, options: &RocksOptions) -> Result<(Db, File), St
     let lock = lock_dir(path)?;
     let options = &options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
     if path.join(CURRENT_FILE).exists() {
-        log::repair(path, options.accept_torn_log)?;
+        wal::repair(path, options.accept_torn_log)?;
         check_families(path)?;
     } else {
         check_no_data(path)?;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
-use super::family::Family;
+use super::column_family::Family;
 use super::{Db, SharedDb, errors};
 use crate::{StorageError, Visitor};
 

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::background::{self, FailureLog};
-use super::space::FreeSpace;
-use super::values::DiskFiles;
+use super::free_space::FreeSpace;
+use super::value_files::DiskFiles;
 use super::{RocksEngine, RocksOptions};
-use crate::apart::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueOptions};
+use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueOptions};
 use crate::{
     Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialVisitor, Read, StorageError,
     View, Visitor,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rocksdb::{ReadOptions, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use super::family::Family;
+use super::column_family::Family;
 use super::scan::{self, Direction};
 use super::{Db, SharedDb, errors};
 use crate::{Read, StorageError, View, Visitor};

@@ -13,7 +13,7 @@ use meridian_storage::{
 };
 use proptest::prelude::*;
 
-use crate::halves;
+use crate::value_log_fixture;
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -22,9 +22,9 @@ fn on_each_engine(case: impl Fn(&dyn Engine)) {
     case(&MemoryEngine::new());
     let dir = tempfile::tempdir().unwrap();
     case(&RocksEngine::open(dir.path(), &small_options()).unwrap());
-    case(&halves::new_engine());
+    case(&value_log_fixture::new_engine());
     let dir = tempfile::tempdir().unwrap();
-    let engine = DiskEngine::open(dir.path(), &small_options(), halves::locate).unwrap();
+    let engine = DiskEngine::open(dir.path(), &small_options(), value_log_fixture::locate).unwrap();
     engine.enable_value_log();
     case(&engine);
 }
@@ -393,7 +393,7 @@ proptest! {
     fn value_log_behaves_like_an_ordered_map_during_gc(
         steps in prop::collection::vec(arb_step(), 0..60), is_short: bool,
     ) {
-        let engine = halves::new_engine();
+        let engine = value_log_fixture::new_engine();
         let collect = || { engine.collect_garbage(is_short, &mut || {}).unwrap(); };
         compare_with_model(&engine, &steps, &collect);
     }

@@ -8,11 +8,11 @@
     reason = "a test may panic"
 )]
 
-mod apart_crashes;
 mod conformance;
-mod halves;
 mod memory_faults;
 mod rocks_crashes;
 mod rocks_recovery;
 mod rocks_syncs;
 mod value_file_faults;
+mod value_log_crashes;
+mod value_log_fixture;

@@ -9,7 +9,7 @@ use meridian_storage::{
     Read, StorageError, ValueLogEngine, checksum, prefix_end,
 };
 
-use crate::halves::Disk;
+use crate::value_log_fixture::Disk;
 
 fn open(disk: &Disk) -> ValueLogEngine {
     disk.open(InjectedValueBugs::default())

@@ -1,27 +1,27 @@
 //! Parses JSON Lines and JSON documents, as written by `kv export`, etcd, Consul and Redis dump
 //! tools.
 
+mod detect;
 mod document;
-mod first;
-mod judge;
 mod object;
+mod sniff;
 
 use std::io;
 use std::ops::ControlFlow;
 
 use serde::de::IgnoredAny;
 
+pub(super) use self::detect::detect;
 use self::document::{Element, Layout, walk};
-pub(super) use self::first::{is_json, starts_with_record};
-pub(super) use self::judge::detect;
 use self::object::{Object, parse_content};
+pub(super) use self::sniff::{is_json, starts_with_record};
+use super::ambiguity::Ambiguity;
+use super::decode::TextReader;
 use super::dialect::{Dialect, Role};
-use super::doubt::Ambiguity;
 use super::entry::{Entry, ParseError, Sink};
-use super::fields::RecordBuilder;
+use super::field_mapping::Rules;
 use super::lines::Lines;
-use super::rules::Rules;
-use super::text::TextReader;
+use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 
 /// The settings for parsing a JSON file.

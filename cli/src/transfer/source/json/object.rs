@@ -5,11 +5,11 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::transfer::records::Record;
+use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::content::FieldContent;
 use crate::transfer::source::dialect::{Dialect, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, Role};
-use crate::transfer::source::doubt::Ambiguity;
-use crate::transfer::source::fields::RecordBuilder;
-use crate::transfer::source::rules::Rules;
+use crate::transfer::source::field_mapping::Rules;
+use crate::transfer::source::record_builder::RecordBuilder;
 
 /// The names and raw values of a JSON object's fields. Unlike a map, it preserves duplicate names.
 pub(super) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);

@@ -5,12 +5,12 @@
 
 use std::borrow::Cow;
 
-use super::survey::TableStats;
+use super::column_stats::TableStats;
 use crate::args::ParseArgs;
+use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::csv::{Field, Row};
 use crate::transfer::source::dialect::{Dialect, Role};
-use crate::transfer::source::doubt::Ambiguity;
-use crate::transfer::source::rows::{Field, Row};
-use crate::transfer::source::rules::Rules;
+use crate::transfer::source::field_mapping::Rules;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {

@@ -1,30 +1,30 @@
 //! Parses delimited tables (CSV, TSV and similar), as saved by spreadsheets and other databases.
 
+mod column_stats;
 mod columns;
-mod judge;
-mod look;
-mod survey;
-mod words;
+mod delimiter;
+mod detect;
+mod messages;
 
 use std::borrow::Cow;
 use std::io;
 
+use super::ambiguity::Ambiguity;
+use super::byte_stats::END_OF_EXPORT;
 use super::content::FieldContent;
+use super::csv::{Field, Row, RowReader, Writing};
+use super::decode::TextReader;
 use super::dialect::{Dialect, Role};
-use super::doubt::Ambiguity;
 use super::entry::{Entry, ParseError, Sink};
 use super::escapes::unescape;
-use super::facts::END_OF_EXPORT;
-use super::fields::RecordBuilder;
+use super::field_mapping::Rules;
 use super::lines::Lines;
-use super::rows::{Field, Row, RowReader, Writing};
-use super::rules::Rules;
-use super::text::TextReader;
+use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 
 use columns::Column;
-pub(super) use judge::detect;
-use words::{field_count_error, quoted_delimiter, shell_quote};
+pub(super) use detect::detect;
+use messages::{field_count_error, quoted_delimiter, shell_quote};
 
 const NULL_MARKER: &[u8] = b"\\N";
 

@@ -3,8 +3,8 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Policy, PolicyChange};
 
 /// A request to create a keyspace.

@@ -3,9 +3,9 @@
 //! [`Request`] is a flat enum. The position of a variant is its tag on the wire, also between nodes
 //! of different releases, so new variants must be added at the end.
 
-mod answer;
 mod keyspace;
 mod read;
+mod read_result;
 mod response;
 mod status;
 
@@ -14,7 +14,7 @@ use meridian_causal::{Content, Incarnation, OpId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupRequest;
-use crate::api::inner::InternalRequest;
+use crate::api::internal::InternalRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
 use crate::api::node::NodeRequest;
@@ -22,15 +22,15 @@ use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Action, OpenView, Transaction};
 use crate::api::users::UsersRequest;
 use crate::api::write::WriteIntent;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{AlterReport, Catalog};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-pub use answer::{ReadResult, RecoveredRow, ShardDigest};
 pub use keyspace::{
     AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
 };
 pub use read::{Filter, Query, Read, ReadLevel};
+pub use read_result::{ReadResult, RecoveredRow, ShardDigest};
 pub use response::{Receipt, Response};
 pub use status::{GroupStatus, RejectReasons, ShardCounts, ZoneLag};
 

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupQuery;
-use crate::api::count::CountKind;
+use crate::api::invalidation::Invalidation;
+use crate::api::key_count::CountKind;
 use crate::api::levels::Session;
-use crate::api::touched::Invalidation;
 use crate::api::transaction::Compare;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 

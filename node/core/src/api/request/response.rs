@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{GroupStatus, ReadResult, ZoneLag};
 use crate::api::backup::RestoreProgress;
-use crate::api::copies::ReplicaHealth;
-use crate::api::inner::InternalResponse;
+use crate::api::internal::InternalResponse;
 use crate::api::lease::LeaseGrant;
 use crate::api::mirror::{MirrorStamp, MirrorStatus};
+use crate::api::replica_health::ReplicaHealth;
 use crate::api::transaction::{OpenView, TransactionResult};
 use crate::ids::{KeyspaceId, NodeId};
 

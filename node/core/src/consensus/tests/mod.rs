@@ -1,6 +1,6 @@
 //! Tests one replica of a group in isolation, with scripted messages from the other replicas.
 
-mod gate;
+mod preconditions;
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::{Durability, Engine, MemoryEngine};
@@ -8,12 +8,12 @@ use raft::Storage;
 use raft::eraftpb::{Entry, EntryType, Snapshot, SnapshotMetadata};
 use rand::SeedableRng;
 
+use super::conf_change::MemberChange;
 use super::log::is_member;
-use super::members::MemberChange;
 use super::*;
 use crate::Outputs;
 use crate::catalog::Policy;
-use crate::catalog::level::VersionAnnouncement;
+use crate::catalog::feature_level::VersionAnnouncement;
 use crate::config::{Bounds, ClusterSeed, InjectedBugs, Timing};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::store::workspace::Workspace;

@@ -3,8 +3,8 @@
 
 use crate::core::Core;
 use crate::ids::GroupId;
-use crate::lead::backpressure::lag_bound;
-use crate::lead::zone_progress::ZoneProgress;
+use crate::leader::backpressure::lag_bound;
+use crate::leader::zone_progress::ZoneProgress;
 
 impl Core {
     pub(super) fn tick_backpressure(&mut self) {

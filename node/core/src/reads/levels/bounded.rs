@@ -5,11 +5,11 @@
 //! immediately, and the read waits for the result. Concurrent reads share one probe. If the bound
 //! is still not met after a short time, the read fails and reports the known age.
 
-use super::ages::PROBE_INTERVAL_MS_MIN;
 use super::can_serve;
+use super::staleness::PROBE_INTERVAL_MS_MIN;
 use crate::api::request::Read;
 use crate::core::Core;
-use crate::desk::Routed;
+use crate::tracker::Routed;
 
 /// Maximum time that a read waits for its replica to become fresh enough, in milliseconds. A
 /// partitioned zone therefore fails the read quickly, regardless of the caller's deadline.

@@ -22,11 +22,11 @@
 //!
 //! See `docs/internals/read-levels.md`.
 
-mod ages;
 mod backpressure;
 mod bounded;
-mod held;
 mod session;
+mod staleness;
+mod zone_state;
 mod zones;
 
 use bounded::BOUNDED_WAIT_MS_MAX;
@@ -35,14 +35,14 @@ use crate::api::levels::{AnnotatedRead, ReadMetadata};
 use crate::api::request::{Read, ReadLevel, ReadResult, Request};
 use crate::consensus::Group;
 use crate::core::Core;
-use crate::desk::Routed;
-use crate::desk::pending::{LevelWait, WaitReason};
-use crate::desk::waiting::Waiter;
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::shard;
+use crate::tracker::Routed;
+use crate::tracker::wait_reason::{LevelWait, WaitReason};
+use crate::tracker::waiters::Waiter;
 
 pub(crate) use zones::ZoneReads;
 
@@ -119,7 +119,7 @@ impl Core {
             replica.waiting_reads.remove(ticket);
             return None;
         };
-        let response = held::key_state_response(&replica.group, node, wait);
+        let response = zone_state::key_state_response(&replica.group, node, wait);
         let read = match &**wait {
             LevelWait::Read(_, read) if can_serve(replica, node, read) => Some((**read).clone()),
             LevelWait::Read(..) | LevelWait::KeyState(..) | LevelWait::Forwarded(_) => None,

@@ -14,15 +14,15 @@ use meridian_causal::{Incarnation, VersionVector};
 
 use crate::api::levels::{OnBehind, Session};
 use crate::api::request::Read;
-use crate::catalog::ends;
+use crate::catalog::replication_peers;
 use crate::core::Core;
-use crate::desk::{RequestTracker, Routed};
 use crate::error::Error;
 use crate::ids::NodeId;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
+use crate::tracker::{RequestTracker, Routed};
 
 impl Core {
     /// Returns the read unless the local replica is missing writes that the read's session has
@@ -86,7 +86,8 @@ fn find_node_ahead(
         .filter(|(incarnation, counter)| *counter > received.get(*incarnation))
         .map(|(incarnation, _)| incarnation)
         .collect();
-    let others: Vec<_> = ends::other_zone_groups(&node.catalog, replica.group.id).collect();
+    let others: Vec<_> =
+        replication_peers::other_zone_groups(&node.catalog, replica.group.id).collect();
     let has_all = others.iter().find(|other| {
         let known = replica.replication.known_vector(other.incarnation);
         known.is_some_and(|known| known.includes(after))

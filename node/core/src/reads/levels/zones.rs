@@ -18,19 +18,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 
-use crate::api::inner::{InternalRequest, InternalResponse};
+use crate::api::internal::{InternalRequest, InternalResponse};
 use crate::api::levels::{AnnotatedRead, Session, ZoneKeyState};
 use crate::api::origin::Origin;
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::policy::Mode;
-use crate::catalog::{Policy, ends};
-use crate::desk::pending::{InternalWait, ZoneReadCall, ZoneTarget};
-use crate::desk::{CallTarget, InternalCall, RequestTracker, Routed};
+use crate::catalog::{Policy, replication_peers};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
-use crate::node::NodeContext;
+use crate::node_context::NodeContext;
+use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneTarget};
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
 
 /// Maximum number of requests to one zone for one read. A request is repeated each time that it
 /// reaches a node that is not the leader.
@@ -273,7 +273,7 @@ impl NodeContext {
     /// Returns the shard's group leader in each zone of an `async` keyspace, starting with this
     /// zone.
     fn async_zone_targets(&self, own: GroupId) -> Vec<(ZoneId, ZoneTarget)> {
-        let others = ends::other_zone_groups(&self.catalog, own).map(|other| other.id);
+        let others = replication_peers::other_zone_groups(&self.catalog, own).map(|other| other.id);
         std::iter::once(own)
             .chain(others)
             .map(|group| (group.zone, ZoneTarget::Leader(group)))

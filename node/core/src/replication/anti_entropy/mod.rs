@@ -4,6 +4,7 @@
 //! `receiver` drives a round, `sender` responds from a view of its shard, and `completed` records
 //! the rounds that have finished.
 
+mod completed;
 mod receiver;
 mod sender;
 

@@ -22,20 +22,20 @@ use rand::Rng;
 
 use crate::api::message::Replication;
 use crate::api::output::Notice;
-use crate::catalog::ends::{find_peer, peer_groups};
+use crate::catalog::replication_peers::{find_peer, peer_groups};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
 use crate::ids::ReplicationSide;
 use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
 use crate::log::command::{JoinAtOp, Op};
 use crate::replication::ReplicationContext;
-use crate::replication::compared::CompletedRounds;
-use crate::replication::ended::{EarlyExpiryRepair, can_revive_versions};
+use crate::replication::anti_entropy::completed::CompletedRounds;
+use crate::replication::early_expiry::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::Receiver;
 use crate::replication::seeding::{Seeding, seed_mirror};
-use crate::shard::anti_entropy;
+use crate::shard::replication::anti_entropy;
 use crate::time::Now;
-use crate::time::clocks::CLOCK_SKEW_MS_MAX;
+use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
 /// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;

@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::replication::ReplicationContext;
 use crate::replication::quarantine::can_send_own_writes;
 use crate::replication::sender::{AntiEntropyView, Sender};
-use crate::shard::anti_entropy;
+use crate::shard::replication::anti_entropy;
 use crate::time::Now;
 
 impl Sender {

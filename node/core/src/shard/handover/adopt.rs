@@ -4,8 +4,8 @@ use crate::api::handover::{AdoptOp, HandoverPage, LeasePosition};
 use crate::api::lease::LeaseRecord;
 use crate::catalog::handover::LeaseTransfer;
 use crate::error::Error;
+use crate::shard::applier::Applier;
 use crate::shard::leases;
-use crate::shard::step::Applier;
 use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
 
 impl Applier<'_, '_, '_> {

@@ -12,7 +12,9 @@ use crate::api::handover::{
 use crate::catalog::handover::LeaseTransfer;
 use crate::error::Error;
 use crate::limits::{ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX};
-use crate::shard::{anti_entropy, leases, load_meta, transact};
+use crate::shard::replication::anti_entropy;
+use crate::shard::transactions::commit;
+use crate::shard::{leases, load_meta};
 use crate::store::keys::{LeaseKey, LeasedKey, ShardPrefix};
 
 /// Reads the page that a successor group requested. `read` must not change during the call.
@@ -31,7 +33,7 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         read,
         source,
         &from.operations,
-        &transact::is_transaction,
+        &commit::is_transaction,
         ANTI_ENTROPY_OP_IDS_MAX,
     )?;
     let has_backlog = !op_ids.next.is_empty();

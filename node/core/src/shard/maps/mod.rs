@@ -18,9 +18,9 @@ mod write;
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, Subkey, SubkeyKind};
 
-use super::step::Applier;
-use super::versions;
-use super::whole::{LogicalKeyReader, SubkeyVisitor};
+use super::applier::Applier;
+use super::records::key_reader::{LogicalKeyReader, SubkeyVisitor};
+use super::records::versions;
 use crate::error::Error;
 
 impl Applier<'_, '_, '_> {

@@ -14,8 +14,8 @@ use super::summary::visible_field_bytes;
 use crate::api::write::{SiblingOverflow, WriteIntent};
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
-use crate::shard::step::{Applier, KeyState};
-use crate::shard::whole::LogicalKeyReader;
+use crate::shard::applier::{Applier, KeyState};
+use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::write::{WriteRejection, condition_holds};
 use crate::store::keys::SubkeySummary;
 

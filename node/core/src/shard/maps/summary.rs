@@ -4,8 +4,8 @@
 use meridian_causal::{Hlc, SiblingSet, Subkey, SubkeyKind};
 
 use crate::error::Error;
-use crate::shard::step::Applier;
-use crate::shard::versions::adjust_total;
+use crate::shard::applier::Applier;
+use crate::shard::records::versions::adjust_total;
 use crate::store::keys::{SubkeySummary, VersionKey};
 
 /// Returns the combined size of a field's name and value, or `None` if the field is not visible.

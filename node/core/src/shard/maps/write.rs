@@ -12,10 +12,10 @@ use meridian_causal::{
 
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::shard::step::Applier;
+use crate::shard::applier::Applier;
 use crate::shard::write::{WriteResult, incremented_value};
 use crate::store::keys::SubkeySummary;
-use crate::store::promises::IntentWrite;
+use crate::store::txn_records::IntentWrite;
 
 /// A pending change to a key or one of its subkeys, which becomes one effect.
 struct Edit {

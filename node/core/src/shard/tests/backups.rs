@@ -7,7 +7,7 @@ use super::*;
 use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, LogPosition};
 use crate::api::lease::{AcquireOp, LeaseOutcome};
 use crate::api::request::{Query, ReadResult};
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::DELETION_LOG_BYTES_MAX;
 use crate::log::command::BackupEvent;
 

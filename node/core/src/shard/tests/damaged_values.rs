@@ -11,10 +11,10 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
 use crate::api::transaction::{Action, Compare, TransactionPart};
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::log::two_phase::TransactOp;
-use crate::log::values;
+use crate::log::value_locator;
 use crate::store::keys::RecordKind;
 
 /// The size of the test values. It exceeds that of every other byte string in a record, so only
@@ -38,7 +38,7 @@ impl Replica {
     fn new() -> Self {
         let files = Arc::new(MemoryFiles::default());
         let options = ValueOptions {
-            locate: values::locate,
+            locate: value_locator::locate,
             value_bytes_min: VALUE_BYTES,
             write_bytes_min: 1,
             single_value_bytes_min: 1,

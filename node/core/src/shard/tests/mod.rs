@@ -3,23 +3,23 @@
 //! Each `Zone` holds one zone's copy of a shard in an in-memory storage engine. A test applies log
 //! entries to it directly, one at a time, without Raft or a network.
 
+mod anti_entropy_join;
 mod backups;
-mod catching_up;
-mod changes;
+mod change_sequence;
 mod convergence;
-mod counts;
-mod damage;
+mod corruption;
+mod counter_ttl;
+mod counters;
 mod damaged_values;
 mod determinism;
 mod expiry;
-mod incarnations;
 mod leases;
-mod living;
+mod lww;
+mod lww_reads;
 mod maps;
 mod merges;
-mod newest;
-mod newest_reads;
 mod op_ids;
+mod quarantine;
 mod tombstones;
 mod transactions;
 mod writes;
@@ -32,8 +32,10 @@ use meridian_causal::{
 };
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
-use super::garbage::{self, GcReport, StabilityTracker};
-use super::{Applied, Shard, anti_entropy, load_meta, outbox, versions};
+use super::cleanup::tombstone_gc::{self, GcReport, StabilityTracker};
+use super::records::versions;
+use super::replication::{anti_entropy, outbox};
+use super::{Applied, Shard, load_meta};
 use crate::api::write::{Effect, Waiter, WriteIntent};
 use crate::config::{BugSwitch, InjectedBugs};
 use crate::error::Error;
@@ -381,7 +383,7 @@ impl Zone {
                     .unwrap_or_default(),
             })
             .clone();
-        let horizon = garbage::GcHorizon {
+        let horizon = tombstone_gc::GcHorizon {
             stable: &stable.received,
             peer_report: &stable,
             mirrored_index: u64::MAX,
@@ -395,7 +397,7 @@ impl Zone {
 
     /// Asserts that the shard's indexes and totals match its records.
     fn check(&self) {
-        damage::check_indexes(self);
+        corruption::check_indexes(self);
     }
 }
 

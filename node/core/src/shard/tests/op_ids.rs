@@ -1,8 +1,8 @@
 //! Tests that op ids make a retried operation take effect at most once.
 
 use super::*;
-use crate::shard::anti_entropy::{decode_op_id, read_op_ids};
 use crate::shard::op_ids::{EvictionLimits, plan_eviction};
+use crate::shard::replication::anti_entropy::{decode_op_id, read_op_ids};
 
 /// Returns limits that evict all but the newest `op_ids` op ids, however recent the others are.
 const fn retain_at_most(op_ids: u64) -> EvictionLimits {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::write::SiblingOverflow;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::{SIBLINGS_MAX, VALUE_SIZE_BYTES_MAX};
 
 #[test]

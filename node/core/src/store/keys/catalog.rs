@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::Catalog;
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::leases::LeaseGrace;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::lease_grace::LeaseGrace;
 use crate::catalog::members::MemberStates;
 use crate::catalog::zones::ZoneStates;
 use crate::error::Error;

@@ -7,8 +7,8 @@ use super::tombstone::id_suffix;
 use super::{RecordKind, ShardPrefix, build_key, corruption_at, kind_range};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
-use crate::store::promises::Intent;
 use crate::store::record::{self, Header};
+use crate::store::txn_records::Intent;
 
 const FORMAT: u8 = 1;
 

@@ -7,8 +7,8 @@ use meridian_storage::Read;
 
 use super::raft_log::group_key;
 use super::{RecordKind, ShardPrefix, corruption_at, kind_range};
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::store::meta::{DeletionLogState, ShardMeta};

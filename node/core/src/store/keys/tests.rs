@@ -10,14 +10,14 @@ use proptest::prelude::*;
 
 use super::raft_log::{RaftEntryKey, RaftStateKey};
 use super::*;
-use crate::api::clearance::StoreRejection;
 use crate::api::lease::LeaseRecord;
 use crate::api::lease::LeaseRef;
+use crate::api::store_validity::StoreRejection;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::conflicts::ConflictPolicy;
-use crate::catalog::leases::LeaseGrace;
-use crate::catalog::level::FeatureLevel;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::lease_grace::LeaseGrace;
 use crate::catalog::members::MemberStates;
 use crate::catalog::users::{User, Users};
 use crate::ids::NodeId;

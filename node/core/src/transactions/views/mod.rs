@@ -29,19 +29,19 @@
 //! `coordinator` opens a view across the shards, and `participant` keeps one core's pinned state.
 //! `reads` serves reads from views, and reads that wait for prepared transactions.
 
-mod holding;
-mod opening;
-mod reading;
+mod coordinator;
+mod participant;
+mod reads;
 
 use std::collections::BTreeMap;
 
-use opening::ViewCoordinator;
-use reading::BlockedRead;
+use coordinator::ViewCoordinator;
+use reads::BlockedRead;
 
 use crate::api::origin::Origin;
 use crate::ids::{GroupId, RequestId};
 
-pub(crate) use holding::PinnedView;
+pub(crate) use participant::PinnedView;
 
 /// A core's state for views, both as coordinator and as participant.
 #[derive(Default)]

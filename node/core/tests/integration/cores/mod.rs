@@ -4,7 +4,7 @@
 use meridian_causal::ZoneId;
 use meridian_core::Now;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{
     Bounds, ClusterSeed, CoreConfig, InjectedBugs, NodeSeed, Timing, ZoneSeed,
 };

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use crate::cores::{self, index, node_id, now};
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::fitness::NodeCondition;
 use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::message::PeerMessage;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::output::Notice;
 use meridian_core::api::request::{
     GroupStatus, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Sibling, ZoneId};
-use meridian_core::api::inner::InternalResponse;
+use meridian_core::api::internal::InternalResponse;
 use meridian_core::api::message::{PeerMessage, Replication};
 use meridian_core::api::output::Notice;
 use meridian_core::api::request::{
@@ -15,7 +15,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{CoreConfig, InjectedBugs};
 use meridian_core::ids::{GroupId, KeyspaceId, RequestId, ShardId};
 use meridian_core::reads::serve;

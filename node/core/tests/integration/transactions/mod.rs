@@ -4,9 +4,9 @@
 //! The cores use in-memory engines and simulated time. A test can delay selected messages, and can
 //! crash a node in the very step in which it reaches a given protocol stage.
 
-mod lost_anchor;
+mod anchor_disk_loss;
+mod disk_full;
 mod outcomes;
-mod room;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
-use meridian_core::api::inner::InternalRequest;
+use meridian_core::api::internal::InternalRequest;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::{Notice, Observation, Stage};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response, Write};

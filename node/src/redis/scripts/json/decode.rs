@@ -3,7 +3,7 @@
 use mlua::{Lua, LuaString, Value};
 
 use super::DEPTH_MAX;
-use crate::redis::scripts::progress::{Buffer, ScriptRun};
+use crate::redis::scripts::run_state::{Buffer, ScriptRun};
 
 pub(super) fn decode(lua: &Lua, run: &ScriptRun, text: &[u8]) -> mlua::Result<Value> {
     let mut parser = Parser {

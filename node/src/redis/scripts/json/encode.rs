@@ -9,7 +9,7 @@
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::DEPTH_MAX;
-use crate::redis::scripts::progress::{Buffer, ScriptRun};
+use crate::redis::scripts::run_state::{Buffer, ScriptRun};
 use crate::redis::scripts::values::{self, format_general};
 
 /// The number of significant digits in an encoded number, as in Redis.

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::progress::ScriptRun;
+use super::run_state::ScriptRun;
 
 /// The maximum nesting depth of tables, as in Redis.
 const DEPTH_MAX: usize = 1000;

@@ -4,7 +4,7 @@ use meridian_causal::UpdateError;
 
 use super::*;
 use crate::api::write::SiblingOverflow;
-use crate::catalog::conflicts::ConflictPolicy;
+use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
 
 const WRONG_TYPE: WriteOutcome = WriteOutcome::UpdateFailed(UpdateError::WrongType);

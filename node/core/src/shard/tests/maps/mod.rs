@@ -1,14 +1,14 @@
 //! Tests of maps, whose fields all zones can write independently, and the helpers that these tests
 //! share.
 
-mod ends;
+mod expiry;
 mod fields;
-mod readers;
+mod reads;
 
 use meridian_causal::{FieldChange, MapChange};
 
 use super::*;
-use crate::shard::whole::LogicalKeyReader;
+use crate::shard::records::key_reader::LogicalKeyReader;
 
 fn field_changes(fields: &[(&str, FieldChange)]) -> Content {
     let fields = fields

@@ -3,14 +3,14 @@
 //! This file tests single-shard transactions, which are applied in one entry. `prepared` tests
 //! two-phase commit, in which another shard decides the outcome.
 
-mod in_time;
+mod expiry;
+mod invalidation;
 mod prepared;
-mod touched;
 
 use meridian_storage::Read as _;
 
 use super::*;
-use crate::api::inner::InternalResponse;
+use crate::api::internal::InternalResponse;
 use crate::api::request::{ReadResult, Response};
 use crate::api::transaction::{
     Action, ActionResult, Compare, TransactionId, TransactionPart, TransactionResult, TxnDecision,
@@ -18,7 +18,7 @@ use crate::api::transaction::{
 };
 use crate::limits::PREPARED_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
-use crate::shard::range;
+use crate::shard::transactions::range;
 use crate::store::keys::IntentKey;
 
 const COMMITTED: TxnDecision = TxnDecision::Committed {

@@ -1,0 +1,54 @@
+//! The state of the cluster at the end of a run, which the checkers use in addition to the client
+//! history.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_causal::{SiblingSet, ZoneId};
+use meridian_core::api::recovered_writes::RecoveredWrite;
+use meridian_core::api::request::ShardDigest;
+use meridian_core::ids::{KeyspaceId, ShardId};
+
+use crate::sim::keyspace_history::Lineage;
+
+/// The first and last log index at which each shard pinned a view.
+pub type CutIndexes = BTreeMap<ShardId, (u64, u64)>;
+
+/// The writes recovered from a deposed keyspace, by key, as the serving keyspace lists them.
+pub type RecoveredWrites = BTreeMap<Bytes, Vec<RecoveredWrite>>;
+
+/// The contents of all storage engines at the end of a run, and the facts needed to interpret them.
+#[derive(Debug, Default)]
+pub struct FinalState {
+    /// The state of each node.
+    pub replicas: Vec<ReplicaState>,
+    /// When the state was read.
+    pub at_ns: u64,
+    /// The sequence of keyspaces that have served the clients.
+    pub lineage: Lineage,
+    /// For each keyspace created by promoting a mirror, the cut that it was created from.
+    pub cuts: BTreeMap<KeyspaceId, CutIndexes>,
+    /// Whether last-writer-wins was in effect at some time during the run.
+    pub used_lww: bool,
+    /// The writes recovered from the deposed home zone, if the serving keyspace was created by
+    /// promoting a mirror.
+    pub recovered: Option<RecoveredWrites>,
+    /// A zone that was permanently lost, along with the writes that no other zone had received.
+    pub retired: Option<ZoneId>,
+}
+
+/// The contents of one node's storage engine.
+#[derive(Debug, Default)]
+pub struct ReplicaState {
+    /// The zero-based index of the node.
+    pub node: usize,
+    /// The zero-based index of the node's zone.
+    pub zone: usize,
+    /// The sibling set of every key that a client ever wrote or that has a live version on the
+    /// node.
+    pub sets: BTreeMap<Bytes, SiblingSet>,
+    /// The keys that scans of the node return.
+    pub scanned: Vec<Bytes>,
+    /// The digest of each shard.
+    pub digests: Vec<ShardDigest>,
+}

@@ -1,0 +1,88 @@
+//! Checks that an LWW loser is kept for the configured retention period, measured from the time at
+//! which it became a loser.
+//!
+//! The checker has only a lower bound for that time: a version cannot become a loser before an
+//! operator requests last-writer-wins. It also does not know which of the operator's requests took
+//! effect, so a removal passes if any one of them allows it.
+
+use bytes::Bytes;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::time::cluster_clock::CLOCK_SKEW_MS_MAX;
+
+use crate::sim::violation::{CheckerResult, Violation};
+
+/// How early a loser may be removed. This allows for the skew between correct clocks and for the
+/// latency of a message.
+const EARLY_MS_MAX: u64 = 1_500;
+
+/// The part of [`EARLY_MS_MAX`] that allows for clock skew.
+const CORRECT_CLOCKS_SPREAD_MS: u64 = 1_000;
+
+/// Records each request for last-writer-wins as its time and its retention period for losers, both
+/// in milliseconds, and detects early removals.
+#[derive(Debug, Default)]
+pub(super) struct LoserChecker {
+    requests: Vec<(u64, u64)>,
+}
+
+impl LoserChecker {
+    /// Records a requested change of the conflict policy.
+    ///
+    /// Retention is measured on the cluster clock, which is the median of the wall clocks that a
+    /// node has recently received. It may therefore shift by as much as those clocks differ, up to
+    /// the tolerance within which they count as agreeing.
+    pub(super) fn record_policy(
+        &mut self,
+        now_ms: u64,
+        conflicts: ConflictPolicy,
+        clock_spread_ms: u64,
+    ) {
+        if let ConflictPolicy::Newest { keep_ms } = conflicts {
+            let shift_ms = clock_spread_ms
+                .min(CLOCK_SKEW_MS_MAX)
+                .saturating_sub(CORRECT_CLOCKS_SPREAD_MS);
+            self.requests
+                .push((now_ms, keep_ms.saturating_sub(shift_ms)));
+        }
+    }
+
+    /// Checks that an LWW loser, which was removed from `key` without a client request, was kept
+    /// long enough.
+    pub(super) fn check_removal(&self, now: u64, now_ms: u64, key: &Bytes) -> CheckerResult {
+        let has_elapsed =
+            |(since_ms, keep_ms): &(u64, u64)| since_ms + keep_ms <= now_ms + EARLY_MS_MAX;
+        if self.requests.is_empty() || self.requests.iter().any(has_elapsed) {
+            return Ok(());
+        }
+        let message = format!(
+            "key {key:?}: the losing value of a last-writer-wins conflict was removed before its retention period ended: {:?}",
+            self.requests
+        );
+        Err(Violation::new("losers", now, message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_removal_is_detected_regardless_of_the_age_of_the_version() {
+        let key = Bytes::from_static(b"k");
+        let mut losers = LoserChecker::default();
+        let can_remove_at =
+            |losers: &LoserChecker, now_ms| losers.check_removal(0, now_ms, &key).is_ok();
+        losers.record_policy(100_000, ConflictPolicy::Newest { keep_ms: 60_000 }, 600);
+        assert!(!can_remove_at(&losers, 101_000) && can_remove_at(&losers, 160_000));
+        losers.record_policy(110_000, ConflictPolicy::Newest { keep_ms: 500 }, 600);
+        assert!(can_remove_at(&losers, 111_000));
+    }
+
+    #[test]
+    fn allowance_for_skew_is_limited_to_the_cluster_clock_tolerance() {
+        let mut losers = LoserChecker::default();
+        losers.record_policy(100_000, ConflictPolicy::Newest { keep_ms: 60_000 }, 40_000);
+        let can_remove_at = |now_ms| losers.check_removal(0, now_ms, &"k".into()).is_ok();
+        assert!(!can_remove_at(154_000) && can_remove_at(155_000));
+    }
+}

@@ -1,0 +1,172 @@
+//! Parses the `[[keyspace]]` tables: the keyspaces to test, and the guarantees to check for each.
+
+use meridian_causal::ZoneId;
+use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy};
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::error::{ParseError, parse_choice};
+use super::units::duration_ms;
+use crate::experiments::experiment::{ClusterTopology, Keyspace, Load, ReadConsistency};
+use crate::experiments::guarantee::Guarantee;
+
+/// Maximum number of keyspaces, because the report displays them side by side.
+const KEYSPACES_MAX: usize = 6;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct RawKeyspace {
+    mode: Spanned<String>,
+    label: Option<String>,
+    ack: Option<Spanned<String>>,
+    on_zone_loss: Option<Spanned<String>>,
+    home: Option<Spanned<String>>,
+    interval: Option<Spanned<String>>,
+    hold: Option<Spanned<Vec<String>>>,
+}
+
+pub(super) fn parse_keyspaces(
+    raw: &[Spanned<RawKeyspace>],
+    topology: &ClusterTopology,
+    load: &Load,
+) -> Result<Vec<Keyspace>, ParseError> {
+    if let Some(excess) = raw.get(KEYSPACES_MAX) {
+        let message = format!("keyspace: an experiment can have at most {KEYSPACES_MAX} keyspaces");
+        return Err(ParseError::at(excess, message));
+    }
+    if raw.is_empty() {
+        return Ok(vec![Keyspace {
+            label: Mode::Async.name().to_owned(),
+            policy: Policy::default(),
+            guarantees: parse_guarantees(None, Mode::Async, load)?,
+            has_hold_list: false,
+        }]);
+    }
+    raw.iter()
+        .map(|raw| parse_keyspace(raw.get_ref(), topology, load))
+        .collect()
+}
+
+fn parse_keyspace(
+    raw: &RawKeyspace,
+    topology: &ClusterTopology,
+    load: &Load,
+) -> Result<Keyspace, ParseError> {
+    let modes = [Mode::Async, Mode::Sync, Mode::Snapshot].map(|mode| (mode.name(), mode));
+    let mode = parse_choice("mode", &raw.mode, &modes)?;
+    let zones_min = match mode {
+        Mode::Async => 1,
+        Mode::Sync => 3,
+        Mode::Snapshot => 2,
+    };
+    if topology.zones.len() < zones_min {
+        let message = format!("mode: {} needs at least {zones_min} zones", mode.name());
+        return Err(ParseError::at(&raw.mode, message));
+    }
+    check_applies("ack", raw.ack.as_ref(), mode, &[Mode::Sync])?;
+    check_applies(
+        "on-zone-loss",
+        raw.on_zone_loss.as_ref(),
+        mode,
+        &[Mode::Sync],
+    )?;
+    check_applies(
+        "home",
+        raw.home.as_ref(),
+        mode,
+        &[Mode::Sync, Mode::Snapshot],
+    )?;
+    check_applies("interval", raw.interval.as_ref(), mode, &[Mode::Snapshot])?;
+    let mut policy = Policy {
+        mode,
+        ..Policy::default()
+    };
+    if mode == Mode::Snapshot {
+        (policy.home, policy.interval_ms) = (Some(ZoneId(1)), 1_000);
+    }
+    if let Some(ack) = &raw.ack {
+        policy.ack = parse_choice(
+            "ack",
+            ack,
+            &[("majority", Ack::Majority), ("all", Ack::All)],
+        )?;
+    }
+    if let Some(loss) = &raw.on_zone_loss {
+        let all = [
+            ("refuse", OnZoneLoss::Refuse),
+            ("degrade", OnZoneLoss::Degrade),
+        ];
+        policy.on_zone_loss = parse_choice("on-zone-loss", loss, &all)?;
+    }
+    if let Some(home) = &raw.home {
+        let zones: Vec<(&str, u16)> = topology.zones.iter().map(String::as_str).zip(1..).collect();
+        policy.home = Some(ZoneId(parse_choice("home", home, &zones)?));
+    }
+    if let Some(interval) = &raw.interval {
+        policy.interval_ms = duration_ms("interval", interval)?.max(1);
+    }
+    let label = raw.label.clone().unwrap_or_else(|| default_label(&policy));
+    Ok(Keyspace {
+        label,
+        policy,
+        guarantees: parse_guarantees(raw.hold.as_ref(), mode, load)?,
+        has_hold_list: raw.hold.is_some(),
+    })
+}
+
+fn default_label(policy: &Policy) -> String {
+    let all = if policy.ack == Ack::All {
+        ", all zones"
+    } else {
+        ""
+    };
+    format!("{}{all}", policy.mode.name())
+}
+
+/// Rejects a setting unless `mode` is one of the `modes` that it applies to, because the file's
+/// author would expect it to have an effect.
+fn check_applies<T>(
+    field: &str,
+    given: Option<&Spanned<T>>,
+    mode: Mode,
+    modes: &[Mode],
+) -> Result<(), ParseError> {
+    match given {
+        Some(given) if !modes.contains(&mode) => {
+            let message = format!(
+                "{field}: this setting does not apply to mode {}; remove it",
+                mode.name()
+            );
+            Err(ParseError::at(given, message))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns the guarantees listed in `hold`. Without `hold`, returns all guarantees that `mode`
+/// provides at the load's read level.
+fn parse_guarantees(
+    hold: Option<&Spanned<Vec<String>>>,
+    mode: Mode,
+    load: &Load,
+) -> Result<Vec<Guarantee>, ParseError> {
+    let Some(hold) = hold else {
+        let mut guarantees = Guarantee::for_mode(mode);
+        guarantees.retain(|guarantee| {
+            *guarantee != Guarantee::Linearizable || load.reads == ReadConsistency::Linearizable
+        });
+        return Ok(guarantees);
+    };
+    let parsed = hold.get_ref().iter().map(|name| {
+        Guarantee::from_name(name).ok_or_else(|| {
+            let names = Guarantee::ALL.map(Guarantee::name).join(", ");
+            ParseError::at(
+                hold,
+                format!(
+                    "hold: unknown guarantee {name:?} in this setting, expected one of {names}"
+                ),
+            )
+        })
+    });
+    parsed.collect()
+}

@@ -1,0 +1,167 @@
+//! Tests that parse valid and invalid experiment files.
+
+use super::*;
+use crate::experiments::experiment::{FaultTarget, FaultType};
+use crate::experiments::guarantee::Guarantee;
+
+const EXAMPLE: &str = r#"about = "Frankfurt and Paris cut from each other"
+zones = ["frankfurt", "paris", "oslo"]
+[load]
+of = "bank"
+[[keyspace]]
+mode = "sync"
+[[fault]]
+at = "5s"
+cut = ["frankfurt", "paris"]
+for = "15s"
+"#;
+
+#[test]
+fn ten_line_file_is_a_valid_experiment() {
+    let experiment = parse("mine", EXAMPLE).unwrap();
+    assert_eq!(experiment.length_ms, 30_000);
+    assert!(experiment.load.is_bank);
+    assert_eq!(experiment.load.txn_clients, 4);
+    let [fault] = experiment.faults.as_slice() else {
+        panic!("another number of faults");
+    };
+    assert_eq!(fault.kind, FaultType::Cut(vec![(0, 1), (1, 0)], None));
+    assert_eq!(
+        fault.describe(&experiment.topology),
+        "network partition: frankfurt – paris"
+    );
+}
+
+/// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
+/// if the file is still valid.
+fn error_after_edit(line: &str, replacement: &str) -> String {
+    assert!(EXAMPLE.contains(line), "{line}");
+    let text = EXAMPLE.replacen(line, replacement, 1);
+    parse("mine", &text).map_or_else(|error| error.to_string(), |_valid| String::new())
+}
+
+/// Invalid variants of `EXAMPLE`: the original text, its replacement, and the expected start of the
+/// error message.
+const INVALID_CASES: &[(&str, &str, &str)] = &[
+    (
+        "of = \"bank\"",
+        "clients = 64\nrate = 1000",
+        "line 5: load: 8640000 operations exceed the limit of 2000000; reduce `clients`, `rate` or `length`",
+    ),
+    (
+        "at = \"5s\"",
+        "at = \"5\"",
+        "line 8: at: invalid duration \"5\", expected a value such as 500ms, 20s, 2m or 1h",
+    ),
+    (
+        "cut = [\"frankfurt\", \"paris\"]",
+        "cut = [\"rome\"]",
+        "line 9: cut: unknown zone \"rome\", expected one of frankfurt, paris, oslo",
+    ),
+    (
+        "cut = [\"frankfurt\", \"paris\"]",
+        "cut = [\"oslo\", \"oslo\"]",
+        "line 9: cut: this fault needs two different zones",
+    ),
+    (
+        "cut = [\"frankfurt\", \"paris\"]",
+        "kill = \"oslo2\"",
+        "line 9: kill: unknown target \"oslo2\", expected a node such as frankfurt1",
+    ),
+    ("for = \"15s\"", "", "line 7: fault: `for` is missing"),
+    (
+        "for = \"15s\"",
+        "for = \"5000000000000h\"",
+        "line 7: fault: the experiment would exceed the limit of one hour",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"15s\"\nby = \"5s\"",
+        "line 11: by: this setting does not apply to this kind of fault",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"15s\"\nkill = \"all\"",
+        "line 7: fault: each [[fault]] needs exactly one of these keys",
+    ),
+    (
+        "mode = \"sync\"",
+        "mode = \"eventual\"",
+        "line 6: mode: unknown value \"eventual\", expected one of async, sync, snapshot",
+    ),
+    (
+        "mode = \"sync\"",
+        "mode = \"async\"\nack = \"all\"",
+        "line 7: ack: this setting does not apply to mode async",
+    ),
+    (
+        "mode = \"sync\"",
+        "mode = \"sync\"\nhold = [\"fast\"]",
+        "line 7: hold: unknown guarantee \"fast\" in this setting, expected one of durable",
+    ),
+    (
+        "of = \"bank\"",
+        "clients = 0",
+        "line 4: clients: 0 is not between 1 and 64",
+    ),
+    (
+        "of = \"bank\"",
+        "cleints = 4",
+        "line 4: unknown field `cleints`",
+    ),
+    (
+        "zones = [",
+        "length = \"2s\"\nzones = [",
+        "line 2: length: 2s is out of range",
+    ),
+    (
+        "\"oslo\"]",
+        "\"a1\"]",
+        "line 2: zones: invalid zone name \"a1\"",
+    ),
+    (
+        ", \"oslo\"]",
+        "]",
+        "line 6: mode: sync needs at least 3 zones",
+    ),
+    ("about =", "about", "line 1: "),
+];
+
+#[test]
+fn error_reports_the_line_and_the_expected_input() {
+    for (line, replacement, expected) in INVALID_CASES {
+        let message = error_after_edit(line, replacement);
+        assert!(message.starts_with(expected), "{replacement}: {message}");
+    }
+}
+
+#[test]
+fn omitted_settings_get_defaults() {
+    let text = "about = \"x\"\n[[fault]]\nat = \"1s\"\nkill = \"leader\"\nfor = \"1s\"";
+    let experiment = parse("x", text).unwrap();
+    assert_eq!(experiment.topology.zones, ["a", "b", "c"]);
+    assert_eq!(
+        experiment.faults[0].kind,
+        FaultType::Kill(FaultTarget::Leader)
+    );
+    let [keyspace] = experiment.keyspaces.as_slice() else {
+        panic!("another number of keyspaces");
+    };
+    assert!(keyspace.guarantees.contains(&Guarantee::Linearizable));
+    assert!(!keyspace.guarantees.contains(&Guarantee::Receipts));
+}
+
+#[test]
+fn eventual_reads_are_checked_for_linearizability_only_on_request() {
+    let guarantees = |hold: &str| {
+        let text = format!(
+            "about = \"x\"\n[load]\nreads = \"eventual\"\n[[keyspace]]\nmode = \"async\"\n{hold}"
+        );
+        parse("x", &text).unwrap().keyspaces[0].guarantees.clone()
+    };
+    assert!(!guarantees("").contains(&Guarantee::Linearizable));
+    assert_eq!(
+        guarantees("hold = [\"linearizable\"]"),
+        [Guarantee::Linearizable]
+    );
+}

@@ -1,0 +1,22 @@
+//! Renders the report as one self-contained HTML file, by embedding the outcome in a page template.
+
+use super::outcome::Outcome;
+
+const TEMPLATE: &str = include_str!("html_report.html");
+
+/// The report reuses the chart code of the web console.
+const CHART_SCRIPT: &str = include_str!("../../../node/src/console/page/chart.js");
+const CHART_STYLE: &str = include_str!("../../../node/src/console/page/chart.css");
+
+/// The placeholder in the template that is replaced by the outcome.
+const DATA_PLACEHOLDER: &str = "__DATA__";
+
+/// Renders the HTML report. The outcome is embedded as JSON in a script element, so `<`, the only
+/// character that could end the element, is escaped.
+pub(super) fn render(outcome: &Outcome) -> Result<String, serde_json::Error> {
+    let data = serde_json::to_string(outcome)?.replace('<', "\\u003c");
+    let page = TEMPLATE
+        .replacen("__CHART_STYLE__", CHART_STYLE, 1)
+        .replacen("__CHART_SCRIPT__", CHART_SCRIPT, 1);
+    Ok(page.replacen(DATA_PLACEHOLDER, &data, 1))
+}

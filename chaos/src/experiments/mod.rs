@@ -1,0 +1,99 @@
+//! Fault-injection experiments. An experiment is defined in a file, runs on the simulator or on
+//! real nodes, and produces verdicts and a report.
+//!
+//! This module has no checkers of its own. The `checkers` and `serializability` modules check the
+//! histories against the guarantees.
+//!
+//! * `experiment`: the definition of an experiment;
+//! * `file`: the TOML format;
+//! * `guarantee`: the guarantees that an experiment can check;
+//! * `coverage`: the evidence needed to report that a guarantee held;
+//! * `simulated` and `real`: the two ways to run an experiment;
+//! * `outcome`: the results;
+//! * `outages` and `summary`: the outages and the summary line in the report;
+//! * `command`: the `kv-chaos` subcommands.
+
+mod builtin;
+mod command;
+mod counterexample;
+mod coverage;
+pub mod experiment;
+pub mod file;
+pub mod guarantee;
+mod html_report;
+mod operation;
+mod outages;
+pub mod outcome;
+#[cfg(feature = "local")]
+mod real;
+mod simulated;
+mod summary;
+mod text_report;
+mod time_series;
+mod unreplicated_writes;
+
+#[cfg(feature = "local")]
+pub use command::heal;
+pub use command::{CompareArgs, RunArgs, compare, run};
+
+use experiment::{Experiment, Keyspace};
+use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
+use outcome::{FaultSummary, Run};
+
+/// Returns a `Run` with only the fields that are known before the experiment starts.
+fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
+    let topology = &experiment.topology;
+    let zone_names = |zones: Vec<usize>| {
+        let zone_names = zones
+            .into_iter()
+            .filter_map(|zone| topology.zones.get(zone));
+        zone_names.cloned().collect()
+    };
+    let faults = experiment.faults.iter().map(|fault| FaultSummary {
+        what: fault.describe(topology),
+        from_ms: fault.at_ms,
+        to_ms: fault.at_ms + fault.for_ms,
+        zones: zone_names(fault.affected_zones(topology)),
+    });
+    let load = &experiment.load;
+    Run {
+        label: keyspace.label.clone(),
+        mode: keyspace.policy.mode.name().to_owned(),
+        settings: describe_settings(experiment, keyspace),
+        load: format!(
+            "in each zone, {} clients run single-key operations and {} clients run {}",
+            load.clients,
+            load.txn_clients,
+            if load.is_bank {
+                "bank transfers"
+            } else {
+                "transactions"
+            }
+        ),
+        length_ms: experiment.length_ms,
+        step_ms: time_series::step_ms(experiment.length_ms),
+        faults: faults.collect(),
+        ..Run::default()
+    }
+}
+
+fn describe_settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
+    let policy = &keyspace.policy;
+    let home = policy
+        .home
+        .map(|home| usize::from(home.0).saturating_sub(1));
+    let home = home.and_then(|home| experiment.topology.zones.get(home));
+    let mut settings = vec![policy.mode.name().to_owned()];
+    if policy.mode == Mode::Sync {
+        let all = policy.ack == Ack::All;
+        settings.push(format!("ack {}", if all { "all" } else { "majority" }));
+        if policy.on_zone_loss == OnZoneLoss::Degrade {
+            settings.push("degrades on zone loss".to_owned());
+        }
+    }
+    if policy.mode == Mode::Snapshot {
+        settings.push(format!("snapshot every {} ms", policy.interval_ms));
+    }
+    settings.extend(home.map(|home| format!("home zone {home}")));
+    settings.join(", ")
+}

@@ -1,0 +1,155 @@
+//! Tracks the intended state of the links between zones, and sends it to every reachable node.
+//!
+//! Each node injects faults into the messages that it sends. A restarted node has forgotten these
+//! faults, so the complete state is always sent.
+//!
+//! Invariant: every injected fault expires soon after the experiment's scheduled end, even if the
+//! experiment is no longer running to remove it.
+
+use std::collections::BTreeMap;
+
+use meridian_client::proto::admin::v1 as admin;
+use meridian_client::{Admin, Error, NodeAdmin};
+
+use crate::experiments::experiment::Experiment;
+
+/// The fraction of messages that a lossy link drops.
+const LOSS_RATE: f64 = 0.25;
+
+/// How much longer than the experiment the injected faults last. This keeps the delays between
+/// zones in effect while the final state is verified.
+const EXPIRY_MARGIN_MS: u64 = 60_000;
+
+/// The state of the link from one zone to another, in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Link {
+    delay_ms: u64,
+    extra_delay_ms: u64,
+    /// The number of active partitions on this link. Several faults may partition the same link.
+    cuts: u32,
+    losses: u32,
+}
+
+/// The state of all links between zones.
+pub(super) struct Links {
+    zone_names: Vec<String>,
+    by_zone_pair: BTreeMap<(usize, usize), Link>,
+    fault_ttl_ms: u64,
+}
+
+impl Links {
+    /// Creates the links between the zones `zone_names`, with the base delays of `experiment`.
+    pub(super) fn new(zone_names: Vec<String>, experiment: &Experiment) -> Self {
+        let rows = experiment.topology.delays_ms.iter().enumerate();
+        let links = rows.flat_map(|(from, row)| {
+            let columns = row.iter().enumerate().filter(move |(to, _)| *to != from);
+            columns.map(move |(to, delay_ms)| {
+                let link = Link {
+                    delay_ms: *delay_ms,
+                    ..Link::default()
+                };
+                ((from, to), link)
+            })
+        });
+        Self {
+            by_zone_pair: links.collect(),
+            zone_names,
+            fault_ttl_ms: experiment.length_ms + EXPIRY_MARGIN_MS,
+        }
+    }
+
+    pub(super) fn set_cut(&mut self, links: &[(usize, usize)], is_start: bool) {
+        self.update(links, |link| adjust_count(&mut link.cuts, is_start));
+    }
+
+    pub(super) fn set_lossy(&mut self, links: &[(usize, usize)], is_start: bool) {
+        self.update(links, |link| adjust_count(&mut link.losses, is_start));
+    }
+
+    pub(super) fn set_extra_delay(&mut self, links: &[(usize, usize)], by_ms: u64) {
+        self.update(links, |link| link.extra_delay_ms = by_ms);
+    }
+
+    fn update(&mut self, links: &[(usize, usize)], apply: impl Fn(&mut Link)) {
+        for pair in links {
+            self.by_zone_pair.entry(*pair).and_modify(&apply);
+        }
+    }
+
+    /// Clears every fault and keeps only the base delays.
+    pub(super) fn heal(&mut self) {
+        for link in self.by_zone_pair.values_mut() {
+            *link = Link {
+                delay_ms: link.delay_ms,
+                ..Link::default()
+            };
+        }
+    }
+
+    /// Sends the state of all links to every node that responds.
+    pub(super) async fn send_to_nodes(&self, admin: &Admin) {
+        // Errors are ignored: a node that is down or paused receives the state later.
+        drop(admin.each_node(|node| self.send_to_node(node)).await);
+    }
+
+    async fn send_to_node(&self, node: NodeAdmin) -> Result<(), Error> {
+        let node = node.with_faults_for(self.fault_ttl_ms);
+        for ((from, to), link) in &self.by_zone_pair {
+            let name = |zone: &usize| self.zone_names.get(*zone).cloned().unwrap_or_default();
+            let (from, to) = (name(from), name(to));
+            let delay = admin::FaultDelayRequest {
+                from: from.clone(),
+                to: to.clone(),
+                delay_ms: link.delay_ms + link.extra_delay_ms,
+                one_way: true,
+            };
+            node.fault_delay(delay).await?;
+            let loss = admin::FaultLossRequest {
+                from: from.clone(),
+                to: to.clone(),
+                probability: match (link.cuts, link.losses) {
+                    (0, 0) => 0.0,
+                    (0, _) => LOSS_RATE,
+                    (_, _) => 1.0,
+                },
+                one_way: true,
+            };
+            node.fault_loss(loss).await?;
+        }
+        Ok(())
+    }
+}
+
+const fn adjust_count(count: &mut u32, is_start: bool) {
+    *count = if is_start {
+        count.saturating_add(1)
+    } else {
+        count.saturating_sub(1)
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_cut_by_two_faults_stays_cut_until_both_end() {
+        let zone_names = vec!["a".to_owned(), "b".to_owned()];
+        let text = "about = \"\"\nzones = [\"a\", \"b\"]";
+        let mut links = Links::new(
+            zone_names,
+            &crate::experiments::file::parse("", text).unwrap(),
+        );
+        let cuts = |links: &Links| links.by_zone_pair[&(0, 1)].cuts;
+        links.set_cut(&[(0, 1)], true);
+        links.set_cut(&[(0, 1)], true);
+        links.set_cut(&[(0, 1)], false);
+        assert_eq!(cuts(&links), 1);
+        assert_eq!(links.by_zone_pair[&(1, 0)].cuts, 0);
+        links.heal();
+        assert_eq!(
+            (cuts(&links), links.by_zone_pair[&(0, 1)].delay_ms),
+            (0, 30)
+        );
+    }
+}

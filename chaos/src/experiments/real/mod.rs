@@ -1,0 +1,289 @@
+//! Runs an experiment on real nodes: either processes on this machine or the containers of a
+//! cluster.
+//!
+//! Runs are not exactly reproducible. The seed determines the clients' requests, and the machine
+//! determines everything else. Only behavior that clients can observe is checked.
+//!
+//! Invariant: an experiment leaves nothing behind, however it ends. If it is killed, the next
+//! experiment finishes the cleanup.
+//!
+//! * `timeline`: the schedule of fault steps;
+//! * `live_cluster`: applies the steps to the nodes;
+//! * `backend`: the interface to the processes or containers;
+//! * `load`: the clients;
+//! * `verdicts`: checks the guarantees.
+#![expect(
+    clippy::print_stderr,
+    reason = "whoever waits for an experiment sees how it goes"
+)]
+
+mod backend;
+mod containers;
+mod keyspace;
+mod links;
+mod live_cluster;
+mod load;
+mod op_classifier;
+mod orphans;
+mod processes;
+mod timeline;
+mod verdicts;
+
+use std::time::Duration;
+
+use meridian_client::proto::admin::v1 as admin;
+use meridian_client::{Client, ReadLevel, WriteOptions};
+use meridian_core::catalog::Mode;
+
+use super::coverage::FaultPeriod;
+use super::experiment::{Experiment, Keyspace};
+use super::outcome::Run;
+use super::{time_series, unreplicated_writes};
+use crate::processes::acked_writes::WriteLedger;
+use crate::processes::converge::{check_zone, wait_for_convergence};
+use crate::processes::signals::ShutdownSignals;
+use backend::Backend;
+pub(super) use containers::adapt_to_containers;
+pub(super) use containers::undo::restore_containers;
+use keyspace::{KEYSPACE, wait_until_serving};
+use live_cluster::LiveCluster;
+use load::{RunningLoad, zones_by_store};
+pub(super) use orphans::kill_all;
+use timeline::Step;
+use verdicts::{FinalState, build_verdicts};
+
+/// Timeout of a client operation.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of the calls that verify the final state.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for every zone to serve a new keyspace, or to serve it again after the faults
+/// end.
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+fn error_text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+/// One run of an experiment on real nodes, for one keyspace.
+pub(super) struct Trial<'a> {
+    pub(super) experiment: &'a Experiment,
+    pub(super) keyspace: &'a Keyspace,
+    pub(super) seed: u64,
+}
+
+/// Runs a future on a new runtime until it completes or a signal interrupts it.
+fn until_interrupted<T>(run: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    runtime.map_err(error_text)?.block_on(async {
+        let mut signals = ShutdownSignals::new().map_err(error_text)?;
+        tokio::select! {
+            run = run => run,
+            () = signals.recv() => Err("interrupted".to_owned()),
+        }
+    })
+}
+
+impl Trial<'_> {
+    fn print_status(&self, message: &str) {
+        eprintln!("{}: {message}", self.keyspace.label);
+    }
+
+    /// Runs the trial on the nodes of `backend`, which must already be serving requests.
+    async fn run_on(&self, backend: impl Backend, steps: Vec<(u64, Step)>) -> Result<Run, String> {
+        let mut cluster = LiveCluster::new(self.experiment, backend).await?;
+        let clients = cluster.clients(OPERATION_TIMEOUT).await?;
+        Box::pin(keyspace::create(
+            self.keyspace,
+            cluster.backend.zones(),
+            &clients,
+        ))
+        .await?;
+        let load = RunningLoad::start(self.experiment, self.keyspace, self.seed, &clients)?;
+        let begin_ns = load.now_ns();
+        let lags = tokio::spawn(sample_lag(clients.clone(), self.experiment.length_ms));
+        let mut period = FaultPeriod::new(self.experiment, begin_ns);
+        let injected = Box::pin(self.inject_faults(&mut cluster, steps, &load, &mut period)).await;
+        let exited = cluster.backend.exited_nodes()?;
+        let history = load.finish().await?;
+        cluster.heal().await?;
+        let mut state = self.verify_final_state(&cluster, &history.ledger).await?;
+        state.failures.extend(injected.err());
+        state.failures.extend(history.read_errors.iter().cloned());
+        state.failures.extend(
+            exited
+                .iter()
+                .map(|name| format!("node {name} exited unexpectedly")),
+        );
+        let topology = &self.experiment.topology;
+        let length_ms = self.experiment.length_ms;
+        let mut zones =
+            time_series::by_zone(&topology.zones, &history.operations, begin_ns, length_ms);
+        let lags = lags.await.map_err(error_text)?;
+        for (name, series) in cluster.backend.zones().iter().zip(&mut zones) {
+            let zone_lags = lags.iter().map(|lags| lags.get(name).copied());
+            series.lag_ms = zone_lags.take(series.lag_ms.len()).collect();
+        }
+        // Conflicts are counted only in `async` mode. In the other modes all zones write to one
+        // store, so a conflict comes from a stale context and not from a partition between zones.
+        let can_diverge =
+            self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
+        let in_conflict = u64::try_from(history.in_conflict.len()).ok();
+        Ok(Run {
+            one_zone_only_ms: Some(unreplicated_writes::longest_period_ms(
+                self.experiment,
+                self.keyspace,
+                &history.operations,
+                begin_ns,
+            )),
+            keys_in_conflict: in_conflict.filter(|_| can_diverge),
+            zones,
+            verdicts: build_verdicts(self, &history, &state, begin_ns, period),
+            ..super::new_run(self.experiment, self.keyspace)
+        })
+    }
+
+    /// Applies each of `steps` at its scheduled time, and returns when the experiment's duration
+    /// has elapsed.
+    ///
+    /// Moves the start of `period` to the moment at which the first fault has taken effect, so that
+    /// earlier operations do not count as evidence.
+    async fn inject_faults(
+        &self,
+        cluster: &mut LiveCluster<impl Backend>,
+        steps: Vec<(u64, Step)>,
+        load: &RunningLoad,
+        period: &mut FaultPeriod,
+    ) -> Result<(), String> {
+        let mut is_first_step = true;
+        let start = tokio::time::Instant::now();
+        let end = start + Duration::from_millis(self.experiment.length_ms);
+        let mut steps = steps.into_iter().peekable();
+        loop {
+            let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+            if let Some((_, step)) = steps.next_if(|(at, _)| *at <= now_ms) {
+                Box::pin(cluster.apply_step(step)).await?;
+                if std::mem::take(&mut is_first_step) {
+                    period.from_ns = load.now_ns();
+                }
+                continue;
+            }
+            if tokio::time::Instant::now() >= end {
+                return Ok(());
+            }
+            let next = steps
+                .peek()
+                .map_or(end, |(at, _)| start + Duration::from_millis(*at));
+            let tick = tokio::time::Instant::now() + PROGRESS_INTERVAL;
+            tokio::time::sleep_until(next.min(tick).min(end)).await;
+            self.print_progress(now_ms, load);
+        }
+    }
+
+    fn print_progress(&self, now_ms: u64, load: &RunningLoad) {
+        let (completed, failed) = load.session.completed_and_failed();
+        let faults = self.experiment.faults.iter();
+        let active =
+            faults.filter(|fault| (fault.at_ms..fault.at_ms + fault.for_ms).contains(&now_ms));
+        let active = active.map(|fault| fault.describe(&self.experiment.topology));
+        eprintln!(
+            "{:3} s  {completed} operations, {failed} failed  {}",
+            now_ms / 1_000,
+            active.collect::<Vec<_>>().join("; ")
+        );
+    }
+
+    /// Verifies the cluster after the faults have ended: every zone serves requests, all zones
+    /// converge, and they store every acknowledged write.
+    async fn verify_final_state(
+        &self,
+        cluster: &LiveCluster<impl Backend>,
+        ledger: &WriteLedger,
+    ) -> Result<FinalState, String> {
+        let mut state = FinalState::default();
+        let clients = cluster.clients(VERIFY_TIMEOUT).await?;
+        let stores = zones_by_store(self.keyspace, clients.len());
+        for zone in stores.iter().flatten() {
+            if let Some(client) = clients.get(*zone) {
+                state.failures.extend(
+                    wait_until_serving(client, ReadLevel::Linearizable)
+                        .await
+                        .err(),
+                );
+                let written = client
+                    .put("probe-0", "healed", &WriteOptions::default())
+                    .await;
+                state.failures.extend(written.err().map(error_text));
+            }
+        }
+        if self.keyspace.policy.mode != Mode::Snapshot {
+            let client = clients.first().ok_or("the cluster has no zones")?;
+            state.divergence = wait_for_convergence(&client.admin(), KEYSPACE).await.err();
+        }
+        for zone in stores.iter().flatten() {
+            let name = self
+                .experiment
+                .topology
+                .zones
+                .get(*zone)
+                .cloned()
+                .unwrap_or_default();
+            if let Some(client) = clients.get(*zone) {
+                for problem in check_zone(&name, client, ledger).await? {
+                    if problem.contains("is neither readable nor replaced") {
+                        state.lost.push(problem);
+                    } else {
+                        state.mismatched.push(problem);
+                    }
+                }
+            }
+        }
+        for node in cluster.backend.nodes() {
+            let log = cluster.backend.log(&node);
+            let panics = log.lines().filter(|line| line.contains("panicked at"));
+            state
+                .failures
+                .extend(panics.map(|line| format!("node {node}: {line}")));
+        }
+        Ok(state)
+    }
+}
+
+/// Samples how far each zone lags behind the others, once per step of the report.
+async fn sample_lag(
+    clients: Vec<Client>,
+    length_ms: u64,
+) -> Vec<std::collections::BTreeMap<String, u64>> {
+    let step_ms = time_series::step_ms(length_ms);
+    let mut ticks = tokio::time::interval(Duration::from_millis(step_ms));
+    let mut lags = Vec::new();
+    let Some(client) = clients.first() else {
+        return lags;
+    };
+    for _ in 0..length_ms / step_ms {
+        ticks.tick().await;
+        let request = admin::LagRequest {
+            keyspace: KEYSPACE.to_owned(),
+        };
+        let admin = client.admin();
+        let responses = admin.each_zone(|node| {
+            let request = request.clone();
+            async move { node.lag(request).await }
+        });
+        let mut lag_by_zone = std::collections::BTreeMap::new();
+        for row in responses
+            .await
+            .into_iter()
+            .flatten()
+            .flat_map(|response| response.rows)
+        {
+            let lag = lag_by_zone.entry(row.to).or_insert(0);
+            *lag = row.lag_ms.max(*lag);
+        }
+        lags.push(lag_by_zone);
+    }
+    lags
+}

@@ -1,0 +1,105 @@
+//! The backend that starts the experiment's nodes as processes on this machine, with fault
+//! injection enabled on their links.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use meridian_client::Client;
+
+use super::backend::Backend;
+use super::timeline::schedule_steps;
+use super::{Trial, error_text, orphans, until_interrupted};
+use crate::experiments::experiment::ClusterTopology;
+use crate::experiments::outcome::Run;
+use crate::processes::cluster::{Cluster, ClusterConfig};
+use crate::processes::topology::{ClusterShape, Node};
+
+impl Trial<'_> {
+    /// Runs the trial on local processes, which stop when the trial ends. `program` is the path of
+    /// `kv-node`.
+    pub(in crate::experiments) fn run_on_processes(
+        &self,
+        program: Option<PathBuf>,
+    ) -> Result<Run, String> {
+        orphans::kill_all()?;
+        let steps = schedule_steps(&self.experiment.faults)?;
+        let dir = orphans::create_owned_dir()?;
+        until_interrupted(async {
+            self.print_status("starting the nodes");
+            let cluster = start_cluster(&self.experiment.topology, dir.path(), program).await?;
+            self.run_on(cluster, steps).await
+        })
+    }
+}
+
+async fn start_cluster(
+    topology: &ClusterTopology,
+    dir: &Path,
+    program: Option<PathBuf>,
+) -> Result<Cluster, String> {
+    let shape = ClusterShape {
+        zones: u8::try_from(topology.zones.len()).map_err(error_text)?,
+        nodes_per_zone: u8::try_from(topology.nodes_per_zone).map_err(error_text)?,
+    };
+    let cluster = Cluster::create(&ClusterConfig {
+        shape,
+        program,
+        dir: dir.to_owned(),
+        core_threads: 1,
+        first_subnet: std::process::id().to_le_bytes()[0],
+    })?;
+    let mut cluster = cluster.allow_faults();
+    cluster.start_all().await?;
+    Ok(cluster)
+}
+
+impl Backend for Cluster {
+    fn zones(&self) -> Vec<String> {
+        self.topology.zones()
+    }
+
+    fn nodes(&self) -> Vec<String> {
+        let nodes = self.topology.nodes().into_iter();
+        nodes.map(|node| node.name).collect()
+    }
+
+    async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String> {
+        Self::client(self, zone, timeout).await.map_err(error_text)
+    }
+
+    fn cut(
+        &mut self,
+        links: &[(usize, usize)],
+        _is_start: bool,
+    ) -> Result<Vec<(usize, usize)>, String> {
+        Ok(links.to_vec())
+    }
+
+    fn kill(&mut self, nodes: &[String]) -> Result<(), String> {
+        nodes.iter().try_for_each(|node| Self::kill(self, node))
+    }
+
+    async fn start(&mut self, nodes: &[String], wipe_disks: bool) -> Result<(), String> {
+        let mut restarted: Vec<Node> = self.topology.nodes();
+        restarted.retain(|node| nodes.contains(&node.name));
+        for node in restarted.iter().filter(|_| wipe_disks) {
+            let data = self.data_dir(&node.name);
+            std::fs::remove_dir_all(&data).map_err(error_text)?;
+            std::fs::create_dir_all(&data).map_err(error_text)?;
+        }
+        self.start_several(&restarted).await
+    }
+
+    fn pause(&mut self, nodes: &[String], paused: bool) -> Result<(), String> {
+        let mut nodes = nodes.iter();
+        nodes.try_for_each(|node| Self::pause(self, node, paused))
+    }
+
+    fn exited_nodes(&mut self) -> Result<Vec<String>, String> {
+        Ok(Self::exited_nodes(self))
+    }
+
+    fn log(&self, node: &str) -> String {
+        std::fs::read_to_string(Self::log_path(self, node)).unwrap_or_default()
+    }
+}

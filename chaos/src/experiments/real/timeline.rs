@@ -1,0 +1,117 @@
+//! Converts faults into a chronological list of the steps that start and end them.
+//!
+//! This module has no side effects. The `live_cluster` module applies the steps to the nodes.
+
+use crate::experiments::experiment::{Fault, FaultTarget, FaultType};
+use crate::experiments::file::RESTART_EVERY_MS;
+
+/// The downtime of each node in a rolling restart.
+const RESTART_DOWNTIME_MS: u64 = 500;
+
+/// One action in the fault schedule. A `usize` argument is the index of the fault, under which the
+/// affected nodes are recorded.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Step {
+    Cut(Vec<(usize, usize)>, bool),
+    Loss(Vec<(usize, usize)>, bool),
+    Slow(Vec<(usize, usize)>, u64),
+    Kill(usize, FaultTarget),
+    /// Restarts the nodes that the fault killed.
+    Start(usize),
+    /// Restarts the nodes that the fault killed, with empty disks.
+    StartEmpty(usize),
+    Pause(usize, FaultTarget),
+    Resume(usize),
+    Alter(meridian_core::catalog::Mode),
+}
+
+/// Returns the steps of all faults with their times in milliseconds, sorted by time. Fails if a
+/// fault is supported only by the simulator.
+pub(super) fn schedule_steps(faults: &[Fault]) -> Result<Vec<(u64, Step)>, String> {
+    let mut steps = Vec::new();
+    for (index, fault) in faults.iter().enumerate() {
+        steps.extend(fault_steps(index, fault)?);
+    }
+    steps.sort_by_key(|(at, _)| *at);
+    Ok(steps)
+}
+
+fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> {
+    let (begin, end) = (fault.at_ms, fault.at_ms + fault.for_ms);
+    let both = |first: Step, last: Step| vec![(begin, first), (end, last)];
+    Ok(match &fault.kind {
+        FaultType::Cut(links, None) => both(
+            Step::Cut(links.clone(), true),
+            Step::Cut(links.clone(), false),
+        ),
+        FaultType::Cut(links, Some(flap_ms)) => flap_steps(links, *flap_ms, begin, end),
+        FaultType::Loss(links) => both(
+            Step::Loss(links.clone(), true),
+            Step::Loss(links.clone(), false),
+        ),
+        FaultType::Slow(links, by_ms) => both(
+            Step::Slow(links.clone(), *by_ms),
+            Step::Slow(links.clone(), 0),
+        ),
+        FaultType::Kill(target) => both(Step::Kill(index, target.clone()), Step::Start(index)),
+        FaultType::Pause(target) => both(Step::Pause(index, target.clone()), Step::Resume(index)),
+        FaultType::LoseDisk(target) => {
+            both(Step::Kill(index, target.clone()), Step::StartEmpty(index))
+        }
+        FaultType::Restart(nodes) => {
+            let restart = |(nth, node): (u64, &usize)| {
+                let at = begin + nth * RESTART_EVERY_MS;
+                let target = FaultTarget::Nodes(vec![*node]);
+                [
+                    (at, Step::Kill(index, target)),
+                    (at + RESTART_DOWNTIME_MS, Step::Start(index)),
+                ]
+            };
+            (0..).zip(nodes).flat_map(restart).collect()
+        }
+        FaultType::Alter(mode) => vec![(begin, Step::Alter(*mode))],
+        FaultType::FillDisk(_) | FaultType::SetClock(..) | FaultType::Promote(_) => {
+            let message = "the faults fill-disk, clock and promote are supported only by the simulator; use --on sim";
+            return Err(message.to_owned());
+        }
+    })
+}
+
+fn flap_steps(links: &[(usize, usize)], flap_ms: u64, begin: u64, end: u64) -> Vec<(u64, Step)> {
+    let interval = usize::try_from(flap_ms.max(1)).unwrap_or(usize::MAX);
+    let mut steps: Vec<(u64, Step)> = (begin..end)
+        .step_by(interval)
+        .zip([true, false].into_iter().cycle())
+        .map(|(at, cut)| (at, Step::Cut(links.to_vec(), cut)))
+        .collect();
+    if steps.len() % 2 == 1 {
+        steps.push((end, Step::Cut(links.to_vec(), false)));
+    }
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flapping_link_ends_up_connected() {
+        for (interval, end) in [(100, 1_000), (100, 900), (3_000, 500)] {
+            let steps = flap_steps(&[(0, 1)], interval, 0, end);
+            let is_cut = |step: &Step| matches!(step, Step::Cut(_, true));
+            let cuts = steps.iter().filter(|(_, step)| is_cut(step)).count();
+            assert_eq!(steps.len(), cuts * 2, "{interval} {end}");
+            assert!(!is_cut(&steps.last().unwrap().1));
+        }
+    }
+
+    #[test]
+    fn simulator_only_fault_is_rejected() {
+        let fault = Fault {
+            at_ms: 0,
+            for_ms: 0,
+            kind: FaultType::SetClock(vec![0], 5),
+        };
+        assert!(schedule_steps(&[fault]).unwrap_err().contains("--on sim"));
+    }
+}

@@ -1,0 +1,118 @@
+//! Extracts the operations of a simulated run, as their clients observed them.
+
+use std::collections::BTreeSet;
+
+use meridian_causal::SiblingSet;
+use meridian_core::api::request::{ReadLevel, ReadResult};
+use meridian_core::catalog::Mode;
+
+use super::OPERATION_TIMEOUT_NS;
+use crate::experiments::operation::RecordedOp;
+use crate::experiments::outcome::OpKind;
+use crate::histories::samples::Sample;
+use crate::serializability::Status;
+use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::run::Report;
+use crate::sim::transact::check::TxnRecord;
+
+/// Returns all operations and transactions that the clients observed.
+pub(super) fn collect_operations(report: &Report, mode: Mode) -> Vec<RecordedOp> {
+    let operation = |op: &Operation| {
+        let error = match &op.outcome {
+            Outcome::Written(_) | Outcome::Read(_) => None,
+            Outcome::Fail(error) => Some(error.reason().to_owned()),
+            Outcome::Info => Some("OUTCOME_UNKNOWN".to_owned()),
+        };
+        let conflict = match &op.outcome {
+            Outcome::Read(ReadResult::Key(set)) => set.live_versions() > 1,
+            Outcome::Written(_) | Outcome::Read(_) | Outcome::Fail(_) | Outcome::Info => false,
+        };
+        let sample = Sample {
+            zone: op.action.visited_zone().unwrap_or(op.zone),
+            is_write: matches!(op.action, Action::Write { .. }),
+            call_ns: op.call_ns,
+            return_ns: op.return_ns?,
+            error,
+            conflict,
+        };
+        let kind = classify(op, mode);
+        Some(RecordedOp { kind, sample })
+    };
+    let transaction = |op: &TxnRecord| {
+        let error = match op.status {
+            Status::Ok => None,
+            Status::Fail => Some("ABORTED".to_owned()),
+            Status::Info => Some("OUTCOME_UNKNOWN".to_owned()),
+        };
+        let sample = Sample {
+            zone: op.client_zone,
+            is_write: op.program.has_writes(),
+            call_ns: op.invoke_ns,
+            // Without a response, the client gave up when the operation timed out.
+            return_ns: op
+                .complete_ns
+                .unwrap_or(op.invoke_ns + OPERATION_TIMEOUT_NS),
+            error,
+            conflict: false,
+        };
+        let kind = Some(OpKind::Transactions);
+        RecordedOp { kind, sample }
+    };
+    let operations = report.history.operations.iter().filter_map(operation);
+    let transactions = report.records.iter().map(transaction);
+    operations.chain(transactions).collect()
+}
+
+/// In an `async` keyspace, one in this many writes requests two zones. The op id selects these
+/// writes (see `sim::world::names`).
+const TWO_ZONE_WRITE_EVERY: u128 = 8;
+
+/// Returns the kind under which outages count an operation, or `None` if they ignore it.
+///
+/// Operations that depend on other zones exercise guarantees, but do not indicate an outage of
+/// their own zone. These are writes that must reach two zones, and reads by a client that visits
+/// another zone, which may have to wait for data that its session saw elsewhere.
+fn classify(op: &Operation, mode: Mode) -> Option<OpKind> {
+    let needs_two_zones = match &op.action {
+        Action::Write { op_id, .. } => {
+            mode == Mode::Async && op_id.id.is_multiple_of(TWO_ZONE_WRITE_EVERY)
+        }
+        Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => false,
+    };
+    if needs_two_zones || op.action.visited_zone().is_some() {
+        return None;
+    }
+    match op.level() {
+        None => Some(OpKind::Writes),
+        Some(ReadLevel::Linearizable) => Some(OpKind::Linearizable),
+        Some(ReadLevel::Eventual) => Some(OpKind::Eventual),
+        Some(
+            ReadLevel::View { .. }
+            | ReadLevel::Session
+            | ReadLevel::Bounded { .. }
+            | ReadLevel::Zones { .. }
+            | ReadLevel::Mirror { .. },
+        ) => None,
+    }
+}
+
+/// Counts the keys for which a read returned live versions written in different zones. Returns
+/// `None` if there were no reads.
+pub(super) fn count_keys_in_conflict(report: &Report) -> Option<u64> {
+    let operations = report.history.operations.iter();
+    let read_results = operations
+        .flat_map(Operation::keys_read)
+        .collect::<Vec<_>>();
+    let conflicting = read_results
+        .iter()
+        .filter(|(_, set)| spans_several_zones(set));
+    let keys: BTreeSet<_> = conflicting.map(|(key, _)| *key).collect();
+    let count = u64::try_from(keys.len()).ok();
+    count.filter(|_| !read_results.is_empty())
+}
+
+fn spans_several_zones(set: &SiblingSet) -> bool {
+    let live = set.siblings().iter().filter(|sibling| sibling.is_live());
+    let zones: BTreeSet<_> = live.map(|sibling| sibling.dot.zone()).collect();
+    zones.len() > 1 && set.live_versions() > 1
+}

@@ -1,0 +1,163 @@
+//! The measurements of one run of the catch-up experiment: how the backlog grew and drained, and
+//! the put latencies in each phase.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use crate::processes::put_load::{AckedPut, LoadResults, percentile};
+
+/// The start time of each phase of a run, and the size of the backlog.
+pub(super) struct PhaseTimes {
+    pub(super) baseline_start: Instant,
+    pub(super) partitioned: Instant,
+    pub(super) healed: Instant,
+    pub(super) drained: Instant,
+    /// The largest backlog during the baseline phase.
+    pub(super) baseline_backlog: u64,
+    /// The backlog at the end of the partition.
+    pub(super) backlog: u64,
+    pub(super) stolen: CpuSteal,
+}
+
+/// The CPU steal time during the baseline phase and the drain phase, in percent.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct CpuSteal {
+    pub(super) quiet_percent: f64,
+    pub(super) draining_percent: f64,
+}
+
+impl CpuSteal {
+    /// Formats the steal time of the baseline phase and of the drain phase.
+    pub(super) fn format(&self) -> String {
+        let Self {
+            quiet_percent,
+            draining_percent,
+        } = self;
+        format!("{quiet_percent:.1} / {draining_percent:.1} %")
+    }
+}
+
+/// The number of puts in a period, and their latency percentiles in milliseconds.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Latencies {
+    pub(super) puts: usize,
+    p50_ms: f64,
+    p99_ms: f64,
+    most_ms: f64,
+}
+
+impl Latencies {
+    fn new(acked: &[AckedPut], zone: Option<usize>) -> Self {
+        let is_in_zone = |put: &&AckedPut| zone.is_none_or(|zone| put.zone == zone);
+        let latencies = acked.iter().filter(is_in_zone).map(|put| put.latency);
+        let mut latencies: Vec<Duration> = latencies.collect();
+        let mut at = |thousandths| {
+            let time = percentile(&mut latencies, thousandths);
+            time.map_or(f64::NAN, |time| time.as_secs_f64() * 1000.0)
+        };
+        let (p50_ms, p99_ms, most_ms) = (at(500), at(990), at(1000));
+        Self {
+            puts: latencies.len(),
+            p50_ms,
+            p99_ms,
+            most_ms,
+        }
+    }
+
+    /// Formats the p50, p99 and maximum latency.
+    pub(super) fn format(&self) -> String {
+        let Self {
+            puts: _,
+            p50_ms,
+            p99_ms,
+            most_ms,
+        } = self;
+        format!("{p50_ms:.1} / {p99_ms:.0} / {most_ms:.0} ms")
+    }
+}
+
+/// The put latencies in each phase, for one zone or for all zones.
+#[derive(Debug, Serialize)]
+pub(super) struct PhaseLatencies {
+    zone: String,
+    pub(super) quiet: Latencies,
+    pub(super) blocked: Latencies,
+    pub(super) draining: Latencies,
+}
+
+impl PhaseLatencies {
+    fn new(results: &LoadResults, times: &PhaseTimes, zone: Option<usize>) -> Self {
+        let latencies_between = |from, to| Latencies::new(&results.acked_between(from, to), zone);
+        Self {
+            zone: zone.map_or_else(|| "all".to_owned(), |zone| format!("zone-{}", zone + 1)),
+            quiet: latencies_between(times.baseline_start, times.partitioned),
+            blocked: latencies_between(times.partitioned, times.healed),
+            draining: latencies_between(times.healed, times.drained),
+        }
+    }
+}
+
+/// The results of one run.
+#[derive(Debug, Serialize)]
+pub(super) struct RunResult {
+    pub(super) quiet_backlog: u64,
+    pub(super) backlog: u64,
+    pub(super) stolen: CpuSteal,
+    pub(super) blocked_s: f64,
+    pub(super) drained_s: f64,
+    /// The rate at which the backlog grew, in effects per second.
+    built_up_per_s: f64,
+    drained_per_s: f64,
+    /// The drain rate of the backlog divided by its growth rate.
+    pub(super) faster: f64,
+    /// The median put latency during the drain phase divided by that during the baseline phase.
+    /// `p99_times` is the same ratio for p99.
+    pub(super) median_times: f64,
+    pub(super) p99_times: f64,
+    pub(super) all: PhaseLatencies,
+    zones: Vec<PhaseLatencies>,
+    /// The put latencies of all zones, for each second after the partition was healed.
+    draining_by_second: Vec<Latencies>,
+    pub(super) errors: BTreeMap<String, u64>,
+}
+
+impl RunResult {
+    pub(super) fn new(times: &PhaseTimes, results: &LoadResults) -> Self {
+        let seconds = |from: Instant, to: Instant| to.saturating_duration_since(from).as_secs_f64();
+        let blocked_s = seconds(times.partitioned, times.healed);
+        let drained_s = seconds(times.healed, times.drained);
+        let all = PhaseLatencies::new(results, times, None);
+        let zones = (0..3).map(|zone| PhaseLatencies::new(results, times, Some(zone)));
+        let built_up_per_s = times.backlog as f64 / blocked_s;
+        let drained_per_s = times.backlog as f64 / drained_s;
+        Self {
+            quiet_backlog: times.baseline_backlog,
+            backlog: times.backlog,
+            stolen: times.stolen,
+            blocked_s,
+            drained_s,
+            built_up_per_s,
+            drained_per_s,
+            faster: drained_per_s / built_up_per_s,
+            median_times: all.draining.p50_ms / all.quiet.p50_ms,
+            p99_times: all.draining.p99_ms / all.quiet.p99_ms,
+            all,
+            zones: zones.collect(),
+            draining_by_second: latencies_by_second(results, times),
+            errors: results.errors.clone(),
+        }
+    }
+}
+
+fn latencies_by_second(results: &LoadResults, times: &PhaseTimes) -> Vec<Latencies> {
+    let second = Duration::from_secs(1);
+    let starts = std::iter::successors(Some(times.healed), |start| start.checked_add(second));
+    let starts = starts.take_while(|start| *start < times.drained);
+    let puts_in_second =
+        |start: Instant| results.acked_between(start, times.drained.min(start + second));
+    starts
+        .map(|start| Latencies::new(&puts_in_second(start), None))
+        .collect()
+}

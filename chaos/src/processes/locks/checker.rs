@@ -1,0 +1,249 @@
+//! Checks the guarantees of leases and fencing tokens against the register's event log.
+//!
+//! * No two acquisitions get the same token, so no two holders act with the same token.
+//! * An acquisition that was requested after another was reported has the greater token.
+//! * No action with an older token is accepted after an action with a newer token.
+//! * While a contender holds the lease according to its own clock, no other contender acquires it.
+//!   This applies from the holder's report of the acquisition to its report that it is done.
+//!
+//! The checker relies only on the order of the events, not on any conclusion that the register
+//! drew.
+
+use std::collections::BTreeMap;
+
+use super::fenced_register::{Event, EventKind};
+
+/// The violations found in an event log, and statistics about its events.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    /// One message for each violated guarantee.
+    pub(super) findings: Vec<String>,
+    acquisitions: usize,
+    paused: usize,
+    accepted: usize,
+    rejected: usize,
+    lost: usize,
+}
+
+impl Verdict {
+    /// Formats the statistics as one line of text.
+    pub(super) fn summary(&self) -> String {
+        let Self {
+            findings: _,
+            acquisitions,
+            paused,
+            accepted,
+            rejected,
+            lost,
+        } = self;
+        format!(
+            "acquisitions={acquisitions} paused={paused} accepted={accepted} refused-as-stale={rejected} lost={lost}"
+        )
+    }
+
+    fn add_finding(&mut self, finding: String) {
+        self.findings.push(finding);
+    }
+}
+
+#[derive(Default)]
+struct LockChecker {
+    verdict: Verdict,
+    /// The contender to which each token was issued.
+    holders: BTreeMap<u64, u32>,
+    /// For each contender, the greatest token that had been reported before its latest request for
+    /// the lease.
+    max_token_at_request: BTreeMap<u32, u64>,
+    max_token: u64,
+    newest_accepted: u64,
+    /// The token of each holder that is not done yet, with the other tokens that have been reported
+    /// since its acquisition.
+    active_holders: BTreeMap<u64, Vec<u64>>,
+}
+
+/// Checks `events`, which must be in the order in which the register recorded them.
+pub(super) fn check_events(events: &[Event]) -> Verdict {
+    let mut checker = LockChecker::default();
+    for event in events {
+        checker.on_event(*event);
+    }
+    checker.verdict
+}
+
+impl LockChecker {
+    fn on_event(&mut self, Event { holder, kind }: Event) {
+        match kind {
+            EventKind::Requested => {
+                self.max_token_at_request.insert(holder, self.max_token);
+            }
+            EventKind::Acquired { token } => self.on_acquired(holder, token),
+            EventKind::Paused { .. } => self.verdict.paused += 1,
+            EventKind::Acted { token, accepted } => self.on_action(holder, token, accepted),
+            EventKind::Done { token, kept } => self.on_done(holder, token, kept),
+        }
+    }
+
+    fn on_acquired(&mut self, holder: u32, token: u64) {
+        self.verdict.acquisitions += 1;
+        if let Some(other) = self.holders.insert(token, holder) {
+            self.verdict.add_finding(format!(
+                "fencing token {token} was issued to both contender {other} and contender {holder}"
+            ));
+        }
+        let before = self.max_token_at_request.get(&holder).copied().unwrap_or(0);
+        if token <= before {
+            self.verdict.add_finding(format!(
+                "contender {holder} received fencing token {token}, which is not greater than the earlier token {before}"
+            ));
+        }
+        self.max_token = self.max_token.max(token);
+        for others in self.active_holders.values_mut() {
+            others.push(token);
+        }
+        self.active_holders.insert(token, Vec::new());
+    }
+
+    fn on_action(&mut self, holder: u32, token: u64, accepted: bool) {
+        if self.holders.get(&token) != Some(&holder) {
+            self.verdict.add_finding(format!(
+                "contender {holder} used fencing token {token}, which was not issued to it"
+            ));
+        }
+        if !accepted {
+            self.verdict.rejected += 1;
+            return;
+        }
+        self.verdict.accepted += 1;
+        if token < self.newest_accepted {
+            let newest = self.newest_accepted;
+            self.verdict.add_finding(format!(
+                "an action with fencing token {token} was accepted after one with the newer token {newest}"
+            ));
+        }
+        self.newest_accepted = self.newest_accepted.max(token);
+    }
+
+    fn on_done(&mut self, holder: u32, token: u64, kept: bool) {
+        let others = self.active_holders.remove(&token).unwrap_or_default();
+        if !kept {
+            self.verdict.lost += 1;
+        } else if let Some(other) = others.first() {
+            self.verdict.add_finding(format!(
+                "contender {holder} still held the lease with fencing token {token} when token {other} was issued"
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn events(script: &[(u32, EventKind)]) -> Vec<Event> {
+        let event = |&(holder, kind): &(u32, EventKind)| Event { holder, kind };
+        script.iter().map(event).collect()
+    }
+
+    fn findings(script: &[(u32, EventKind)]) -> Vec<String> {
+        check_events(&events(script)).findings
+    }
+
+    const fn acquired(token: u64) -> EventKind {
+        EventKind::Acquired { token }
+    }
+
+    const fn acted(token: u64, accepted: bool) -> EventKind {
+        EventKind::Acted { token, accepted }
+    }
+
+    const fn done(token: u64, kept: bool) -> EventKind {
+        EventKind::Done { token, kept }
+    }
+
+    #[test]
+    fn sequential_holders_and_a_rejected_stale_action_pass() {
+        let script = [
+            (1, EventKind::Requested),
+            (1, acquired(1)),
+            (2, EventKind::Requested),
+            (1, EventKind::Paused { token: 1 }),
+            (2, acquired(2)),
+            (2, acted(2, true)),
+            (1, acted(1, false)),
+            (2, done(2, true)),
+            (1, done(1, false)),
+        ];
+        let verdict = check_events(&events(&script));
+        assert_eq!(verdict.findings, Vec::<String>::new());
+        assert_eq!(
+            verdict.summary(),
+            "acquisitions=2 paused=1 accepted=1 refused-as-stale=1 lost=1"
+        );
+    }
+
+    #[test]
+    fn same_token_for_two_holders_is_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(1)),
+        ];
+        assert_eq!(findings(&script).len(), 1);
+    }
+
+    #[test]
+    fn token_that_does_not_increase_is_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (1, acquired(5)),
+            (1, done(5, true)),
+            (2, EventKind::Requested),
+            (2, acquired(4)),
+        ];
+        assert_eq!(findings(&script).len(), 1);
+    }
+
+    #[test]
+    fn older_token_accepted_after_a_newer_token_is_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(2)),
+            (2, acted(2, true)),
+            (1, acted(1, true)),
+        ];
+        assert_eq!(findings(&script).len(), 1);
+    }
+
+    #[test]
+    fn overlapping_holders_are_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (2, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acquired(2)),
+            (1, done(1, true)),
+        ];
+        assert_eq!(findings(&script).len(), 1);
+        let lost = [
+            script[0],
+            script[1],
+            script[2],
+            script[3],
+            (1, done(1, false)),
+        ];
+        assert_eq!(findings(&lost).len(), 0);
+    }
+
+    #[test]
+    fn action_with_the_token_of_another_contender_is_detected() {
+        let script = [
+            (1, EventKind::Requested),
+            (1, acquired(1)),
+            (2, acted(1, true)),
+        ];
+        assert_eq!(findings(&script).len(), 1);
+    }
+}

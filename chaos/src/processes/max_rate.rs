@@ -1,0 +1,57 @@
+//! Measures the maximum put rate of all zones combined, with a short closed loop and with the
+//! network delays in effect.
+//!
+//! There are two rates. The *acknowledged* rate counts a put when it is acknowledged. The
+//! *replicated* rate counts a put only when it is also in every zone. If CPU is scarce, the cluster
+//! can temporarily acknowledge puts faster than it replicates them, and the backlog grows for as
+//! long as that load lasts. A sustained load must therefore be a fraction of the replicated rate,
+//! which is the number of puts in the loop divided by the time until all of them are in every zone.
+
+use std::time::{Duration, Instant};
+
+use super::backlog;
+use super::put_load::PutLoad;
+use super::three_zones::ThreeZoneCluster;
+
+/// The initial period that is excluded from the acknowledged rate.
+const WARM_UP: Duration = Duration::from_secs(2);
+/// The maximum time to wait until all puts are replicated to every zone.
+const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
+
+/// The maximum put rates of a cluster, in puts per second.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MaxRate {
+    /// The rate at which puts were acknowledged while the load ran.
+    pub(super) acknowledged: f64,
+    /// The rate at which puts were replicated to every zone.
+    pub(super) replicated: f64,
+}
+
+/// Measures the maximum acknowledged rate and the maximum replicated rate.
+pub(super) async fn measure_max_rate(
+    zones: &ThreeZoneCluster,
+    puts: &PutLoad,
+    in_flight: usize,
+    seconds: u64,
+) -> Result<MaxRate, String> {
+    let start = Instant::now();
+    let load = puts.start_closed_loop(in_flight.max(1));
+    tokio::time::sleep(WARM_UP).await;
+    let window_start = Instant::now();
+    tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
+    let window_end = Instant::now();
+    let results = load.finish().await?;
+    backlog::wait_until_drained(zones, DRAIN_TIME_MAX).await?;
+    let total_seconds = start.elapsed().as_secs_f64();
+    let acked = results.acked_between(window_start, window_end).len();
+    if acked == 0 {
+        return Err(format!("no put was acknowledged: {:?}", results.errors));
+    }
+    Ok(MaxRate {
+        acknowledged: acked as f64
+            / window_end
+                .saturating_duration_since(window_start)
+                .as_secs_f64(),
+        replicated: results.acked.len() as f64 / total_seconds,
+    })
+}

@@ -1,0 +1,448 @@
+//! Checks the linearizability of single registers with put, get, compare-and-set and delete.
+//!
+//! The checker searches the orders that real time allows, one register at a time, using
+//! just-in-time linearization. A configuration is a register state together with the pending
+//! operations that have taken effect. At each return, every configuration is extended until the
+//! returning operation has taken effect. If no configuration remains, no valid order exists.
+//! Source: Lowe, "Testing for linearizability" (2017), section 5.
+//!
+//! These rules keep the search small:
+//!
+//! * A read that matches the current state takes effect immediately.
+//! * A write with an unknown outcome is ignored if no operation observed its value.
+//! * Deletes with an unknown outcome take effect in the order of their calls, and only as many as
+//!   are needed.
+//!
+//! A failed operation has no effect. It also reveals nothing about the state, because the history
+//! does not record why it failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::anomaly::{Anomaly, Finding};
+use super::model::Status;
+
+/// The maximum number of configurations at one time. Beyond it, the verdict is undecided.
+const CONFIGURATIONS_MAX: usize = 20_000;
+
+/// The maximum number of configurations examined or compared for one register, which takes a few
+/// seconds. Beyond it, the verdict is undecided.
+const STEPS_MAX: usize = 10_000_000;
+
+/// The request of an operation and, for a read, its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Stores a value.
+    Put(u64),
+    /// A read that returned a value, or `None` if the register was absent.
+    Get(Option<u64>),
+    /// Stores a value if the register contains the expected value.
+    Cas {
+        /// The value that the register must contain.
+        expected: u64,
+        /// The new value.
+        value: u64,
+    },
+    /// Removes the value.
+    Delete,
+}
+
+/// One operation on the register.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Operation {
+    /// When the operation was called.
+    pub call_ns: u64,
+    /// When the operation returned.
+    pub return_ns: u64,
+    /// The outcome of the operation.
+    pub status: Status,
+    /// The request and, for a read, its result.
+    pub action: Action,
+}
+
+impl Operation {
+    fn describe(&self, format_value: &dyn Fn(u64) -> String) -> String {
+        let action = match self.action {
+            Action::Put(value) => format!("put {}", format_value(value)),
+            Action::Get(state) => format!("get of {}", describe_state(state, format_value)),
+            Action::Cas { expected, value } => {
+                format!(
+                    "cas from {} to {}",
+                    format_value(expected),
+                    format_value(value)
+                )
+            }
+            Action::Delete => "delete".to_owned(),
+        };
+        format!(
+            "{action}, called at {} ns, returned at {} ns",
+            self.call_ns, self.return_ns
+        )
+    }
+}
+
+fn describe_state(state: State, format_value: &dyn Fn(u64) -> String) -> String {
+    state.map_or_else(|| "nothing".to_owned(), format_value)
+}
+
+/// The result of a linearizability check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// A valid order of the operations exists.
+    Linearizable,
+    /// No valid order exists. The finding names the operation that cannot be ordered.
+    NotLinearizable(Box<Finding>),
+    /// The search exceeded its budget.
+    Undecided,
+}
+
+/// The value of a register, or `None` if it is absent.
+type State = Option<u64>;
+
+/// A register state, together with the pending operations that have already taken effect.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Configuration {
+    state: State,
+    done: BTreeSet<usize>,
+}
+
+/// Checks the operations on one register, which is initially absent. `format_value` formats a value
+/// for messages.
+pub fn check(key: &str, operations: &[Operation], format_value: &dyn Fn(u64) -> String) -> Verdict {
+    let kept = relevant_operations(operations);
+    let mut events: Vec<(u64, bool, usize)> = Vec::new();
+    for (number, operation) in kept.iter().enumerate() {
+        events.push((operation.call_ns, false, number));
+        if operation.status == Status::Ok {
+            events.push((operation.return_ns, true, number));
+        }
+    }
+    events.sort_unstable();
+    let mut search = Search::new(&kept);
+    for (_, is_return, number) in events {
+        if !is_return {
+            search.pending.insert(number);
+        } else if let Err(reason) = search.process_return(number) {
+            return search.verdict(reason, key, number, format_value);
+        }
+    }
+    Verdict::Linearizable
+}
+
+/// Returns the operations without those that certainly had no effect or that the search can ignore.
+fn relevant_operations(operations: &[Operation]) -> Vec<Operation> {
+    let acknowledged = operations
+        .iter()
+        .filter(|operation| operation.status == Status::Ok);
+    let observed = acknowledged.filter_map(|operation| match operation.action {
+        Action::Get(value) => value,
+        Action::Cas { expected, .. } => Some(expected),
+        Action::Put(_) | Action::Delete => None,
+    });
+    let observed: BTreeSet<u64> = observed.collect();
+    let kept = operations
+        .iter()
+        .filter(|operation| match operation.status {
+            Status::Ok => true,
+            Status::Fail => false,
+            Status::Info => match operation.action {
+                Action::Put(value) | Action::Cas { value, .. } => observed.contains(&value),
+                Action::Get(_) => false,
+                Action::Delete => true,
+            },
+        });
+    kept.copied().collect()
+}
+
+/// The reason why a search stopped early.
+enum StopReason {
+    NoOrder,
+    BudgetExceeded,
+}
+
+struct Search<'a> {
+    operations: &'a [Operation],
+    steps_left: usize,
+    pending: BTreeSet<usize>,
+    configurations: BTreeSet<Configuration>,
+}
+
+impl<'a> Search<'a> {
+    fn new(operations: &'a [Operation]) -> Self {
+        let first = Configuration {
+            state: None,
+            done: BTreeSet::new(),
+        };
+        Self {
+            operations,
+            steps_left: STEPS_MAX,
+            pending: BTreeSet::new(),
+            configurations: BTreeSet::from([first]),
+        }
+    }
+
+    fn verdict(
+        &self,
+        reason: StopReason,
+        key: &str,
+        number: usize,
+        format_value: &dyn Fn(u64) -> String,
+    ) -> Verdict {
+        let returned = self.operations.get(number);
+        let (StopReason::NoOrder, Some(returned)) = (reason, returned) else {
+            return Verdict::Undecided;
+        };
+        let message = format!(
+            "not linearizable: no order of the operations on key {key:?} explains this operation: {}",
+            returned.describe(format_value)
+        );
+        let states = self.configurations.iter().map(|found| {
+            format!(
+                "possible value of the key during the non-linearizable operation: {}",
+                describe_state(found.state, format_value)
+            )
+        });
+        let states: BTreeSet<String> = states.collect();
+        let pending = self.pending.iter().filter(|other| **other != number);
+        let pending = pending.filter_map(|number| self.operations.get(*number));
+        let pending = pending
+            .map(|operation| format!("concurrent operation: {}", operation.describe(format_value)));
+        let details = states.into_iter().chain(pending).collect();
+        let finding = Finding::new(Anomaly::NotLinearizable, returned.return_ns, message);
+        Verdict::NotLinearizable(Box::new(finding.with_details(details)))
+    }
+
+    fn process_return(&mut self, number: usize) -> Result<(), StopReason> {
+        let mut found: BTreeSet<Configuration> = BTreeSet::new();
+        let mut visited: BTreeSet<Configuration> = BTreeSet::new();
+        let mut stack: Vec<Configuration> = self.configurations.iter().cloned().collect();
+        while let Some(mut next) = stack.pop() {
+            self.spend_budget(1)?;
+            self.apply_matching_reads(&mut next);
+            if next.done.remove(&number) {
+                found.insert(next);
+            } else if visited.insert(next.clone()) {
+                stack.extend(self.successors(&next));
+            }
+            if visited.len() > CONFIGURATIONS_MAX {
+                return Err(StopReason::BudgetExceeded);
+            }
+        }
+        if found.is_empty() {
+            return Err(StopReason::NoOrder);
+        }
+        self.pending.remove(&number);
+        self.configurations = self.prune_dominated(found)?;
+        Ok(())
+    }
+
+    fn spend_budget(&mut self, steps: usize) -> Result<(), StopReason> {
+        self.steps_left = self
+            .steps_left
+            .checked_sub(steps)
+            .ok_or(StopReason::BudgetExceeded)?;
+        Ok(())
+    }
+
+    /// Lets every pending read that matches the configuration's state take effect.
+    fn apply_matching_reads(&self, configuration: &mut Configuration) {
+        let matching = self
+            .pending
+            .iter()
+            .filter(|number| self.action(**number) == Some(Action::Get(configuration.state)));
+        let matching: Vec<usize> = matching.copied().collect();
+        configuration.done.extend(matching);
+    }
+
+    fn action(&self, number: usize) -> Option<Action> {
+        self.operations
+            .get(number)
+            .map(|operation| operation.action)
+    }
+
+    fn successors(&self, from: &Configuration) -> Vec<Configuration> {
+        let mut next = Vec::new();
+        let mut tried_delete = false;
+        for number in self.pending.difference(&from.done) {
+            let Some(operation) = self.operations.get(*number) else {
+                continue;
+            };
+            let is_optional =
+                operation.action == Action::Delete && operation.status == Status::Info;
+            if is_optional && std::mem::replace(&mut tried_delete, true) {
+                continue;
+            }
+            if let Some(state) = apply(operation.action, from.state, is_optional) {
+                let mut done = from.done.clone();
+                done.insert(*number);
+                next.push(Configuration { state, done });
+            }
+        }
+        next
+    }
+
+    /// Removes each configuration that has used more writes with an unknown outcome than another
+    /// configuration with the same state.
+    fn prune_dominated(
+        &mut self,
+        found: BTreeSet<Configuration>,
+    ) -> Result<BTreeSet<Configuration>, StopReason> {
+        let operations = self.operations;
+        let is_known = |number: &usize| {
+            let operation = operations.get(*number);
+            operation.is_some_and(|operation| operation.status == Status::Ok)
+        };
+        // One configuration can replace another only if they differ in nothing but writes with an
+        // unknown outcome.
+        let mut groups: BTreeMap<(State, Vec<usize>), Vec<Configuration>> = BTreeMap::new();
+        for one in found {
+            let known = one.done.iter().copied().filter(is_known).collect();
+            groups.entry((one.state, known)).or_default().push(one);
+        }
+        let mut kept = BTreeSet::new();
+        for group in groups.into_values() {
+            self.spend_budget(group.len().saturating_mul(group.len()))?;
+            let is_dominated = |other: &&Configuration| {
+                let mut better = group.iter().filter(|one| one != other);
+                better.any(|one| one.done.is_subset(&other.done))
+            };
+            kept.extend(group.iter().filter(|other| !is_dominated(other)).cloned());
+        }
+        Ok(kept)
+    }
+}
+
+/// Returns the state after `action`, or `None` if the action cannot or need not take effect.
+fn apply(action: Action, state: State, is_optional: bool) -> Option<State> {
+    match action {
+        Action::Put(value) => Some(Some(value)),
+        Action::Get(_) => None,
+        Action::Cas { expected, value } => (state == Some(expected)).then_some(Some(value)),
+        Action::Delete => (!is_optional || state.is_some()).then_some(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ok(call_ns: u64, return_ns: u64, action: Action) -> Operation {
+        Operation {
+            call_ns,
+            return_ns,
+            status: Status::Ok,
+            action,
+        }
+    }
+
+    const fn info(call_ns: u64, action: Action) -> Operation {
+        Operation {
+            call_ns,
+            return_ns: call_ns + 1,
+            status: Status::Info,
+            action,
+        }
+    }
+
+    fn is_linearizable(operations: &[Operation]) -> bool {
+        match check("k", operations, &|value| value.to_string()) {
+            Verdict::Linearizable => true,
+            Verdict::NotLinearizable(_) => false,
+            Verdict::Undecided => panic!("undecided"),
+        }
+    }
+
+    #[test]
+    fn stale_read_is_detected_and_a_concurrent_read_passes() {
+        let writes = [ok(0, 1, Action::Put(1)), ok(2, 5, Action::Put(2))];
+        assert!(is_linearizable(&[
+            writes[0],
+            writes[1],
+            ok(3, 4, Action::Get(Some(1)))
+        ]));
+        assert!(!is_linearizable(&[
+            writes[0],
+            writes[1],
+            ok(6, 7, Action::Get(Some(1)))
+        ]));
+    }
+
+    #[test]
+    fn reads_that_alternate_between_concurrent_writes_are_detected() {
+        let writes = [ok(0, 9, Action::Put(1)), ok(0, 9, Action::Put(2))];
+        let get = |at, value| ok(at, at + 1, Action::Get(Some(value)));
+        assert!(is_linearizable(&[
+            writes[0],
+            writes[1],
+            get(10, 1),
+            get(12, 1)
+        ]));
+        assert!(!is_linearizable(&[
+            writes[0],
+            writes[1],
+            get(10, 1),
+            get(12, 2)
+        ]));
+    }
+
+    #[test]
+    fn compare_and_set_requires_the_expected_value() {
+        let cas = |at, expected, value| ok(at, at + 1, Action::Cas { expected, value });
+        let put = ok(0, 1, Action::Put(1));
+        assert!(is_linearizable(&[put, cas(2, 1, 2), cas(4, 2, 3)]));
+        assert!(!is_linearizable(&[put, cas(2, 1, 2), cas(4, 1, 3)]));
+    }
+
+    #[test]
+    fn write_with_unknown_outcome_may_take_effect_late_or_never() {
+        let put = ok(0, 1, Action::Put(1));
+        let late = info(2, Action::Put(2));
+        assert!(is_linearizable(&[
+            put,
+            late,
+            ok(5, 6, Action::Get(Some(1)))
+        ]));
+        assert!(is_linearizable(&[
+            put,
+            late,
+            ok(5, 6, Action::Get(Some(1))),
+            ok(7, 8, Action::Get(Some(2)))
+        ]));
+        assert!(!is_linearizable(&[
+            put,
+            late,
+            ok(5, 6, Action::Get(Some(2))),
+            ok(7, 8, Action::Get(Some(1)))
+        ]));
+    }
+
+    #[test]
+    fn many_deletes_with_unknown_outcome_keep_the_search_small() {
+        let mut operations: Vec<Operation> = (0..200).map(|at| info(at, Action::Delete)).collect();
+        for round in 0..100 {
+            let at = 1000 + 10 * round;
+            operations.push(ok(at, at + 1, Action::Put(round)));
+            operations.push(ok(at + 2, at + 3, Action::Get(None)));
+        }
+        assert!(is_linearizable(&operations));
+        operations.push(ok(9000, 9001, Action::Get(Some(0))));
+        assert!(!is_linearizable(&operations));
+    }
+
+    #[test]
+    fn search_that_exceeds_its_budget_is_undecided() {
+        let operations: Vec<Operation> = (0..4_000)
+            .map(|at| ok(at, at + 14, Action::Put(at)))
+            .collect();
+        let verdict = check("k", &operations, &|value| value.to_string());
+        assert_eq!(verdict, Verdict::Undecided);
+    }
+
+    #[test]
+    fn read_of_a_failed_write_is_detected() {
+        let failed = Operation {
+            status: Status::Fail,
+            ..ok(0, 1, Action::Put(7))
+        };
+        assert!(!is_linearizable(&[failed, ok(2, 3, Action::Get(Some(7)))]));
+    }
+}

@@ -1,0 +1,78 @@
+//! Checks whether a history of transactions is strictly serializable, and names and explains the
+//! anomalies if it is not.
+//!
+//! [`find_anomalies`] implements Elle's dependency inference for lists and registers. Special
+//! workloads have their own checkers, one per file: `bank`, `write_skew`, `long_fork`, `sets`, and
+//! `linearizability` for single registers. Only `linearizability` searches through possible orders.
+//! For the other checkers, a clean result means that no anomaly can be *inferred*, which for lists
+//! is almost as strong.
+//!
+//! Invariants:
+//!
+//! * The checks are pure functions. Apart from sorting, they take linear time in the number of
+//!   micro-operations and values read.
+//! * Every edge of the dependency graph holds in every strictly serializable execution that could
+//!   have produced the history, so there are no false positives.
+//!
+//! Sources: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
+//! Observations" (VLDB 2020); Adya, "Weak Consistency" (1999) for the anomaly names.
+//!
+//! Suggested reading order: `model` (the history), `write_index` (the writer of each value),
+//! `lists` and `registers` (edges inferred from values), `time_order` (edges inferred from time),
+//! `cycles` (cycle search) and `explain` (the report).
+
+pub mod anomaly;
+pub mod bank;
+mod cycles;
+mod explain;
+mod graph;
+pub mod linearizability;
+mod lists;
+pub mod long_fork;
+pub mod model;
+mod registers;
+mod scc;
+pub mod sets;
+#[cfg(test)]
+mod tests;
+mod time_order;
+mod write_index;
+pub mod write_skew;
+
+pub use anomaly::{Anomaly, Finding, findings_to_result};
+pub use model::{MicroOp, Status, Txn};
+
+use graph::GraphBuilder;
+use lists::Lists;
+use registers::Registers;
+use write_index::WriteIndex;
+
+/// Returns the anomalies in a history of transactions. The result is empty if the history may be
+/// strictly serializable.
+pub fn find_anomalies(txns: &[Txn]) -> Vec<Finding> {
+    let (mut index, mut findings) = WriteIndex::new(txns);
+    if !findings.is_empty() {
+        return findings;
+    }
+    let (lists, internal) = Lists::new(txns, &index);
+    findings.extend(internal);
+    let (registers, internal) = Registers::new(txns, &index);
+    findings.extend(internal);
+    lists.record_reads(&mut index);
+    registers.record_reads(&mut index);
+    findings.extend(lists.check(&index));
+    findings.extend(registers.check(&index));
+    let mut graph = GraphBuilder::new(txns.len());
+    lists.add_edges(&index, &mut graph);
+    registers.add_edges(&index, &mut graph);
+    time_order::add_process_edges(&index, &mut graph);
+    time_order::add_real_time_edges(&index, &mut graph);
+    let cycles = cycles::find_cycles(&graph.build());
+    findings.extend(cycles.iter().map(|cycle| explain::explain(cycle, &index)));
+    findings
+}
+
+/// Checks a history of transactions, and returns any anomalies as the violation of a simulated run.
+pub fn check(txns: &[Txn]) -> crate::sim::violation::CheckerResult {
+    findings_to_result(find_anomalies(txns))
+}

@@ -1,0 +1,79 @@
+//! Tests of the serializability checker: a small explicit history for each anomaly, and random
+//! histories that must pass or must fail.
+
+mod lists;
+mod random;
+mod registers;
+
+use super::anomaly::Finding;
+use super::model::{MicroOp, Status, Txn};
+
+fn append(key: u64, value: u64) -> MicroOp {
+    MicroOp::Append { key, value }
+}
+
+fn list(key: u64, values: &[u64]) -> MicroOp {
+    let list = Some(values.to_vec());
+    MicroOp::ReadList { key, list }
+}
+
+fn write(key: u64, value: u64) -> MicroOp {
+    MicroOp::Write { key, value }
+}
+
+fn read(key: u64, value: impl Into<Option<u64>>) -> MicroOp {
+    let value = Some(value.into());
+    MicroOp::ReadRegister { key, value }
+}
+
+/// A placeholder for a process that runs no other transaction.
+const OWN_PROCESS: u64 = u64::MAX;
+
+/// Returns an acknowledged transaction that runs in its own process during `interval`.
+fn ok(interval: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
+    Txn {
+        process: OWN_PROCESS,
+        invoke_ns: interval.start,
+        complete_ns: Some(interval.end),
+        status: Status::Ok,
+        ops: ops.to_vec(),
+    }
+}
+
+/// Returns `txn` with the outcome `status`.
+fn with_status(status: Status, txn: Txn) -> Txn {
+    Txn { status, ..txn }
+}
+
+/// Returns `txn` assigned to `process`.
+fn with_process(process: u64, txn: Txn) -> Txn {
+    Txn { process, ..txn }
+}
+
+/// Assigns a distinct process to each placeholder and returns the findings for the history.
+fn check_history(txns: &[Txn]) -> Vec<Finding> {
+    let numbered = (1000..).zip(txns).map(|(number, txn)| match txn.process {
+        OWN_PROCESS => with_process(number, txn.clone()),
+        process => with_process(process, txn.clone()),
+    });
+    super::find_anomalies(&numbered.collect::<Vec<Txn>>())
+}
+
+/// Returns the names of the anomalies in `txns`, in the order of the findings.
+fn anomalies(txns: &[Txn]) -> Vec<&'static str> {
+    check_history(txns)
+        .iter()
+        .map(|finding| finding.anomaly.name())
+        .collect()
+}
+
+/// Returns the finding with the anomaly name `name`. Panics if there is none.
+fn finding_named(name: &str, txns: &[Txn]) -> Finding {
+    let findings = check_history(txns);
+    let named = findings
+        .iter()
+        .find(|finding| finding.anomaly.name() == name);
+    named
+        .unwrap_or_else(|| panic!("no {name} in {findings:?}"))
+        .clone()
+}

@@ -1,0 +1,453 @@
+//! Tracks the *lineage* of the keyspace `default`: the original keyspace, followed by the successor
+//! that each alter created.
+//!
+//! The lineage is reconstructed from the nodes' catalogs in revision order. The control group has a
+//! single log, so this order is unique. All keyspaces of the lineage share one history: a write to
+//! one of them is present in all later ones.
+//!
+//! A promotion forks the history. The keyspace created from a promoted mirror starts with the
+//! contents of one cut, and receives the writes that its predecessor made after that cut only
+//! later. Each promotion starts a new *era*.
+//!
+//! This module checks nothing. The guarantees from one keyspace to the next are checked in
+//! `checkers::alter` and `checkers::promotions`.
+//!
+//! Invariant: keyspace ids increase, so of two keyspaces in a lineage, the one with the greater id
+//! is the later one.
+
+use std::collections::BTreeMap;
+
+use meridian_causal::ZoneId;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::{
+    Alter, Catalog, Keyspace, Mode, Policy, PromotionPoint, RecoveryStatus,
+};
+use meridian_core::ids::KeyspaceId;
+
+/// The scope within which linearizable operations are totally ordered: a keyspace, and either one
+/// zone or all zones ([`ZoneId::GLOBAL`]).
+pub type ConsistencyDomain = (KeyspaceId, ZoneId);
+
+/// The recorded state of one keyspace of the lineage.
+#[derive(Clone, Debug)]
+struct KeyspaceInfo {
+    policy: Policy,
+    is_opened: bool,
+    /// The largest number of zones that have stored the keyspace. The policy may list fewer,
+    /// because a permanently lost zone is removed from it.
+    zones_max: usize,
+}
+
+/// A keyspace that was created by promoting a mirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PromotedKeyspace {
+    /// The id of the new keyspace.
+    pub keyspace: KeyspaceId,
+    /// The keyspace that the mirror was a copy of.
+    pub predecessor: KeyspaceId,
+    /// The zone of the mirror.
+    pub zone: ZoneId,
+    /// The generation at which the mirror was frozen for the promotion.
+    pub point: PromotionPoint,
+}
+
+/// Returns whether `keyspace` precedes `first_promoted`, the first keyspace that was created from a
+/// mirror. Returns true if no mirror was promoted.
+pub fn is_in_first_era(keyspace: KeyspaceId, first_promoted: Option<KeyspaceId>) -> bool {
+    first_promoted.is_none_or(|first_promoted| keyspace < first_promoted)
+}
+
+/// The number of alters in a run, by outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AlterCounts {
+    /// Alters that created a successor keyspace.
+    pub started: u64,
+    /// Alters that moved the keyspace name to the successor.
+    pub completed: u64,
+    /// Completed alters that moved the name to a promoted mirror, without the home zone's
+    /// participation.
+    pub promoted: u64,
+    /// Alters that an operator cancelled.
+    pub cancelled: u64,
+    /// Sealing rounds that were abandoned because they took too long.
+    pub sealing_timeouts: u64,
+}
+
+/// The sequence of keyspaces that have had, or were created to take over, the name `default`, with
+/// their alters and promotions.
+#[derive(Clone, Debug)]
+pub struct Lineage {
+    revision: u64,
+    keyspaces: BTreeMap<KeyspaceId, KeyspaceInfo>,
+    serving: KeyspaceId,
+    current_alter: Option<Alter>,
+    /// The most recently observed sealing round of each successor.
+    sealing_rounds: BTreeMap<KeyspaceId, u64>,
+    sealing_timeouts: u64,
+    /// The started promotions whose mirror has reported its generation. The keyspace of an
+    /// abandoned promotion never opens.
+    promotions: BTreeMap<KeyspaceId, PromotedKeyspace>,
+    /// According to the newest catalog, the keyspaces whose home zone was deposed and that may
+    /// still have writes to hand over.
+    deposed: BTreeMap<KeyspaceId, Alter>,
+    /// For each deposed keyspace, the time since which all of its groups are known to have made
+    /// their last write.
+    finalized_ns: BTreeMap<KeyspaceId, u64>,
+    /// For each keyspace created from a mirror, the time since which it is known to have all writes
+    /// of its predecessor.
+    caught_up_ns: BTreeMap<KeyspaceId, u64>,
+    /// The keyspace that was serving when the cluster reached the feature level `HANDOVER`.
+    serving_at_upgrade: Option<KeyspaceId>,
+}
+
+impl Default for Lineage {
+    fn default() -> Self {
+        Self::new(Policy::default())
+    }
+}
+
+impl Lineage {
+    /// Creates the lineage of a keyspace that has not been altered.
+    pub fn new(policy: Policy) -> Self {
+        let first = KeyspaceInfo {
+            zones_max: policy.zones.len(),
+            policy,
+            is_opened: true,
+        };
+        Self {
+            revision: 0,
+            keyspaces: BTreeMap::from([(KeyspaceId::DEFAULT, first)]),
+            serving: KeyspaceId::DEFAULT,
+            current_alter: None,
+            sealing_rounds: BTreeMap::new(),
+            sealing_timeouts: 0,
+            promotions: BTreeMap::new(),
+            deposed: BTreeMap::new(),
+            finalized_ns: BTreeMap::new(),
+            caught_up_ns: BTreeMap::new(),
+            serving_at_upgrade: None,
+        }
+    }
+
+    /// Updates the lineage from a node's catalog. Returns the promoted keyspace if this catalog is
+    /// the first to show that a promotion has completed.
+    pub fn observe(&mut self, now: u64, catalog: &Catalog) -> Option<PromotedKeyspace> {
+        if catalog.revision <= self.revision {
+            return None;
+        }
+        self.revision = catalog.revision;
+        self.current_alter = None;
+        self.deposed.clear();
+        let was_serving = self.serving;
+        let keyspaces = catalog.keyspaces.values();
+        for keyspace in keyspaces.filter(|candidate| candidate.lineage == KeyspaceId::DEFAULT) {
+            self.observe_promotion(now, keyspace);
+            let is_opened = keyspace.is_open() || keyspace.moved;
+            let policy = keyspace.policy.clone();
+            let previous = self.keyspaces.get(&keyspace.id);
+            let zones_max = previous.map_or(0, |previous| previous.zones_max);
+            let info = KeyspaceInfo {
+                zones_max: policy.zones.len().max(zones_max),
+                policy,
+                is_opened,
+            };
+            self.keyspaces.insert(keyspace.id, info);
+            if keyspace.is_open() {
+                self.serving = keyspace.id;
+                self.observe_alter(keyspace.alter.as_ref());
+            }
+        }
+        if catalog.level >= FeatureLevel::HANDOVER {
+            self.serving_at_upgrade.get_or_insert(self.serving);
+        }
+        let promoted = self.promotions.get(&self.serving);
+        promoted.filter(|_| self.serving != was_serving).cloned()
+    }
+
+    fn observe_promotion(&mut self, now: u64, keyspace: &Keyspace) {
+        let recovery = keyspace
+            .divergence
+            .as_ref()
+            .map(|divergence| divergence.recovery);
+        if recovery == Some(RecoveryStatus::Complete) {
+            self.caught_up_ns.entry(keyspace.id).or_insert(now);
+        }
+        let Some(alter) = &keyspace.alter else {
+            return;
+        };
+        if let Some(promotion) = &alter.promotion
+            && let Some(point) = &promotion.point
+        {
+            let promoted = PromotedKeyspace {
+                keyspace: alter.successor,
+                predecessor: keyspace.id,
+                zone: promotion.zone,
+                point: point.clone(),
+            };
+            self.promotions.entry(alter.successor).or_insert(promoted);
+        }
+        if keyspace.is_deposed() {
+            self.deposed.insert(keyspace.id, alter.clone());
+            let mut groups = keyspace.groups.iter();
+            if groups.all(|group| alter.final_vectors.contains_key(&group.id)) {
+                self.finalized_ns.entry(keyspace.id).or_insert(now);
+            }
+        }
+    }
+
+    fn observe_alter(&mut self, alter: Option<&Alter>) {
+        self.current_alter = alter.cloned();
+        if let Some(alter) = alter {
+            let round = self.sealing_rounds.entry(alter.successor).or_default();
+            self.sealing_timeouts += u64::from(*round > 0 && *round != alter.sealing);
+            *round = alter.sealing;
+        }
+    }
+
+    /// Returns the keyspace that has the name `default` in the newest catalog.
+    pub const fn serving(&self) -> KeyspaceId {
+        self.serving
+    }
+
+    /// Returns the replication policy of the serving keyspace.
+    pub fn serving_policy(&self) -> Policy {
+        self.policy(self.serving).cloned().unwrap_or_default()
+    }
+
+    /// Returns the replication policy of `keyspace`.
+    pub fn policy(&self, keyspace: KeyspaceId) -> Option<&Policy> {
+        self.keyspaces.get(&keyspace).map(|info| &info.policy)
+    }
+
+    /// Returns the largest number of zones that have stored `keyspace` at the same time.
+    pub fn zones_max(&self, keyspace: KeyspaceId) -> usize {
+        self.keyspaces
+            .get(&keyspace)
+            .map_or(0, |info| info.zones_max)
+    }
+
+    /// Returns the alter that is in progress according to the newest catalog.
+    pub const fn current_alter(&self) -> Option<&Alter> {
+        self.current_alter.as_ref()
+    }
+
+    /// Returns whether `keyspace` has been given the name `default`, now or earlier.
+    pub fn is_opened(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces
+            .get(&keyspace)
+            .is_some_and(|info| info.is_opened)
+    }
+
+    /// Returns the promotions that completed.
+    pub fn promotions(&self) -> impl DoubleEndedIterator<Item = &PromotedKeyspace> {
+        let all = self.promotions.values();
+        all.filter(|promoted| self.is_opened(promoted.keyspace))
+    }
+
+    /// Returns the first keyspace that was created from a mirror.
+    pub fn first_promoted(&self) -> Option<KeyspaceId> {
+        self.promotions().map(|promotion| promotion.keyspace).next()
+    }
+
+    /// Returns the first keyspace whose leases and transaction op ids are handed over to
+    /// `keyspace`.
+    ///
+    /// This is the first keyspace of the lineage, unless the name moved during a rolling upgrade.
+    /// The previous release has no handover, so the handover is disabled until the feature level is
+    /// raised.
+    pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
+        self.serving_at_upgrade
+            .map_or(keyspace, |first| first.min(keyspace))
+    }
+
+    /// Returns the era of `keyspace`: the number of promotions up to and including the one that
+    /// created it.
+    pub fn era(&self, keyspace: KeyspaceId) -> usize {
+        let promotions = self.promotions();
+        promotions
+            .filter(|promotion| promotion.keyspace <= keyspace)
+            .count()
+    }
+
+    /// Returns the first promotion on the way from the keyspace `from` to the later keyspace `to`.
+    pub fn promotion_between(&self, from: KeyspaceId, to: KeyspaceId) -> Option<&PromotedKeyspace> {
+        let mut promotions = self.promotions();
+        promotions.find(|next| from < next.keyspace && next.keyspace <= to)
+    }
+
+    /// Returns a keyspace whose home zone was deposed and that is still in the newest catalog,
+    /// together with its alter.
+    pub fn deposed(&self) -> Option<(KeyspaceId, &Alter)> {
+        let (id, alter) = self.deposed.first_key_value()?;
+        Some((*id, alter))
+    }
+
+    /// Returns the time since which a deposed keyspace is known to have made its last write.
+    pub fn finalized_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
+        self.finalized_ns.get(&keyspace).copied()
+    }
+
+    /// Returns the time since which a keyspace created from a mirror is known to have all writes of
+    /// its predecessor.
+    pub fn caught_up_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
+        self.caught_up_ns.get(&keyspace).copied()
+    }
+
+    /// Returns the consistency domain of an operation on `keyspace` that `zone` served.
+    pub fn domain(&self, keyspace: KeyspaceId, zone: ZoneId) -> ConsistencyDomain {
+        match self.policy(keyspace).map(|policy| policy.mode) {
+            Some(Mode::Async) | None => (keyspace, zone),
+            Some(Mode::Sync | Mode::Snapshot) => (keyspace, ZoneId::GLOBAL),
+        }
+    }
+
+    /// Returns whether `zone` serves its clients from a mirror of `keyspace`.
+    pub fn is_mirrored_in(&self, keyspace: KeyspaceId, zone: ZoneId) -> bool {
+        self.policy(keyspace)
+            .is_some_and(|policy| policy.mode == Mode::Snapshot && policy.home != Some(zone))
+    }
+
+    /// Returns the number of alters so far, by outcome.
+    pub fn counts(&self) -> AlterCounts {
+        let count = |predicate: &dyn Fn(&KeyspaceInfo) -> bool| {
+            let successors = self.keyspaces.iter();
+            let successors = successors.filter(|(id, _)| **id != KeyspaceId::DEFAULT);
+            let matching = successors.filter(|(_, info)| predicate(info)).count();
+            u64::try_from(matching).unwrap_or(u64::MAX)
+        };
+        let (started, completed) = (count(&|_| true), count(&|info| info.is_opened));
+        let in_progress = u64::from(self.current_alter.is_some());
+        AlterCounts {
+            started,
+            completed,
+            promoted: u64::try_from(self.promotions().count()).unwrap_or(u64::MAX),
+            cancelled: started.saturating_sub(completed + in_progress),
+            sealing_timeouts: self.sealing_timeouts,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::catalog::Promotion;
+
+    fn keyspace(id: u32, predecessor: Option<u32>) -> Keyspace {
+        let name = if predecessor.is_some() { "" } else { "default" };
+        let mut keyspace = Keyspace::new(KeyspaceId(id), name, 2, Policy::default());
+        keyspace.lineage = KeyspaceId::DEFAULT;
+        keyspace.predecessor = predecessor.map(KeyspaceId);
+        keyspace
+    }
+
+    fn keyspaces_during_alter(successor: u32, sealing: u64) -> Vec<Keyspace> {
+        let mut old = keyspace(1, None);
+        old.alter = Some(Alter {
+            successor: KeyspaceId(successor),
+            filled: [].into(),
+            sealing,
+            final_vectors: [].into(),
+            ready: [].into(),
+            promotion: None,
+        });
+        vec![old, keyspace(successor, Some(1))]
+    }
+
+    fn lineage_from_catalogs(catalogs: Vec<Vec<Keyspace>>) -> Lineage {
+        let mut lineage = Lineage::default();
+        for (revision, keyspaces) in (1..).zip(catalogs) {
+            let keyspaces = keyspaces.into_iter().map(|one| (one.id, one));
+            let catalog = Catalog {
+                revision,
+                keyspaces: keyspaces.collect(),
+                ..Catalog::default()
+            };
+            lineage.observe(revision, &catalog);
+        }
+        lineage
+    }
+
+    #[test]
+    fn alters_are_counted_by_outcome() {
+        let mut moved = keyspace(1, None);
+        moved.moved = true;
+        let lineage = lineage_from_catalogs(vec![
+            keyspaces_during_alter(2, 0),
+            keyspaces_during_alter(2, 7),
+            keyspaces_during_alter(2, 0),
+            vec![keyspace(1, None)],
+            keyspaces_during_alter(3, 0),
+            vec![moved, keyspace(3, None)],
+        ]);
+        let counts = AlterCounts {
+            started: 2,
+            completed: 1,
+            promoted: 0,
+            cancelled: 1,
+            sealing_timeouts: 1,
+        };
+        assert_eq!(lineage.counts(), counts);
+        assert_eq!(lineage.serving(), KeyspaceId(3));
+        assert!(!lineage.is_opened(KeyspaceId(2)));
+    }
+
+    #[test]
+    fn older_catalog_is_ignored() {
+        let mut lineage = lineage_from_catalogs(vec![
+            keyspaces_during_alter(2, 0),
+            keyspaces_during_alter(2, 7),
+        ]);
+        let older = Catalog {
+            revision: 1,
+            ..Catalog::default()
+        };
+        assert_eq!(lineage.observe(9, &older), None);
+        assert!(
+            lineage
+                .current_alter()
+                .is_some_and(|alter| alter.sealing == 7)
+        );
+    }
+
+    #[test]
+    fn promotion_starts_an_era_once_the_name_has_moved() {
+        let mut old = keyspaces_during_alter(2, 0);
+        let point = PromotionPoint {
+            view: 7,
+            ..PromotionPoint::default()
+        };
+        let promotion = old[0].alter.as_mut().map(|alter| {
+            alter.promotion.insert(Promotion {
+                zone: ZoneId(2),
+                point: Some(point),
+            })
+        });
+        assert!(promotion.is_some());
+        let mut lineage = lineage_from_catalogs(vec![old.clone()]);
+        assert_eq!(lineage.era(KeyspaceId(2)), 0);
+        old[0].moved = true;
+        old[1].name = "default".to_owned();
+        let keyspaces = old.into_iter().map(|one| (one.id, one));
+        let catalog = Catalog {
+            revision: 2,
+            keyspaces: keyspaces.collect(),
+            ..Catalog::default()
+        };
+        let promoted = lineage.observe(5, &catalog);
+        assert_eq!(
+            promoted.map(|one| (one.zone, one.point.view)),
+            Some((ZoneId(2), 7))
+        );
+        assert_eq!(lineage.era(KeyspaceId(2)), 1);
+        let deposed = lineage.deposed().map(|(keyspace, _)| keyspace);
+        assert_eq!(deposed, Some(KeyspaceId::DEFAULT));
+        // The keyspace has no groups in this test, so no group could still write.
+        assert_eq!(lineage.finalized_ns(KeyspaceId::DEFAULT), Some(5));
+        let between = lineage.promotion_between(KeyspaceId::DEFAULT, KeyspaceId(2));
+        assert!(between.is_some());
+        assert_eq!(
+            lineage.promotion_between(KeyspaceId(2), KeyspaceId(3)),
+            None
+        );
+    }
+}

@@ -1,0 +1,96 @@
+//! The disk-full fault, and the propagation of a node's condition to its own cores and to its
+//! peers.
+
+use meridian_core::Input;
+use meridian_core::api::node_condition::NodeCondition;
+
+use super::World;
+use crate::sim::violation::CheckerResult;
+
+impl World {
+    /// Sets the free-space condition of the disk of `node`, and notifies the node's cores if it
+    /// changed.
+    pub(super) fn set_disk_condition(
+        &mut self,
+        node: usize,
+        condition: NodeCondition,
+    ) -> CheckerResult {
+        let Some(machine) = self.nodes.get_mut(node) else {
+            return Ok(());
+        };
+        if std::mem::replace(&mut machine.condition, condition) == condition {
+            return Ok(());
+        }
+        self.notify_condition(node, node, self.advertised_condition(node))
+    }
+
+    /// Reports the condition of a newly started node to its cores, which initially assume that the
+    /// disk has free space.
+    pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
+        match self.advertised_condition(node) {
+            NodeCondition::Healthy => Ok(()),
+            condition @ (NodeCondition::DiskLow
+            | NodeCondition::DiskFull
+            | NodeCondition::Stopping
+            | NodeCondition::Damaged) => self.notify_condition(node, node, condition),
+        }
+    }
+
+    /// Updates the condition that node `to` has recorded for node `from`. Every message carries the
+    /// condition of its sender.
+    pub(super) fn receive_condition(&mut self, from: usize, to: usize) -> CheckerResult {
+        let condition = self.advertised_condition(from);
+        let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
+            return Ok(());
+        };
+        if machine
+            .peer_conditions
+            .insert(from, condition)
+            .unwrap_or_default()
+            == condition
+        {
+            return Ok(());
+        }
+        self.notify_condition(to, from, condition)
+    }
+
+    /// Notifies all cores of machine `to` of the condition of `node`, which may be the same
+    /// machine.
+    pub(super) fn notify_condition(
+        &mut self,
+        to: usize,
+        node: usize,
+        condition: NodeCondition,
+    ) -> CheckerResult {
+        let cores = self
+            .nodes
+            .get(to)
+            .map_or(0, crate::sim::node::SimNode::core_count);
+        let node = self.node_id_of(node);
+        (0..cores).try_for_each(|core| {
+            self.push_input(to, core, Input::NodeCondition { node, condition })
+        })
+    }
+
+    /// Returns the condition that `node` reports. A shortage of disk space takes precedence over
+    /// corruption.
+    pub(super) fn advertised_condition(&self, node: usize) -> NodeCondition {
+        let disk = self.disk_condition(node);
+        if disk == NodeCondition::Healthy && self.corruption.is_reported_by(node) {
+            NodeCondition::Damaged
+        } else {
+            disk
+        }
+    }
+
+    fn disk_condition(&self, node: usize) -> NodeCondition {
+        let machine = self.nodes.get(node);
+        machine.map_or(NodeCondition::Healthy, |machine| machine.condition)
+    }
+
+    pub(super) fn has_full_disk_in_zone(&self, node: usize) -> bool {
+        let topology = self.scenario.topology;
+        let mut nodes = topology.nodes_of(topology.zone_of(node));
+        nodes.any(|node| self.disk_condition(node) != NodeCondition::Healthy)
+    }
+}

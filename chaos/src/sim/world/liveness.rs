@@ -1,0 +1,689 @@
+//! The liveness phase, which polls the cluster until it has converged. `final_state` then reads the
+//! data for the checkers.
+//!
+//! The cluster has converged when all of these hold:
+//! * No client has a request in progress.
+//! * No alter is in progress, the writes of deposed home zones have been recovered, and every node
+//!   has the same catalog.
+//! * The cores of every node run the expected groups. Each group has a leader, has applied all
+//!   committed entries, has no anti-entropy round in progress, and has an empty outbox.
+//! * Every leader reports that every other zone has all of its effects.
+//! * Every zone has accepted one more write and served one more linearizable read for every shard.
+//! * No version is still due to expire.
+//! * No entry was applied since the status requests were sent.
+//! * Every log has been raised to the newest feature level.
+//! * One more backup has completed, in runs that make backups.
+//!
+//! Failure to converge within the time limit is a liveness violation.
+//!
+//! Some runs converge twice, the first time with one node still partitioned (`partial_partition`).
+//! Some runs then skip hours, of which only a moment each is simulated, until every op id has
+//! expired. Every zone must then accept writes to every shard again: however wrong the clocks were
+//! during the run, no op id floor may be above the current timestamps.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_causal::{Content, OpId};
+use meridian_core::Input;
+use meridian_core::api::request::{
+    GroupStatus, Query, Read, ReadLevel, ReadResult, Request, Response,
+};
+use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::Mode;
+use meridian_core::error::Error;
+use meridian_core::ids::{GroupId, KeyspaceId, RequestId, ShardId};
+use meridian_core::store::keys::{ExpiryKey, ShardPrefix};
+use meridian_storage::Read as _;
+
+use super::World;
+use super::event::Event;
+use super::name_resolution::KEYSPACE_NAME;
+use super::request_ids::WORLD_CLIENT;
+use crate::sim::client::build_request;
+use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::node::{node_index, zone_id};
+use crate::sim::operator::OperatorAction;
+use crate::sim::rng::{MS, SEC};
+use crate::sim::transact::check::check_transactions;
+use crate::sim::violation::{CheckerResult, Violation};
+
+/// The interval between two convergence checks.
+pub(super) const POLL_NS: u64 = 400 * MS;
+
+/// How long an alter may take to finish by itself after a zone's disks were lost, before the
+/// operator cancels it.
+const ALTER_TIMEOUT_NS: u64 = 20 * SEC;
+
+/// After this time without convergence, a simulated operator corrects the clocks, which may be
+/// preventing versions from expiring.
+const CLOCK_REPAIR_NS: u64 = 20 * SEC;
+
+/// A request that the simulator sends to check convergence. It is stored so that the response can
+/// be interpreted.
+#[derive(Clone, Debug)]
+enum Probe {
+    Groups { node: usize, core: usize },
+    Lag { zone: usize, shard: u16 },
+    Read { zone: usize, shard: u16 },
+    Write { target: ZoneShard, operation: usize },
+}
+
+impl std::fmt::Display for Probe {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Groups { node, core } => {
+                write!(f, "the Raft status request to n{} core {core}", node + 1)
+            }
+            Self::Lag { zone, shard } => {
+                write!(
+                    f,
+                    "the replication lag query for zone {} shard {shard}",
+                    zone + 1
+                )
+            }
+            Self::Read { zone, shard } => {
+                write!(f, "the final test read in zone {}, shard {shard}", zone + 1)
+            }
+            Self::Write { target, .. } => {
+                write!(
+                    f,
+                    "the final test write in zone {}, shard {}",
+                    target.0 + 1,
+                    target.1
+                )
+            }
+        }
+    }
+}
+
+/// A zero-based zone index and a shard number.
+type ZoneShard = (usize, u16);
+
+/// The stages of the liveness phase, which starts when all faults are healed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Converging,
+    /// Hours are skipped until every op id has expired.
+    ExpiringOpIds,
+    /// Every zone must accept writes once more.
+    FinalWrites,
+}
+
+/// The state of the liveness phase.
+#[derive(Debug, Default)]
+pub(super) struct LivenessState {
+    pub(super) started_at: u64,
+    pub(super) is_done: bool,
+    /// The responses to the simulator's own requests, by request id.
+    pub(super) responses: BTreeMap<u64, Result<Response, Error>>,
+    probes: BTreeMap<u64, Probe>,
+    sent: u64,
+    phase: Phase,
+    /// The history index of the final test write for each zone and shard, filled in by the first
+    /// poll. A write that is retried for so long that its op id expires is replaced by a new one.
+    test_writes: BTreeMap<ZoneShard, usize>,
+    /// The number of test writes created so far.
+    test_write_count: u64,
+    /// The applied indexes of all replicas when the last probes were sent.
+    applied: Vec<Option<u64>>,
+    /// The links that stay cut until the cluster has converged despite them.
+    pub(super) cut_links: Vec<(usize, usize)>,
+}
+
+impl LivenessState {
+    /// Allocates the id for the simulator's next request.
+    pub(super) const fn next_id(&mut self) -> u64 {
+        self.sent += 1;
+        (WORLD_CLIENT << 32) | self.sent
+    }
+
+    /// Returns whether any group has reported op ids that have not expired yet.
+    fn has_op_ids(&self) -> bool {
+        self.responses.values().any(|response| match response {
+            Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
+            Ok(_) | Err(_) => false,
+        })
+    }
+}
+
+impl World {
+    pub(super) fn poll_liveness(&mut self) -> CheckerResult {
+        let now = self.queue.now();
+        if now - self.liveness.started_at > CLOCK_REPAIR_NS {
+            self.repair_clocks();
+        }
+        let changed = || "log entries were still being applied during the final check".to_owned();
+        let is_unchanged = self.liveness.applied == self.applied_indexes();
+        let obstacle = self
+            .check_convergence()
+            .or_else(|| (!is_unchanged).then(changed));
+        if self.liveness.phase == Phase::ExpiringOpIds && self.liveness.has_op_ids() {
+            self.skip_hour();
+        }
+        let Some(reason) = obstacle else {
+            let settled_ns = now - self.liveness.started_at;
+            self.stats.settled_ns = self.stats.settled_ns.max(settled_ns);
+            if let Some(next) = self.next_phase() {
+                self.liveness.phase = next;
+                self.liveness.started_at = now;
+                self.liveness.test_writes.clear();
+                self.queue.after(POLL_NS, Event::PollLiveness);
+                return self.send_probes();
+            }
+            self.check_users()?;
+            let state = self.final_state()?;
+            self.observer.check_run(&self.history_to_check(), &state)?;
+            let promoted = self.observer.lineage().first_promoted();
+            check_transactions(&self.records, promoted, self.observer.wiped_zones())?;
+            self.begin_restore();
+            return Ok(());
+        };
+        if self.trace.is_enabled() {
+            self.trace.record(now, format_args!("unsettled: {reason}"));
+        }
+        if now - self.liveness.started_at > self.scenario.settle_ns {
+            let message = format!(
+                "the cluster has not recovered {} s after all faults ended: {reason}",
+                self.scenario.settle_ns / SEC
+            );
+            return Err(
+                Violation::new("liveness", now, message).with_details(self.describe_groups())
+            );
+        }
+        self.queue.after(POLL_NS, Event::PollLiveness);
+        self.send_probes()
+    }
+
+    fn next_phase(&mut self) -> Option<Phase> {
+        if self.heal_partial_partition() {
+            return Some(Phase::Converging);
+        }
+        match self.liveness.phase {
+            Phase::Converging => self
+                .scenario
+                .skips_hours_at_end
+                .then_some(Phase::ExpiringOpIds),
+            Phase::ExpiringOpIds => Some(Phase::FinalWrites),
+            Phase::FinalWrites => None,
+        }
+    }
+
+    /// Describes why the cluster has not converged, based on the responses to the last probes.
+    /// Returns `None` if it has converged.
+    fn check_convergence(&mut self) -> Option<String> {
+        if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
+            return Some(format!("client {} has a pending request", client.index));
+        }
+        if let Some(client) = self
+            .txn_clients
+            .iter()
+            .find(|entry| entry.running.is_some())
+        {
+            return Some(format!("client {} has an open transaction", client.index));
+        }
+        if self.counters.is_busy() {
+            return Some("a counter workload client awaits a response".to_owned());
+        }
+        if self.locks.is_any_acquiring() {
+            return Some("a client is still waiting for a lock".to_owned());
+        }
+        let changes = self.pending_alter().or_else(|| self.pending_upgrade());
+        let changes = changes.or_else(|| self.pending_retirement());
+        let changes = changes.or_else(|| self.pending_user_sync());
+        let unfinished = changes.or_else(|| self.pending_rebalance());
+        if let Some(reason) = unfinished.or_else(|| self.pending_backup()) {
+            return Some(reason);
+        }
+        if self.liveness.probes.is_empty() {
+            return Some("the final checks have not started".to_string());
+        }
+        let mut groups: BTreeMap<GroupId, (usize, GroupStatus)> = BTreeMap::new();
+        let (probes, responses) = (&self.liveness.probes, &self.liveness.responses);
+        let (mut written, mut expired) = (Vec::new(), Vec::new());
+        let mut reason = None;
+        for (id, probe) in probes {
+            let found = match (probe, responses.get(id)) {
+                (_, None) => Some(format!("no response to {probe}")),
+                (probe, Some(Err(error))) => {
+                    if let (Probe::Write { target, .. }, Error::OutcomeUnknown { .. }) =
+                        (probe, error)
+                    {
+                        expired.push(*target);
+                    }
+                    Some(format!("{probe} failed: {error}"))
+                }
+                (Probe::Groups { node, core }, Some(Ok(Response::Groups(found)))) => {
+                    self.check_groups(*node, *core, found, &mut groups)
+                }
+                (Probe::Lag { zone, shard }, Some(Ok(Response::Lag(lags)))) => {
+                    lags.iter().find(|lag| lag.entries > 0).map(|lag| {
+                        format!(
+                            "zone {} shard {shard} still has a replication backlog: {lag:?}",
+                            zone + 1
+                        )
+                    })
+                }
+                (Probe::Write { operation, .. }, Some(Ok(Response::Written(receipt)))) => {
+                    written.push((*operation, receipt.clone()));
+                    Some("waiting for the final test writes to replicate".to_string())
+                }
+                (Probe::Read { zone, shard }, Some(Ok(Response::Read(result)))) => {
+                    self.mirror_mismatch(*zone, *shard, result)
+                }
+                (_, Some(Ok(other))) => Some(format!("{probe} returned {other:?}")),
+            };
+            reason = reason.or(found);
+        }
+        for target in expired {
+            self.liveness.test_writes.remove(&target);
+        }
+        let now = self.queue.now();
+        for (number, receipt) in written {
+            if let Some(operation) = self.history.operations.get_mut(number) {
+                operation.return_ns = Some(now);
+                operation.outcome = Outcome::Written(receipt);
+            }
+        }
+        reason.or_else(|| self.pending_expiry())
+    }
+
+    /// Describes an alter that is still in progress, or a node that does not know its outcome yet.
+    /// Once the faults are healed, a started alter must finish by itself.
+    fn pending_alter(&mut self) -> Option<String> {
+        if let Some(alter) = self.observer.lineage().current_alter().cloned() {
+            self.cancel_stuck_alter();
+            return Some(format!("a mode change is still in progress: {alter:?}"));
+        }
+        if let Some((deposed, alter)) = self.observer.lineage().deposed() {
+            let problem =
+                "has not been deleted yet, although a failover replaced it with a new keyspace";
+            return Some(format!("keyspace {} {problem}: {alter:?}", deposed.0));
+        }
+        let serving = self.observer.lineage().serving();
+        let is_current = |node: &usize| {
+            let catalog = self.catalog_of(*node);
+            let found = catalog
+                .as_ref()
+                .and_then(|entry| entry.keyspace_named(KEYSPACE_NAME));
+            found.is_some_and(|keyspace| keyspace.id == serving && keyspace.alter.is_none())
+        };
+        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let node = members.find(|node| !is_current(node))?;
+        let problem = "has outdated keyspace metadata";
+        Some(format!(
+            "n{} {problem}; the current keyspace id is {}",
+            node + 1,
+            serving.0
+        ))
+    }
+
+    /// Cancels an alter that can never finish because of lost disks.
+    ///
+    /// If all disks of a multi-node zone were lost, the successor keyspace has lost its groups in
+    /// that zone. If a single node lost its disk during a promotion, its shards of the promoted
+    /// mirror are lost.
+    fn cancel_stuck_alter(&mut self) {
+        let per_zone = usize::from(self.scenario.topology.nodes_per_zone);
+        let under_way = self.observer.lineage().current_alter();
+        let is_promotion = under_way.is_some_and(|alter| alter.promotion.is_some());
+        let fatal_wipes = if is_promotion { 1 } else { per_zone };
+        let lost = per_zone > 1 && self.wiped.len() >= fatal_wipes;
+        let waited_ns = self.queue.now() - self.liveness.started_at;
+        if lost && waited_ns > ALTER_TIMEOUT_NS && self.operator.is_idle() {
+            self.run_operator_action(OperatorAction::Cancel, 0);
+        }
+    }
+
+    /// Returns the zero-based indexes of the zones that store the keyspace.
+    pub(super) fn keyspace_zones(&self) -> Vec<usize> {
+        let policy = self.observer.lineage().serving_policy();
+        let all = 0..usize::from(self.scenario.topology.zones);
+        let holds =
+            |zone: &usize| policy.zones.is_empty() || policy.zones.contains(&zone_id(*zone));
+        all.filter(holds).collect()
+    }
+
+    /// Returns the index of the keyspace's home zone, which accepts the writes of a `snapshot`
+    /// keyspace.
+    fn home_zone(&self) -> Option<usize> {
+        let home = self.observer.lineage().serving_policy().home?;
+        self.keyspace_zones()
+            .into_iter()
+            .find(|zone| zone_id(*zone) == home)
+    }
+
+    /// Describes the difference if `zone` is a mirror and its `result` differs from that of the
+    /// home zone. On an idle cluster, a mirror soon catches up.
+    fn mirror_mismatch(&self, zone: usize, shard: u16, result: &ReadResult) -> Option<String> {
+        if !self.is_mirror_zone(zone) {
+            return None;
+        }
+        let home = self.home_zone();
+        let home_probe = self.liveness.probes.iter().find(|(_, probe)| {
+            matches!(probe, Probe::Read { zone, shard: probed_shard } if *probed_shard == shard && Some(*zone) == home)
+        });
+        let home = home_probe.and_then(|(id, _)| self.liveness.responses.get(id));
+        match (result, home) {
+            (ReadResult::Mirrored(mirrored, _), Some(Ok(Response::Read(home))))
+                if **mirrored == *home =>
+            {
+                None
+            }
+            (result, home) => Some(format!(
+                "the read-only mirror in zone {} differs from its source: shard {shard} returns {result:?} on the mirror, but \
+                 {home:?} on the source",
+                zone + 1
+            )),
+        }
+    }
+
+    /// Describes a node that stores a version that has not expired yet or whose expiry has not been
+    /// logged, if there is one.
+    fn pending_expiry(&self) -> Option<String> {
+        let keyspace = self.observer.lineage().serving();
+        let shards = 0..self.scenario.shards;
+        let expires = |machine: &crate::sim::node::SimNode| {
+            shards.clone().find_map(|shard| {
+                let prefix = ShardPrefix {
+                    keyspace,
+                    shard: ShardId(shard),
+                };
+                let (from, to) = ExpiryKey::due_range(prefix, u64::MAX - 1);
+                let mut first = None;
+                let scanned = machine.disk.engine().scan(&from, &to, &mut |stored, _| {
+                    let entry = ExpiryKey::decode(stored).ok();
+                    first = entry.map(|(at_ms, key)| format!("{key:?} at {at_ms}"));
+                    ControlFlow::Break(())
+                });
+                first.or_else(|| scanned.err().map(|error| error.to_string()))
+            })
+        };
+        let mut nodes = (1..).zip(&self.nodes);
+        let (node, first) = nodes.find_map(|(node, machine)| Some((node, expires(machine)?)))?;
+        Some(format!(
+            "n{node} still stores values with a TTL, which should all have expired: {first}"
+        ))
+    }
+
+    fn check_groups(
+        &self,
+        node: usize,
+        core: usize,
+        found: &[GroupStatus],
+        groups: &mut BTreeMap<GroupId, (usize, GroupStatus)>,
+    ) -> Option<String> {
+        let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
+        let zone = self.scenario.topology.zone_of(node);
+        let has_groups = self.keyspace_zones().contains(&zone) && !self.is_mirror_zone(zone);
+        let holds = |shard: &u16| has_groups && self.replica_node(node, ShardId(*shard)) == node;
+        let expected = (0..self.scenario.shards)
+            .filter(|shard| usize::from(*shard) % cores == core && holds(shard))
+            .count();
+        let actual = found
+            .iter()
+            .filter(|status| status.group.keyspace != KeyspaceId::CONTROL)
+            .count();
+        if actual != expected {
+            return Some(format!(
+                "n{} core {core} runs {actual} Raft groups, expected {expected}",
+                node + 1
+            ));
+        }
+        for status in found {
+            let is_stable = status.leader.is_some()
+                && status.commit == status.applied
+                && !status.in_anti_entropy;
+            let is_data = status.group.keyspace != KeyspaceId::CONTROL;
+            // The outbox entries that are retained for caches are never removed.
+            let has_backlog = is_data && status.outbox_bytes > 0 && !self.scenario.has_caches;
+            if !is_stable || has_backlog {
+                return Some(format!("n{}: {status:?}", node + 1));
+            }
+            if self.liveness.phase == Phase::ExpiringOpIds && status.op_ids > 0 {
+                return Some(format!(
+                    "n{} has not discarded its expired op ids (idempotency keys): {status:?}",
+                    node + 1
+                ));
+            }
+            let (first, seen) = groups
+                .entry(status.group)
+                .or_insert_with(|| (node, status.clone()));
+            if seen.applied != status.applied {
+                return Some(format!(
+                    "replicas have applied different log indexes: n{} has {status:?}, but n{} has {seen:?}",
+                    node + 1,
+                    *first + 1
+                ));
+            }
+        }
+        None
+    }
+
+    /// Returns the history index of the test write that was sent with request id `id`.
+    pub(super) fn test_write_index(&self, id: u64) -> Option<usize> {
+        match self.liveness.probes.get(&id)? {
+            Probe::Write { operation, .. } => Some(*operation),
+            Probe::Groups { .. } | Probe::Lag { .. } | Probe::Read { .. } => None,
+        }
+    }
+
+    /// Sends a new round of probes to every core, and for every shard in every zone.
+    fn send_probes(&mut self) -> CheckerResult {
+        self.liveness.probes.clear();
+        self.liveness.responses.clear();
+        self.liveness.applied = self.applied_indexes();
+        if self.clients.iter().any(|client| client.running.is_some()) {
+            return Ok(());
+        }
+        for node in 0..self.nodes.len() {
+            for core in 0..self
+                .nodes
+                .get(node)
+                .map_or(0, crate::sim::node::SimNode::core_count)
+            {
+                self.send_probe(Probe::Groups { node, core }, node, core, Request::Groups)?;
+            }
+        }
+        for zone in self.keyspace_zones() {
+            for shard in 0..self.scenario.shards {
+                self.probe_shard(zone, shard)?;
+                if self.liveness.phase != Phase::ExpiringOpIds {
+                    self.send_test_write((zone, shard))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn probe_shard(&mut self, zone: usize, shard: u16) -> CheckerResult {
+        let node = self.first_node_in(zone);
+        let core = self.core_for_shard(shard);
+        let keyspace = KeyspaceId::DEFAULT;
+        let lag = Request::Lag {
+            keyspace,
+            shard: ShardId(shard),
+        };
+        if !self.is_mirror_zone(zone) {
+            self.send_probe(Probe::Lag { zone, shard }, node, core, lag)?;
+        }
+        let query = Query::Digest {
+            shard: ShardId(shard),
+        };
+        let read = Request::Read(Read {
+            keyspace,
+            level: if self.is_mirror_zone(zone) {
+                ReadLevel::Eventual
+            } else {
+                ReadLevel::Linearizable
+            },
+            query,
+            session: None,
+        });
+        self.send_probe(Probe::Read { zone, shard }, node, core, read)
+    }
+
+    /// Sends the final test write for a zone and shard, unless it was already acknowledged. The
+    /// write is recorded in the history like any other operation.
+    fn send_test_write(&mut self, target: ZoneShard) -> CheckerResult {
+        let next = self.history.operations.len();
+        let number = *self.liveness.test_writes.entry(target).or_insert(next);
+        if number == next {
+            self.liveness.test_write_count += 1;
+            let operation = self.new_test_write(target);
+            self.history.operations.push(operation);
+        }
+        let Some(operation) = self.history.operations.get(number) else {
+            return Ok(());
+        };
+        if operation.receipt().is_some() {
+            return Ok(());
+        }
+        let request = build_request(&operation.action);
+        let core = self.core_for_shard(target.1);
+        let node = self.first_node_in(target.0);
+        self.send_probe(
+            Probe::Write {
+                target,
+                operation: number,
+            },
+            node,
+            core,
+            request,
+        )
+    }
+
+    fn new_test_write(&self, (zone, shard): ZoneShard) -> Operation {
+        let now = self.queue.now();
+        let node = self.first_node_in(zone);
+        let stamp_ms = self
+            .nodes
+            .get(node)
+            .map_or(0, |machine| machine.clock.stamp_ms(now));
+        let number = self.liveness.test_write_count;
+        let id = u128::from(WORLD_CLIENT) << 64 | u128::from(number);
+        let mut keys = (0..u64::MAX).map(|n| Bytes::from(format!("p/{zone}/{n}")));
+        let key = keys.find(|key| self.keys.shard_of(key) == ShardId(shard));
+        Operation {
+            client: usize::try_from(WORLD_CLIENT).unwrap_or(usize::MAX),
+            zone,
+            call_ns: now,
+            attempt_ns: now,
+            return_ns: None,
+            attempts: 1,
+            keyspace: KeyspaceId::DEFAULT,
+            action: Action::Write {
+                key: key.unwrap_or_default(),
+                content: Content::Value(Bytes::from(format!("last-{number}"))),
+                intent: WriteIntent::Blind,
+                op_id: OpId { stamp_ms, id },
+                ttl_ms: None,
+            },
+            outcome: Outcome::Info,
+        }
+    }
+
+    fn core_for_shard(&self, shard: u16) -> usize {
+        let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
+        usize::from(shard).checked_rem(cores).unwrap_or(0)
+    }
+
+    fn send_probe(
+        &mut self,
+        probe: Probe,
+        node: usize,
+        core: usize,
+        request: Request,
+    ) -> CheckerResult {
+        let id = self.liveness.next_id();
+        self.liveness.probes.insert(id, probe);
+        match self.resolve_request(node, id, request) {
+            Some(request) => self.inject_request(id, node, core, request),
+            None => Ok(()),
+        }
+    }
+
+    /// Passes one of the simulator's own requests directly to a core.
+    pub(super) fn inject_request(
+        &mut self,
+        id: u64,
+        node: usize,
+        core: usize,
+        request: Request,
+    ) -> CheckerResult {
+        let Some(machine) = self.nodes.get(node) else {
+            return Ok(());
+        };
+        let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + POLL_NS;
+        self.push_input(
+            node,
+            core,
+            Input::Request {
+                id: RequestId(id),
+                deadline_ns,
+                request,
+            },
+        )
+    }
+
+    fn describe_groups(&self) -> Vec<String> {
+        let responses = self.liveness.probes.iter().filter_map(|(id, probe)| {
+            match (probe, self.liveness.responses.get(id)) {
+                (Probe::Groups { node, .. }, Some(Ok(Response::Groups(found)))) => {
+                    Some((*node, found))
+                }
+                (
+                    Probe::Groups { .. }
+                    | Probe::Lag { .. }
+                    | Probe::Read { .. }
+                    | Probe::Write { .. },
+                    _,
+                ) => None,
+            }
+        });
+        responses
+            .flat_map(|(node, found)| {
+                found
+                    .iter()
+                    .map(move |status| format!("n{}: {status:?}", node + 1))
+            })
+            .collect()
+    }
+
+    /// Returns the node that stores `shard` on behalf of `node`.
+    ///
+    /// This is normally `node` itself. If a zone has one replica of each shard, the shards are
+    /// assigned round-robin to the zone's nodes. In runs with membership changes, the catalog
+    /// determines the node.
+    pub(super) fn replica_node(&self, node: usize, shard: ShardId) -> usize {
+        let topology = self.scenario.topology;
+        if self.scenario.changes_members {
+            return self.replica_node_in_catalog(node, shard).unwrap_or(node);
+        }
+        if self.observer.lineage().serving_policy().mode != Mode::Sync {
+            return node;
+        }
+        let nodes = topology.nodes_of(topology.zone_of(node));
+        let offset = usize::from(shard.0).checked_rem(nodes.len()).unwrap_or(0);
+        nodes.start + offset
+    }
+
+    /// Returns `node` if it stores `shard` according to the newest catalog, or else another node of
+    /// its zone that does.
+    fn replica_node_in_catalog(&self, node: usize, shard: ShardId) -> Option<usize> {
+        let topology = self.scenario.topology;
+        let zone = topology.zone_of(node);
+        let serving = self.observer.lineage().serving();
+        let group = self
+            .latest_catalog
+            .serving_group(serving, shard, zone_id(zone))?;
+        let holders = group.voters.iter().map(|voter| node_index(voter.node()));
+        let in_zone: Vec<usize> = holders
+            .filter(|holder| topology.zone_of(*holder) == zone)
+            .collect();
+        let own = in_zone.iter().find(|holder| **holder == node);
+        own.or(in_zone.first()).copied()
+    }
+}

@@ -1,0 +1,121 @@
+//! A partial network partition that some runs keep during the liveness phase.
+//!
+//! All other faults are healed, but one node loses its links to all other zones or to one of them,
+//! in one direction or in both. The other nodes of its zone are healthy, so the cluster must
+//! converge as usual: every acknowledged write reaches every zone, whichever node is the leader.
+//!
+//! Sometimes a node in a second zone is partitioned too. Neither side of a replication pair can
+//! then report which of its nodes the other side can reach.
+
+use meridian_core::catalog::feature_level::FeatureLevel;
+use rand::rngs::SmallRng;
+
+use super::World;
+use crate::sim::network::Network;
+use crate::sim::node::SimNode;
+use crate::sim::rng::{Draw, RngStreams};
+
+/// Fraction of partitions that separate the node from only one zone.
+const ONE_ZONE_SHARE: f64 = 0.3;
+/// Fraction of runs in which two nodes are partitioned.
+const TWO_NODES_SHARE: f64 = 0.25;
+
+/// Directed network links, as pairs of sender and receiver.
+type Links = Vec<(usize, usize)>;
+
+impl World {
+    /// Starts the partial partition, if the scenario has one. Must be called after all other faults
+    /// are healed.
+    pub(super) fn start_partial_partition(&mut self) {
+        if !self.scenario.ends_partitioned || !self.can_keep_control_quorum() {
+            return;
+        }
+        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
+        let zones = 0..usize::from(self.scenario.topology.zones);
+        let mut zones: Vec<usize> = zones
+            .filter(|zone| self.nodes_in(*zone).len() > 1)
+            .collect();
+        let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
+        for _ in 0..count.min(zones.len()) {
+            let zone = zones.swap_remove(rng.index(zones.len()));
+            let node = self.pick_node_in(zone, rng.index(self.nodes_in(zone).len()));
+            let links = self.choose_links_to_cut(node, &mut rng);
+            if !self.has_relay(node) {
+                continue;
+            }
+            self.for_links(&links, Network::block);
+            self.liveness.cut_links.extend(links);
+        }
+        if self.trace.is_enabled() {
+            let now = self.queue.now();
+            self.trace.record(
+                now,
+                format_args!("stays cut: {:?}", self.liveness.cut_links),
+            );
+        }
+    }
+
+    /// Returns whether the control group is guaranteed a quorum despite the partition.
+    ///
+    /// Relays require feature level 10 (`docs/internals/membership.md`). Below that level a
+    /// partitioned voter is unavailable, and so is a voter that has lost its disk and awaits
+    /// admission.
+    fn can_keep_control_quorum(&self) -> bool {
+        let is_admitted = |node| {
+            self.catalog_of(node)
+                .is_some_and(|catalog| catalog.revision > 0)
+        };
+        let mut present = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_admitted)
+    }
+
+    /// Returns whether `node` is a member or is joining, and knows another member in its own zone
+    /// that can relay for it.
+    ///
+    /// There is no guarantee for other nodes (`docs/internals/membership.md`).
+    fn has_relay(&self, node: usize) -> bool {
+        let catalog = |node| self.catalog_of(node).filter(|found| found.revision > 0);
+        let knows = |other: usize| match catalog(node) {
+            Some(own) => own.nodes.contains_key(&self.node_id_of(other)),
+            None => self.nodes.get(node).is_some_and(SimNode::is_joiner),
+        };
+        let neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
+        let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
+        neighbors.any(|other| catalog(other).is_some() && knows(other))
+    }
+
+    /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
+    /// both.
+    fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
+        let topology = self.scenario.topology;
+        let zone = topology.zone_of(node);
+        let mut others: Vec<usize> = (0..usize::from(topology.zones))
+            .filter(|other| *other != zone)
+            .collect();
+        if rng.chance(ONE_ZONE_SHARE) {
+            others = others
+                .get(rng.index(others.len()))
+                .copied()
+                .into_iter()
+                .collect();
+        }
+        let remote: Vec<usize> = others
+            .into_iter()
+            .flat_map(|other| topology.nodes_of(other))
+            .collect();
+        let outgoing = remote.iter().map(|other| (node, *other));
+        let incoming = remote.iter().map(|other| (*other, node));
+        match rng.index(4) {
+            0 => outgoing.collect(),
+            1 => incoming.collect(),
+            _ => outgoing.chain(incoming).collect(),
+        }
+    }
+
+    /// Heals the partial partition. Returns whether there was one.
+    pub(super) fn heal_partial_partition(&mut self) -> bool {
+        let links = std::mem::take(&mut self.liveness.cut_links);
+        self.for_links(&links, Network::unblock);
+        !links.is_empty()
+    }
+}

@@ -1,0 +1,183 @@
+//! The admin requests that a restore sends to the target cluster before and after it loads a
+//! keyspace.
+//!
+//! All of these requests are idempotent, so they are safe to retry.
+
+use std::time::{Duration, Instant};
+
+use meridian_client::proto::admin::v1 as wire;
+use meridian_client::{Client, Error, NodeAdmin, reason};
+
+use super::load::LoadedKeyspace;
+use super::plans::RestorePlan;
+use super::policy;
+use crate::app::App;
+use crate::backup::cluster::Cluster;
+use crate::backup::nodes::{self, ZoneNodes};
+use crate::exit::Failure;
+
+/// How long to wait for all nodes to learn of a new keyspace. Nodes that take longer are
+/// partitioned or overloaded.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The cluster into which keyspaces are restored.
+pub(in crate::backup) struct TargetCluster {
+    pub(in crate::backup) client: Client,
+    pub(in crate::backup) cluster: Cluster,
+    nodes: ZoneNodes,
+    /// The zones in which no node responds.
+    unreachable_zones: Vec<String>,
+}
+
+impl TargetCluster {
+    pub(in crate::backup) async fn connect(app: &mut App<'_>) -> Result<Self, Failure> {
+        let client = app.client().await?;
+        let cluster = Cluster::fetch(&client.admin()).await?;
+        Ok(Self {
+            unreachable_zones: nodes::unreachable_zones(&client.admin(), &cluster.zones).await,
+            nodes: ZoneNodes::new(&client.admin(), &client.zone()),
+            cluster,
+            client,
+        })
+    }
+
+    /// Rejects a `policy` that is invalid, or under which unreachable zones would prevent
+    /// `keyspace` from ever becoming available.
+    pub(in crate::backup) fn validate_policy(
+        &self,
+        keyspace: &str,
+        policy: &wire::Policy,
+    ) -> Result<(), Failure> {
+        policy::validate(keyspace, policy, &self.unreachable_zones)
+    }
+
+    /// Removes the unreachable zones from an `async` policy, and returns them.
+    ///
+    /// Every zone of an `async` keyspace must receive all versions, so an unreachable zone would
+    /// block the restore forever.
+    pub(in crate::backup) fn exclude_unreachable(&self, policy: &mut wire::Policy) -> Vec<String> {
+        let (reachable, unreachable): (Vec<String>, Vec<String>) = policy
+            .zones
+            .iter()
+            .cloned()
+            .partition(|zone| !self.unreachable_zones.contains(zone));
+        if policy.mode != "async" || reachable.is_empty() {
+            return Vec::new();
+        }
+        policy.zones = reachable;
+        unreachable
+    }
+
+    /// Creates the hidden keyspace for `plan`, and waits until the nodes have learned of it.
+    pub(super) async fn begin_restore(
+        &self,
+        plan: &RestorePlan<'_>,
+    ) -> Result<wire::RestoreBeginResponse, Failure> {
+        let request = wire::RestoreBeginRequest {
+            name: plan.name.clone(),
+            // Use the same number of shards, so that each shard of the backup maps to one shard of
+            // the keyspace.
+            shards: u32::try_from(plan.from.shards.len()).unwrap_or(u32::MAX),
+            policy: Some(plan.policy.clone()),
+        };
+        let call = |node: NodeAdmin| {
+            let request = request.clone();
+            async move { node.restore_begin(request).await }
+        };
+        let created = self.nodes.call_any(0, call).await?;
+        if created.shards != request.shards {
+            let (created, expected) = (created.shards, request.shards);
+            return Err(Failure::other(format!(
+                "cannot restore: the new keyspace must have {expected} shards, as in the backup, but the cluster created it with {created} \
+                 shards"
+            )));
+        }
+        self.wait_for_propagation(created.keyspace).await;
+        Ok(created)
+    }
+
+    /// Polls the first shard of `keyspace` on every node, until no node reports that the keyspace
+    /// does not exist or `PROPAGATION_TIMEOUT` has passed.
+    async fn wait_for_propagation(&self, keyspace: u64) {
+        let admin = self.client.admin();
+        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
+        while Instant::now() < deadline {
+            let probe = wire::RestoreWriteRequest {
+                keyspace,
+                ..wire::RestoreWriteRequest::default()
+            };
+            let responses = admin.each_node(|node| {
+                let probe = probe.clone();
+                async move { node.restore_write(probe).await }
+            });
+            let mut responses = responses.await.into_iter();
+            if !responses
+                .any(|(_, response)| response.is_err_and(|error| is_keyspace_not_found(&error)))
+            {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Publishes a loaded keyspace under its name, after which it serves requests. Then applies its
+    /// deferred policy, if any.
+    pub(in crate::backup) async fn publish(
+        &self,
+        loaded: &LoadedKeyspace<'_>,
+    ) -> Result<(), Error> {
+        self.send_restore_end(loaded.keyspace, false).await?;
+        let Some(deferred) = &loaded.deferred_policy else {
+            return Ok(());
+        };
+        let request = wire::KeyspaceAlterRequest {
+            name: loaded.name.clone(),
+            policy: Some(deferred.clone()),
+            ..wire::KeyspaceAlterRequest::default()
+        };
+        let call = |node: NodeAdmin| {
+            let request = request.clone();
+            async move { node.keyspace_alter(request).await }
+        };
+        Box::pin(self.nodes.call_any(0, call))
+            .await
+            .map(|_altered| ())
+    }
+
+    /// Aborts the restore of the hidden keyspace with id `keyspace`, and drops its data.
+    pub(in crate::backup) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
+        if let Err(error) = self.send_restore_end(keyspace, true).await {
+            app.out.hint(&format!(
+                "note: could not delete the partially restored data, which uses disk space until the next restore under the \
+                 same keyspace name: {error}"
+            ));
+        }
+    }
+
+    async fn send_restore_end(&self, keyspace: u64, give_up: bool) -> Result<(), Error> {
+        let request = wire::RestoreEndRequest { keyspace, give_up };
+        let call = |node: NodeAdmin| async move { node.restore_end(request).await };
+        self.nodes.call_any(0, call).await.map(|_ended| ())
+    }
+
+    /// Deletes the published keyspace called `name`, if it exists.
+    pub(in crate::backup) async fn delete_keyspace(&self, name: &str) -> Result<(), Error> {
+        let call = |node: NodeAdmin| {
+            let name = name.to_owned();
+            async move {
+                node.keyspace_delete(wire::KeyspaceDeleteRequest { name })
+                    .await
+            }
+        };
+        match self.nodes.call_any(0, call).await {
+            Err(error) if !is_keyspace_not_found(&error) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
+
+fn is_keyspace_not_found(error: &Error) -> bool {
+    error.reason() == reason::KEYSPACE_NOT_FOUND
+}

@@ -1,0 +1,258 @@
+//! `kv node drain` and `kv node settle`: wait until all shard replicas are complete and on their
+//! assigned nodes, and report the reason if there is no progress.
+
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use meridian_client::Admin;
+use meridian_client::proto::admin::v1 as wire;
+use serde_json::json;
+
+use super::await_replication::NODES_FOR_THREE_REPLICAS;
+use super::node::print_node_result;
+use crate::app::App;
+use crate::args::DrainArgs;
+use crate::commands::control::topology::fetch_topology;
+use crate::commands::control::{self, Resend};
+use crate::commands::status::replica_health::{self, ReplicaHealth};
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::human;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Number of consecutive polls that must find no remaining work. The first poll may have reached a
+/// node that has not received the change yet.
+const SETTLED_POLLS: u32 = 3;
+
+/// Maximum time to wait for leadership transfers. A group whose leadership has not moved by then
+/// has no other replica that can lead.
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a wait may make no progress before the reasons are printed.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+
+/// The result of one poll: the number of replicas or nodes that are not ready, and the reasons.
+type Remaining = (u32, Vec<String>);
+
+pub(super) async fn request_drain(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    undo: bool,
+) -> Result<(), Failure> {
+    let request = wire::NodeDrainRequest {
+        name: name.to_owned(),
+        undo,
+    };
+    let response = control::change(admin, Resend::Safe, |node| {
+        let request = request.clone();
+        async move { node.node_drain(request).await }
+    });
+    response.await?;
+    control::await_propagation(app, admin).await;
+    Ok(())
+}
+
+pub(in crate::commands) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Outcome {
+    let name = args.name;
+    if args.for_restart {
+        return Box::pin(prepare_restart(app, admin, &name, args.wait)).await;
+    }
+    let warning = replica_loss_warning(&fetch_topology(admin).await?, &name);
+    request_drain(app, admin, &name, false).await?;
+    if let Some(warning) = warning {
+        app.out.note(&warning);
+    }
+    if !args.no_wait {
+        let remaining = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
+            let node = topology.nodes.iter().find(|node| node.name == name);
+            (node.map_or(0, |node| node.replicas), health.problem_lines())
+        };
+        wait_for(app, admin, args.wait, remaining).await?;
+    }
+    let state = if args.no_wait {
+        "is draining. Follow the progress with: kv node list"
+    } else {
+        "is drained and holds no replicas"
+    };
+    print_node_result(app, &name, &format!("node {name} {state}"))
+}
+
+/// Returns a warning if draining the node `name` reduces its zone from three replicas per shard to
+/// one.
+fn replica_loss_warning(topology: &wire::TopologyResponse, name: &str) -> Option<String> {
+    let node = topology.nodes.iter().find(|node| node.name == name)?;
+    let can_host =
+        |other: &&wire::Node| other.zone == node.zone && !other.draining && !other.awaited;
+    let before = topology.nodes.iter().filter(can_host).count();
+    let loses_replicas = can_host(&node) && before == NODES_FOR_THREE_REPLICAS;
+    let zone = &node.zone;
+    loses_replicas.then(|| {
+        format!(
+            "after node {name} is drained, zone {zone} has only {} nodes left, so it will keep one replica of each shard instead \
+             of three. To keep three, add a node first. To cancel the drain: kv node resume {name}",
+            before - 1
+        )
+    })
+}
+
+/// Waits until every replica of every shard is complete and any disk can safely be replaced.
+pub(super) async fn settle(
+    app: &mut App<'_>,
+    admin: &Admin,
+    wait: Duration,
+) -> Result<(), Failure> {
+    let remaining = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
+        let remaining = topology.moving.saturating_add(health.problem_count());
+        let mut reasons = health.problem_lines();
+        reasons.extend(health.fragility_warning());
+        (remaining.saturating_add(health.fragile()), reasons)
+    };
+    wait_for(app, admin, wait, remaining).await
+}
+
+/// Prepares a node for a restart. Waits until the other replicas of its shards are complete, then
+/// has the node transfer the leadership of every group that another node can lead.
+async fn prepare_restart(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
+    let node = admin.nodes().into_iter().find(|node| node.node == name);
+    let node = node.ok_or_else(|| {
+        Failure::usage(format!(
+            "node {name:?} does not exist. List the nodes with: kv node list"
+        ))
+    })?;
+    let blockers = |topology: &wire::TopologyResponse, health: &ReplicaHealth| {
+        let sync = topology
+            .keyspaces
+            .iter()
+            .filter(|keyspace| keyspace.mode == "sync");
+        let sync: Vec<&str> = sync.map(|keyspace| keyspace.name.as_str()).collect();
+        let blockers = health.restart_blockers(&node.zone, name, &sync);
+        (u32::try_from(blockers.len()).unwrap_or(u32::MAX), blockers)
+    };
+    wait_for(app, admin, wait, blockers).await?;
+    let deadline = Instant::now() + wait.min(LEADER_TRANSFER_TIMEOUT);
+    let mut led = node.node_rest(wire::NodeRestRequest {}).await?.led;
+    while led > 0 && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        led = node.node_rest(wire::NodeRestRequest {}).await?.led;
+    }
+    let line = match led {
+        0 => format!(
+            "node {name} has transferred leadership of all its shards and will not lead any until it restarts. Restart it now"
+        ),
+        _ => format!(
+            "node {name} still leads {}, because no other node can take over the leadership",
+            human::pluralize(led, "shard", "shards")
+        ),
+    };
+    if app.out.json {
+        app.out.object(&json!({"node": name, "leads": led}))?;
+        return Ok(CommandStatus::Success);
+    }
+    print_node_result(app, name, &line)
+}
+
+/// Polls until `check` finds no remaining work, and displays a progress bar. Prints the reasons if
+/// there is no progress for `STUCK_AFTER`.
+async fn wait_for(
+    app: &mut App<'_>,
+    admin: &Admin,
+    wait: Duration,
+    check: impl Fn(&wire::TopologyResponse, &ReplicaHealth) -> Remaining,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + wait;
+    let bar = progress_bar(app);
+    let (mut total, mut settled) = (0, 0);
+    let mut previous: (Remaining, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
+    loop {
+        let copies = replica_health::fetch(admin).await?;
+        let current = check(&fetch_topology(admin).await?, &copies);
+        let left = u64::from(current.0);
+        total = left.max(total);
+        bar.set_length(total);
+        bar.set_position(total - left);
+        settled = if left == 0 { settled + 1 } else { 0 };
+        if settled >= SETTLED_POLLS || Instant::now() >= deadline {
+            bar.finish_and_clear();
+            if let Some(note) = copies.unreported_note() {
+                app.out.hint(&note);
+            }
+            return if left == 0 {
+                Ok(())
+            } else {
+                Err(timeout_error(&current, wait))
+            };
+        }
+        if current != previous.0 {
+            previous = (current, Instant::now(), false);
+        } else if left > 0 && !previous.2 && previous.1.elapsed() >= STUCK_AFTER {
+            previous.2 = true;
+            app.out.hint(&format!(
+                "still waiting: {}",
+                describe_reasons(&previous.0.1)
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn timeout_error((left, reasons): &Remaining, wait: Duration) -> Failure {
+    Failure::Other(format!(
+        "timed out after {wait:?}: some shard replicas or nodes are not ready yet ({left} in total): {}",
+        describe_reasons(reasons)
+    ))
+}
+
+fn describe_reasons(reasons: &[String]) -> String {
+    if reasons.is_empty() {
+        return "shard replicas are being moved between nodes (see kv node list)".to_owned();
+    }
+    reasons.join("; ")
+}
+
+fn progress_bar(app: &App<'_>) -> ProgressBar {
+    let bar = ProgressBar::new(0);
+    if !app.out.progress {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
+    if let Ok(style) = ProgressStyle::with_template("{bar:30} {pos} of {len} shards  {elapsed}") {
+        bar.set_style(style);
+    }
+    bar
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn zone_with_nodes(nodes: usize) -> wire::TopologyResponse {
+        let node = |number| wire::Node {
+            name: format!("n{number}"),
+            zone: "a".to_owned(),
+            ..wire::Node::default()
+        };
+        wire::TopologyResponse {
+            nodes: (1..=nodes).map(node).collect(),
+            ..wire::TopologyResponse::default()
+        }
+    }
+
+    #[test]
+    fn drain_from_three_replicas_to_one_prints_a_warning() {
+        let warning = replica_loss_warning(&zone_with_nodes(3), "n2").unwrap_or_default();
+        assert!(
+            warning.contains("one replica of each shard instead of three"),
+            "{warning}"
+        );
+        assert!(warning.contains("kv node resume n2"), "{warning}");
+    }
+
+    #[test]
+    fn drain_that_keeps_the_replica_count_prints_no_warning() {
+        assert_eq!(replica_loss_warning(&zone_with_nodes(4), "n2"), None);
+        assert_eq!(replica_loss_warning(&zone_with_nodes(2), "n2"), None);
+        let mut drained = zone_with_nodes(3);
+        drained.nodes[1].draining = true;
+        assert_eq!(replica_loss_warning(&drained, "n2"), None);
+    }
+}

@@ -1,0 +1,15 @@
+//! Commands for cluster administration.
+//!
+//! * `node` adds, lists and removes nodes and zones. It uses `drain` and `await_replication` to
+//!   wait until a node or disk can safely be taken away, and `retire` to remove a lost zone.
+//! * `upgrade` completes a rolling upgrade.
+//! * `fault` injects network faults between zones.
+//! * `console` prints a login link for the web console.
+
+mod await_replication;
+pub(super) mod console;
+mod drain;
+pub(super) mod fault;
+pub(super) mod node;
+pub(super) mod retire;
+pub(super) mod upgrade;

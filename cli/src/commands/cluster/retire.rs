@@ -1,0 +1,150 @@
+//! `kv zone retire`: removes a permanently lost zone from the cluster.
+//!
+//! The remaining zones perform the removal on their own. This command starts it, waits for it and
+//! reports its progress.
+
+use std::time::{Duration, Instant};
+
+use meridian_client::Admin;
+use meridian_client::proto::admin::v1 as wire;
+use serde_json::json;
+
+use crate::app::App;
+use crate::args::RetireArgs;
+use crate::commands::confirm;
+use crate::commands::control::topology::fetch_topology_with;
+use crate::commands::control::{self, CatalogPoller, Resend};
+use crate::commands::zone_query::POLL_INTERVAL;
+use crate::exit::{CommandStatus, Failure, Outcome};
+
+pub(in crate::commands) async fn run(
+    app: &mut App<'_>,
+    admin: &Admin,
+    args: RetireArgs,
+) -> Outcome {
+    let RetireArgs {
+        name,
+        force,
+        wait,
+        no_wait,
+        confirm: ask,
+    } = args;
+    if confirm::should_prompt(app, ask) {
+        let warning = format!(
+            "This permanently retires zone {name}. Its nodes cannot rejoin, and writes that it has not replicated to another zone \
+             are lost"
+        );
+        confirm::prompt(app, &warning).await?;
+    }
+    let request = wire::ZoneRetireRequest {
+        name: name.clone(),
+        force,
+    };
+    let response = control::change(admin, Resend::Safe, |node| {
+        let request = request.clone();
+        async move { node.zone_retire(request).await }
+    });
+    let state = if response.await?.id == 0 {
+        "gone"
+    } else if no_wait {
+        "retiring"
+    } else {
+        await_removal(app, admin, &name, wait).await?;
+        "retired"
+    };
+    report(app, admin, &name, state).await
+}
+
+/// Waits until the zone has been removed from the majority's catalog. The zone's own nodes never
+/// receive that change.
+async fn await_removal(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    wait: Duration,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + wait;
+    let mut poller = CatalogPoller::default();
+    let mut last = format!("zone {name} is being retired");
+    loop {
+        if let Some(survey) = poller.poll(app, admin).await {
+            let Some(zone) = find_zone(&fetch_topology_with(&survey, admin).await?, name) else {
+                return Ok(());
+            };
+            if let Some(progress) = progress_line(&zone).filter(|progress| *progress != last) {
+                app.out.hint(&progress);
+                last = progress;
+            }
+        }
+        if Instant::now() >= deadline {
+            return Err(poller.timed_out(format!(
+                "timed out waiting for zone {name} to be removed. Last status: {last}. The removal continues in the background. To \
+                 keep waiting, run: kv zone retire {name}"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn find_zone(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
+    let mut zones = topology.zones.iter();
+    zones.find(|zone| zone.name == name).cloned()
+}
+
+/// Describes the current stage of a zone's retirement and the zones that have not completed that
+/// stage. Returns `None` if the zone is not being retired.
+pub(in crate::commands) fn progress_line(zone: &wire::Zone) -> Option<String> {
+    let retiring = zone.retiring.as_ref()?;
+    let step = match retiring.stage.as_str() {
+        "fencing" => "the remaining zones are blocking any further writes from the retired zone",
+        "comparing" => "the remaining zones are running anti-entropy to compare their data",
+        _ => "the remaining zones are removing the retired zone from the cluster",
+    };
+    Some(format!(
+        "zone {} is being retired. Current step: {step}. Waiting for this step to finish in: {}",
+        zone.name,
+        retiring.waits_for.join(", ")
+    ))
+}
+
+async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Outcome {
+    let lagging = control::await_propagation(app, admin).await;
+    if app.out.json {
+        let mut result = json!({"zone": name, "state": state});
+        lagging.add_to(&mut result);
+        app.out.object(&result)?;
+        return Ok(CommandStatus::Success);
+    }
+    let line = match state {
+        "gone" => format!("zone {name} does not exist or was already retired"),
+        "retiring" => format!("zone {name} is being retired. Follow the progress with: kv status"),
+        _ => format!(
+            "zone {name} is retired. The other zones no longer keep a replication backlog for it"
+        ),
+    };
+    app.out.line(&line)?;
+    Ok(CommandStatus::Success)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_lists_pending_zones_only_during_a_retirement() {
+        let mut zone = wire::Zone {
+            name: "c".to_owned(),
+            ..wire::Zone::default()
+        };
+        assert_eq!(progress_line(&zone), None);
+        zone.retiring = Some(wire::ZoneRetiring {
+            stage: "comparing".to_owned(),
+            waits_for: vec!["a".to_owned(), "b".to_owned()],
+        });
+        let line = progress_line(&zone).unwrap();
+        assert!(
+            line.contains("compare") && line.ends_with("to finish in: a, b"),
+            "{line}"
+        );
+    }
+}

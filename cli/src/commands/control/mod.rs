@@ -1,0 +1,366 @@
+//! Reads and changes the catalog through the majority of the control group, regardless of which
+//! node `kv` contacted first.
+//!
+//! `survey` finds the nodes that are in the majority, and `topology` reads the cluster topology
+//! from them.
+
+pub(super) mod survey;
+pub(crate) mod topology;
+
+use std::time::{Duration, Instant};
+
+use meridian_client::{Admin, Effect, Error, NodeAdmin, reason};
+use serde_json::Value;
+
+use crate::app::App;
+use crate::exit::Failure;
+use crate::settings::Settings;
+use survey::Survey;
+use topology::fetch_topology_with;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long the control group may be without a leader before its quorum is considered lost. This is
+/// long enough for an election.
+const ELECTION_WAIT: Duration = Duration::from_secs(4);
+
+/// How long to wait for a change to reach a node that is connected to the leader.
+const PROPAGATION_WAIT: Duration = Duration::from_secs(10);
+
+/// How long to wait for a change to reach a node that is not connected to the leader. Such a node
+/// may still receive the change through a relay.
+const RELAY_WAIT: Duration = Duration::from_millis(500);
+
+/// Whether a change may be sent again after an attempt with an unknown outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Resend {
+    /// The change is idempotent.
+    Safe,
+    /// A second attempt would be rejected if the first one took effect.
+    Never,
+}
+
+fn find_node(admin: &Admin, name: &str) -> Option<NodeAdmin> {
+    admin.nodes().into_iter().find(|node| node.node == name)
+}
+
+/// Returns whether a request that failed with `error` may succeed on another node.
+fn is_transient(error: &Error) -> bool {
+    error.is_retryable() || error.reason() == reason::UNIMPLEMENTED
+}
+
+/// Returns an admin client whose node list matches the majority's catalog.
+///
+/// The default client uses the node list of its first endpoint. If that node lags, for example
+/// because its zone was retired, a command that waits for all nodes would wait for removed nodes
+/// and miss added ones.
+pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
+    let admin = app.client().await?.admin();
+    let survey = Survey::take(&admin).await;
+    let behind: Vec<&str> = survey.behind(survey.revision().unwrap_or(0)).collect();
+    if behind.is_empty() {
+        return Ok(admin);
+    }
+    let (known, members) = (
+        admin.nodes(),
+        fetch_topology_with(&survey, &admin).await?.nodes,
+    );
+    let is_member = |node: &NodeAdmin| members.iter().any(|member| member.name == node.node);
+    if known.len() == members.len() && known.iter().all(is_member) {
+        return Ok(admin);
+    }
+    let current = known
+        .iter()
+        .filter(|node| is_member(node) && !behind.contains(&node.node.as_str()));
+    let settings = Settings {
+        endpoints: current
+            .map(|node| format!("{}={}", node.node, node.addr))
+            .collect(),
+        zone: None,
+        ..app.settings.clone()
+    };
+    Ok(app.clients.client(&settings).await?.admin())
+}
+
+/// Sends a read request to the node with the newest catalog.
+pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    read_with_survey(&Survey::take(admin).await, admin, call).await
+}
+
+/// Sends a read request to the node that has the newest catalog according to `survey`. After a
+/// transient failure, tries the node with the next newest catalog.
+pub(super) async fn read_with_survey<T, F>(
+    survey: &Survey,
+    admin: &Admin,
+    call: impl Fn(NodeAdmin) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut first_error = None;
+    let names = survey.newest_first().into_iter();
+    for node in names.filter_map(|name| find_node(admin, name)) {
+        match Box::pin(call(node)).await {
+            Err(error) if is_transient(&error) => first_error = first_error.or(Some(error)),
+            result => return result,
+        }
+    }
+    match first_error {
+        Some(error) => Err(error),
+        None => Box::pin(admin.any_node(call)).await,
+    }
+}
+
+/// The failed attempts of one change.
+#[derive(Debug)]
+struct Attempts {
+    resend: Resend,
+    /// The first error after which the change may have taken effect.
+    uncertain: Option<Error>,
+}
+
+impl Attempts {
+    /// Records a failure. Returns the error to report if no later attempt succeeds, and whether
+    /// another attempt is allowed.
+    fn record(&mut self, error: Error) -> (Error, bool) {
+        if error.effect() == Effect::None {
+            if !is_transient(&error) {
+                return (error, false);
+            }
+            return (self.uncertain.clone().unwrap_or(error), true);
+        }
+        // Resend only once, because each attempt may take the full timeout. One resend is enough to
+        // get past a node that was partitioned just before the survey.
+        let may_resend = self.resend == Resend::Safe && self.uncertain.is_none();
+        (self.uncertain.get_or_insert(error).clone(), may_resend)
+    }
+}
+
+/// Sends a catalog change to a node that can reach the leader of the control group. After a
+/// transient failure, tries the next such node.
+pub(super) async fn change<T, F>(
+    admin: &Admin,
+    resend: Resend,
+    call: impl Fn(NodeAdmin) -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let started = Instant::now();
+    let mut survey = Survey::take(admin).await;
+    let first = survey.first_choice();
+    let Some(mut node) = first.and_then(|name| find_node(admin, name)) else {
+        return Ok(Box::pin(admin.any_node(call)).await?);
+    };
+    let mut attempts = Attempts {
+        resend,
+        uncertain: None,
+    };
+    let mut tried = Vec::new();
+    loop {
+        // Only the first attempt can be made without a quorum. Its node is then not marked as
+        // tried, so that it gets another attempt after an election.
+        tried.extend(survey.has_quorum().then(|| node.node.clone()));
+        let (error, may_continue) = match Box::pin(call(node)).await {
+            Ok(response) => return Ok(response),
+            Err(error) => attempts.record(error),
+        };
+        if !may_continue && error.effect() == Effect::None {
+            return Err(error.into());
+        }
+        let leaderless_since = if survey.has_quorum() {
+            Instant::now()
+        } else {
+            started
+        };
+        survey = await_quorum(admin, leaderless_since + ELECTION_WAIT).await;
+        let is_untried = |name: &&str| may_continue && !tried.iter().any(|tried| tried == name);
+        let next = survey.connected().find(is_untried);
+        node = match (
+            next.and_then(|name| find_node(admin, name)),
+            survey.missing_quorum(),
+        ) {
+            (Some(next), _) => next,
+            (None, Some(advice)) => return Err(Failure::WithAdvice { error, advice }),
+            (None, None) => return Err(error.into()),
+        };
+    }
+}
+
+/// Surveys the nodes repeatedly, and returns the first survey that finds a quorum or that ends
+/// after `deadline`.
+async fn await_quorum(admin: &Admin, deadline: Instant) -> Survey {
+    loop {
+        let survey = Survey::take(admin).await;
+        if survey.missing_quorum().is_none() || Instant::now() >= deadline {
+            return survey;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Tracks the catalog revision and the quorum while a command waits for the cluster to finish a
+/// change.
+#[derive(Debug, Default)]
+pub(super) struct CatalogPoller {
+    /// The highest revision seen so far.
+    revision: Option<u64>,
+    quorum_lost_at: Option<Instant>,
+    /// The message that explains the lost quorum. Set once the quorum has been missing for longer
+    /// than an election takes.
+    missing_quorum: Option<String>,
+}
+
+impl CatalogPoller {
+    /// Takes a survey, and prints a note when the quorum is first found to be lost. Returns `None`
+    /// if all responding nodes have a catalog older than one that an earlier poll found.
+    pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
+        let survey = Survey::take(admin).await;
+        let missing = survey.missing_quorum();
+        let since = self.quorum_lost_at.unwrap_or_else(Instant::now);
+        self.quorum_lost_at = missing.as_ref().map(|_| since);
+        let missing = missing.filter(|_| since.elapsed() >= ELECTION_WAIT);
+        if let (None, Some(missing)) = (&self.missing_quorum, &missing) {
+            app.out.hint(&format!("note: {missing}"));
+        }
+        self.missing_quorum = missing;
+        let is_stale = survey.revision().is_some() && survey.revision() < self.revision;
+        self.revision = self.revision.max(survey.revision());
+        (!is_stale).then_some(survey)
+    }
+
+    /// Returns the error for a wait that has timed out. The error also explains a lost quorum, if
+    /// there is one.
+    pub(super) fn timed_out(&self, message: String) -> Failure {
+        Failure::other(match &self.missing_quorum {
+            Some(missing) => format!("{message}\n{missing}"),
+            None => message,
+        })
+    }
+}
+
+/// The cluster members that are not known to have applied a committed change.
+#[derive(Debug, Default)]
+pub(super) struct LaggingNodes {
+    behind: Vec<String>,
+    unresponsive: Vec<String>,
+}
+
+impl LaggingNodes {
+    /// Adds both lists to a command's JSON result.
+    pub(super) fn add_to(&self, result: &mut Value) {
+        result["lagging_nodes"] = self.behind.clone().into();
+        result["unresponsive_nodes"] = self.unresponsive.clone().into();
+    }
+
+    fn report(&self, app: &mut App<'_>) {
+        if !self.behind.is_empty() {
+            app.out.hint(&format!(
+                "note: the change is committed, but these nodes have not applied it and use the previous configuration until they \
+                 catch up: {}",
+                self.behind.join(", ")
+            ));
+        }
+        if !self.unresponsive.is_empty() {
+            app.out.hint(&format!(
+                "note: these nodes did not respond and may not have this change yet: {}",
+                self.unresponsive.join(", ")
+            ));
+        }
+    }
+}
+
+/// Waits until the nodes have the majority's catalog, so that the next command can be sent to any
+/// of them. Reports and returns the nodes that do not catch up in time.
+pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> LaggingNodes {
+    let started = Instant::now();
+    let mut survey = Survey::take(admin).await;
+    let Some(revision) = survey.revision() else {
+        return LaggingNodes::default();
+    };
+    let topology = fetch_topology_with(&survey, admin).await;
+    // Ignore removed nodes, which never catch up. If the topology is unavailable, treat every known
+    // node as a member instead of failing, because the change has already succeeded.
+    let is_member = |name: &&str| {
+        topology.as_ref().map_or(true, |topology| {
+            let mut nodes = topology.nodes.iter();
+            nodes.any(|node| node.name == *name && !node.awaited)
+        })
+    };
+    loop {
+        let behind: Vec<&str> = survey.behind(revision).filter(is_member).collect();
+        let is_imminent = survey.connected().any(|name| behind.contains(&name));
+        let wait = if is_imminent {
+            PROPAGATION_WAIT
+        } else {
+            RELAY_WAIT
+        };
+        if behind.is_empty() || started.elapsed() >= wait {
+            let unresponsive = survey.unresponsive().filter(is_member);
+            let lagging = LaggingNodes {
+                behind: behind.into_iter().map(str::to_owned).collect(),
+                unresponsive: unresponsive.map(str::to_owned).collect(),
+            };
+            lagging.report(app);
+            return lagging;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        survey = Survey::take(admin).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::proto::kv::v1 as kv;
+
+    use super::*;
+
+    fn error(reason: &str, effect: kv::Effect, retryable: bool) -> Error {
+        Error::from(kv::Error {
+            reason: reason.to_owned(),
+            effect: effect.into(),
+            retryable,
+            ..kv::Error::default()
+        })
+    }
+
+    /// Records an error for each of `reasons` in order. Returns, for each, the reason that would be
+    /// reported and whether the change may be resent.
+    fn decisions(resend: Resend, reasons: &[&str]) -> Vec<(String, bool)> {
+        let mut attempts = Attempts {
+            resend,
+            uncertain: None,
+        };
+        let decide = |reason: &&str| {
+            let (error, may_continue) = attempts.record(match *reason {
+                "NO_QUORUM" => error(reason, kv::Effect::None, true),
+                "DEADLINE_EXCEEDED" => error(reason, kv::Effect::Unknown, true),
+                _ => error(reason, kv::Effect::None, false),
+            });
+            (error.reason().to_owned(), may_continue)
+        };
+        reasons.iter().map(decide).collect()
+    }
+
+    #[test]
+    fn idempotent_change_is_resent_once_and_reports_its_unknown_outcome() {
+        let reasons = ["DEADLINE_EXCEEDED", "NO_QUORUM", "DEADLINE_EXCEEDED"];
+        let expected = [true, true, false].map(|again| (reasons[0].to_owned(), again));
+        assert_eq!(decisions(Resend::Safe, &reasons), expected);
+    }
+
+    #[test]
+    fn non_idempotent_change_is_resent_only_after_an_error_without_effect() {
+        let outcomes = decisions(Resend::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
+        assert_eq!((outcomes[0].1, outcomes[1].1), (true, false));
+    }
+
+    #[test]
+    fn rejected_change_is_not_resent() {
+        let outcomes = decisions(Resend::Safe, &["INVALID_ARGUMENT"]);
+        assert_eq!(outcomes, [("INVALID_ARGUMENT".to_owned(), false)]);
+    }
+}

@@ -1,0 +1,18 @@
+//! Fetches the cluster topology from the node with the newest catalog.
+
+use meridian_client::proto::admin::v1 as wire;
+use meridian_client::{Admin, Error, NodeAdmin};
+
+use super::survey::Survey;
+
+pub(crate) async fn fetch_topology(admin: &Admin) -> Result<wire::TopologyResponse, Error> {
+    fetch_topology_with(&Survey::take(admin).await, admin).await
+}
+
+pub(in crate::commands) async fn fetch_topology_with(
+    survey: &Survey,
+    admin: &Admin,
+) -> Result<wire::TopologyResponse, Error> {
+    let call = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
+    super::read_with_survey(survey, admin, call).await
+}

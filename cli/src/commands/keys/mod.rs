@@ -1,0 +1,18 @@
+//! Commands that read and write keys.
+//!
+//! * `put_delete`, `get` and `explain` operate on one key; `scan`, `delete_many` and `watch` cover
+//!   ranges of keys.
+//! * `conflicts` lists the keys that have several siblings, and `resolve` replaces the siblings
+//!   with one value.
+//! * `counter` and `map` operate on the data types of the same names.
+
+pub(super) mod conflicts;
+pub(super) mod counter;
+mod delete_many;
+pub(super) mod explain;
+pub(super) mod get;
+pub(super) mod map;
+pub(super) mod put_delete;
+pub(super) mod resolve;
+pub(super) mod scan;
+pub(super) mod watch;

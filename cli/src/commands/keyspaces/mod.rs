@@ -1,0 +1,277 @@
+//! `kv keyspace`, which creates, shows, lists, unlocks and deletes keyspaces, and `kv failover`.
+//!
+//! `alter` changes a keyspace's replication policy, and `alter_warnings` lists the guarantees that
+//! such a change weakens. `mirror` and `promote` implement the commands for the mirrors of
+//! `snapshot` keyspaces.
+
+mod alter;
+mod alter_warnings;
+pub(super) mod mirror;
+pub(super) mod promote;
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_client::proto::admin::v1 as wire;
+use meridian_client::{Admin, ErrorKind};
+
+use super::confirm;
+use super::control::survey::Survey;
+use super::control::{self, Resend};
+use crate::app::App;
+use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs};
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::{human, json};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome {
+    let admin = app.client().await?.admin();
+    let keyspaces = match command {
+        KeyspaceCommand::Create {
+            name,
+            policy,
+            shards,
+        } => {
+            let request = wire::KeyspaceCreateRequest {
+                name,
+                mode: String::new(),
+                shards,
+                policy: Some(policy.to_wire()),
+            };
+            let created = control::change(&admin, Resend::Never, |node| {
+                let request = request.clone();
+                async move { node.keyspace_create(request).await }
+            });
+            let created = Box::pin(created).await?;
+            control::await_propagation(app, &admin).await;
+            created.keyspace.into_iter().collect()
+        }
+        KeyspaceCommand::Alter(args) => return Box::pin(alter::run(app, &admin, args)).await,
+        KeyspaceCommand::Show { name } => {
+            let survey = Survey::take(&admin).await;
+            vec![alter::fetch_keyspace(&survey, &admin, &name).await?]
+        }
+        KeyspaceCommand::List => {
+            let listed = control::read(&admin, |node| async move {
+                node.keyspace_list(wire::KeyspaceListRequest {}).await
+            });
+            listed.await?.keyspaces
+        }
+        KeyspaceCommand::Unlock {
+            name,
+            zone,
+            confirm: ask,
+        } => {
+            return unlock(app, &admin, name, zone, ask).await;
+        }
+        KeyspaceCommand::Delete { name, confirm: ask } => {
+            if confirm::should_prompt(app, ask) {
+                let warning = deletion_warning(app, &admin, &name).await?;
+                confirm::prompt(app, &warning).await?;
+            }
+            let request = wire::KeyspaceDeleteRequest { name };
+            let deleted = control::change(&admin, Resend::Never, |node| {
+                let request = request.clone();
+                async move { node.keyspace_delete(request).await }
+            });
+            deleted.await?;
+            control::await_propagation(app, &admin).await;
+            app.out.hint(&format!("keyspace {} deleted", request.name));
+            Vec::new()
+        }
+    };
+    show(app, &keyspaces)?;
+    Ok(CommandStatus::Success)
+}
+
+/// Lets a keyspace grant locks again, even though a zone has lost its record of the lock holders.
+async fn unlock(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: String,
+    zone: Option<String>,
+    confirm_args: ConfirmArgs,
+) -> Outcome {
+    if confirm::should_prompt(app, confirm_args) {
+        let warning = format!(
+            "This lets keyspace {name} grant locks again. If a client still holds a lock from before the disks were lost, two clients \
+             can hold that lock at the same time"
+        );
+        confirm::prompt(app, &warning).await?;
+    }
+    let request = wire::KeyspaceUnlockRequest {
+        name,
+        zone: zone.unwrap_or_default(),
+    };
+    let unlocked = control::change(admin, Resend::Safe, |node| {
+        let request = request.clone();
+        async move { node.keyspace_unlock(request).await }
+    });
+    let unlocked = Box::pin(unlocked).await;
+    let unlocked = unlocked.map_err(|failure| add_zone_advice(failure, &request))?;
+    control::await_propagation(app, admin).await;
+    let (zones, name) = (unlocked.zones, &request.name);
+    if app.out.json {
+        app.out.object(&json::unlocked(name, &zones))?;
+    } else if zones.is_empty() {
+        app.out.hint(&format!(
+            "keyspace {name} already grants locks: nothing was changed"
+        ));
+    } else {
+        let zones = zones.join(", ");
+        app.out.line(&format!(
+            "keyspace {name} grants locks again in {zones}. Any lock that was held when the zone's disks were lost can now be granted \
+             to another client"
+        ))?;
+    }
+    Ok(CommandStatus::Success)
+}
+
+/// Adds advice to specify `--zone` to the error that occurs when several zones have suspended locks
+/// and the request names none.
+fn add_zone_advice(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
+    let Failure::Client(error) = failure else {
+        return failure;
+    };
+    if !request.zone.is_empty() || error.kind() != ErrorKind::InvalidArgument {
+        return error.into();
+    }
+    let advice = format!(
+        "specify the zone: kv keyspace unlock {} --zone ZONE",
+        request.name
+    );
+    Failure::WithAdvice { error, advice }
+}
+
+/// Returns the confirmation text for deleting a keyspace, which states how many keys are deleted
+/// and from which zones.
+async fn deletion_warning(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Failure> {
+    let policy = alter::fetch_policy(admin, name).await?;
+    let client = app.client().await?.keyspace(name);
+    let count = confirm::describe_key_count(&client, Bytes::new()).await;
+    let zones = match policy.zones.as_slice() {
+        [] => "every zone".to_owned(),
+        zones => zones.join(", "),
+    };
+    Ok(format!(
+        "This permanently deletes keyspace {name} ({count}) from {zones}"
+    ))
+}
+
+pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::Result<()> {
+    if app.out.json {
+        for keyspace in keyspaces {
+            app.out.object(&json::keyspace(keyspace))?;
+        }
+        return Ok(());
+    }
+    if keyspaces.is_empty() {
+        return Ok(());
+    }
+    let rows: Vec<_> = keyspaces
+        .iter()
+        .map(|keyspace| {
+            [
+                keyspace.name.clone(),
+                keyspace.mode.clone(),
+                keyspace.shards.to_string(),
+                format_options(keyspace),
+            ]
+        })
+        .collect();
+    app.out.line(&human::table(
+        ["keyspace", "mode", "shards", "options"],
+        &rows,
+    ))
+}
+
+/// Moves a keyspace's home zone by submitting an alter that changes nothing else.
+pub(crate) async fn failover(
+    app: &mut App<'_>,
+    name: String,
+    to: String,
+    wait: Duration,
+) -> Outcome {
+    let admin = app.client().await?.admin();
+    let policy = PolicyArgs {
+        home: Some(to),
+        ..PolicyArgs::default()
+    };
+    let args = AlterArgs {
+        name,
+        policy,
+        no_max_lag: false,
+        cancel: false,
+        no_wait: false,
+        wait,
+    };
+    Box::pin(alter::run(app, &admin, args)).await
+}
+
+/// Formats the keyspace's policy, except for its mode, as the equivalent command-line flags.
+/// Appends the progress of an ongoing alter.
+fn format_options(keyspace: &wire::Keyspace) -> String {
+    let policy = keyspace.policy.clone().unwrap_or_default();
+    let duration = human::duration;
+    let read_level = Some(human::read_level(&policy)).filter(|level| level != "linearizable");
+    let conflicts = Some(policy.conflicts.clone()).filter(|name| name != "siblings");
+    let flags = [
+        ("zones", policy.zones.join(",")),
+        ("ack", policy.ack),
+        ("on-zone-loss", policy.on_zone_loss),
+        ("home", policy.home),
+        ("interval", duration(policy.interval_ms)),
+        ("max-lag", duration(policy.max_lag_ms)),
+        ("on-breach", policy.on_breach),
+        ("read-level", read_level.unwrap_or_default()),
+        ("conflicts", conflicts.unwrap_or_default()),
+        ("keep-losers", duration(policy.keep_losers_ms.unwrap_or(0))),
+    ];
+    let parts = flags.iter().filter(|(_, value)| !value.is_empty());
+    let mut parts: Vec<_> = parts
+        .map(|(flag, value)| format!("--{flag} {value}"))
+        .collect();
+    if let Some(altering) = &keyspace.altering {
+        let to = altering.to.clone().unwrap_or_default().mode;
+        parts.push(format!(
+            "(changing to {to} mode, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
+             done. Step 2, stop writes: {} of {} old groups done. Step 3, final copy: {} new groups done. Still waiting for \
+             {})",
+            altering.filled,
+            altering.successor_groups,
+            altering.sealed,
+            altering.old_groups,
+            altering.ready,
+            altering.waits_for.join(", ")
+        ));
+    }
+    parts.join(" ")
+}
+
+/// Waits until every responding node has the keyspace in its catalog, so that the next command can
+/// be sent to any of them.
+pub(crate) async fn await_keyspace(app: &mut App<'_>, admin: &Admin, name: &str) {
+    let deadline = Instant::now() + app.settings.timeout;
+    while Instant::now() < deadline {
+        let request = wire::KeyspaceShowRequest {
+            name: name.to_owned(),
+        };
+        let responses = admin
+            .each_node(|node| {
+                let request = request.clone();
+                async move { node.keyspace_show(request).await }
+            })
+            .await;
+        let unknown = responses.iter().any(|(_, response)| {
+            let error = response.as_ref().err();
+            error.is_some_and(|error| error.kind() == ErrorKind::NotFound)
+        });
+        if !unknown {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    app.out
+        .hint("note: the new keyspace has not reached every node yet");
+}

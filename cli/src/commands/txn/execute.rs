@@ -1,0 +1,146 @@
+//! Executes a transaction script, either in a transaction that is retried after a conflict or
+//! against a read-only view.
+
+use bytes::Bytes;
+use meridian_client::{Client, Entry, Error, KeyRange, ScanQuery, Txn, View};
+
+use super::output;
+use super::script::{End, Script, Step, parse};
+use crate::app::App;
+use crate::args::TxnArgs;
+use crate::exit::{CommandStatus, Failure, Outcome};
+
+/// The result of one step of a script.
+#[derive(Clone, Debug)]
+pub(super) enum StepResult {
+    /// The entry that a `get` read.
+    Key(Box<Entry>),
+    /// The entries that a `scan` read.
+    Keys(Vec<Entry>),
+    /// A `put` or `delete`, which has no output.
+    Write,
+}
+
+pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
+    let script = parse(text).map_err(Failure::Usage)?;
+    if args.op_id.is_some() {
+        return Err(Failure::usage(
+            "--op-id applies only to a JSON transaction, not to a line-by-line script",
+        ));
+    }
+    let client = app.client().await?;
+    if args.read_only {
+        return run_read_only(app, &client, &script).await;
+    }
+    match script.end {
+        Some(End::Commit) => run_and_commit(app, &client, args, &script.steps).await,
+        Some(End::Abort) => run_and_abort(app, &client, args, &script.steps).await,
+        None => Err(Failure::usage(
+            "the transaction script must end with `commit` or `abort`: nothing was written",
+        )),
+    }
+}
+
+/// Runs the steps in a transaction and commits it. Prints the results of the last attempt only,
+/// after the commit.
+async fn run_and_commit(
+    app: &mut App<'_>,
+    client: &Client,
+    args: &TxnArgs,
+    steps: &[Step],
+) -> Outcome {
+    let body = |txn: Txn| async move { execute_steps(&txn, steps).await };
+    let committed = Box::pin(client.txn(&args.options(), body)).await?;
+    for result in &committed.value {
+        output::print_step(app.out, result)?;
+    }
+    output::print_committed(app.out, &committed)?;
+    Ok(CommandStatus::Success)
+}
+
+async fn run_and_abort(
+    app: &mut App<'_>,
+    client: &Client,
+    args: &TxnArgs,
+    steps: &[Step],
+) -> Outcome {
+    let txn = client.begin(&args.options());
+    let result = execute_steps(&txn, steps).await?;
+    txn.abort();
+    for result in &result {
+        output::print_step(app.out, result)?;
+    }
+    output::print_aborted(app.out)?;
+    Ok(CommandStatus::Success)
+}
+
+async fn execute_steps(txn: &Txn, steps: &[Step]) -> Result<Vec<StepResult>, Error> {
+    let mut results = Vec::with_capacity(steps.len());
+    for step in steps {
+        results.push(execute_step(txn, step.clone()).await?);
+    }
+    Ok(results)
+}
+
+/// Executes one step in a transaction.
+pub(super) async fn execute_step(txn: &Txn, step: Step) -> Result<StepResult, Error> {
+    match step {
+        Step::Get(key) => txn
+            .entry(key)
+            .await
+            .map(|found| StepResult::Key(Box::new(found))),
+        Step::Scan(prefix) => txn
+            .entries(&KeyRange::prefix(prefix))
+            .await
+            .map(StepResult::Keys),
+        Step::Put(key, value) => txn.put(key, value).map(|()| StepResult::Write),
+        Step::Delete(key) => txn.delete(key).map(|()| StepResult::Write),
+    }
+}
+
+async fn run_read_only(app: &mut App<'_>, client: &Client, script: &Script) -> Outcome {
+    if script.steps.iter().any(Step::is_write) {
+        return Err(read_only_error());
+    }
+    let view = client.view().await?;
+    for step in &script.steps {
+        let result = read_step(&view, step.clone()).await?;
+        output::print_step(app.out, &result)?;
+    }
+    close_view(app, view).await;
+    Ok(CommandStatus::Success)
+}
+
+pub(super) fn read_only_error() -> Failure {
+    Failure::usage("put and delete are not allowed in a --read-only transaction")
+}
+
+/// Executes one read step against a view. Callers reject write steps beforehand.
+pub(super) async fn read_step(view: &View, step: Step) -> Result<StepResult, Failure> {
+    match step {
+        Step::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
+        Step::Scan(prefix) => Ok(StepResult::Keys(scan(view, prefix).await?)),
+        Step::Put(..) | Step::Delete(_) => Err(read_only_error()),
+    }
+}
+
+async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
+    let query = ScanQuery {
+        prefix,
+        ..ScanQuery::default()
+    };
+    let mut scan = view.scan(query);
+    let mut entries = Vec::new();
+    while let Some(page) = scan.next_entries().await? {
+        entries.extend(page);
+    }
+    Ok(entries)
+}
+
+/// Closes a view. A failure only prints a note, because the data that was read remains valid.
+pub(super) async fn close_view(app: &mut App<'_>, view: View) {
+    if let Err(error) = view.close().await {
+        app.out
+            .hint(&format!("note: could not close the transaction's read snapshot, which will expire automatically: {error}"));
+    }
+}

@@ -1,0 +1,122 @@
+//! Runs a transaction interactively. Each line is executed as it arrives, from a user at a terminal
+//! or from a program that reacts to the results.
+
+use meridian_client::{Client, Error, Txn, View};
+
+use super::execute::{StepResult, close_view, execute_step, read_only_error, read_step};
+use super::output;
+use super::script::{COMMAND_SUMMARY, Line, Step, parse_line};
+use crate::app::App;
+use crate::args::TxnArgs;
+use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::shell::Source;
+
+const PROMPT: &str = "txn> ";
+
+/// The transaction or read-only view in which the steps run.
+enum Target {
+    Txn(Txn),
+    View(View),
+}
+
+impl Target {
+    async fn open(client: &Client, args: &TxnArgs) -> Result<Self, Error> {
+        if args.read_only {
+            Ok(Self::View(client.view().await?))
+        } else {
+            Ok(Self::Txn(client.begin(&args.interactive_options())))
+        }
+    }
+
+    async fn step(&self, step: Step) -> Result<StepResult, Failure> {
+        match self {
+            Self::Txn(txn) => Ok(execute_step(txn, step).await?),
+            Self::View(_) if step.is_write() => Err(read_only_error()),
+            Self::View(view) => read_step(view, step).await,
+        }
+    }
+
+    async fn commit(self, app: &mut App<'_>) -> Outcome {
+        match self {
+            Self::Txn(txn) => {
+                let committed = Box::pin(txn.commit()).await?;
+                output::print_committed(app.out, &committed)?;
+            }
+            Self::View(view) => close_view(app, view).await,
+        }
+        Ok(CommandStatus::Success)
+    }
+
+    async fn abort(self, app: &mut App<'_>) -> Outcome {
+        match self {
+            Self::Txn(txn) => {
+                txn.abort();
+                output::print_aborted(app.out)?;
+            }
+            Self::View(view) => close_view(app, view).await,
+        }
+        Ok(CommandStatus::Success)
+    }
+}
+
+pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> Outcome {
+    let mut source = Source::open(None)?;
+    let is_terminal = source.is_terminal();
+    if is_terminal {
+        app.out.hint(COMMAND_SUMMARY);
+    }
+    let target = Target::open(&app.client().await?, args).await?;
+    loop {
+        let Some(line) = source.next(PROMPT).await? else {
+            return handle_end_of_input(app, target, is_terminal).await;
+        };
+        let step = match parse_line(&line) {
+            Ok(Line::Blank) => continue,
+            Ok(Line::Commit) => return target.commit(app).await,
+            Ok(Line::Abort) => return target.abort(app).await,
+            Ok(Line::Step(step)) => step,
+            Err(problem) => {
+                handle_step_error(app, Failure::Usage(problem), is_terminal)?;
+                continue;
+            }
+        };
+        match target.step(step).await {
+            Ok(result) => output::print_step(app.out, &result)?,
+            Err(failure) => handle_step_error(app, failure, is_terminal)?,
+        }
+    }
+}
+
+/// Prints an error and continues if the input is a terminal, so that a typing mistake does not lose
+/// the transaction. Returns the error if it ended the transaction or the input is not a terminal.
+fn handle_step_error(
+    app: &mut App<'_>,
+    failure: Failure,
+    is_terminal: bool,
+) -> Result<(), Failure> {
+    let is_fatal = match &failure {
+        Failure::Client(error) => {
+            ["CONFLICT", "TXN_TOO_OLD", "VIEW_LOST"].contains(&error.reason())
+        }
+        Failure::Usage(_) | Failure::WithAdvice { .. } => false,
+        Failure::Output(_) | Failure::Other(_) | Failure::Reported(_) => true,
+    };
+    if is_fatal || !is_terminal {
+        return Err(failure);
+    }
+    app.out.failure(&failure);
+    Ok(())
+}
+
+/// Aborts the transaction when the input ends without `commit` or `abort`. This is an error for a
+/// read-write transaction from a program, because the program may have been interrupted.
+async fn handle_end_of_input(app: &mut App<'_>, target: Target, is_terminal: bool) -> Outcome {
+    let is_read_only = matches!(target, Target::View(_));
+    let aborted = target.abort(app).await;
+    if is_terminal || is_read_only {
+        return aborted;
+    }
+    Err(Failure::usage(
+        "the input ended without `commit` or `abort`, so the transaction was aborted",
+    ))
+}

@@ -1,0 +1,141 @@
+//! Prints the results of `kv txn`, as text or as JSON.
+
+use std::io;
+
+use meridian_client::{ActionOutcome, Committed, Entry, TransactionOutcome};
+use serde_json::{Value, json};
+
+use super::execute::StepResult;
+use crate::out::Out;
+use crate::{human, json};
+
+/// Prints the result of one step.
+pub(super) fn print_step(out: &mut Out, result: &StepResult) -> io::Result<()> {
+    match result {
+        StepResult::Key(versions) if out.json => out.object(&json::versions(versions)),
+        StepResult::Key(entry) => print_entry(out, entry),
+        StepResult::Keys(entries) => {
+            let lines = entries.iter().map(|entry| {
+                if out.json {
+                    format!("{}\n", json::entry(entry))
+                } else {
+                    format!("{}\n", human::entry(entry))
+                }
+            });
+            let lines: String = lines.collect();
+            out.bytes(lines.as_bytes())
+        }
+        StepResult::Write => Ok(()),
+    }
+}
+
+/// Prints the result of a `get`. A key that is absent or in conflict is printed too, so that the
+/// output has one result per read, in order.
+fn print_entry(out: &mut Out, entry: &Entry) -> io::Result<()> {
+    match entry.value() {
+        Some(value) => out.result(&human::text(value), &human::origin(entry)),
+        None => out.line(&human::versions(entry)),
+    }
+}
+
+pub(super) fn print_committed<T>(out: &mut Out, committed: &Committed<T>) -> io::Result<()> {
+    let attempts = committed.attempts;
+    let Some(outcome) = &committed.outcome else {
+        if out.json {
+            return out.object(&json!({"committed": true, "attempts": attempts}));
+        }
+        return out.line("ok   nothing was written");
+    };
+    if out.json {
+        let mut object = outcome_json(outcome);
+        set_field(&mut object, "committed", true.into());
+        set_field(&mut object, "attempts", attempts.into());
+        return out.object(&object);
+    }
+    let attempt_note = match attempts {
+        1 => String::new(),
+        attempts => format!("   attempt {attempts}"),
+    };
+    out.line(&format!("{}{attempt_note}", success_line(outcome)))
+}
+
+pub(super) fn print_aborted(out: &mut Out) -> io::Result<()> {
+    if out.json {
+        out.object(&json!({"committed": false}))
+    } else {
+        out.line("aborted")
+    }
+}
+
+/// Prints the outcome of a one-shot transaction.
+pub(super) fn print_outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
+    if out.json {
+        let mut object = outcome_json(outcome);
+        set_field(&mut object, "succeeded", outcome.succeeded.into());
+        set_field(&mut object, "repeated", outcome.repeated.into());
+        set_field(
+            &mut object,
+            "results",
+            outcome.results.iter().map(action_json).collect(),
+        );
+        return out.object(&object);
+    }
+    let branch = if outcome.succeeded { "then" } else { "else" };
+    out.line(&format!("{branch}: {}", success_line(outcome)))?;
+    if outcome.repeated {
+        out.note("an earlier attempt with this op id (idempotency key) already committed the transaction. The results of its reads \
+                  are no longer available");
+    }
+    outcome
+        .results
+        .iter()
+        .try_for_each(|action| print_action(out, action))
+}
+
+fn outcome_json(outcome: &TransactionOutcome) -> Value {
+    json!({
+        "parts": outcome.parts,
+        "mode": outcome.mode,
+        "zones": outcome.zones,
+        "degraded": outcome.degraded,
+        "op_id": outcome.op_id.map(|op_id| op_id.to_string()),
+        "served_by": {"zone": outcome.served_by.zone, "node": outcome.served_by.node},
+    })
+}
+
+fn set_field(object: &mut Value, name: &str, value: Value) {
+    if let Value::Object(object) = object {
+        object.insert(name.to_owned(), value);
+    }
+}
+
+fn action_json(result: &ActionOutcome) -> Value {
+    match result {
+        ActionOutcome::Got(versions) => json::versions(&versions.clone().into()),
+        ActionOutcome::Written { key, receipt } => json::txn_write(key, receipt),
+    }
+}
+
+fn success_line(outcome: &TransactionOutcome) -> String {
+    let degraded = if outcome.degraded { " DEGRADED" } else { "" };
+    let zones = outcome.zones.join(", ");
+    let shards = match outcome.parts {
+        1 => "1 shard".to_owned(),
+        parts => format!("{parts} shards"),
+    };
+    format!("ok{degraded}   durable in {zones}   {shards}")
+}
+
+fn print_action(out: &mut Out, result: &ActionOutcome) -> io::Result<()> {
+    match result {
+        ActionOutcome::Got(versions) => print_entry(out, &versions.clone().into()),
+        ActionOutcome::Written { key, receipt } if receipt.dot.is_empty() => {
+            out.line(&format!("{}: written", human::text(key)))
+        }
+        ActionOutcome::Written { key, receipt } => out.line(&format!(
+            "{}: written   [{}]",
+            human::text(key),
+            receipt.dot
+        )),
+    }
+}

@@ -1,0 +1,126 @@
+//! Offers alternative ways to parse an import file that was rejected.
+//!
+//! Each proposal is printed with its first records and the command that selects it. A user at a
+//! terminal can choose a proposal with one key press.
+
+use std::borrow::Cow;
+
+use clap::Parser as _;
+use console::{Key, Term};
+use serde_json::Value;
+
+use super::preview;
+use super::source::{Proposal, RejectedSource, Source, SourceOptions};
+use crate::app::App;
+use crate::args::{Cli, ClusterCommand, Command, ImportArgs};
+use crate::commands::confirm::is_interactive;
+use crate::exit::Failure;
+use crate::json;
+
+/// Opens the import file, and returns it together with the arguments that were used to parse it.
+///
+/// If the file is rejected, prints the proposals. In an interactive session the user can choose
+/// one, and the returned arguments then include its options.
+pub(super) async fn open_source(
+    app: &mut App<'_>,
+    args: ImportArgs,
+) -> Result<(Source, ImportArgs), Failure> {
+    let rejected = match Source::open(&args.file, SourceOptions::from_args(&args)).await {
+        Ok(source) => return Ok((source, args)),
+        Err(rejected) => rejected,
+    };
+    let line = app.command_line.clone();
+    let resolve_options = move |options: &[String]| {
+        Some(SourceOptions::from_args(&parse_import_args(
+            &line, options,
+        )?))
+    };
+    let (failure, proposals) = RejectedSource::with_proposals(rejected, resolve_options).await;
+    if proposals.is_empty() {
+        return Err(failure);
+    }
+    print_proposals(app, &failure, &proposals);
+    let should_prompt = !args.preview && !app.out.json && !app.is_scripted && is_interactive();
+    let chosen = if should_prompt {
+        prompt_for_proposal(app, proposals).await
+    } else {
+        None
+    };
+    let chosen = chosen.and_then(|proposal| {
+        Some((
+            proposal.source,
+            parse_import_args(&app.command_line, &proposal.options)?,
+        ))
+    });
+    chosen.ok_or_else(|| Failure::Reported(failure.code()))
+}
+
+/// Returns the original command line with `options` added at the end, or before `--` if it is
+/// present.
+fn insert_options(line: &[String], options: &[String]) -> Vec<String> {
+    let end = line.iter().position(|word| word == "--");
+    let (before, after) = line.split_at(end.unwrap_or(line.len()));
+    [before, options, after].concat()
+}
+
+fn parse_import_args(line: &[String], options: &[String]) -> Option<ImportArgs> {
+    let words = std::iter::once("kv".to_owned()).chain(insert_options(line, options));
+    let Command::OnCluster(command) = Cli::try_parse_from(words).ok()?.command else {
+        return None;
+    };
+    if let ClusterCommand::Import(args) = *command {
+        return Some(args);
+    }
+    None
+}
+
+fn format_command(app: &App<'_>, proposal: &Proposal) -> String {
+    let mut words = insert_options(&app.command_line, &proposal.options);
+    words.retain(|word| word != "--preview");
+    let quoted = |word: &String| shlex::try_quote(word).map_or(word.clone(), Cow::into_owned);
+    let program = (!app.is_in_shell).then(|| "kv".to_owned());
+    let words: Vec<_> = program
+        .into_iter()
+        .chain(words.iter().map(quoted))
+        .collect();
+    words.join(" ")
+}
+
+fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal]) {
+    if app.out.json {
+        let object = |one: &Proposal| {
+            let mut object = preview::to_json(&one.source);
+            object.insert("command".to_owned(), format_command(app, one).into());
+            Value::Object(object)
+        };
+        let mut error_json = json::failure(failure).unwrap_or_default();
+        if let Some(error_json) = error_json.as_object_mut() {
+            error_json.insert(
+                "proposals".to_owned(),
+                proposals.iter().map(object).collect(),
+            );
+        }
+        return app.out.note(&error_json.to_string());
+    }
+    app.out.failure(failure);
+    app.out
+        .note("Nothing was imported. To import the file, run one of these commands:");
+    for (number, proposal) in (1..).zip(proposals) {
+        let command = format_command(app, proposal);
+        app.out.note(&format!("\n{number}) {command}"));
+        for line in preview::short_preview(&proposal.source.findings) {
+            app.out.note(&line);
+        }
+    }
+}
+
+async fn prompt_for_proposal(app: &mut App<'_>, proposals: Vec<Proposal>) -> Option<Proposal> {
+    app.out
+        .note("\nTo run one of these commands, type its number. Any other key cancels.");
+    let pressed = tokio::task::spawn_blocking(|| Term::stderr().read_key_raw());
+    let Key::Char(digit) = pressed.await.ok()?.ok()? else {
+        return None;
+    };
+    let mut numbered = (1..).zip(proposals);
+    numbered.find_map(|(number, proposal)| (digit.to_digit(10) == Some(number)).then_some(proposal))
+}

@@ -1,0 +1,227 @@
+//! Writes one imported record to the cluster, with retries.
+//!
+//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op
+//! id, so it cannot take effect twice.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use meridian_client::{Client, Effect, Error, Fields, Intent, OpId, WriteOptions, reason};
+
+use super::flow_control::Ticket;
+use super::records::Record;
+
+const ATTEMPTS_MAX: u32 = 6;
+const BACKOFF_INITIAL: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// How long an import keeps retrying during an outage. A restarting node is available again within
+/// this time.
+const OUTAGE_MAX: Duration = Duration::from_secs(45);
+
+/// Tracks when the current outage started, that is, since when some writes have been failing with
+/// transient errors.
+///
+/// All records share one timer. With a separate timeout for each record, an import could wait for
+/// hours.
+#[derive(Default)]
+pub(super) struct OutageTimer(Option<Instant>);
+
+impl OutageTimer {
+    /// Returns whether `error` indicates an outage that has lasted less than `OUTAGE_MAX`. Starts
+    /// the timer on the first such error.
+    pub(super) fn can_keep_waiting(&mut self, error: &Error, now: Instant) -> bool {
+        let is_transient = is_congestion(error) || error.is_retryable();
+        is_transient && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
+    }
+
+    /// Records a successful write. The outage ends when a record that had failed before is stored.
+    pub(super) const fn on_stored(&mut self, pending: &PendingWrite) {
+        if pending.attempts > 1 {
+            self.0 = None;
+        }
+    }
+}
+
+/// A record to be written, with the state that is needed to retry the write.
+pub(super) struct PendingWrite {
+    pub(super) number: u64,
+    pub(super) record: Record,
+    pub(super) intent: Intent,
+    attempts: u32,
+    op_id: Option<OpId>,
+    backoff: Duration,
+}
+
+/// The result of one attempt to write a record.
+pub(super) struct AttemptResult {
+    pub(super) pending: PendingWrite,
+    pub(super) ticket: Ticket,
+    pub(super) latency: Duration,
+    pub(super) result: Result<(), Error>,
+}
+
+impl PendingWrite {
+    pub(super) const fn new(number: u64, record: Record, intent: Intent) -> Self {
+        Self {
+            number,
+            record,
+            intent,
+            attempts: 0,
+            op_id: None,
+            backoff: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.record.key.len() + self.record.value.len()
+    }
+
+    pub(super) fn attempt(
+        mut self,
+        client: Client,
+        ticket: Ticket,
+    ) -> BoxFuture<'static, AttemptResult> {
+        self.attempts += 1;
+        async move {
+            if !self.backoff.is_zero() {
+                tokio::time::sleep(self.backoff).await;
+            }
+            let options = WriteOptions {
+                intent: self.intent.clone(),
+                ttl: remaining_ttl(&self.record),
+                op_id: self.op_id,
+                ..WriteOptions::default()
+            };
+            let (key, value) = (self.record.key.clone(), self.record.value.clone());
+            let started_at = Instant::now();
+            let result = match (&self.record.fields, self.record.expires_at_ms) {
+                (Some(fields), at_ms) => {
+                    let fields: Fields = fields.iter().collect();
+                    put_map(&client, key, fields.until(at_ms), options).await
+                }
+                (None, Some(at_ms)) => {
+                    let put = client.put_until((key, value), at_ms, &options);
+                    put.await.map(drop)
+                }
+                (None, None) => client.put(key, value, &options).await.map(drop),
+            };
+            AttemptResult {
+                latency: started_at.elapsed(),
+                pending: self,
+                ticket,
+                result,
+            }
+        }
+        .boxed()
+    }
+
+    /// Returns whether the write has attempts left and a retry may succeed after `error`.
+    pub(super) fn can_retry(&self, error: &Error) -> bool {
+        self.attempts < ATTEMPTS_MAX && is_congestion(error)
+    }
+
+    /// Prepares a retry with the same op id, delayed by exponential backoff or by the delay that
+    /// `error` specifies, whichever is longer.
+    pub(super) fn into_retry(mut self, error: &Error) -> Self {
+        self.op_id = error.op_id().or(self.op_id);
+        let factor = 2_u32.saturating_pow(self.attempts.saturating_sub(1));
+        let backoff = BACKOFF_INITIAL.saturating_mul(factor).min(BACKOFF_MAX);
+        self.backoff = error.retry_after().unwrap_or_default().max(backoff);
+        self
+    }
+}
+
+/// Writes a map record. A blind write becomes an overwrite, because an imported record replaces the
+/// existing value whatever its type.
+async fn put_map(
+    client: &Client,
+    key: Bytes,
+    fields: Fields,
+    mut options: WriteOptions,
+) -> Result<(), Error> {
+    if options.intent == Intent::Blind {
+        options.intent = Intent::Overwrite;
+    }
+    client.change_fields(key, fields, &options).await.map(drop)
+}
+
+/// Returns whether `error` is a congestion signal: the cluster is overloaded, the deadline passed,
+/// or the outcome is unknown.
+pub(super) fn is_congestion(error: &Error) -> bool {
+    let reasons = [reason::OVERLOADED, reason::DEADLINE_EXCEEDED];
+    error.effect() == Effect::Unknown || reasons.contains(&error.reason())
+}
+
+/// Returns the time until the record expires, according to the local clock, or `None` if it has no
+/// expiry time.
+pub(super) fn remaining_ttl(record: &Record) -> Option<Duration> {
+    let at = Duration::from_millis(record.expires_at_ms?);
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    Some(at.saturating_sub(now.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::proto::kv::v1 as wire;
+
+    use super::*;
+
+    fn pending_write() -> PendingWrite {
+        let record = Record::new(Bytes::from_static(b"k"), Bytes::new()).unwrap();
+        PendingWrite::new(1, record, Intent::Blind)
+    }
+
+    fn error(reason: &str, effect: wire::Effect) -> Error {
+        Error::from(wire::Error {
+            reason: reason.to_owned(),
+            effect: effect.into(),
+            op_id: Some(wire::OpId {
+                stamp_ms: 7,
+                id: vec![1; 16].into(),
+            }),
+            ..wire::Error::default()
+        })
+    }
+
+    #[test]
+    fn unknown_outcome_is_retried_with_the_same_op_id() {
+        let unknown = error("OUTCOME_UNKNOWN", wire::Effect::Unknown);
+        assert!(pending_write().can_retry(&unknown));
+        let retry = pending_write().into_retry(&unknown);
+        assert_eq!(retry.op_id, unknown.op_id());
+        assert!(retry.op_id.is_some() && retry.backoff >= BACKOFF_INITIAL);
+        let overloaded = error("OVERLOADED", wire::Effect::None);
+        assert!(pending_write().can_retry(&overloaded));
+    }
+
+    #[test]
+    fn outage_timer_expires_and_restarts_after_recovery() {
+        let (mut outage, started_at) = (OutageTimer::default(), Instant::now());
+        let transient = Error::from(wire::Error {
+            retryable: true,
+            ..wire::Error::default()
+        });
+        assert!(!outage.can_keep_waiting(&error("NOT_HOME_ZONE", wire::Effect::None), started_at));
+        assert!(outage.can_keep_waiting(&transient, started_at));
+        assert!(outage.can_keep_waiting(&transient, started_at + Duration::from_secs(40)));
+        outage.on_stored(&pending_write());
+        assert!(!outage.can_keep_waiting(&transient, started_at + OUTAGE_MAX));
+        outage.on_stored(&PendingWrite {
+            attempts: 40,
+            ..pending_write()
+        });
+        assert!(outage.can_keep_waiting(&transient, started_at + OUTAGE_MAX));
+    }
+
+    #[test]
+    fn rejected_write_and_write_without_attempts_left_are_not_retried() {
+        let rejected = error("NO_QUORUM", wire::Effect::None);
+        assert!(!pending_write().can_retry(&rejected));
+        let mut exhausted = pending_write();
+        exhausted.attempts = ATTEMPTS_MAX;
+        let unknown = error("OUTCOME_UNKNOWN", wire::Effect::Unknown);
+        assert!(!exhausted.can_retry(&unknown));
+    }
+}

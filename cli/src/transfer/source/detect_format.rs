@@ -1,0 +1,123 @@
+//! Detects the format of an import file from its content, its file name and the command-line
+//! options.
+
+use std::io;
+
+use super::alternating_lines;
+use super::decode::TextReader;
+use super::entry::Sink;
+use super::export_tsv;
+use super::field_mapping::Rules;
+use super::json::{self, Json};
+use super::lines::Lines;
+use super::options::{SourceError, SourceOptions};
+use super::rewindable::RewindableInput;
+use super::table::{self, Table};
+use crate::args::{ImportFormat, ParseArgs};
+
+/// The format of an import file, with all settings that are needed to parse it.
+///
+/// The `Debug` form of this type is stored in resume files, which must keep working across
+/// releases. Do not rename any variant, struct or field that appears in that form, at any depth.
+/// The type names of enums do not appear in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::transfer) enum DetectedFormat {
+    Json(Json),
+    Table(Table),
+    /// A TSV file that ends with the `END_OF_EXPORT` marker of `kv export`.
+    Export,
+    Turns,
+}
+
+impl DetectedFormat {
+    pub(super) fn detect(
+        input: &mut RewindableInput,
+        options: &SourceOptions,
+    ) -> Result<Self, SourceError> {
+        let requested = options.reading.format;
+        let is_table = matches!(
+            options.extension_format,
+            Some(ImportFormat::Tsv | ImportFormat::Csv)
+        );
+        let is_blank = input.sample().trim_ascii().is_empty();
+        let is_json = match requested {
+            Some(ImportFormat::Jsonl | ImportFormat::Json | ImportFormat::Map) => true,
+            Some(ImportFormat::Tsv | ImportFormat::Csv) => false,
+            Some(ImportFormat::Turns) => return Ok(Self::Turns),
+            None if input.has_export_marker() => false,
+            None => {
+                let has_jsonl_extension = options.extension_format == Some(ImportFormat::Jsonl);
+                is_blank || has_jsonl_extension || json::is_json(input.sample(), is_table)
+            }
+        };
+        if is_json {
+            let extension_format = options.extension_format.filter(|_| !is_table);
+            let rules = Rules::from_args(&options.reading);
+            let json = json::detect(input, requested.or(extension_format), rules)?;
+            if options.reading.until.is_some() && json.position_unit() != "line" {
+                let message = "--until stops the import at a line number, which is not possible in a file that is a single JSON document; \
+                    omit --until";
+                return Err(SourceError::Ambiguous(message.into()));
+            }
+            return Ok(Self::Json(json));
+        }
+        if options.reading.under.is_some() {
+            return Err(SourceError::Ambiguous(
+                "--under applies only to JSON, and the file is not JSON; omit --under".into(),
+            ));
+        }
+        if input.has_export_marker() && is_export_compatible(&options.reading) {
+            return Ok(Self::Export);
+        }
+        Ok(Self::Table(table::detect(input, options)?))
+    }
+
+    /// Returns the word that messages use for a position in the file: "line" or "record".
+    pub(in crate::transfer) const fn position_unit(&self) -> &'static str {
+        match self {
+            Self::Json(json) => json.position_unit(),
+            Self::Table(_) | Self::Export | Self::Turns => "line",
+        }
+    }
+
+    pub(super) const fn is_etcd(&self) -> bool {
+        matches!(self, Self::Json(json) if json.is_etcd())
+    }
+
+    /// Returns the value of `--format` that selects this format.
+    pub(in crate::transfer) const fn name(&self) -> &'static str {
+        match self {
+            Self::Json(json) => json.format_name(),
+            Self::Table(table) => table.format_name(),
+            Self::Export => "tsv",
+            Self::Turns => "turns",
+        }
+    }
+
+    pub(super) fn options(&self) -> Vec<String> {
+        let format_option = format!("--format {}", self.name());
+        match self {
+            Self::Json(json) => [vec![format_option], json.options()].concat(),
+            Self::Table(table) => [vec![format_option], table.options()].concat(),
+            Self::Export | Self::Turns => vec![format_option],
+        }
+    }
+
+    pub(super) fn read(&self, text: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+        match self {
+            Self::Json(json) => json.read(text, sink),
+            Self::Table(table) => table.read(text, sink),
+            Self::Export => export_tsv::read(text, sink),
+            Self::Turns => alternating_lines::read(text, sink),
+        }
+    }
+}
+
+/// Returns whether the options are compatible with parsing the file as the TSV format of
+/// `kv export`.
+fn is_export_compatible(reading: &ParseArgs) -> bool {
+    let is_tsv =
+        reading.format != Some(ImportFormat::Csv) && reading.delimiter.is_none_or(|it| it == b'\t');
+    let has_selection = reading.key.is_some() || reading.value.is_some();
+    is_tsv && !has_selection && reading.header != Some(true) && reading.quotes != Some(true)
+}

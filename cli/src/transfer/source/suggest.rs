@@ -1,0 +1,120 @@
+//! Searches for options with which a rejected file can be imported.
+//!
+//! The search tries each suggestion of the error. If that attempt fails too, it also tries the
+//! suggestions of the new error, and so on until the file is parsed.
+//!
+//! Invariant: every proposal has been validated to the end of the input with exactly the options
+//! that it lists. Its command therefore stores the records that its preview displays.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Source;
+use super::ambiguity::Suggestion;
+use super::input::Input;
+use super::options::SourceOptions;
+
+/// Maximum number of proposals. More would be too many for a user to compare.
+const PROPOSALS_MAX: usize = 3;
+
+/// Bounds on the number of attempts. Each attempt reads the file several times, so large files get
+/// fewer attempts, and a rejection takes only seconds.
+const ATTEMPTS: std::ops::RangeInclusive<u64> = 4..=60;
+const SEARCH_BYTES_MAX: u64 = 256 << 20;
+
+/// A set of options with which a rejected file can be imported, and the result of parsing the file
+/// with them.
+pub(in crate::transfer) struct Proposal {
+    /// The arguments to add to those that the user gave.
+    pub(in crate::transfer) options: Vec<String>,
+    pub(in crate::transfer) source: Source,
+}
+
+/// A function that returns the `SourceOptions` for the user's command line extended with the given
+/// arguments. It returns `None` if the user has already set one of those options.
+pub(in crate::transfer) trait OptionResolver:
+    Fn(&[String]) -> Option<SourceOptions>
+{
+}
+
+impl<F: Fn(&[String]) -> Option<SourceOptions>> OptionResolver for F {}
+
+pub(super) fn find_proposals(
+    input: &Arc<Input>,
+    suggestions: Vec<Suggestion>,
+    resolve: &impl OptionResolver,
+) -> Vec<Proposal> {
+    let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
+        .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
+    let mut queue = SearchQueue::default();
+    queue.add(0, &[], suggestions, resolve);
+    let mut found: Vec<Proposal> = Vec::new();
+    for _ in 0..attempts {
+        let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
+            break;
+        };
+        match Source::analyze(Arc::clone(input), &resolved) {
+            Ok(source) if is_distinct(&source, &found) => found.push(Proposal { options, source }),
+            Ok(_) => {}
+            Err(error) => queue.add(rank, &options, error.into_suggestions(), resolve),
+        }
+        if found.len() == PROPOSALS_MAX {
+            break;
+        }
+    }
+    found
+}
+
+fn is_distinct(source: &Source, found: &[Proposal]) -> bool {
+    let is_same = |other: &Proposal| other.source.findings.digest == source.findings.digest;
+    source.findings.records > 0 && !found.iter().any(is_same)
+}
+
+/// The option sets that the search has not tried yet.
+#[derive(Default)]
+struct SearchQueue {
+    /// The queue, ordered first by the number of more likely suggestions that were skipped to reach
+    /// an entry, and then by insertion order.
+    by_rank: BTreeMap<(usize, usize), (Vec<String>, SourceOptions)>,
+    seen: BTreeSet<Vec<String>>,
+}
+
+impl SearchQueue {
+    fn add(
+        &mut self,
+        rank: usize,
+        base_args: &[String],
+        suggestions: Vec<Suggestion>,
+        resolve: &impl OptionResolver,
+    ) {
+        let applied = suggestions
+            .into_iter()
+            .filter_map(|suggestion| apply_suggestion(base_args, suggestion, resolve));
+        for (skipped, (options, resolved)) in applied.enumerate() {
+            if self.seen.insert(options.clone()) {
+                let priority = (rank + skipped, self.seen.len());
+                self.by_rank.insert(priority, (options, resolved));
+            }
+        }
+    }
+}
+
+/// Extends `base_args` with those options of `suggestion` that are not set yet. Returns `None` if
+/// all of them are already set.
+fn apply_suggestion(
+    base_args: &[String],
+    suggestion: Suggestion,
+    resolve: &impl OptionResolver,
+) -> Option<(Vec<String>, SourceOptions)> {
+    let (mut options, mut resolved) = (base_args.to_vec(), None);
+    for option in suggestion {
+        let is_set = options
+            .windows(option.len())
+            .any(|existing| existing == option);
+        let extended = [options.as_slice(), &option].concat();
+        if let Some(parsed) = resolve(&extended).filter(|_| !is_set) {
+            (options, resolved) = (extended, Some(parsed));
+        }
+    }
+    Some((options, resolved?))
+}

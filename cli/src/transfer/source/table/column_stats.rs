@@ -1,0 +1,161 @@
+//! Collects statistics about the rows and columns of a table, for one candidate delimiter.
+
+use std::io;
+
+use crate::transfer::source::csv::{Field, Row, RowReader, Writing};
+use crate::transfer::source::escapes::BackslashUsage;
+use crate::transfer::source::header_row::{HeaderDetector, is_header_like};
+use crate::transfer::source::input::is_end_of_buffer;
+use crate::transfer::source::rewindable::RewindableInput;
+
+/// Number of leading rows that are kept and searched for a header.
+const SAMPLE_ROWS: usize = 20;
+
+#[derive(Debug, Default)]
+pub(super) struct TableStats {
+    pub(super) first_rows: Vec<Row>,
+    pub(super) rows: u64,
+    /// The line number and field count of the first row whose field count differs from that of the
+    /// first row.
+    pub(super) width_mismatch: Option<(u64, usize)>,
+    /// The line number and error message of the first misplaced quote.
+    pub(super) quote_error: Option<(u64, String)>,
+    /// If blank lines appear to separate two tables: the number of the first blank line, and the
+    /// number of the second table's first line.
+    pub(super) second_table: Option<(u64, u64)>,
+    /// Whether the first row looks like a header.
+    starts_with_header: bool,
+    /// Whether a field starts with a quote that was parsed as a literal character.
+    pub(super) has_literal_quote: bool,
+    pub(super) has_doubled_quote: bool,
+    pub(super) backslashes: BackslashUsage,
+    pub(super) columns: Vec<ColumnStats>,
+    pub(super) header: HeaderDetector,
+}
+
+/// Statistics about one column, excluding the first row.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ColumnStats {
+    pub(super) filled: u64,
+    /// The number of non-blank fields that start with a space.
+    padded: u64,
+    /// The number of non-blank fields that are enclosed in quotes that CSV does not recognize.
+    enclosed: u64,
+}
+
+/// The pairs of opening and closing quotes that word processors and databases put around text.
+const NON_CSV_QUOTES: [(&str, &str); 6] = [
+    ("'", "'"),
+    ("\u{2018}", "\u{2019}"),
+    ("\u{201c}", "\u{201d}"),
+    ("\u{201e}", "\u{201c}"),
+    ("\u{ab}", "\u{bb}"),
+    ("\u{bb}", "\u{ab}"),
+];
+
+fn is_enclosed(text: &[u8]) -> bool {
+    let text = text.trim_ascii();
+    let is_between = |(open, close): &(&str, &str)| {
+        let inner = text.strip_prefix(open.as_bytes());
+        inner.is_some_and(|inner| inner.ends_with(close.as_bytes()))
+    };
+    NON_CSV_QUOTES.iter().any(is_between)
+}
+
+impl ColumnStats {
+    fn add(&mut self, field: &Field) {
+        self.filled += u64::from(!field.is_blank());
+        self.padded += u64::from(field.is_padded && !field.is_blank());
+        self.enclosed += u64::from(!field.is_quoted && is_enclosed(&field.text));
+    }
+
+    pub(super) const fn is_enclosed(&self) -> bool {
+        self.filled > 0 && self.filled == self.enclosed
+    }
+
+    pub(super) const fn is_padded(&self) -> bool {
+        self.filled > 0 && self.filled == self.padded
+    }
+}
+
+impl TableStats {
+    /// Parses the available text with `syntax`, and collects the statistics. Stops at the first
+    /// malformed row unless `continue_on_error` is true.
+    pub(super) fn collect(
+        input: &RewindableInput,
+        syntax: Writing,
+        continue_on_error: bool,
+    ) -> io::Result<Self> {
+        let mut stats = Self::default();
+        let mut rows = RowReader::new(input.peek_lines()?, syntax);
+        while continue_on_error || !stats.has_error() {
+            match rows.read() {
+                Ok(Some(Ok(row))) => stats.add(row),
+                Ok(Some(Err(quote_error))) => {
+                    stats.quote_error.get_or_insert(quote_error);
+                }
+                Ok(None) => break,
+                Err(error) if is_end_of_buffer(&error) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(stats)
+    }
+
+    const fn has_error(&self) -> bool {
+        self.width_mismatch.is_some() || self.quote_error.is_some()
+    }
+
+    /// Returns whether the text is a well-formed table with at least two columns.
+    pub(super) const fn is_consistent(&self) -> bool {
+        self.columns.len() >= 2 && !self.has_error()
+    }
+
+    /// Returns the field count of the first row or of the first row that differs from it, whichever
+    /// is larger.
+    pub(super) fn width(&self) -> usize {
+        let mismatched = self.width_mismatch.map_or(0, |(_, fields)| fields);
+        self.columns.len().max(mismatched)
+    }
+
+    fn add(&mut self, row: Row) {
+        self.rows += 1;
+        if self.first_rows.is_empty() {
+            self.columns = vec![ColumnStats::default(); row.fields.len()];
+        } else {
+            self.add_later_row(&row);
+        }
+        if let [key, value, ..] = row.fields.as_slice() {
+            self.header.add([&key.text, &value.text]);
+            self.starts_with_header |= self.rows == 1 && is_header_like([&key.text, &value.text]);
+        }
+        for field in &row.fields {
+            self.has_literal_quote |= !field.is_quoted && field.text.starts_with(b"\"");
+            self.backslashes = self.backslashes.max(BackslashUsage::classify(&field.text));
+        }
+        self.has_doubled_quote |= row.has_doubled_quote;
+        if self.first_rows.len() < SAMPLE_ROWS {
+            self.first_rows.push(row);
+        }
+    }
+
+    fn add_later_row(&mut self, row: &Row) {
+        let (width, found) = (self.columns.len(), row.fields.len());
+        let mut extra = row.fields.iter().skip(width);
+        let is_mismatch = found < width || extra.any(|field| !field.is_blank());
+        if is_mismatch {
+            self.width_mismatch.get_or_insert((row.line, found));
+        }
+        let is_header = || match row.fields.as_slice() {
+            [key, value, ..] => self.starts_with_header && is_header_like([&key.text, &value.text]),
+            _ => false,
+        };
+        let gap = row
+            .gap_start
+            .filter(|_| self.rows > 2 && (is_mismatch || is_header()));
+        self.second_table = self.second_table.or(gap.map(|gap| (gap, row.line)));
+        for (column, field) in self.columns.iter_mut().zip(&row.fields) {
+            column.add(field);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Formats option values, error messages and suggestions for tables.
+
+use std::borrow::Cow;
+
+use crate::transfer::source::ambiguity::Ambiguity;
+
+/// The option that reports malformed rows and imports the others.
+pub(super) const ALLOW_FAILURES: &[&str] = &["--max-failures", "1000"];
+
+/// Returns the value of `--delimiter` that selects `delimiter`.
+pub(super) fn delimiter_name(delimiter: u8) -> String {
+    match delimiter {
+        b'\t' => "tab".to_owned(),
+        other => char::from(other).to_string(),
+    }
+}
+
+/// Returns the value of `--delimiter` that selects `delimiter`, quoted for a shell.
+pub(super) fn quoted_delimiter(delimiter: u8) -> String {
+    shell_quote(&delimiter_name(delimiter))
+}
+
+/// Quotes `text` for a shell, if necessary.
+pub(super) fn shell_quote(text: &str) -> String {
+    shlex::try_quote(text).map_or_else(|_| text.to_owned(), Cow::into_owned)
+}
+
+/// Returns the error, with suggestions, for a row that has `found` fields in a table with `width`
+/// columns.
+pub(super) fn field_count_error(found: usize, width: usize, delimited_by: u8) -> Ambiguity {
+    let problem = format!("expected {width} fields as in the first line, but found {found}");
+    let delimiter_arg = quoted_delimiter(delimited_by);
+    if found > width && width >= 2 {
+        let message = format!(
+            "{problem}; quote the fields that contain the delimiter ({delimiter_arg}), or use --value 2- to import everything after the \
+             first column as the value"
+        );
+        return Ambiguity::new(message)
+            .or(&["--value", "2-"])
+            .or(ALLOW_FAILURES);
+    }
+    if found > width {
+        return Ambiguity::new(format!(
+            "{problem}; use --skip N to skip N title lines above the table, or --delimiter CHAR if the columns use another delimiter"
+        ));
+    }
+    Ambiguity::new(format!(
+        "{problem}; fix the line, or use --max-failures N to report such lines and import the rest"
+    ))
+    .or(ALLOW_FAILURES)
+}
+
+/// Adds suggestions for a file in which none of the usual delimiters separates columns: other
+/// delimiters that occur in the first line, and `--format turns`.
+pub(super) fn suggest_other_delimiters(ambiguity: Ambiguity, sample: &[u8]) -> Ambiguity {
+    let line = sample
+        .trim_ascii_start()
+        .split(|byte| *byte == b'\n')
+        .next();
+    let line = String::from_utf8_lossy(line.unwrap_or_default());
+    let mut delimiters = vec!["|", "=", ":", " "];
+    delimiters.retain(|delimiter| line.contains(delimiter));
+    ambiguity
+        .or_each("--delimiter", &delimiters)
+        .or(&["--format", "turns"])
+}

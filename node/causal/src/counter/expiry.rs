@@ -1,0 +1,356 @@
+//! Determines the effective expiry time of a counter that several zones write.
+//!
+//! An expiry set in one zone also applies to other zones' increments of the same counter, until a
+//! write that has seen this expiry replaces it. Among concurrently set expiry times, the latest
+//! wins. An integer that was put without a TTL is persistent unless an expiry is set afterwards. In
+//! particular, a TTL that came with another zone's first increment does not apply to it.
+//!
+//! All live siblings of a key form one counter. An expired or deleted sibling belongs to the same
+//! counter if the live counter started before that sibling ended, or continues one of its actor
+//! totals. This happens when a partitioned zone increments a counter that has already expired
+//! elsewhere. A counter that started later is a new counter, and the old expiry times do not affect
+//! it.
+//!
+//! Counters written by an earlier release record neither their start time nor which actor set an
+//! expiry. For them, the latest expiry time wins (see `resolve_write` and
+//! [`SiblingSet::overdue_counters`]).
+
+use crate::counter::lifetime::{CounterLifetime, ExpiryByActor};
+use crate::counter::parse_integer;
+use crate::resolve_write::is_non_integer;
+use crate::version::NEVER_MS;
+use crate::{CausalContext, Content, CounterState, Dot, Hlc, Sibling, SiblingSet};
+
+/// The properties of a write that are recorded in a counter's lifetime.
+#[derive(Clone, Copy, Debug)]
+pub struct CounterWrite {
+    /// The write's dot.
+    pub dot: Dot,
+    /// The time of the write, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The time of the write according to the clock that orders writes. It is never earlier than
+    /// that of a write which this write has seen.
+    pub written_ms: u64,
+    /// The expiry time that the write sets, if any.
+    pub expires_at_ms: Option<u64>,
+}
+
+/// A write that replaces counter siblings which have outlived their effective expiry with one
+/// sibling that carries this expiry.
+#[derive(Clone, Debug)]
+pub struct OverdueCounter {
+    /// The merged state of the overdue siblings.
+    pub content: Content,
+    /// A context that covers exactly the overdue siblings.
+    pub replaced: CausalContext,
+    /// The timestamp of the newest overdue sibling.
+    pub written_at: Hlc,
+    /// The effective expiry time of the overdue siblings.
+    pub expires_at_ms: u64,
+}
+
+/// Returns whether any of `siblings` records a counter lifetime.
+pub(crate) fn has_lifetimes<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> bool {
+    let mut states = siblings
+        .into_iter()
+        .filter_map(|sibling| sibling.content.counter_state());
+    states.any(|state| state.lifetime.is_known())
+}
+
+fn start_time_ms(live: &Sibling) -> u64 {
+    let known = live
+        .content
+        .counter_state()
+        .map(|state| state.lifetime.started_ms);
+    let known = known.filter(|started| *started > 0);
+    known.unwrap_or_else(|| live.written_at.wall_ms())
+}
+
+/// Returns whether `sibling` is a non-zero integer that was put without a TTL.
+///
+/// Zero is excluded because it has no value to lose. Resetting a counter to 0 therefore keeps the
+/// counter's expiry.
+fn is_persistent_integer(sibling: &Sibling) -> bool {
+    let number = sibling
+        .content
+        .value()
+        .and_then(|value| parse_integer(value));
+    sibling.expires_at_ms.is_none() && number.is_some_and(|number| number != 0)
+}
+
+/// Returns the expiry times recorded in `sibling` itself, ignoring the key's other siblings.
+fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
+    let written_ms = sibling.written_at.wall_ms();
+    if is_persistent_integer(sibling) {
+        return ExpiryByActor::persisted_at(written_ms);
+    }
+    match &sibling.content {
+        Content::Counter(counter) | Content::CounterExpired(counter)
+            if counter.lifetime.is_known() =>
+        {
+            counter.lifetime.expiries.clone()
+        }
+        Content::Value(_)
+        | Content::Tombstone
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::ValueWithReset(..)
+        | Content::TombstoneWithReset(_)
+        | Content::Add(_)
+        | Content::AddAndExpire(_)
+        | Content::SetExpiry
+        | Content::Fields(_)
+        | Content::Map(_)
+        | Content::Nothing => {
+            ExpiryByActor::from_write(sibling.dot, written_ms, sibling.expires_at_ms)
+        }
+    }
+}
+
+/// Returns the reset record of `sibling`, which includes the expiry times of the counters that it
+/// replaced.
+fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
+    match &sibling.content {
+        Content::ValueWithReset(_, record) | Content::TombstoneWithReset(record) => Some(record),
+        Content::Value(_)
+        | Content::Tombstone
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::Add(_)
+        | Content::AddAndExpire(_)
+        | Content::SetExpiry
+        | Content::Fields(_)
+        | Content::Map(_)
+        | Content::Nothing => None,
+    }
+}
+
+/// Returns whether `counter` has an actor total that `other` also has or has reset, or that
+/// predates the same actor's total or reset point in `other`.
+fn continues_totals(counter: &Sibling, other: &Sibling) -> bool {
+    let (Some(counter), Some(other)) = (
+        counter.content.counter_state(),
+        other.content.counter_state(),
+    ) else {
+        return false;
+    };
+    counter.totals.iter().any(|(actor, entry)| {
+        let total_start = other.totals.get(actor).map(|other| other.first_seq);
+        let reset_start = other.resets.get(actor).map(|other| other.first_seq);
+        let mut starts = total_start.into_iter().chain(reset_start);
+        starts.any(|first_seq| first_seq == entry.first_seq || first_seq > entry.last_seq)
+    })
+}
+
+/// Returns whether `counter` and `other`, which ended at `ended_ms`, are the same counter. They are
+/// if `counter` started before that time or continues `other`.
+fn is_same_counter(counter: &Sibling, other: &Sibling, ended_ms: Option<u64>) -> bool {
+    ended_ms > Some(start_time_ms(counter)) || continues_totals(counter, other)
+}
+
+/// Joins the expiry times among `siblings` that apply to the live sibling `counter`.
+fn effective_expiries<'a>(
+    counter: &Sibling,
+    siblings: impl IntoIterator<Item = &'a Sibling>,
+) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    for other in siblings.into_iter().filter(|other| !is_non_integer(other)) {
+        if other.is_live() || is_same_counter(counter, other, other.expires_at_ms) {
+            expiries.join(&own_expiries(other));
+        }
+        if let Some(recorded) = reset_record(other).map(|recorded| &recorded.lifetime.expiries) {
+            let ended_ms = recorded.latest_ms().min(Some(other.written_at.wall_ms()));
+            if is_same_counter(counter, other, ended_ms) {
+                expiries.join(recorded);
+            }
+        }
+    }
+    expiries
+}
+
+/// Joins the expiry times that apply to the live counters and integers among `siblings`.
+pub(crate) fn live_expiries<'a>(
+    siblings: impl IntoIterator<Item = &'a Sibling> + Clone,
+) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    let live = siblings
+        .clone()
+        .into_iter()
+        .filter(|sibling| sibling.is_live());
+    for sibling in live.filter(|sibling| !is_non_integer(sibling)) {
+        expiries.join(&match sibling.content {
+            Content::Counter(_) => effective_expiries(sibling, siblings.clone()),
+            Content::Value(_)
+            | Content::Tombstone
+            | Content::CounterExpired(_)
+            | Content::ValueWithReset(..)
+            | Content::TombstoneWithReset(_)
+            | Content::Add(_)
+            | Content::AddAndExpire(_)
+            | Content::SetExpiry
+            | Content::Fields(_)
+            | Content::Map(_)
+            | Content::Nothing => own_expiries(sibling),
+        });
+    }
+    expiries
+}
+
+/// Returns whether the expired counter sibling `expired` was given a later expiry in another zone.
+/// If so, its increments still count.
+pub(crate) fn is_extended<'a>(
+    expired: &Sibling,
+    siblings: impl IntoIterator<Item = &'a Sibling> + Clone,
+) -> bool {
+    let mut live = siblings.clone().into_iter();
+    expired.expires_at_ms.is_some()
+        && live.any(|sibling| {
+            matches!(sibling.content, Content::Counter(_))
+                && is_same_counter(sibling, expired, expired.expires_at_ms)
+                && effective_expiries(sibling, siblings.clone()).latest_ms() > expired.expires_at_ms
+        })
+}
+
+impl SiblingSet {
+    /// Adds lifetime information to `resolved`, which is the result of
+    /// [`SiblingSet::resolve_write`]. Returns the final content and its expiry time.
+    pub fn resolve_lifetime(
+        &self,
+        requested: &Content,
+        replaced: &CausalContext,
+        resolved: Content,
+        write: CounterWrite,
+    ) -> (Content, Option<u64>) {
+        let covered = self.siblings().iter();
+        let covered = covered.filter(|sibling| replaced.covers(sibling.dot));
+        match resolved {
+            Content::Counter(mut counter) => {
+                counter.lifetime = lifetime_after_write(requested, covered, write);
+                let has_expiry = !counter.lifetime.expiries.entries.is_empty();
+                let expires_at_ms = counter.lifetime.expiries.latest_ms().filter(|_| has_expiry);
+                (Content::Counter(counter), expires_at_ms)
+            }
+            Content::ValueWithReset(value, mut record) => {
+                // `SetExpiry` keeps the integer and replaces its expiry, so the expiry times of
+                // live siblings are not recorded.
+                let keeps_value = *requested == Content::SetExpiry;
+                record.lifetime.expiries = expiries_of_replaced(
+                    covered.filter(|candidate| !keeps_value || !candidate.is_live()),
+                );
+                (Content::ValueWithReset(value, record), write.expires_at_ms)
+            }
+            Content::TombstoneWithReset(mut record) => {
+                record.lifetime.expiries = expiries_of_replaced(covered);
+                (Content::TombstoneWithReset(record), write.expires_at_ms)
+            }
+            other @ (Content::Value(_)
+            | Content::Tombstone
+            | Content::CounterExpired(_)
+            | Content::Add(_)
+            | Content::AddAndExpire(_)
+            | Content::SetExpiry
+            | Content::Fields(_)
+            | Content::Map(_)
+            | Content::Nothing) => (other, write.expires_at_ms),
+        }
+    }
+
+    /// Returns the effective expiry time and the dot of each live counter sibling that other
+    /// siblings cause to expire before its own expiry time.
+    pub(crate) fn overdue_by_lifetime(&self) -> Vec<(u64, Dot)> {
+        let live = self.siblings().iter();
+        let counters = live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));
+        let expiries = counters.filter_map(|counter| {
+            let last_ms = effective_expiries(counter, self.siblings()).latest_ms()?;
+            let own_ms = counter.expires_at_ms.unwrap_or(NEVER_MS);
+            (last_ms < own_ms).then_some((last_ms, counter.dot))
+        });
+        expiries.collect()
+    }
+
+    /// Merges the counter siblings `dots` into one write that carries their effective expiry time.
+    /// Returns `None` if that time is unknown.
+    pub fn merge_overdue(&self, dots: &[Dot]) -> Option<OverdueCounter> {
+        let counters = self.siblings().iter();
+        let counters = counters.filter(|sibling| dots.contains(&sibling.dot));
+        let written_at = counters.clone().map(|sibling| sibling.written_at).max()?;
+        let (mut expiries, mut replaced) = (ExpiryByActor::default(), CausalContext::new());
+        for counter in counters.clone() {
+            expiries.join(&effective_expiries(counter, self.siblings()));
+            replaced.insert(counter.dot);
+        }
+        let mut state = CounterState::from_siblings(counters.clone());
+        let began_ms = counters.map(start_time_ms).min()?;
+        let expires_at_ms = expiries
+            .latest_ms()
+            .filter(|_| has_lifetimes(self.siblings()))?;
+        state.lifetime = CounterLifetime {
+            started_ms: began_ms,
+            expiries,
+        };
+        Some(OverdueCounter {
+            content: Content::Counter(Box::new(state)),
+            replaced,
+            written_at,
+            expires_at_ms,
+        })
+    }
+}
+
+/// Computes a counter's lifetime after a write. A plain increment keeps the existing expiry times,
+/// and any other write replaces them.
+fn lifetime_after_write<'a>(
+    requested: &Content,
+    covered: impl Iterator<Item = &'a Sibling> + Clone,
+    write: CounterWrite,
+) -> CounterLifetime {
+    let live = covered
+        .clone()
+        .filter(|sibling| sibling.is_live() && !is_non_integer(sibling));
+    let began_ms = live.clone().map(start_time_ms).min();
+    let existing = live_expiries(covered);
+    let expiries = match requested {
+        Content::Add(_) if began_ms.is_some() => existing,
+        Content::Add(_) => ExpiryByActor::from_write(write.dot, 0, write.expires_at_ms),
+        Content::Value(_)
+        | Content::Tombstone
+        | Content::Counter(_)
+        | Content::CounterExpired(_)
+        | Content::ValueWithReset(..)
+        | Content::TombstoneWithReset(_)
+        | Content::AddAndExpire(_)
+        | Content::SetExpiry
+        | Content::Fields(_)
+        | Content::Map(_)
+        | Content::Nothing => {
+            let mut counters =
+                live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));
+            let persistent = counters.next().map(|_| NEVER_MS);
+            existing.replaced_by(
+                write.dot,
+                write.written_ms,
+                write.expires_at_ms.or(persistent),
+            )
+        }
+    };
+    CounterLifetime {
+        started_ms: began_ms.unwrap_or(write.at_ms).max(1),
+        expiries,
+    }
+}
+
+/// Returns the expiry times of the counters that a write resets, so that concurrent increments
+/// inherit them. The result is empty if the counter was persistent.
+fn expiries_of_replaced<'a>(covered: impl Iterator<Item = &'a Sibling>) -> ExpiryByActor {
+    let mut expiries = ExpiryByActor::default();
+    for sibling in covered.filter(|sibling| !is_non_integer(sibling)) {
+        expiries.join(&own_expiries(sibling));
+        if let Some(record) = reset_record(sibling) {
+            expiries.join(&record.lifetime.expiries);
+        }
+    }
+    if expiries.latest_ms().is_none_or(|last| last == NEVER_MS) {
+        return ExpiryByActor::default();
+    }
+    expiries
+}

@@ -1,0 +1,145 @@
+//! The results of read queries.
+
+use bytes::Bytes;
+use meridian_causal::SiblingSet;
+use serde::{Deserialize, Serialize};
+
+use crate::api::backup::BackupPage;
+use crate::api::invalidation::InvalidatedKeys;
+use crate::api::key_count::KeyCount;
+use crate::api::lease::LeaseRecord;
+use crate::api::levels::AnnotatedRead;
+use crate::api::mirror::MirrorStamp;
+use crate::api::recovered_writes::{RecoveredCounts, RecoveredWrite};
+use crate::api::transaction::Stamp;
+
+/// The result of a read. Each kind of `Query` returns its own variant.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ReadResult {
+    /// The sibling set of the key. Empty if the key is absent.
+    Key(SiblingSet),
+    /// One page of a scan, sorted by key. With `keys_only`, the values are empty.
+    Page {
+        /// The keys and their sibling sets.
+        keys: Vec<(Bytes, SiblingSet)>,
+        /// Whether more keys may follow the last one.
+        more: bool,
+    },
+    /// The shard's digest.
+    Digest(ShardDigest),
+    /// The sibling set of a key, with the stamp that a transaction can validate.
+    StampedKey {
+        /// The sibling set. Empty if the key is absent.
+        set: SiblingSet,
+        /// The key's stamp.
+        stamp: Stamp,
+        /// A log index up to which the key is known to be unchanged since its stamp. 0 gives no
+        /// guarantee.
+        ///
+        /// If no stamp of several keys of one shard exceeds the smallest of their indexes, all
+        /// those keys had the returned states at the same time.
+        unchanged_through: u64,
+    },
+    /// The live keys of a range in sorted order, with the stamp of `[from, end)`.
+    Range {
+        /// The keys and their sibling sets.
+        keys: Vec<(Bytes, SiblingSet)>,
+        /// The end of the range that was read (exclusive). Empty if the query extended to the end
+        /// of the shard and reached it.
+        end: Bytes,
+        /// A hash of the keys and their stamps.
+        stamp: u128,
+        /// Whether more keys may follow before the requested end.
+        more: bool,
+    },
+    /// Whether all comparisons hold.
+    Validated(bool),
+    /// For each requested name, the lease if it is held.
+    Leases(Vec<Option<LeaseRecord>>),
+    /// One page of the keys that have recovered writes.
+    RecoveredWrites {
+        /// The totals for the entire shard.
+        counts: RecoveredCounts,
+        /// The keys with their recovered writes, sorted by key.
+        rows: Vec<RecoveredRow>,
+        /// The first key of the next page, if there is one.
+        next: Option<Bytes>,
+    },
+    /// A result with metadata about the state from which it was read.
+    Annotated(Box<AnnotatedRead>),
+    /// A result that a mirror served, with the generation from which it was read.
+    Mirrored(Box<ReadResult>, MirrorStamp),
+    /// One page of the changes to a shard, for a backup.
+    BackupDelta(Box<BackupPage>),
+    /// The result of a count query.
+    Count(KeyCount),
+    /// The keys that may have changed, for a client-side cache.
+    Invalidation(InvalidatedKeys),
+}
+
+/// A key with the writes to it that were recovered from a deposed home zone.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RecoveredRow {
+    /// The key.
+    pub key: Bytes,
+    /// The recovered writes, oldest first.
+    pub writes: Vec<RecoveredWrite>,
+}
+
+impl ReadResult {
+    /// Returns the result without the `Mirrored` wrapper, if it has one.
+    pub fn without_mirror_stamp(self) -> Self {
+        match self {
+            Self::Mirrored(result, _) => *result,
+            Self::Key(_)
+            | Self::Page { .. }
+            | Self::Digest(_)
+            | Self::Count(_)
+            | Self::Invalidation(_)
+            | Self::StampedKey { .. }
+            | Self::Range { .. }
+            | Self::Validated(_)
+            | Self::Annotated(_)
+            | Self::Leases(_)
+            | Self::BackupDelta(_)
+            | Self::RecoveredWrites { .. } => self,
+        }
+    }
+
+    /// Records in a `StampedKey` result that the state that was read had applied the log at least
+    /// up to `index`. Other results are unchanged.
+    pub(crate) fn with_unchanged_through(mut self, index: u64) -> Self {
+        if let Self::StampedKey {
+            unchanged_through: held_through,
+            ..
+        } = &mut self
+        {
+            *held_through = index;
+        }
+        self
+    }
+}
+
+/// A digest of a shard's content. [`ShardDigest::add`] combines the digests of all shards into that
+/// of the keyspace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardDigest {
+    /// The sum, modulo 2^128, of the hashes of each key with its live content. It does not depend
+    /// on the order of the keys.
+    pub sum: u128,
+    /// The number of keys with a live version.
+    pub keys: u64,
+    /// The number of keys in conflict.
+    pub conflicts: u64,
+}
+
+impl ShardDigest {
+    /// Returns the combined digest of `self` and `other`.
+    pub const fn add(self, other: Self) -> Self {
+        Self {
+            sum: self.sum.wrapping_add(other.sum),
+            keys: self.keys.saturating_add(other.keys),
+            conflicts: self.conflicts.saturating_add(other.conflicts),
+        }
+    }
+}

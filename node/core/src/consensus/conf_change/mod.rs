@@ -1,0 +1,368 @@
+//! Changes a group's members to match the catalog. The leader proposes one change at a time.
+//!
+//! A new replica joins as a learner. Once all future voters have caught up, they replace the
+//! outgoing voters in a single *joint consensus* change, during which a commit needs a quorum of
+//! the old voters and a quorum of the new ones. A group therefore never passes through a state with
+//! two or four voters, and a group that spans zones never has two voters in one zone. A leader that
+//! is leaving first transfers leadership, and the next leader ends the joint consensus.
+//!
+//! A leader with an outdated catalog changes nothing. It detects this because the log records the
+//! last catalog revision that changed the members (`ShardMeta::members_at`). Without this check, it
+//! could add back a replica that is being erased because the control group has recorded its
+//! removal, and rely on that replica's acknowledgments.
+//!
+//! Below feature level `MEMBERS`, voters are added and removed one at a time, as earlier releases
+//! expect. The new replica of a wiped node then becomes a voter before the old one is removed
+//! (protocol rule 6).
+//!
+//! A change is stored in the entry's `context` field in Meridian's own encoding, so that the
+//! protobuf parser of raft-rs never sees bytes from the network.
+//!
+//! Submodules: `barrier` determines when a change is irreversible, and `two_voter_recovery` handles
+//! the loss of one of two voters.
+
+pub(super) mod barrier;
+mod two_voter_recovery;
+
+use std::collections::BTreeSet;
+
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
+};
+
+use super::log::is_member;
+use super::{Group, StateMachine, ignore_raft_error};
+use crate::catalog::feature_level::FeatureLevel;
+use crate::ids::{NodeId, ReplicaId};
+
+/// Maximum number of entries by which a learner may trail when it is promoted to voter.
+const CAUGHT_UP_ENTRIES: u64 = 64;
+
+/// One membership change, as it is stored in the log.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum MemberChange {
+    AddLearner(ReplicaId),
+    AddVoter(ReplicaId),
+    Remove(ReplicaId),
+    /// Enters joint consensus. `voters` are added as voters, `learners` are demoted from voter to
+    /// learner, and `removed` leave the group.
+    EnterJoint {
+        voters: Vec<ReplicaId>,
+        learners: Vec<ReplicaId>,
+        removed: Vec<ReplicaId>,
+        revision: u64,
+    },
+    /// Leaves joint consensus.
+    LeaveJoint,
+    /// Removes a learner, and records the catalog revision.
+    RemoveLearner {
+        replica: ReplicaId,
+        revision: u64,
+    },
+}
+
+fn single_change(kind: ConfChangeType, replica: ReplicaId) -> ConfChangeSingle {
+    let mut change = ConfChangeSingle {
+        node_id: replica.0,
+        ..ConfChangeSingle::default()
+    };
+    change.set_change_type(kind);
+    change
+}
+
+impl MemberChange {
+    fn to_conf_change(&self) -> ConfChangeV2 {
+        let one = |kind, replica: &ReplicaId| vec![single_change(kind, *replica)];
+        let mut change = ConfChangeV2::default();
+        change.changes = match self {
+            Self::AddLearner(replica) => one(ConfChangeType::AddLearnerNode, replica),
+            Self::AddVoter(replica) => one(ConfChangeType::AddNode, replica),
+            Self::Remove(replica) | Self::RemoveLearner { replica, .. } => {
+                one(ConfChangeType::RemoveNode, replica)
+            }
+            Self::EnterJoint {
+                voters,
+                learners,
+                removed,
+                ..
+            } => {
+                // Joint consensus is left by an explicit entry instead of automatically, because
+                // the leader may have to transfer leadership first.
+                change.set_transition(ConfChangeTransition::Explicit);
+                let kinds = [
+                    (ConfChangeType::AddNode, voters),
+                    (ConfChangeType::AddLearnerNode, learners),
+                    (ConfChangeType::RemoveNode, removed),
+                ];
+                let all = kinds.into_iter().flat_map(|(kind, replicas)| {
+                    replicas
+                        .iter()
+                        .map(move |replica| single_change(kind, *replica))
+                });
+                all.collect()
+            }
+            Self::LeaveJoint => Vec::new(),
+        };
+        change
+    }
+
+    const fn revision(&self) -> u64 {
+        match self {
+            Self::EnterJoint { revision, .. } | Self::RemoveLearner { revision, .. } => *revision,
+            Self::AddLearner(_) | Self::AddVoter(_) | Self::Remove(_) | Self::LeaveJoint => 0,
+        }
+    }
+}
+
+/// Whether the change encoded in an entry's `context` could allow other replicas to commit without
+/// the current voters.
+///
+/// Entering joint consensus does not allow that. A change that cannot be decoded is assumed to
+/// allow it.
+pub(super) fn can_bypass_voters(context: &[u8]) -> bool {
+    let change = postcard::from_bytes(context);
+    !matches!(
+        change,
+        Ok(MemberChange::AddLearner(_)
+            | MemberChange::RemoveLearner { .. }
+            | MemberChange::EnterJoint { .. })
+    )
+}
+
+/// Returns the Raft change that removes `replica`, whether it is a voter or a learner.
+pub(super) fn remove_member_change(replica: ReplicaId) -> ConfChangeV2 {
+    MemberChange::Remove(replica).to_conf_change()
+}
+
+/// Decodes the change in an entry's `context`. Also returns the catalog revision on which it is
+/// based, or 0 if it records none.
+pub(super) fn decode(context: &[u8]) -> Result<(ConfChangeV2, u64), postcard::Error> {
+    let change: MemberChange = postcard::from_bytes(context)?;
+    Ok((change.to_conf_change(), change.revision()))
+}
+
+/// The members that a group should have, according to the catalog.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TargetMembers {
+    pub(crate) voters: Vec<ReplicaId>,
+    pub(crate) learners: Vec<ReplicaId>,
+    /// The voters with which the group was created.
+    pub(crate) initial_voters: Vec<ReplicaId>,
+    /// The catalog revision that specifies these members.
+    pub(crate) revision: u64,
+    /// Whether the members are changing for a reason other than the replacement of a wiped node.
+    pub(crate) is_reconfiguring: bool,
+}
+
+impl TargetMembers {
+    fn is_member(&self, replica: ReplicaId) -> bool {
+        self.voters.contains(&replica) || self.learners.contains(&replica)
+    }
+}
+
+impl Group {
+    /// Proposes the next change from the current members toward `target`. Does nothing if this
+    /// replica is not the leader or a change is pending. Called on each tick.
+    pub(crate) fn reconcile_members(&mut self, target: &TargetMembers) {
+        self.transfer.is_leaving = self.is_leaving_voter(target);
+        if !self.has_committed_in_term() || self.raft.raft.has_pending_conf() {
+            return;
+        }
+        let change = if self.log_feature_level() >= FeatureLevel::MEMBERS {
+            self.next_joint_change(target)
+        } else if target.is_reconfiguring {
+            // Wait for the log's feature level, which will be raised soon.
+            None
+        } else {
+            self.next_single_change(target)
+        };
+        let Some(change) = change else {
+            return;
+        };
+        let Ok(context) = postcard::to_stdvec(&change) else {
+            return;
+        };
+        // Raft rejects this while another change is pending. The next tick retries.
+        ignore_raft_error(
+            &self
+                .raft
+                .propose_conf_change(context, change.to_conf_change()),
+        );
+    }
+
+    /// Whether this replica is being removed from the voters, and so must transfer leadership.
+    ///
+    /// During joint consensus the logged change decides, not `target`: the change must finish even
+    /// if the catalog has since added the replica back.
+    fn is_leaving_voter(&self, target: &TargetMembers) -> bool {
+        let conf = self.log().conf();
+        if conf.voters_outgoing.is_empty() {
+            return !target.voters.contains(&self.replica);
+        }
+        !conf.voters.contains(&self.replica.0)
+    }
+
+    /// Returns the feature level of this group's log.
+    fn log_feature_level(&self) -> FeatureLevel {
+        match &self.machine {
+            StateMachine::Data(shard) => shard.meta().feature_level,
+            StateMachine::Control(control) => control.catalog().level,
+        }
+    }
+
+    fn next_joint_change(&self, target: &TargetMembers) -> Option<MemberChange> {
+        let conf = self.log().conf();
+        let last_revision = self
+            .shard()
+            .map_or(0, |shard| shard.meta().members_revision);
+        if target.revision < last_revision {
+            return None;
+        }
+        if !conf.voters_outgoing.is_empty() {
+            let stays = conf.voters.contains(&self.replica.0);
+            return stays.then_some(MemberChange::LeaveJoint);
+        }
+        let mut all = target.voters.iter().chain(&target.learners);
+        if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
+            return Some(MemberChange::AddLearner(*new));
+        }
+        let next = self.next_voters(target);
+        let current: BTreeSet<ReplicaId> = self.voters().collect();
+        if next != current {
+            let (learners, removed) = (current.difference(&next).copied())
+                .partition(|replica| target.learners.contains(replica));
+            return Some(MemberChange::EnterJoint {
+                voters: next.difference(&current).copied().collect(),
+                learners,
+                removed,
+                revision: target.revision,
+            });
+        }
+        let learners = conf.learners.iter().map(|id| ReplicaId(*id));
+        let mut surplus = learners.filter(|replica| !target.is_member(*replica));
+        let revision = target.revision;
+        let remove = |replica| MemberChange::RemoveLearner { replica, revision };
+        surplus
+            .next()
+            .map(remove)
+            .or_else(|| self.completeness_marker(target))
+    }
+
+    /// Returns the voters after the next change: the target voters that have caught up, plus one
+    /// outgoing voter for each that has not.
+    ///
+    /// Returns the current voters if that set would have the wrong size, two voters in one zone, or
+    /// no responsive quorum.
+    fn next_voters(&self, target: &TargetMembers) -> BTreeSet<ReplicaId> {
+        let current: BTreeSet<ReplicaId> = self.voters().collect();
+        let is_ready = |id: &&ReplicaId| current.contains(id) || self.is_caught_up(**id);
+        let mut next: BTreeSet<ReplicaId> =
+            target.voters.iter().filter(is_ready).copied().collect();
+        for outgoing in current.iter().filter(|id| !target.voters.contains(id)) {
+            let zone = self.zone_of(*outgoing);
+            let is_zone_taken = zone.is_some() && next.iter().any(|id| self.zone_of(*id) == zone);
+            if next.len() < target.voters.len() && !is_zone_taken {
+                next.insert(*outgoing);
+            }
+        }
+        if next.len() == target.voters.len() && self.has_live_quorum(&next) {
+            next
+        } else {
+            current
+        }
+    }
+
+    /// Whether a quorum of `voters` is responsive and has caught up.
+    ///
+    /// Without this check, if one of three voters is down and another one is leaving, the group
+    /// could be left to depend on the voter that is down.
+    fn has_live_quorum(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+        let is_live = |id: &&ReplicaId| {
+            **id == self.replica || (self.is_responsive(**id) && self.is_caught_up(**id))
+        };
+        let live = voters.iter().filter(is_live).count();
+        2 * live > voters.len()
+    }
+
+    fn next_single_change(&self, target: &TargetMembers) -> Option<MemberChange> {
+        let conf = self.log().conf();
+        let voters = &target.voters;
+        let mut all = voters.iter().chain(&target.learners);
+        if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
+            return Some(MemberChange::AddLearner(*new));
+        }
+        if let Some(ready) = voters
+            .iter()
+            .find(|id| !conf.voters.contains(&id.0) && self.is_caught_up(**id))
+        {
+            return Some(MemberChange::AddVoter(*ready));
+        }
+        if voters.iter().any(|id| !conf.voters.contains(&id.0)) {
+            return None;
+        }
+        let present = conf.voters.iter().chain(&conf.learners);
+        let mut surplus = present
+            .map(|id| ReplicaId(*id))
+            .filter(|id| !target.is_member(*id) && *id != self.replica);
+        surplus.next().map(MemberChange::Remove)
+    }
+
+    fn is_caught_up(&self, replica: ReplicaId) -> bool {
+        let progress = self.raft.raft.prs().get(replica.0);
+        progress.is_some_and(|progress| {
+            progress.matched > 0
+                && progress.matched.saturating_add(CAUGHT_UP_ENTRIES)
+                    >= self.log().last_entry_index()
+        })
+    }
+
+    /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.
+    /// Always false during joint consensus, because the outgoing voters are still needed.
+    pub(crate) fn is_healthy_voter(&self, replica: ReplicaId) -> bool {
+        let conf = self.log().conf();
+        let is_voter = conf.voters.contains(&replica.0) && conf.voters_outgoing.is_empty();
+        let is_up = || self.is_responsive(replica) && self.is_caught_up(replica);
+        is_voter && (replica == self.replica || is_up())
+    }
+
+    /// Whether the applied configuration has exactly the `target` members.
+    pub(super) fn has_members(&self, target: &TargetMembers) -> bool {
+        let ConfState {
+            voters,
+            learners,
+            voters_outgoing,
+            learners_next,
+            ..
+        } = self.log().conf();
+        let same = |members: &[u64], target: &[ReplicaId]| {
+            members.len() == target.len()
+                && target.iter().all(|replica| members.contains(&replica.0))
+        };
+        voters_outgoing.is_empty()
+            && learners_next.is_empty()
+            && same(voters, &target.voters)
+            && same(learners, &target.learners)
+    }
+
+    /// Returns the newest replica on `node` among the members that this leader tracks.
+    pub(crate) fn replica_on_node(&self, node: NodeId) -> Option<ReplicaId> {
+        let members = self.raft.raft.prs().iter().map(|(id, _)| ReplicaId(*id));
+        members.filter(|member| member.node() == node).max()
+    }
+
+    /// Injected bug: commits an entry once a quorum-sized set of members has it, even if some of
+    /// them are learners.
+    pub(super) fn inject_learner_commit(&mut self) {
+        if !self.bug_counts_learners.is_on() || !self.has_committed_in_term() {
+            return;
+        }
+        let members = self.raft.raft.prs().iter();
+        let mut matched: Vec<u64> = members.map(|(_, progress)| progress.matched).collect();
+        matched.sort_unstable_by(|a, b| b.cmp(a));
+        let majority = self.log().conf().voters.len() / 2;
+        let log = &mut self.raft.raft.raft_log;
+        if let Some(index) = matched.get(majority) {
+            log.commit_to((*index).min(log.persisted).max(log.committed));
+        }
+    }
+}

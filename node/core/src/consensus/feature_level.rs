@@ -1,0 +1,54 @@
+//! Copies the feature level and the conflict policy from the catalog into a data group's log.
+
+use super::Group;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::log::command::Op;
+use crate::node_context::NodeContext;
+use crate::shard::Shard;
+use crate::store::meta::ShardMeta;
+
+impl Group {
+    /// Queues an entry that raises the log to `level` if it is lower, at most once per election
+    /// timeout. Returns whether it queued one.
+    fn enqueue_level_raise(&mut self, level: FeatureLevel) -> bool {
+        self.catalog_retry_ticks = self.catalog_retry_ticks.saturating_sub(1);
+        let is_behind = self
+            .shard()
+            .is_some_and(|shard| shard.meta().feature_level < level);
+        if !is_behind || self.catalog_retry_ticks > 0 || !self.has_applied_in_term() {
+            return false;
+        }
+        self.catalog_retry_ticks = self.election_ticks;
+        self.enqueue(Op::RaiseLevel { level });
+        true
+    }
+
+    /// Queues an entry that sets the conflict policy if the shard has a different one, at most once
+    /// per election timeout. Returns whether it queued one.
+    fn enqueue_conflict_policy(&mut self, policy: ConflictPolicy) -> bool {
+        let meta = self.shard().map(Shard::meta);
+        let needs_update = |meta: &ShardMeta| {
+            meta.conflict_policy != policy && meta.feature_level >= FeatureLevel::COUNTERS
+        };
+        if !meta.is_some_and(needs_update)
+            || self.catalog_retry_ticks > 0
+            || !self.has_applied_in_term()
+        {
+            return false;
+        }
+        self.catalog_retry_ticks = self.election_ticks;
+        self.enqueue(Op::SetConflictPolicy(policy));
+        true
+    }
+
+    /// Queues at most one entry that brings a data group in line with the catalog. Returns whether
+    /// it queued one.
+    pub(crate) fn follow_catalog(&mut self, node: &NodeContext) -> bool {
+        let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
+        let policy = keyspace.map(|keyspace| node.catalog.conflict_policy(keyspace));
+        self.enqueue_level_raise(node.catalog.level)
+            || self.enqueue_loss_marker(node.op_id_time())
+            || self.enqueue_conflict_policy(policy.unwrap_or_default())
+    }
+}

@@ -1,0 +1,11 @@
+//! Decides which replica leads a group.
+//!
+//! * `election_timeout`: the order in which voters become candidates.
+//! * `transfer`: moves leadership away from a node that should not lead.
+//! * `peer_activity`: tracks which replicas are responsive.
+//!
+//! The choice of the leader's zone is in `multi_zone::leader_placement`.
+
+mod election_timeout;
+pub(super) mod peer_activity;
+pub(super) mod transfer;

@@ -1,0 +1,180 @@
+//! Transfers leadership to another voter if this node's disk is full or damaged, the node is
+//! stopping or draining, or its replica is leaving the group.
+//!
+//! Once it has chosen a successor, the leader redirects client writes to it. The leader first lets
+//! its in-flight proposals finish, so that no write is left with an unknown outcome, and then
+//! starts Raft's leadership transfer. A failed attempt ends after one election timeout. The leader
+//! then serves normally for a while before the next attempt, so that deletes can succeed. If no
+//! other voter is eligible, the leader stays.
+//!
+//! This module only chooses a successor. The order of candidates in an election is in
+//! `election_timeout`, and the preferred zone of a group that spans zones is in
+//! `multi_zone::leader_placement`.
+
+use crate::api::node_condition::NodeCondition;
+use crate::consensus::Group;
+use crate::ids::{NodeId, ReplicaId};
+
+/// Maximum number of entries by which a successor may trail. Nothing can be proposed until it has
+/// caught up.
+pub(super) const SUCCESSOR_LAG_MAX: u64 = 64;
+
+/// Election timeouts between two transfer attempts. Raft aborts an attempt after one election
+/// timeout.
+const RETRY_TIMEOUTS: usize = 4;
+
+/// A leader's progress in transferring leadership.
+#[derive(Debug, Default)]
+pub(in crate::consensus) struct LeaderTransfer {
+    /// Ticks for which the leader has waited for its in-flight proposals.
+    drain_ticks: usize,
+    /// Ticks until the next attempt is allowed.
+    retry_ticks: usize,
+    /// Whether this replica is being removed from the voters.
+    pub(in crate::consensus) is_leaving: bool,
+}
+
+impl Group {
+    /// Starts a leadership transfer if one is due and `may_begin` is set. Returns whether it
+    /// started one. Called on each tick.
+    pub(crate) fn tick_leader_transfer(&mut self, may_begin: bool) -> bool {
+        self.damage.tick(self.is_leader());
+        if !self.is_leader() || self.should_lead() {
+            (self.transfer.drain_ticks, self.transfer.retry_ticks) = (0, 0);
+            return false;
+        }
+        self.transfer.retry_ticks = self.transfer.retry_ticks.saturating_sub(1);
+        let Some(next) = self.transfer_target() else {
+            return false;
+        };
+        if self.is_transferring_leadership() || !may_begin {
+            return false;
+        }
+        self.transfer.drain_ticks = self.transfer.drain_ticks.saturating_add(1);
+        if !self.has_applied_all_proposals() && self.transfer.drain_ticks < self.election_ticks {
+            return false;
+        }
+        self.transfer.drain_ticks = 0;
+        self.transfer.retry_ticks = self.election_ticks.saturating_mul(RETRY_TIMEOUTS);
+        self.raft.transfer_leader(next.0);
+        true
+    }
+
+    /// Whether Raft has a leadership transfer in progress.
+    pub(crate) fn is_transferring_leadership(&self) -> bool {
+        self.raft.raft.lead_transferee.is_some()
+    }
+
+    /// Returns the voter that will take over, if this replica is the leader and should not be.
+    pub(crate) fn transfer_target(&self) -> Option<ReplicaId> {
+        if !self.has_committed_in_term() || self.should_lead() {
+            return None;
+        }
+        let in_progress = self.raft.raft.lead_transferee.map(ReplicaId);
+        in_progress.or_else(|| {
+            self.choose_successor()
+                .filter(|_| self.transfer.retry_ticks == 0)
+        })
+    }
+
+    /// Chooses a successor among the voters that are ready to lead, preferring the home zone. The
+    /// choice varies by shard, to spread the load.
+    ///
+    /// A replica that is leaving the group must transfer leadership, so it may also choose a voter
+    /// on an ineligible node, such as one that is draining.
+    fn choose_successor(&self) -> Option<ReplicaId> {
+        let mut candidates: Vec<ReplicaId> = self
+            .voters()
+            .filter(|voter| self.is_ready_to_lead(*voter))
+            .collect();
+        if candidates.is_empty() && self.transfer.is_leaving {
+            candidates = self
+                .voters()
+                .filter(|voter| self.is_up_to_date_peer(*voter))
+                .collect();
+        }
+        if candidates.is_empty() && self.cannot_serve() {
+            return self.next_damaged_voter();
+        }
+        let home = self
+            .multi_zone
+            .as_ref()
+            .and_then(|multi_zone| multi_zone.home);
+        let is_in_home_zone = |voter: &&ReplicaId| home.is_some() && self.zone_of(**voter) == home;
+        let home_candidates: Vec<ReplicaId> =
+            candidates.iter().filter(is_in_home_zone).copied().collect();
+        let pool = if home_candidates.is_empty() {
+            candidates
+        } else {
+            home_candidates
+        };
+        let position = usize::from(self.id.shard.0).checked_rem(pool.len())?;
+        pool.get(position).copied()
+    }
+
+    /// Returns a fallback successor on a node that is also damaged, but probably in other records.
+    /// If this replica needs a Raft snapshot, any up-to-date voter qualifies. Voters are chosen in
+    /// cyclic order of their ids, so that leadership reaches each of them.
+    fn next_damaged_voter(&self) -> Option<ReplicaId> {
+        let may_lead = |voter: &ReplicaId| {
+            let is_damaged =
+                self.ineligible_nodes.get(&voter.node()) == Some(&NodeCondition::Damaged);
+            self.is_up_to_date_peer(*voter) && (is_damaged || self.needs_snapshot())
+        };
+        let candidates = self.voters().filter(may_lead);
+        candidates.min_by_key(|voter| (*voter < self.replica, *voter))
+    }
+
+    /// Whether another voter could lead immediately: it is responsive, has nearly all of the log,
+    /// and its node is eligible.
+    pub(in crate::consensus) fn is_ready_to_lead(&self, voter: ReplicaId) -> bool {
+        self.is_eligible(voter.node()) && self.is_up_to_date_peer(voter)
+    }
+
+    /// Whether `voter` is another replica that is responsive and has nearly all of the log,
+    /// regardless of its node's condition.
+    fn is_up_to_date_peer(&self, voter: ReplicaId) -> bool {
+        let matched = self.matched_index(voter);
+        let matched_term = self.raft.raft.raft_log.term(matched);
+        voter != self.replica
+            && self.is_responsive(voter)
+            && matched.saturating_add(SUCCESSOR_LAG_MAX) >= self.log().last_entry_index()
+            && matched_term.is_ok_and(|term| term == self.term())
+    }
+
+    /// Whether this replica has no reason to give up leadership.
+    fn should_lead(&self) -> bool {
+        !self.transfer.is_leaving && !self.cannot_serve() && self.is_eligible(self.replica.node())
+    }
+
+    /// Whether a read on this replica failed recently, or the replica needs a Raft snapshot, which
+    /// a leader cannot receive.
+    fn cannot_serve(&self) -> bool {
+        self.damage.wants_transfer() || self.needs_snapshot()
+    }
+
+    pub(super) fn is_eligible(&self, node: NodeId) -> bool {
+        !self.ineligible_nodes.contains_key(&node)
+    }
+
+    /// Whether the leader and a quorum of the voters have enough free disk space for a write.
+    /// Otherwise the write would not commit in reasonable time.
+    pub(crate) fn has_disk_space(&self, needs_space: bool) -> bool {
+        let is_full = |node: NodeId| match self.ineligible_nodes.get(&node) {
+            Some(NodeCondition::DiskLow) => needs_space,
+            Some(NodeCondition::DiskFull) => true,
+            Some(NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged)
+            | None => false,
+        };
+        let full_voters = self.voters().filter(|voter| is_full(voter.node())).count();
+        let is_leader_full = self.leader().is_some_and(is_full);
+        !is_leader_full && (full_voters == 0 || 2 * full_voters < self.voters().count())
+    }
+
+    /// Whether every queued or proposed operation is applied, so that no request is still waiting
+    /// for its outcome.
+    fn has_applied_all_proposals(&self) -> bool {
+        let last = self.raft.raft.raft_log.last_index();
+        self.queued_ops() == 0 && self.machine.applied() >= last
+    }
+}

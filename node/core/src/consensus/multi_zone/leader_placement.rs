@@ -1,0 +1,198 @@
+//! Chooses the leader's zone in a group that spans zones: the home zone if there is one, and
+//! otherwise the zone that sends the most writes.
+//!
+//! A write costs one round trip from the client to the leader, and one from the leader to another
+//! zone. The first is negligible if the leader is in the client's zone. The leader therefore counts
+//! writes by the zone of the node that received them from the client, and halves the counts every
+//! ten election timeouts. It transfers leadership when another zone's count is twice that of its
+//! own zone. A leader ignores the counts for its first twenty election timeouts, so that leadership
+//! does not oscillate between two zones that write alternately.
+//!
+//! The counts are volatile, and a new leader starts from zero. The decision depends only on ticks
+//! and counts, not on a clock or on randomness.
+
+use std::collections::BTreeMap;
+
+use meridian_causal::ZoneId;
+
+use crate::api::origin::Origin;
+use crate::consensus::Group;
+use crate::ids::ReplicaId;
+use crate::node_context::NodeContext;
+
+/// Election timeouts after which the write counts are halved.
+const DECAY_TIMEOUTS: usize = 10;
+
+/// Election timeouts that a leader waits before it transfers leadership to a zone with more writes.
+const MIN_TENURE_TIMEOUTS: usize = 20;
+
+/// Election timeouts that a leader outside the home zone waits before each attempt to transfer
+/// leadership to the home zone.
+const HOME_TRANSFER_TIMEOUTS: usize = 4;
+
+/// Minimum write count for a zone to attract leadership. Smaller counts are not significant.
+const WRITES_MIN: u64 = 32;
+
+/// Factor by which another zone's write count must exceed that of the leader's zone.
+const WRITE_RATIO_MIN: u64 = 2;
+
+/// Decaying counts of the writes that a leader has received from each zone.
+#[derive(Debug, Default)]
+pub(crate) struct WriteLoadByZone {
+    writes: BTreeMap<ZoneId, u64>,
+    /// Ticks since this replica became leader, or since it last tried to move leadership to another
+    /// zone.
+    tenure_ticks: usize,
+    /// Ticks since the counts were halved.
+    ticks_since_decay: usize,
+}
+
+impl WriteLoadByZone {
+    pub(in crate::consensus) fn tick(&mut self) {
+        self.tenure_ticks = self.tenure_ticks.saturating_add(1);
+        self.ticks_since_decay = self.ticks_since_decay.saturating_add(1);
+    }
+
+    fn record_write(&mut self, zone: ZoneId) {
+        let writes = self.writes.entry(zone).or_default();
+        *writes = writes.saturating_add(1);
+    }
+
+    fn decay(&mut self, election_ticks: usize) {
+        if self.ticks_since_decay < election_ticks.saturating_mul(DECAY_TIMEOUTS) {
+            return;
+        }
+        self.ticks_since_decay = 0;
+        for writes in self.writes.values_mut() {
+            *writes /= 2;
+        }
+    }
+
+    /// Returns the zone that should lead instead of `own`, if there is one and this leader has led
+    /// long enough.
+    fn preferred_zone(
+        &self,
+        own: ZoneId,
+        home: Option<ZoneId>,
+        election_ticks: usize,
+    ) -> Option<ZoneId> {
+        let has_led_for =
+            |timeouts: usize| self.tenure_ticks >= election_ticks.saturating_mul(timeouts);
+        if let Some(home) = home {
+            return (home != own && has_led_for(HOME_TRANSFER_TIMEOUTS)).then_some(home);
+        }
+        if !has_led_for(MIN_TENURE_TIMEOUTS) {
+            return None;
+        }
+        let own_writes = self.writes.get(&own).copied().unwrap_or(0);
+        let threshold = WRITES_MIN.max(own_writes.saturating_mul(WRITE_RATIO_MIN));
+        // A tie goes to the lowest zone id, so that the result is deterministic.
+        let busiest = self
+            .writes
+            .iter()
+            .filter(|(zone, _)| **zone != own)
+            .max_by_key(|(zone, writes)| (**writes, std::cmp::Reverse(**zone)));
+        busiest
+            .filter(|(_, writes)| **writes >= threshold)
+            .map(|(zone, _)| *zone)
+    }
+}
+
+impl Group {
+    /// Counts a write or transaction for the zone of the node that received it from the client.
+    pub(crate) fn count_write(&mut self, node: &NodeContext, origin: Origin) {
+        let Some(multi_zone) = &mut self.multi_zone else {
+            return;
+        };
+        let entry_node = match origin {
+            Origin::Driver(_) => node.config.node,
+            Origin::Peer(peer, _) => peer,
+            Origin::Core | Origin::Internal(_) => return,
+        };
+        if let Some(zone) = multi_zone.zone_of(ReplicaId::new(entry_node, 0)) {
+            multi_zone.write_load.record_write(zone);
+        }
+    }
+
+    /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
+    /// Called on each tick.
+    pub(crate) fn transfer_to_preferred_zone(&mut self) {
+        if !self.has_committed_in_term() || self.raft.raft.lead_transferee.is_some() {
+            return;
+        }
+        let (own, ticks) = (self.zone_of(self.replica), self.election_ticks);
+        let Some((multi_zone, own)) = self.multi_zone.as_mut().zip(own) else {
+            return;
+        };
+        multi_zone.write_load.decay(ticks);
+        let Some(zone) = multi_zone
+            .write_load
+            .preferred_zone(own, multi_zone.home, ticks)
+        else {
+            return;
+        };
+        let candidate = self
+            .voters()
+            .find(|voter| self.zone_of(*voter) == Some(zone) && self.is_ready_to_lead(*voter));
+        if let Some(multi_zone) = &mut self.multi_zone {
+            multi_zone.write_load.tenure_ticks = 0;
+        }
+        if let Some(next) = candidate {
+            self.raft.transfer_leader(next.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICKS: usize = 10;
+    const A: ZoneId = ZoneId(1);
+    const B: ZoneId = ZoneId(2);
+    const C: ZoneId = ZoneId(3);
+
+    fn write_load(tenure: usize, writes: &[(ZoneId, u64)]) -> WriteLoadByZone {
+        WriteLoadByZone {
+            writes: writes.iter().copied().collect(),
+            tenure_ticks: tenure * TICKS,
+            ticks_since_decay: 0,
+        }
+    }
+
+    #[test]
+    fn zone_with_twice_as_many_writes_is_preferred() {
+        let preferred = |writes: &[(ZoneId, u64)]| {
+            write_load(MIN_TENURE_TIMEOUTS, writes).preferred_zone(A, None, TICKS)
+        };
+        assert_eq!(preferred(&[(A, 50), (B, 100)]), Some(B));
+        assert_eq!(preferred(&[(A, 50), (B, 99)]), None);
+        assert_eq!(preferred(&[(B, WRITES_MIN - 1)]), None);
+        assert_eq!(preferred(&[(B, 70), (C, 70)]), Some(B));
+    }
+
+    #[test]
+    fn write_load_is_ignored_until_the_minimum_tenure_has_passed() {
+        let early = write_load(MIN_TENURE_TIMEOUTS - 1, &[(B, 1_000)]);
+        assert_eq!(early.preferred_zone(A, None, TICKS), None);
+    }
+
+    #[test]
+    fn home_zone_is_preferred_regardless_of_write_load() {
+        let busy = write_load(MIN_TENURE_TIMEOUTS, &[(C, 1_000)]);
+        assert_eq!(busy.preferred_zone(A, Some(B), TICKS), Some(B));
+        assert_eq!(busy.preferred_zone(B, Some(B), TICKS), None);
+        assert_eq!(write_load(1, &[]).preferred_zone(A, Some(B), TICKS), None);
+    }
+
+    #[test]
+    fn write_counts_halve_after_the_decay_interval() {
+        let mut load = write_load(0, &[(B, 64)]);
+        load.ticks_since_decay = DECAY_TIMEOUTS * TICKS - 1;
+        load.decay(TICKS);
+        assert_eq!(load.writes[&B], 64);
+        load.tick();
+        load.decay(TICKS);
+        assert_eq!(load.writes[&B], 32);
+    }
+}

@@ -1,0 +1,48 @@
+//! Holds writes that are blocked by a prepared transaction. They wait at the leader, and are
+//! proposed again when a transaction is resolved.
+
+use crate::consensus::{Group, Outcome};
+use crate::log::command::{Op, WriteOp, WriteOutcome};
+use crate::shard::ResolvedPart;
+
+/// Maximum number of blocked writes per group. Further writes are rejected, and their clients must
+/// retry.
+const BLOCKED_WRITES_MAX: usize = 4096;
+
+impl Group {
+    /// Drops the queued commit decisions after this replica has lost leadership. They must not be
+    /// proposed if it becomes leader again.
+    pub(crate) fn drop_queued_decisions(&mut self) {
+        self.queue.retain(|op| !matches!(op, Op::Decide(_)));
+    }
+
+    /// Keeps writes that a prepared transaction has blocked until a transaction is resolved. A
+    /// write gets the outcome `Locked` instead if it does not belong to this leader or the list is
+    /// full.
+    pub(in crate::consensus) fn park_blocked_writes(&mut self, blocked: Vec<WriteOp>) {
+        for op in blocked {
+            let is_own_request = op.waiter.node == self.replica.node() && self.is_leader();
+            if is_own_request && self.blocked_writes.len() < BLOCKED_WRITES_MAX {
+                self.blocked_writes.push(op);
+            } else {
+                self.outcomes
+                    .push(Outcome::Write(op.waiter, op.op_id, WriteOutcome::Locked));
+            }
+        }
+    }
+
+    /// Returns the transaction parts that were resolved in the turn just written. If there are any,
+    /// queues the blocked writes to be proposed again.
+    pub(in crate::consensus) fn take_resolved(&mut self) -> Vec<ResolvedPart> {
+        let resolved = std::mem::take(&mut self.resolved);
+        let blocked = if resolved.is_empty() && self.is_leader() {
+            Vec::new()
+        } else {
+            std::mem::take(&mut self.blocked_writes)
+        };
+        if self.is_leader() {
+            self.queue.extend(blocked.into_iter().map(Op::Write));
+        }
+        resolved
+    }
+}

@@ -1,0 +1,155 @@
+//! Distinguishes a store that was restored from an old copy from one that was only restarted
+//! (protocol rule 5).
+//!
+//! Other zones can have at most those writes of this group that were in its log when the process
+//! started, plus those that the group has sent since. If a zone has more, the group's store was
+//! rolled back.
+//!
+//! The state is volatile. It is meaningful only if this replica is the group's only voter, because
+//! a single old copy cannot undo writes that a quorum stores.
+
+use std::collections::BTreeSet;
+
+use meridian_causal::{Incarnation, ZoneId};
+
+use crate::consensus::{Group, StateMachine};
+use crate::time::Now;
+
+/// Minimum time between two requests for a new incarnation.
+const REQUEST_INTERVAL_MS: u64 = 1_000;
+
+/// Maximum time after the start for which the group delays sending its own writes, while it waits
+/// for every other zone to report which of them it has. An unreachable zone must not delay the
+/// others for longer.
+const STARTUP_HOLD_MS: u64 = 3_000;
+
+/// Tracks how many of this group's writes other zones can have, in order to detect a rolled-back
+/// store.
+#[derive(Default)]
+pub(crate) struct RollbackDetector {
+    /// The last log index at the start.
+    log_end: u64,
+    /// The counter of the group's last own write at the time when `log_end` was applied.
+    start_counter: Option<u64>,
+    /// The highest own counter that was sent to another zone since the start.
+    sent_counter: u64,
+    /// The zones that have reported which writes they have.
+    reported_zones: BTreeSet<ZoneId>,
+    /// The time of this leader's first tick.
+    first_tick: Option<Now>,
+    /// Whether the store is known to be an old copy, for example because another zone has more of
+    /// this group's writes than it could have received.
+    pub(crate) is_rolled_back: bool,
+    /// The incarnation for which the core must request a replacement from the control group.
+    to_replace: Option<Incarnation>,
+    requested_at: Option<Now>,
+    attempts: usize,
+}
+
+impl RollbackDetector {
+    /// Creates a detector for a group whose log ends at `log_end`.
+    pub(in crate::consensus) fn new(log_end: u64, machine: &StateMachine) -> Self {
+        let mut detector = Self {
+            log_end,
+            ..Self::default()
+        };
+        detector.record_applied(machine);
+        detector
+    }
+
+    /// Creates a detector for a group that has just switched to a new incarnation, of which no
+    /// other zone has any writes yet.
+    pub(in crate::consensus) fn for_new_incarnation() -> Self {
+        Self {
+            start_counter: Some(0),
+            ..Self::default()
+        }
+    }
+
+    /// Records the start counter once the state machine has reached `log_end`. Called after each
+    /// applied entry.
+    pub(in crate::consensus) fn record_applied(&mut self, machine: &StateMachine) {
+        if let StateMachine::Data(shard) = machine
+            && self.start_counter.is_none()
+            && machine.applied() >= self.log_end
+        {
+            let meta = shard.meta();
+            self.start_counter = Some(meta.received.get(meta.incarnation));
+        }
+    }
+
+    /// Returns the counter of the group's last own write at the start, or `None` while the initial
+    /// log is still being applied.
+    pub(crate) const fn start_counter(&self) -> Option<u64> {
+        self.start_counter
+    }
+
+    /// Returns the highest counter of this group's writes that another zone can legitimately have.
+    pub(crate) fn max_sent_counter(&self) -> Option<u64> {
+        self.start_counter
+            .map(|counter| counter.max(self.sent_counter))
+    }
+
+    pub(crate) fn record_sent(&mut self, counter: u64) {
+        self.sent_counter = self.sent_counter.max(counter);
+    }
+
+    pub(crate) fn record_zone_report(&mut self, zone: ZoneId) {
+        self.reported_zones.insert(zone);
+    }
+
+    pub(crate) fn tick(&mut self, now: Now) {
+        self.first_tick.get_or_insert(now);
+    }
+
+    /// Whether the group may send its own writes: all `zones` have reported which writes they have,
+    /// or the startup hold has expired.
+    pub(crate) fn can_send(&self, mut zones: impl Iterator<Item = ZoneId>, now: Now) -> bool {
+        let has_timed_out = self
+            .first_tick
+            .is_some_and(|since| now.mono_ns >= since.after_ms(STARTUP_HOLD_MS));
+        has_timed_out || zones.all(|zone| self.reported_zones.contains(&zone))
+    }
+
+    /// Schedules a request to replace `incarnation`. Repeated calls schedule at most one request
+    /// per `REQUEST_INTERVAL_MS`.
+    pub(crate) fn request_new_incarnation(&mut self, incarnation: Incarnation, now: Now) {
+        if self
+            .requested_at
+            .is_none_or(|requested_at| now.mono_ns >= requested_at.after_ms(REQUEST_INTERVAL_MS))
+        {
+            self.requested_at = Some(now);
+            self.attempts = self.attempts.wrapping_add(1);
+            self.to_replace = Some(incarnation);
+        }
+    }
+
+    /// Takes the scheduled request: the incarnation to replace, and the number of attempts so far.
+    pub(crate) fn take_incarnation_request(&mut self) -> Option<(Incarnation, usize)> {
+        Some((self.to_replace.take()?, self.attempts))
+    }
+}
+
+impl Group {
+    /// Whether the group has stopped serving because its keyspace is being altered.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.shard().is_some_and(|shard| shard.meta().is_sealed())
+    }
+
+    /// Whether the store is known to be an old copy. Such a group accepts no client writes and
+    /// takes no part in replication.
+    pub(crate) fn is_quarantined(&self) -> bool {
+        let is_logged = self
+            .shard()
+            .is_some_and(|shard| shard.meta().quarantined.is_some());
+        is_logged || self.rollback_detector.is_rolled_back
+    }
+
+    /// Records that this node's store is an old copy. This quarantines a data group whose only
+    /// voter is this replica, because no other replica can confirm its state.
+    pub(crate) fn mark_rolled_back(&mut self) {
+        if self.is_only_voter() && self.shard().is_some() {
+            self.rollback_detector.is_rolled_back = true;
+        }
+    }
+}

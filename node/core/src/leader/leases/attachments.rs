@@ -1,0 +1,133 @@
+//! Finds the leases to which keys of this shard are attached, and proposes the removal of the keys
+//! whose lease has ended.
+//!
+//! `leases::attachment_checks` sends the queries to each lease's home shard, which is the shard
+//! that stores the lease.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::LeaseTable;
+use super::timers::is_adopting;
+use crate::api::lease::{LeaseRecord, LeaseRef};
+use crate::api::request::{ReadResult, Response};
+use crate::consensus::{Group, Proposer};
+use crate::error::Error;
+use crate::ids::{GroupId, ShardId};
+use crate::limits::LEASES_CHECKED_MAX;
+use crate::log::command::Op;
+use crate::node_context::NodeContext;
+use crate::store::keys::{LeasedKey, ShardPrefix};
+use crate::tracker::wait_reason::LeaseCheck;
+
+/// The interval between two rounds of lease checks.
+const CHECK_INTERVAL_MS: u64 = 1_000;
+
+impl LeaseTable {
+    /// Returns the checks for the next batch of leases that have attached keys in this shard. Empty
+    /// if no round is due.
+    pub(crate) fn leases_to_check(&mut self, group: &Group, node: &NodeContext) -> Vec<LeaseCheck> {
+        if self.check_due_ns > node.now.mono_ns || is_adopting(group, node) {
+            return Vec::new();
+        }
+        self.check_due_ns = node.now.after_ms(CHECK_INTERVAL_MS);
+        let attached = node.leases_with_attached_keys(group.id, self.last_checked.take().as_ref());
+        if attached.len() >= LEASES_CHECKED_MAX {
+            self.last_checked = attached.last().cloned();
+        }
+        node.lease_checks_by_home(group.id, attached)
+    }
+}
+
+/// Handles a home shard's response to a lease check, and proposes `LeaseGone` for each lease that
+/// has ended.
+pub(crate) fn handle_check_response(
+    proposer: &mut Proposer<'_>,
+    check: LeaseCheck,
+    result: Result<Response, Error>,
+) {
+    let ended = match result {
+        Ok(Response::Read(ReadResult::Leases(records))) => check.ended_leases(&records),
+        Ok(_) | Err(_) => return,
+    };
+    if proposer.is_leader() && !proposer.group().is_quarantined() {
+        for lease in ended {
+            proposer.enqueue(Op::RemoteLeaseEnded { lease });
+        }
+    }
+}
+
+impl LeaseCheck {
+    /// Returns the checked leases that have ended: those for which `records` has no record with the
+    /// same token.
+    fn ended_leases(self, records: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
+        let is_active = |(lease, record): &(LeaseRef, &Option<LeaseRecord>)| {
+            record
+                .as_ref()
+                .is_some_and(|record| record.token == lease.token)
+        };
+        let checked = self.leases.into_iter().zip(records);
+        checked
+            .filter(|checked| !is_active(checked))
+            .map(|(lease, _)| lease)
+            .collect()
+    }
+}
+
+impl NodeContext {
+    /// Returns, in order, the next batch of leases to which keys of group `id` are attached,
+    /// starting after the lease `after`.
+    fn leases_with_attached_keys(&self, id: GroupId, after: Option<&LeaseRef>) -> Vec<LeaseRef> {
+        let prefix = ShardPrefix::from(id);
+        let (mut from, to) = LeasedKey::all(prefix);
+        if let Some(after) = after {
+            from = LeasedKey::range(prefix, after).1;
+        }
+        let mut leases = Vec::new();
+        while leases.len() < LEASES_CHECKED_MAX {
+            let mut found = None;
+            let scanned = self.engine.scan(&from, &to, &mut |stored, _| {
+                found = Some(LeasedKey::decode(stored).map(|(lease, _)| lease));
+                ControlFlow::Break(())
+            });
+            let found = scanned
+                .map_err(Error::from)
+                .and_then(|()| found.transpose());
+            let Some(lease) = self.ok_or_report(found).flatten() else {
+                break;
+            };
+            from = LeasedKey::range(prefix, &lease).1;
+            leases.push(lease);
+        }
+        leases
+    }
+
+    /// Groups `leases` into one check per home shard.
+    fn lease_checks_by_home(&self, requester: GroupId, leases: Vec<LeaseRef>) -> Vec<LeaseCheck> {
+        let mut checks: Vec<LeaseCheck> = Vec::new();
+        for lease in leases {
+            let Some(home) = self.lease_home_group(requester, &lease.name) else {
+                continue;
+            };
+            match checks.iter_mut().find(|check| check.home == home) {
+                Some(check) => check.leases.push(lease),
+                None => checks.push(LeaseCheck {
+                    requester,
+                    home,
+                    leases: vec![lease],
+                }),
+            }
+        }
+        checks
+    }
+
+    fn lease_home_group(&self, requester: GroupId, name: &Bytes) -> Option<GroupId> {
+        let keyspace = self.catalog.keyspaces.get(&requester.keyspace)?;
+        let shard: ShardId = keyspace.shard_of(name);
+        let record = self
+            .catalog
+            .group_of(requester.keyspace, shard, requester.zone)?;
+        Some(record.id)
+    }
+}

@@ -1,0 +1,349 @@
+//! The leader's in-memory table of a shard's leases: the deadline of each lease, and the
+//! acquisitions that wait for it.
+//!
+//! The table is volatile and exists only on the leader. A lease gets its full TTL when it is
+//! granted, when a renewal is confirmed, and when a new leader takes over. Only a log entry ends a
+//! lease. The holder counts the TTL from before it sent its request; `docs/internals/leases.md`
+//! explains why it therefore stops using the lease in time.
+//!
+//! Invariants:
+//! * no renewal is confirmed after the lease's end was proposed: the holder receives `LEASE_LOST`,
+//!   although the lease may exist for a moment longer;
+//! * the deadline of an active lease only moves forward;
+//! * nothing in the table outlives the leadership.
+//!
+//! `requests` and `withdrawal` handle client requests, with the help of `grant_recipients`.
+//! `timers` expires leases and versions, `attachments` removes the keys of ended leases, and
+//! `grace_period` delays grants after a loss of data.
+
+pub(crate) mod attachments;
+pub(crate) mod grace_period;
+mod grant_recipients;
+pub(crate) mod requests;
+mod timers;
+mod withdrawal;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use meridian_storage::Read;
+
+use crate::api::lease::{LeaseAcquire, LeaseChange, LeaseGrant, LeaseRef};
+use crate::api::origin::Origin;
+use crate::error::Error;
+use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
+use crate::store::keys::{LeaseKey, ShardPrefix};
+use crate::time::{MS, Now};
+use grace_period::LeaseGracePeriod;
+use grant_recipients::GrantRecipients;
+
+/// If a proposal to end a lease has not taken effect after this time, it is proposed again.
+const END_RETRY_MS: u64 = 1_000;
+
+/// If a lease that was offered to one waiter is still free after this time, it is offered to the
+/// next.
+const OFFER_TIMEOUT_MS: u64 = 1_000;
+
+/// The leader's state for a lease that has been granted and has not ended.
+#[derive(Clone, Debug)]
+struct ActiveLease {
+    token: u64,
+    /// The time at which the lease expires or, if `is_ending` is set, at which its end is proposed
+    /// again.
+    due_ns: u64,
+    is_ending: bool,
+    recipients: GrantRecipients,
+}
+
+/// An acquisition that waits for a lease, or is about to be proposed.
+#[derive(Clone, Debug)]
+pub(crate) struct PendingAcquire {
+    pub(crate) origin: Origin,
+    pub(crate) deadline_ns: u64,
+    pub(crate) acquire: LeaseAcquire,
+}
+
+/// The active leases of one shard, their wait queues, and the timers of the leader's periodic work.
+#[derive(Default)]
+pub(crate) struct LeaseTable {
+    active: BTreeMap<Bytes, ActiveLease>,
+    /// Whether the leases that were stored when this leadership began have been loaded into
+    /// `active`.
+    is_loaded: bool,
+    /// A FIFO queue of acquisitions for each lease name. No queue is empty.
+    queues: BTreeMap<Bytes, VecDeque<PendingAcquire>>,
+    waiter_count: usize,
+    /// The names of the leases that have ended in the current turn.
+    freed: Vec<Bytes>,
+    /// The names that were offered to their first waiter, each with the time at which it may be
+    /// offered to the next waiter if it is still free.
+    offered: BTreeMap<Bytes, u64>,
+    /// The time at which the next round of checks with other shards is due.
+    pub(super) check_due_ns: u64,
+    /// The last lease of the previous round of checks, if the next round must continue after it.
+    pub(super) last_checked: Option<LeaseRef>,
+    /// The time at which the next scan for expired versions is due.
+    pub(super) expire_due_ns: u64,
+    /// The wait for leases that were granted before the group lost its disks.
+    pub(crate) grace_period: LeaseGracePeriod,
+}
+
+impl LeaseTable {
+    /// Returns the number of active leases in the table.
+    pub(super) fn len(&self) -> usize {
+        self.active.len()
+    }
+
+    /// Returns whether the table is loaded and has neither active leases nor queued acquisitions.
+    pub(super) fn is_empty(&self) -> bool {
+        self.is_loaded && self.active.is_empty() && self.waiter_count == 0
+    }
+
+    /// Returns whether the lease has a holder and its end has not been proposed.
+    pub(super) fn is_held(&self, name: &Bytes) -> bool {
+        self.active
+            .get(name)
+            .is_some_and(|active| !active.is_ending)
+    }
+
+    /// Loads the stored leases for a new leader, and gives each its full TTL. Has an effect only
+    /// once per leadership.
+    pub(super) fn take_over(
+        &mut self,
+        now: Now,
+        read: &dyn Read,
+        prefix: ShardPrefix,
+    ) -> Result<(), Error> {
+        if self.is_loaded {
+            return Ok(());
+        }
+        for holding in load_leases(read, prefix)? {
+            let active = ActiveLease::from_now(&holding, now);
+            self.active.entry(holding.lease.name).or_insert(active);
+        }
+        self.is_loaded = true;
+        Ok(())
+    }
+
+    /// Updates the table after an entry has granted or ended a lease. `is_own_term` means that this
+    /// leader proposed the entry in its current term, so no other leader can have sent the grant to
+    /// a client.
+    pub(crate) fn record_change(&mut self, change: LeaseChange, is_own_term: bool, now: Now) {
+        match change {
+            LeaseChange::Granted(holding) => {
+                let recipients = if is_own_term {
+                    GrantRecipients::Empty
+                } else {
+                    GrantRecipients::ManyOrUnknown
+                };
+                let active = ActiveLease {
+                    recipients,
+                    ..ActiveLease::from_now(&holding, now)
+                };
+                self.offered.remove(&holding.lease.name);
+                self.active.insert(holding.lease.name, active);
+            }
+            LeaseChange::Ended(lease) => {
+                let is_same =
+                    self.active.get(&lease.name).map(|active| active.token) == Some(lease.token);
+                if is_same {
+                    self.active.remove(&lease.name);
+                }
+                self.freed.push(lease.name);
+            }
+        }
+    }
+
+    /// Restarts a lease's full TTL on a request from its holder. The caller must have confirmed its
+    /// leadership after the request arrived.
+    ///
+    /// `holding` is the lease as it is stored now. `attempt` is the acquisition attempt that will
+    /// receive the grant, or `None` for a renewal. Returns false if the lease is lost because its
+    /// end has been proposed.
+    pub(super) fn restart_ttl(
+        &mut self,
+        holding: &LeaseGrant,
+        attempt: Option<u64>,
+        now: Now,
+    ) -> bool {
+        let fresh = ActiveLease::from_now(holding, now);
+        let active = self
+            .active
+            .entry(holding.lease.name.clone())
+            .or_insert_with(|| fresh.clone());
+        if active.token != holding.lease.token || active.is_ending {
+            return false;
+        }
+        active.due_ns = active.due_ns.max(fresh.due_ns);
+        active.recipients = active.recipients.with_recipient(attempt);
+        true
+    }
+
+    /// Returns whether `lease` is active and no attempt other than `attempt` can have received its
+    /// grant.
+    pub(super) fn is_known_only_to(&self, lease: &LeaseRef, attempt: u64) -> bool {
+        let active = self.active.get(&lease.name);
+        active.is_some_and(|active| {
+            active.token == lease.token
+                && !active.is_ending
+                && active.recipients.is_limited_to(attempt)
+        })
+    }
+
+    /// Records that the end of `lease` is being proposed. From now on, no request for it is
+    /// confirmed.
+    pub(super) fn mark_ending(&mut self, lease: &LeaseRef, now: Now) {
+        if let Some(active) = self.active.get_mut(&lease.name)
+            && active.token == lease.token
+        {
+            active.is_ending = true;
+            active.due_ns = now.after_ms(END_RETRY_MS);
+        }
+    }
+
+    /// Returns the leases whose end must be proposed now, and marks them as ending.
+    pub(super) fn take_due(&mut self, now: Now) -> Vec<LeaseRef> {
+        let expired = self
+            .active
+            .iter()
+            .filter(|(_, active)| active.due_ns <= now.mono_ns);
+        let due: Vec<LeaseRef> = expired
+            .take(LEASES_ENDED_MAX)
+            .map(|(name, active)| LeaseRef {
+                name: name.clone(),
+                token: active.token,
+            })
+            .collect();
+        for lease in &due {
+            self.mark_ending(lease, now);
+        }
+        due
+    }
+
+    /// Adds an acquisition to its lease's queue. If an earlier attempt of the same acquisition is
+    /// queued, replaces and returns that attempt. Returns the new acquisition as the error if too
+    /// many are waiting.
+    pub(super) fn push_waiter(
+        &mut self,
+        pending: PendingAcquire,
+    ) -> Result<Option<PendingAcquire>, PendingAcquire> {
+        let queue = self.queues.get_mut(&pending.acquire.name);
+        let mut queue = queue.into_iter().flatten();
+        let owner = pending.acquire.op_id.id;
+        if let Some(earlier) = queue.find(|queued| queued.acquire.op_id.id == owner) {
+            return Ok(Some(std::mem::replace(earlier, pending)));
+        }
+        if self.waiter_count >= LEASE_WAITERS_MAX {
+            return Err(pending);
+        }
+        self.waiter_count = self.waiter_count.saturating_add(1);
+        let name = pending.acquire.name.clone();
+        self.queues.entry(name).or_default().push_back(pending);
+        Ok(None)
+    }
+
+    /// Removes a withdrawn attempt from its queue, and returns it.
+    pub(super) fn remove_waiter(&mut self, attempt: &LeaseAcquire) -> Option<PendingAcquire> {
+        let queue = self.queues.get_mut(&attempt.name)?;
+        let position = queue
+            .iter()
+            .position(|queued| queued.acquire.op_id == attempt.op_id)?;
+        let removed = queue.remove(position);
+        if queue.is_empty() {
+            self.queues.remove(&attempt.name);
+        }
+        self.waiter_count = self.waiter_count.saturating_sub(1);
+        removed
+    }
+
+    /// Removes and returns the first acquisition that waits for the lease `name`, and records that
+    /// the lease has been offered.
+    pub(crate) fn pop_waiter(&mut self, name: &Bytes, now: Now) -> Option<PendingAcquire> {
+        let queue = self.queues.get_mut(name)?;
+        let first = queue.pop_front();
+        self.offered
+            .insert(name.clone(), now.after_ms(OFFER_TIMEOUT_MS));
+        if queue.is_empty() {
+            self.queues.remove(name);
+        }
+        self.waiter_count = self
+            .waiter_count
+            .saturating_sub(usize::from(first.is_some()));
+        first
+    }
+
+    /// Returns the names of the leases that have ended since the last call.
+    pub(crate) fn take_freed(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.freed)
+    }
+
+    /// Returns the names that have waiters but neither a holder nor a recent offer. This happens if
+    /// the acquisition to which the lease was offered has failed.
+    pub(crate) fn free_names_with_waiters(&mut self, now: Now) -> Vec<Bytes> {
+        self.offered.retain(|_, due_ns| *due_ns > now.mono_ns);
+        let free = self
+            .queues
+            .keys()
+            .filter(|name| !self.active.contains_key(*name) && !self.offered.contains_key(*name));
+        free.cloned().collect()
+    }
+
+    /// Removes and returns the queued acquisitions that are close to their deadline.
+    pub(super) fn take_timed_out(&mut self, now: Now) -> Vec<PendingAcquire> {
+        let margin_ns = LEASE_WAIT_MARGIN_MS.saturating_mul(MS);
+        let mut timed_out = Vec::new();
+        for queue in self.queues.values_mut() {
+            let (late, remaining) = std::mem::take(queue)
+                .into_iter()
+                .partition(|pending| pending.deadline_ns.saturating_sub(margin_ns) <= now.mono_ns);
+            *queue = remaining;
+            timed_out.extend::<VecDeque<PendingAcquire>>(late);
+        }
+        self.queues.retain(|_, queue| !queue.is_empty());
+        self.waiter_count = self.waiter_count.saturating_sub(timed_out.len());
+        timed_out
+    }
+
+    /// Returns the origins of all queued acquisitions.
+    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+        let queues = self.queues.into_values().flatten();
+        queues.map(|pending| pending.origin)
+    }
+}
+
+impl ActiveLease {
+    fn from_now(holding: &LeaseGrant, now: Now) -> Self {
+        Self {
+            token: holding.lease.token,
+            due_ns: now.after_ms(holding.ttl_ms),
+            is_ending: false,
+            recipients: GrantRecipients::ManyOrUnknown,
+        }
+    }
+}
+
+/// Reads all leases that are stored in a shard.
+fn load_leases(read: &dyn Read, prefix: ShardPrefix) -> Result<Vec<LeaseGrant>, Error> {
+    let (from, to) = LeaseKey::all(prefix);
+    let mut leases = Vec::new();
+    let mut outcome = Ok(());
+    read.scan(&from, &to, &mut |stored, record| {
+        outcome = LeaseKey::name(stored).and_then(|name| {
+            let (_, lease_record) = LeaseKey::decode_record(stored, record)?;
+            leases.push(LeaseGrant {
+                lease: LeaseRef {
+                    name: Bytes::copy_from_slice(name),
+                    token: lease_record.token,
+                },
+                ttl_ms: lease_record.ttl_ms,
+            });
+            Ok(())
+        });
+        if outcome.is_ok() {
+            std::ops::ControlFlow::Continue(())
+        } else {
+            std::ops::ControlFlow::Break(())
+        }
+    })?;
+    outcome.map(|()| leases)
+}

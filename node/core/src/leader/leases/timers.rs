@@ -1,0 +1,97 @@
+//! The leader's timers, which end leases and expire versions once their TTL has passed.
+
+use super::LeaseTable;
+use crate::consensus::{Group, Proposer};
+use crate::limits::EXPIRE_KEYS_MAX;
+use crate::log::command::Op;
+use crate::node_context::NodeContext;
+use crate::store::keys::ShardPrefix;
+use crate::tracker::RequestTracker;
+
+/// The interval between two scans for expired versions.
+const EXPIRY_SCAN_MS: u64 = 1_000;
+
+/// The shorter interval after a scan that reached its limit.
+const BACKLOG_SCAN_MS: u64 = 100;
+
+impl LeaseTable {
+    /// Rejects queued acquisitions that have timed out, and proposes to end expired leases. Returns
+    /// whether this replica is a leader that may act on leases.
+    pub(crate) fn tick(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+    ) -> bool {
+        for pending in self.take_timed_out(node.now) {
+            tracker.respond(
+                pending.origin,
+                Err(self.grace_period.not_granted_error(proposer.group(), node)),
+            );
+        }
+        if is_adopting(proposer.group(), node) {
+            return proposer.group().has_committed_in_term() && !proposer.group().is_quarantined();
+        }
+        let is_leader =
+            self.take_over_leases(proposer.group(), node) && !proposer.group().is_quarantined();
+        if is_leader {
+            let leases = self.take_due(node.now);
+            if !leases.is_empty() {
+                let waiter = None;
+                proposer.enqueue(Op::LeaseEnd { leases, waiter });
+            }
+        }
+        is_leader
+    }
+
+    /// Loads the stored leases and gives each its full TTL, once per leadership. Returns false if
+    /// this replica is not the leader, or does not yet know the group's current state.
+    pub(super) fn take_over_leases(&mut self, group: &Group, node: &NodeContext) -> bool {
+        let prefix = ShardPrefix::from(group.id);
+        group.has_applied_in_term()
+            && !is_adopting(group, node)
+            && group.shard().is_some()
+            && node
+                .ok_or_report(self.take_over(node.now, &*node.engine, prefix))
+                .is_some()
+    }
+
+    /// Proposes the expiry of versions whose TTL has passed, for at most `cleanup_budget` keys, and
+    /// subtracts the number of keys from the budget.
+    pub(crate) fn expire_versions(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &NodeContext,
+        cleanup_budget: &mut usize,
+    ) {
+        let now = node.now;
+        let can_expire = node.clock_state.is_certain && *cleanup_budget > 0;
+        if !can_expire || self.expire_due_ns > now.mono_ns {
+            return;
+        }
+        let limit = EXPIRE_KEYS_MAX.min(*cleanup_budget);
+        let shard = proposer.shard_mut();
+        let keys = shard.map(|shard| shard.due_keys(&*node.engine, now.wall_ms, limit));
+        let keys = keys
+            .and_then(|keys| node.ok_or_report(keys))
+            .unwrap_or_default();
+        *cleanup_budget = cleanup_budget.saturating_sub(keys.len());
+        let has_more = keys.len() >= limit;
+        let after_ms = if has_more {
+            BACKLOG_SCAN_MS
+        } else {
+            EXPIRY_SCAN_MS
+        };
+        self.expire_due_ns = now.after_ms(after_ms);
+        if !keys.is_empty() {
+            proposer.enqueue(Op::Expire { keys });
+        }
+    }
+}
+
+/// Returns whether this is a successor group that has not opened. Its leases are incomplete and the
+/// old groups may renew them, so it must neither expire them nor search for keys whose lease has
+/// ended.
+pub(super) fn is_adopting(group: &Group, node: &NodeContext) -> bool {
+    node.catalog.handover_source(group.id.keyspace).is_some()
+}

@@ -1,0 +1,68 @@
+//! The state that only the leader of a group keeps. Each component is a separate type, and borrows
+//! its dependencies per call.
+//!
+//! None of this state is durable. The next leader rebuilds it from the group's records, or requests
+//! it from other groups.
+//!
+//! Invariant: on a replica that is not the leader this state is empty, with two exceptions:
+//! committed outcomes that the view barrier still holds back, and throttled writes that have yet to
+//! be passed to the next leader.
+//!
+//! The version vectors that other zones have reported are kept in `replication` instead, because
+//! they outlive a leadership.
+
+pub(crate) mod backpressure;
+pub(crate) mod handover;
+pub(crate) mod leases;
+pub(crate) mod txn_decisions;
+pub(crate) mod view_barrier;
+pub(crate) mod zone_acks;
+pub(crate) mod zone_progress;
+
+use backpressure::Backpressure;
+use handover::HandoverPolls;
+use leases::LeaseTable;
+use txn_decisions::PendingDecisions;
+use view_barrier::ViewBarrier;
+use zone_acks::ZoneAckWaiters;
+
+use crate::api::origin::Origin;
+
+/// The volatile state of a group's leader: leases, view barrier, transaction decisions,
+/// backpressure, handover polls, and writes that wait for other zones.
+#[derive(Default)]
+pub(crate) struct LeaderState {
+    pub(crate) leases: LeaseTable,
+    pub(crate) view_barrier: ViewBarrier,
+    pub(crate) decisions: PendingDecisions,
+    pub(crate) backpressure: Backpressure,
+    pub(crate) handover_polls: HandoverPolls,
+    pub(crate) zone_acks: ZoneAckWaiters,
+}
+
+impl LeaderState {
+    /// Resets the state after this replica gained or lost the leadership.
+    ///
+    /// Returns the origins of the requests that were queued for a lease, which the caller must
+    /// respond to. Every other request that is dropped here has a ticket in the request tracker.
+    pub(crate) fn reset(&mut self) -> Vec<Origin> {
+        let former = std::mem::take(self);
+        self.view_barrier = former.view_barrier.without_holds();
+        self.backpressure = former.backpressure;
+        former.leases.into_origins().collect()
+    }
+
+    /// Removes all requests that wait here without a ticket, and returns their origins. Called when
+    /// the replica stops serving.
+    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
+        let lease_waiters = std::mem::take(&mut self.leases).into_origins();
+        let throttled = std::mem::take(&mut self.backpressure).into_origins();
+        lease_waiters.chain(throttled).collect()
+    }
+
+    /// Returns whether no lease is active or awaited, no response is held back for a view, and no
+    /// transaction decision is pending.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.leases.is_empty() && self.view_barrier.is_empty() && self.decisions.is_empty()
+    }
+}

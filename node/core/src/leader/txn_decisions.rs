@@ -1,0 +1,342 @@
+//! The leader's part in completing transactions over several shards, which must continue even if
+//! the coordinator has failed.
+//!
+//! An anchor shard's leader sends each commit decision to the participants until all have applied
+//! it. A participant's leader queries the anchor about prepared transactions that have no decision
+//! yet. `transactions::recovery` describes the protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::internal::{InternalRequest, InternalResponse};
+use crate::api::output::Stage;
+use crate::api::request::Response;
+use crate::api::transaction::{TransactionId, TxnDecision};
+use crate::api::write::Waiter;
+use crate::consensus::{Group, Proposer};
+use crate::error::Error;
+use crate::ids::{GroupId, ShardId};
+use crate::limits::{INQUIRE_AFTER_MS, PREPARE_MS_MAX};
+use crate::log::command::Op;
+use crate::log::two_phase::ResolveOp;
+use crate::node_context::NodeContext;
+use crate::shard::Shard;
+use crate::time::Now;
+use crate::tracker::wait_reason::InternalWait;
+use crate::tracker::{CallTarget, InternalCall, RequestTracker};
+
+/// How long the leader waits for a participant's response before it sends the decision again.
+const RESOLVE_RETRY_MS: u64 = 500;
+
+/// The maximum number of decisions that are sent, and of inquiries that are made, in one tick of a
+/// group. The rest wait for the next tick.
+const PER_TICK_MAX: usize = 512;
+
+/// The number of completed decisions that are batched into one `Forget` entry.
+const FORGET_MAX: usize = 256;
+
+/// The verdict on an attempt whose anchor shard has since lost its disk.
+///
+/// The client may already have been notified of a commit, and the participants' prepared writes are
+/// all that remains of the transaction, so they are committed. Index 0 distinguishes this verdict,
+/// because no log entry has that index.
+const DISK_LOST_VERDICT: TxnDecision = TxnDecision::Committed {
+    succeeded: true,
+    index: 0,
+};
+
+/// The commit decisions that a leader is sending to participants, and the inquiry timers of its own
+/// prepared transactions.
+#[derive(Debug, Default)]
+pub(crate) struct PendingDecisions {
+    deliveries: BTreeMap<TransactionId, DecisionDelivery>,
+    /// The decisions that every participant has applied, to be removed by the next `Forget` entry.
+    completed: Vec<TransactionId>,
+    /// For each prepared transaction, the time at which its anchor is next queried for the verdict.
+    inquire_due_ns: BTreeMap<TransactionId, u64>,
+}
+
+/// The progress of sending one commit decision to its participants.
+#[derive(Debug)]
+struct DecisionDelivery {
+    verdict: TxnDecision,
+    remaining: BTreeSet<ShardId>,
+    sent_ns: u64,
+    forget_queued_ns: u64,
+}
+
+impl DecisionDelivery {
+    fn is_due(&self, now: Now) -> bool {
+        let last = Now {
+            mono_ns: self.sent_ns.max(self.forget_queued_ns),
+            ..now
+        };
+        now.mono_ns >= last.after_ms(RESOLVE_RETRY_MS)
+    }
+}
+
+impl PendingDecisions {
+    /// Returns whether there is no decision to send, to forget or to wait for.
+    pub(super) fn is_empty(&self) -> bool {
+        self.deliveries.is_empty() && self.completed.is_empty() && self.inquire_due_ns.is_empty()
+    }
+
+    /// Starts to send a stored decision to its participants. Returns the `Resolve` calls to make.
+    fn start_delivery(
+        &mut self,
+        node: &NodeContext,
+        shard: &Shard,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
+        let Some((at, decided)) = shard.locks().decided().get(&id) else {
+            return Vec::new();
+        };
+        let delivery = DecisionDelivery {
+            verdict: TxnDecision::Committed {
+                succeeded: decided.succeeded,
+                index: *at,
+            },
+            remaining: decided.others.iter().copied().collect(),
+            sent_ns: 0,
+            forget_queued_ns: 0,
+        };
+        self.deliveries.insert(id, delivery);
+        self.send_to_remaining(node, shard.group(), id)
+    }
+
+    fn send_to_remaining(
+        &mut self,
+        node: &NodeContext,
+        anchor: GroupId,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
+        let Some(delivery) = self.deliveries.get_mut(&id) else {
+            return Vec::new();
+        };
+        delivery.sent_ns = node.now.mono_ns;
+        let (verdict, remaining) = (delivery.verdict, delivery.remaining.iter());
+        let calls = remaining.filter_map(|shard| {
+            let request = InternalRequest::Resolve {
+                keyspace: anchor.keyspace,
+                shard: *shard,
+                id,
+                verdict,
+            };
+            let shard = *shard;
+            Some(InternalCall::new(
+                CallTarget::Leader(node.serving_group(anchor.keyspace, shard)?),
+                request,
+                (
+                    InternalWait::DecisionAck { anchor, id, shard },
+                    node.now.after_ms(PREPARE_MS_MAX),
+                ),
+            ))
+        });
+        calls.collect()
+    }
+
+    /// Records that a participant has applied a decision. Returns a `Forget` operation once
+    /// `FORGET_MAX` decisions have been applied by all their participants.
+    fn record_resolved(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        id: TransactionId,
+        shard: ShardId,
+    ) -> Option<Op> {
+        let delivery = self.deliveries.get_mut(&id)?;
+        delivery.remaining.remove(&shard);
+        if !delivery.remaining.is_empty() {
+            return None;
+        }
+        tracker.observe_txn_stage(node, id, Stage::Followed);
+        self.completed.push(id);
+        (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
+    }
+
+    /// Returns the `Forget` operation for the decisions that all participants have applied, if
+    /// there are any.
+    fn take_forget_op(&mut self) -> Option<Op> {
+        let ids = std::mem::take(&mut self.completed);
+        (!ids.is_empty()).then_some(Op::ForgetDecisions { ids })
+    }
+
+    /// Resumes the delivery of decisions made by former leaders, and resends those that have not
+    /// been acknowledged. Skips the attempts for which `is_coordinated` is true, because their
+    /// coordinator is still active.
+    fn retry_deliveries(
+        &mut self,
+        node: &NodeContext,
+        shard: &Shard,
+        is_coordinated: impl Fn(&TransactionId) -> bool,
+    ) -> Vec<InternalCall> {
+        let decided = shard.locks().decided();
+        let due = decided.keys().filter(|id| {
+            let delivery = self.deliveries.get(id);
+            delivery.is_none_or(|delivery| delivery.is_due(node.now)) && !is_coordinated(id)
+        });
+        let due: Vec<TransactionId> = due.take(PER_TICK_MAX).copied().collect();
+        let mut calls = Vec::new();
+        for id in due {
+            match self.deliveries.get_mut(&id) {
+                None => calls.extend(self.start_delivery(node, shard, id)),
+                Some(delivery) if delivery.remaining.is_empty() => {
+                    delivery.forget_queued_ns = node.now.mono_ns;
+                    self.completed.push(id);
+                }
+                Some(_) => calls.extend(self.send_to_remaining(node, shard.group(), id)),
+            }
+        }
+        self.deliveries.retain(|id, _| decided.contains_key(id));
+        calls
+    }
+
+    /// Returns the `Inquire` calls for transactions that have been prepared for a while without a
+    /// verdict.
+    fn send_due_inquiries(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        shard: &Shard,
+    ) -> Vec<InternalCall> {
+        let (group, prepared) = (shard.group(), shard.locks().prepared());
+        self.inquire_due_ns
+            .retain(|id, _| prepared.contains_key(id));
+        let next_due_ns = node.now.after_ms(INQUIRE_AFTER_MS);
+        let mut calls = Vec::new();
+        for (id, part) in prepared {
+            let due_ns = self.inquire_due_ns.entry(*id).or_insert(next_due_ns);
+            if *due_ns > node.now.mono_ns || calls.len() >= PER_TICK_MAX {
+                continue;
+            }
+            *due_ns = next_due_ns;
+            tracker.observe_txn_stage(node, *id, Stage::Inquired);
+            let Some(anchor) = node.serving_group(group.keyspace, part.anchor) else {
+                continue;
+            };
+            let request = InternalRequest::QueryOutcome {
+                keyspace: group.keyspace,
+                shard: part.anchor,
+                id: *id,
+            };
+            calls.push(InternalCall::new(
+                CallTarget::Leader(anchor),
+                request,
+                (
+                    InternalWait::Inquiry { group, id: *id },
+                    node.now.after_ms(PREPARE_MS_MAX),
+                ),
+            ));
+        }
+        calls
+    }
+
+    /// Starts to send a decision that was just applied to its participants. Returns the calls to
+    /// make.
+    pub(crate) fn deliver_decision(
+        &mut self,
+        group: &Group,
+        node: &NodeContext,
+        id: TransactionId,
+    ) -> Vec<InternalCall> {
+        let Some(shard) = group.shard() else {
+            return Vec::new();
+        };
+        self.start_delivery(node, shard, id)
+    }
+
+    /// Handles the result of a `Resolve` call. Success means that the participant has applied the
+    /// decision; after a failure, a later tick resends it.
+    pub(crate) fn handle_resolve_response(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        id: TransactionId,
+        shard: ShardId,
+        result: &Result<Response, Error>,
+    ) {
+        let forget_op = result
+            .is_ok()
+            .then(|| self.record_resolved(node, tracker, id, shard));
+        if let Some(op) = forget_op.flatten().filter(|_| proposer.is_leader()) {
+            proposer.enqueue(op);
+        }
+    }
+
+    /// Runs the leader's periodic work: forgets completed decisions, resends unacknowledged ones,
+    /// and inquires about prepared transactions. Returns the calls to make.
+    pub(crate) fn tick_decisions(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        is_coordinated: impl Fn(&TransactionId) -> bool,
+    ) -> Vec<InternalCall> {
+        if !proposer.has_applied_in_term() {
+            return Vec::new();
+        }
+        if let Some(op) = self.take_forget_op() {
+            proposer.enqueue(op);
+        }
+        let Some(shard) = proposer.shard() else {
+            return Vec::new();
+        };
+        let mut calls = self.retry_deliveries(node, shard, is_coordinated);
+        calls.extend(self.send_due_inquiries(node, tracker, shard));
+        calls
+    }
+}
+
+/// Handles the anchor shard's response to an inquiry. If the response contains a verdict, proposes
+/// to resolve the prepared transaction with it.
+pub(crate) fn handle_inquiry_response(
+    proposer: &mut Proposer<'_>,
+    id: TransactionId,
+    result: &Result<Response, Error>,
+) {
+    let part = proposer
+        .shard()
+        .and_then(|shard| shard.locks().prepared().get(&id));
+    if let Some(part) = part
+        && proposer.is_leader()
+        && let Ok(Response::Internal(inner)) = result
+        && let InternalResponse::Outcome(Some(verdict)) = **inner
+    {
+        let verdict = match verdict {
+            // Whether the other shards' comparisons held is no longer known, so use this shard's
+            // result.
+            DISK_LOST_VERDICT => TxnDecision::Committed {
+                succeeded: part.comparisons_hold,
+                index: 0,
+            },
+            TxnDecision::Committed { .. } | TxnDecision::Aborted => verdict,
+        };
+        proposer.enqueue(Op::Resolve(ResolveOp {
+            id,
+            verdict,
+            waiter: Waiter::default(),
+        }));
+    }
+}
+
+/// Returns the verdict on an attempt, or `None` while this core is still coordinating it. The
+/// caller must have confirmed that this node leads the anchor shard.
+pub(crate) fn find_verdict(
+    group: &Group,
+    id: TransactionId,
+    is_coordinated: bool,
+) -> Option<TxnDecision> {
+    let decided = group
+        .shard()
+        .and_then(|shard| shard.locks().decided().get(&id));
+    if let Some((at, decided)) = decided {
+        return Some(TxnDecision::Committed {
+            succeeded: decided.succeeded,
+            index: *at,
+        });
+    }
+    if id.is_older_than(group.id) {
+        return Some(DISK_LOST_VERDICT);
+    }
+    (!is_coordinated).then_some(TxnDecision::Aborted)
+}

@@ -1,0 +1,150 @@
+//! Committed writes whose responses wait until enough zones hold them. `requests::zone_acks`
+//! describes which writes wait.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use meridian_causal::ZoneId;
+
+use super::zone_progress::ZoneProgress;
+use crate::api::origin::Origin;
+use crate::api::request::Response;
+use crate::ids::{GroupId, RequestId};
+use crate::limits::CROSS_ZONE_MARGIN_MS;
+use crate::node_context::NodeContext;
+use crate::time::{MS, Now};
+use crate::tracker::RequestTracker;
+use crate::tracker::wait_reason::{WaitReason, ZoneAckWait};
+use crate::tracker::waiters::Waiter;
+
+/// The committed writes of a group that wait for other zones.
+#[derive(Default)]
+pub(crate) struct ZoneAckWaiters {
+    /// The writes' tickets in the request tracker, oldest first.
+    tickets: BTreeSet<RequestId>,
+}
+
+impl ZoneAckWaiters {
+    /// Returns whether no write is waiting.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tickets.is_empty()
+    }
+
+    /// Sends the result of a decided transaction to each of `origins`, once enough zones hold the
+    /// decision.
+    pub(crate) fn respond_to_transaction(
+        &mut self,
+        progress: &ZoneProgress<'_>,
+        tracker: &mut RequestTracker,
+        deadline_ns: u64,
+        origins: Vec<Origin>,
+        response: &Response,
+    ) {
+        for origin in origins {
+            self.respond_or_wait(progress, tracker, origin, deadline_ns, 1, response.clone());
+        }
+    }
+
+    /// Responds to a request that has taken effect: immediately if enough zones hold it, and
+    /// otherwise once they do. `zones` is the requested number of zones.
+    pub(crate) fn respond_or_wait(
+        &mut self,
+        progress: &ZoneProgress<'_>,
+        tracker: &mut RequestTracker,
+        origin: Origin,
+        deadline_ns: u64,
+        zones: u16,
+        response: Response,
+    ) {
+        let group = progress.group;
+        let wait = ZoneAckWait {
+            group: group.id,
+            index: group.shard().map_or(0, |shard| shard.meta().applied),
+            zones,
+            response,
+        };
+        if let Some(holders) = progress.holders_if_enough(&wait) {
+            tracker.respond(origin, Ok(with_holders(wait.response, holders)));
+            return;
+        }
+        // A client that requested a write level must learn before its deadline which zones were
+        // reached. Any other request may wait for all of its remaining time.
+        let deadline_ns = if zones > 1 {
+            response_deadline_ns(progress.node.now, group.id, origin, deadline_ns)
+        } else {
+            deadline_ns
+        };
+        let not_reached = progress.not_reached_error(&wait);
+        let waiter = Waiter {
+            origin,
+            deadline_ns,
+            deadline_capped: false,
+            reason: WaitReason::ZoneAcks(Box::new(wait)),
+            forwarded: None,
+        };
+        match tracker.waiters.try_add(waiter) {
+            Ok(ticket) => {
+                self.tickets.insert(ticket);
+            }
+            Err(_) => tracker.respond(origin, Err(not_reached)),
+        }
+    }
+
+    /// Responds to the waiting writes that enough zones now hold. Called when another zone may have
+    /// made progress, or has started to count as missing.
+    pub(crate) fn respond_to_zone_waiters(
+        &mut self,
+        progress: &ZoneProgress<'_>,
+        tracker: &mut RequestTracker,
+    ) {
+        let mut last = RequestId(0);
+        while let Some(ticket) = next_ticket(&self.tickets, last) {
+            last = ticket;
+            let reason = tracker.waiters.get(ticket).map(|waiter| &waiter.reason);
+            let Some(WaitReason::ZoneAcks(wait)) = reason else {
+                self.tickets.remove(&ticket);
+                continue;
+            };
+            if let Some(holders) = progress.holders_if_enough(wait) {
+                self.tickets.remove(&ticket);
+                if let Some(waiter) = tracker.waiters.take(ticket)
+                    && let WaitReason::ZoneAcks(wait) = waiter.reason
+                {
+                    tracker.respond(waiter.origin, Ok(with_holders(wait.response, holders)));
+                }
+            } else if progress.group.is_ack_all_enforced() {
+                // Every later write also waits for all zones, so none of them can be ready.
+                break;
+            }
+        }
+    }
+}
+
+/// Returns the first ticket that is greater than `last`.
+fn next_ticket(tickets: &BTreeSet<RequestId>, last: RequestId) -> Option<RequestId> {
+    let after = (Bound::Excluded(last), Bound::Unbounded);
+    tickets.range(after).next().copied()
+}
+
+/// Returns the latest time at which to respond to a write that waits for other zones, so that the
+/// response arrives before the sender times out.
+fn response_deadline_ns(now: Now, group: GroupId, origin: Origin, deadline_ns: u64) -> u64 {
+    let respond_by_ns = NodeContext::respond_by_ns(now, deadline_ns);
+    if !group.spans_zones() || !matches!(origin, Origin::Peer(..)) {
+        return respond_by_ns;
+    }
+    // The request may have come from another zone, and the forwarding node waits only until the
+    // deadline that it sent.
+    let margin_ns = CROSS_ZONE_MARGIN_MS.saturating_mul(MS);
+    respond_by_ns.saturating_sub(margin_ns).max(now.mono_ns)
+}
+
+/// Adds to a write's response the zones that hold the write, and whether the group was degraded.
+fn with_holders(mut response: Response, holders: (Vec<ZoneId>, bool)) -> Response {
+    if let Response::Written(receipt) = &mut response {
+        (receipt.zones, receipt.degraded) = holders;
+    } else if let Response::Transacted(transacted) = &mut response {
+        (transacted.zones, transacted.degraded) = holders;
+    }
+    response
+}

@@ -1,0 +1,65 @@
+//! Checks the leases of keys that are attached to a lease in another shard.
+//!
+//! About once a second, the leader of the keys' shard queries each lease's home shard (the shard
+//! that stores the lease), and deletes the keys whose lease has ended.
+//!
+//! The query is a linearizable read. A token is known only after its acquisition is committed, so a
+//! lease that is absent has ended, and an ended lease never returns. Responses may be lost or
+//! duplicated.
+
+use crate::api::origin::Origin;
+use crate::api::request::{Query, Read, ReadLevel, Request, Response};
+use crate::core::Core;
+use crate::error::Error;
+use crate::node_context::NodeContext;
+use crate::reads;
+use crate::tracker::Routed;
+use crate::tracker::wait_reason::{LeaseCheck, WaitReason};
+
+/// How long a lease check waits for its response.
+const CHECK_TIMEOUT_MS: u64 = 900;
+
+impl LeaseCheck {
+    fn query(&self) -> Query {
+        Query::Leases {
+            shard: self.home.shard,
+            names: self.leases.iter().map(|lease| lease.name.clone()).collect(),
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn send_lease_check(&mut self, check: LeaseCheck) {
+        let home = check.home;
+        let routed = Routed {
+            origin: Origin::Core,
+            deadline_ns: self.node.now.after_ms(CHECK_TIMEOUT_MS),
+            deadline_capped: false,
+            group: home,
+        };
+        let query = check.query();
+        let reason = WaitReason::LeaseCheck(Box::new(check));
+        if self.groups.is_leader(home) {
+            self.await_read_index(&routed, reason);
+            return;
+        }
+        let read = Read {
+            keyspace: home.keyspace,
+            level: ReadLevel::Linearizable,
+            query,
+            session: None,
+        };
+        self.tracker
+            .forward_to_leader(&self.node, &routed, reason, Request::Read(read));
+    }
+}
+
+impl NodeContext {
+    /// Serves a lease check from a home shard on this core. The shard's read index must have been
+    /// applied.
+    pub(crate) fn serve_lease_check(&self, check: &LeaseCheck) -> Result<Response, Error> {
+        let keyspace = check.home.keyspace;
+        let shards = self.shard_count(keyspace);
+        reads::serve(&*self.engine, keyspace, shards, &check.query()).map(Response::Read)
+    }
+}

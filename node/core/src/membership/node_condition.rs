@@ -1,0 +1,124 @@
+//! Tracks the condition of each node, which determines whether the node should lead groups and
+//! which client requests it rejects.
+//!
+//! A node that is running out of disk space or is shutting down transfers its leaderships to other
+//! nodes (`consensus::leader_transfer`), and no leadership is transferred to it. Every node sends
+//! its condition to the others, so each core knows the condition of all nodes.
+//!
+//! Disk usage is measured by the driver, not here.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raft::eraftpb::MessageType;
+
+use crate::api::message::{PeerMessage, RaftSnapshot, Replication};
+use crate::api::node_condition::NodeCondition;
+use crate::ids::{GroupId, NodeId};
+use crate::limits::LEADER_TRANSFERS_MAX;
+use crate::membership::Membership;
+use crate::node_context::NodeContext;
+use crate::replica::groups::Groups;
+
+impl Membership {
+    /// Records the condition that a node has reported. The node may be this one.
+    pub(crate) fn record_condition(&mut self, node: NodeId, condition: NodeCondition) {
+        let ineligible = Arc::make_mut(&mut self.ineligible);
+        match condition {
+            NodeCondition::Healthy => ineligible.remove(&node),
+            NodeCondition::DiskLow
+            | NodeCondition::DiskFull
+            | NodeCondition::Stopping
+            | NodeCondition::Damaged => ineligible.insert(node, condition),
+        };
+    }
+
+    /// Passes the current set of ineligible nodes to every group. A draining node is treated like
+    /// one that is shutting down.
+    pub(crate) fn share_conditions(&self, node: &NodeContext, groups: &mut Groups) {
+        let mut ineligible = Arc::clone(&self.ineligible);
+        for draining in &node.catalog.members.draining {
+            if !ineligible.contains_key(draining) {
+                Arc::make_mut(&mut ineligible).insert(*draining, NodeCondition::Stopping);
+            }
+        }
+        for group in groups.groups_mut() {
+            group.ineligible_nodes = Arc::clone(&ineligible);
+        }
+    }
+
+    /// Starts leadership transfers for the groups that another node should lead. The number of
+    /// concurrent transfers is limited, because each one briefly leaves its group without a leader.
+    pub(crate) fn tick_leader_transfers(
+        &self,
+        node: &NodeContext,
+        groups: &mut Groups,
+        awake: &[GroupId],
+    ) {
+        self.share_conditions(node, groups);
+        let in_progress = awake.iter().filter_map(|id| groups.group(*id));
+        let in_progress = in_progress.filter(|group| group.is_transferring_leadership());
+        let mut transfers_left = LEADER_TRANSFERS_MAX.saturating_sub(in_progress.count());
+        for id in awake {
+            let group = groups.group_mut(*id);
+            if group.is_some_and(|group| group.tick_leader_transfer(transfers_left > 0)) {
+                transfers_left = transfers_left.saturating_sub(1);
+                groups.active.insert(*id);
+            }
+        }
+    }
+
+    /// Returns whether this node's disk is completely full.
+    ///
+    /// Messages that would have to be stored are then dropped, as a link could drop them, and their
+    /// senders retry. This lets the core keep serving reads, which it could not do while blocked on
+    /// the engine waiting for free space.
+    pub(crate) fn is_disk_full(&self, node: &NodeContext) -> bool {
+        self.ineligible.get(&node.config.node) == Some(&NodeCondition::DiskFull)
+    }
+
+    /// Returns the nodes that are in contact with a peer that this node is in contact with. Only
+    /// core 0 tracks this.
+    pub(crate) fn reached_by_peers(&self, node: &NodeContext) -> BTreeSet<NodeId> {
+        let nodes = || node.catalog.nodes.keys().copied();
+        let is_reached =
+            |other: &NodeId| nodes().any(|peer| self.reachability.can_peer_reach(peer, *other));
+        nodes().filter(is_reached).collect()
+    }
+
+    /// Returns whether this node's disk is low on space or full.
+    pub(crate) fn is_low_on_disk(&self, node: &NodeContext) -> bool {
+        let condition = self.ineligible.get(&node.config.node);
+        matches!(
+            condition,
+            Some(NodeCondition::DiskLow | NodeCondition::DiskFull)
+        )
+    }
+}
+
+/// Returns whether every receiver of this message writes its content to disk. Replication messages
+/// from another zone are excluded, because only a leader stores them.
+pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
+    match message {
+        PeerMessage::Raft { message, .. } => {
+            let is_snapshot = message.msg_type == i32::from(MessageType::MsgSnapshot);
+            is_snapshot || !message.entries.is_empty()
+        }
+        PeerMessage::RaftSnapshot { body, .. } => matches!(body, RaftSnapshot::Page { .. }),
+        PeerMessage::Replication { .. }
+        | PeerMessage::Forward { .. }
+        | PeerMessage::ForwardResponse { .. }
+        | PeerMessage::Admission(_)
+        | PeerMessage::Relayed(_) => false,
+    }
+}
+
+/// Returns whether a leader would append the content of this replication message to its log.
+pub(crate) const fn is_logged_by_leader(body: &Replication) -> bool {
+    matches!(
+        body,
+        Replication::Effects { .. }
+            | Replication::AntiEntropyStates { .. }
+            | Replication::AntiEntropyOpIds { .. }
+    )
+}

@@ -1,0 +1,82 @@
+//! Erases the records of groups that are no longer placed on this core. A crash leaves such orphans
+//! behind if the new catalog reached the disk but the erasure did not.
+
+use std::ops::ControlFlow;
+
+use crate::core::Core;
+use crate::error::Error;
+use crate::ids::GroupId;
+use crate::node_context::NodeContext;
+use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
+use crate::store::keys::{self, ShardMetaKey, ShardPrefix};
+
+impl Core {
+    /// Erases the stored groups of this core that are not open. Called at startup, after opening
+    /// the groups that the catalog places here.
+    pub(crate) fn erase_orphaned_groups(&mut self) -> Result<(), Error> {
+        if self.node.catalog.revision == 0 || self.members.replica_id(&self.node).is_none() {
+            return Ok(());
+        }
+        let is_orphan = |id: &GroupId| {
+            *id != GroupId::CONTROL
+                && self.node.is_own_shard(id.shard)
+                && !self.groups.contains_key(id)
+        };
+        let orphans: Vec<GroupId> = self
+            .node
+            .stored_groups()?
+            .into_iter()
+            .filter(is_orphan)
+            .collect();
+        for id in orphans {
+            self.erase_group(id);
+        }
+        Ok(())
+    }
+
+    /// Schedules a group's records for deletion in the next batch. The shard's data is kept if
+    /// another open group has replaced this one.
+    pub(crate) fn erase_group(&mut self, id: GroupId) {
+        let prefix = ShardPrefix::from(id);
+        if self
+            .groups
+            .keys()
+            .any(|other| ShardPrefix::from(*other) == prefix)
+        {
+            let meta = ShardMetaKey::encode(id);
+            let end = keys::successor(&meta);
+            self.ranges_to_delete.push((meta, end));
+        } else {
+            self.ranges_to_delete.extend(keys::group_state_ranges(id));
+        }
+        self.ranges_to_delete.push(RaftEntryKey::all(id));
+        let state = RaftStateKey::encode(id);
+        let end = keys::successor(&state);
+        self.ranges_to_delete.push((state, end));
+    }
+}
+
+impl NodeContext {
+    fn stored_groups(&self) -> Result<Vec<GroupId>, Error> {
+        let (from, to) = RaftStateKey::all();
+        let mut result = Ok(Vec::new());
+        self.engine
+            .scan(
+                &from,
+                &to,
+                &mut |key, _| match (RaftStateKey::group(key), &mut result) {
+                    (Ok(id), Ok(groups)) => {
+                        groups.push(id);
+                        ControlFlow::Continue(())
+                    }
+                    (Err(error), _) => {
+                        result = Err(error);
+                        ControlFlow::Break(())
+                    }
+                    (Ok(_), Err(_)) => ControlFlow::Break(()),
+                },
+            )
+            .map_err(Error::from)?;
+        result
+    }
+}

@@ -1,0 +1,211 @@
+//! Moves replicas when nodes are added or removed: the parts played by the control group's leader
+//! and by each group's leader.
+//!
+//! The control group's leader plans the placement of groups (`control::balance`). Each group's
+//! leader changes its Raft configuration to match (`consensus::conf_change`) and reports when it
+//! has. The catalog then drops the replicas that have left, and their nodes erase them.
+
+use rand::Rng;
+
+use crate::api::node::NodeRequest;
+use crate::api::request::{Request, Response};
+use crate::catalog::{AlterReport, Catalog};
+use crate::consensus::conf_change::TargetMembers;
+use crate::consensus::{Group, Proposer};
+use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
+use crate::core::Core;
+use crate::error::Error;
+use crate::ids::{GroupId, ReplicaId};
+use crate::membership::Membership;
+use crate::node_context::NodeContext;
+use crate::tracker::Routed;
+
+impl Core {
+    /// Handles a request to change the nodes or zones on the control group's leader.
+    pub(crate) fn handle_node_request(&mut self, routed: &Routed, request: Box<NodeRequest>) {
+        let op = match *request {
+            NodeRequest::Admit {
+                node,
+                store,
+                wiped,
+                generation,
+            } => {
+                let record = self.node.catalog.nodes.get(&node);
+                if record.is_none_or(|record| record.generation != generation) {
+                    let response = Ok(Response::NodeChanged(node));
+                    return self.tracker.respond(routed.origin, response);
+                }
+                let nonce = self.rng.random();
+                ControlOp::Admit {
+                    node,
+                    store,
+                    wiped,
+                    nonce,
+                }
+            }
+            NodeRequest::ZoneRetire { ref name, force } if !force => {
+                if let Err(error) = self.members.check_zone_is_lost(&self.node, name) {
+                    return self.tracker.respond(routed.origin, Err(error));
+                }
+                ControlOp::Nodes(request)
+            }
+            NodeRequest::Add(_)
+            | NodeRequest::Address { .. }
+            | NodeRequest::Drain { .. }
+            | NodeRequest::Resume { .. }
+            | NodeRequest::Remove { .. }
+            | NodeRequest::ZoneAdd { .. }
+            | NodeRequest::ZoneRemove { .. }
+            | NodeRequest::WitnessAdd { .. }
+            | NodeRequest::ZoneRetire { .. } => ControlOp::Nodes(request),
+        };
+        self.propose_control_op(routed, op);
+    }
+
+    /// Forwards the unregistered stores from received hellos to the control group's leader, unless
+    /// this node is that leader.
+    pub(crate) fn forward_unregistered_stores(&mut self) {
+        if self.groups.is_leader(GroupId::CONTROL) {
+            return;
+        }
+        for request in self.members.admit_requests_due(&self.node) {
+            self.send_to_control_group(0, Request::Nodes(Box::new(request)));
+        }
+    }
+}
+
+impl Membership {
+    /// Rejects a request that needs a higher feature level than the cluster has, because some node
+    /// may not support it yet.
+    pub(crate) fn check_feature_level(
+        &self,
+        node: &NodeContext,
+        request: &Request,
+    ) -> Result<(), Error> {
+        if matches!(request, Request::UpgradeFinish) {
+            // Check here, because a node of an older release would not understand the request.
+            let rejection = self.level_raise_error(node, node.config.announcement.level);
+            return rejection.map_or(Ok(()), Err);
+        }
+        let level = request.required_level();
+        if node.catalog.level >= level {
+            return Ok(());
+        }
+        if node.catalog.revision == 0 {
+            return Err(Error::NotAdmitted);
+        }
+        let upgrade_error = || {
+            Error::InvalidArgument {
+            message: "this operation is not available until the cluster upgrade is finished: kv upgrade finish"
+                .to_owned(),
+        }
+        };
+        Err(self
+            .level_raise_error(node, level)
+            .unwrap_or_else(upgrade_error))
+    }
+
+    fn admit_requests_due(&mut self, node: &NodeContext) -> Vec<NodeRequest> {
+        let Some(bootstrap) = &mut self.bootstrap else {
+            return Vec::new();
+        };
+        if !node.catalog.supports_membership_changes() || !bootstrap.poll_forward_timer(node.now) {
+            return Vec::new();
+        }
+        let unregistered = bootstrap.unregistered_stores(&node.config, &node.catalog);
+        let requests = unregistered
+            .into_iter()
+            .map(|unregistered| NodeRequest::Admit {
+                node: unregistered.node,
+                store: unregistered.store,
+                wiped: unregistered.wiped,
+                generation: unregistered.generation,
+            });
+        requests.collect()
+    }
+
+    /// Returns the commands for the group and mirror moves that should start now. Called on the
+    /// control group's leader.
+    pub(crate) fn plan_moves(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
+        // Planning visits every shard, and the same catalog always gives the same plan, so an empty
+        // result is cached.
+        if self.balanced_revision == Some(catalog.revision) {
+            return Vec::new();
+        }
+        let group_moves = next_moves(catalog).into_iter();
+        let group_moves = group_moves.map(|plan| ControlOp::MoveGroup {
+            group: plan.group,
+            expected: plan.expected,
+            nodes: plan.nodes,
+        });
+        let mirror_moves = next_mirrors(catalog).into_iter();
+        let moves: Vec<ControlOp> = group_moves
+            .chain(mirror_moves.map(ControlOp::MoveMirror))
+            .collect();
+        if moves.is_empty() {
+            self.balanced_revision = Some(catalog.revision);
+        }
+        moves
+    }
+}
+
+/// Returns the command that takes the majority of the control group's voters out of a single zone,
+/// if one is needed. Called on the control group's leader.
+///
+/// The command is correct only as the direct successor of the state it was computed from, so it
+/// waits until the whole log is applied.
+pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<ControlOp> {
+    let is_idle = !group.has_work() && group.machine.applied() == group.log().last_entry_index();
+    is_idle.then(|| spread_control_voters(catalog))?
+}
+
+/// Returns the report for the control group's leader if this group is being moved and its Raft
+/// configuration now matches the catalog.
+pub(super) fn move_done_report(
+    proposer: &mut Proposer<'_>,
+    catalog: &Catalog,
+) -> Option<AlterReport> {
+    if !catalog
+        .members
+        .reconfigurations
+        .contains_key(&proposer.id())
+        || !proposer.has_applied_in_term()
+    {
+        return None;
+    }
+    let target = target_members(catalog, proposer.id());
+    proposer
+        .confirm_members(&target)
+        .then_some(AlterReport::Settled {
+            voters: target.voters,
+            revision: target.revision,
+        })
+}
+
+/// Returns the members that a group should have according to the catalog.
+pub(crate) fn target_members(catalog: &Catalog, id: GroupId) -> TargetMembers {
+    let target = TargetMembers {
+        revision: catalog.revision,
+        is_reconfiguring: catalog.members.reconfigurations.contains_key(&id),
+        ..TargetMembers::default()
+    };
+    if id != GroupId::CONTROL {
+        let record = catalog.group_of(id.keyspace, id.shard, id.zone);
+        let record = record.filter(|record| record.id == id);
+        return TargetMembers {
+            voters: record.map_or_else(Vec::new, |record| record.voters.clone()),
+            initial_voters: record.map_or_else(Vec::new, |record| record.initial_voters.clone()),
+            ..target
+        };
+    }
+    let voters = catalog.control_voters.clone();
+    let nodes = catalog.nodes.iter();
+    let joined = nodes.filter(|(_, record)| !record.is_pending_join());
+    let all = joined.map(|(node, record)| ReplicaId::new(*node, record.generation));
+    let learners = all.filter(|replica| !voters.contains(replica)).collect();
+    TargetMembers {
+        voters,
+        learners,
+        ..target
+    }
+}

@@ -1,0 +1,277 @@
+//! Decides whether this node may serve from its store, or whether the cluster has replaced that
+//! store with another one.
+//!
+//! A node that returns with an empty disk gets a new generation (`bootstrap`). If its old disk is
+//! then put back, the node has the complete store of a member. Groups in that store that need no
+//! other node's vote would serve outdated data. So a node that starts with an existing store
+//! queries all other nodes for the store that is registered, and starts serving once
+//!
+//! * every other node has responded, or
+//! * a timeout has passed and no node has reported a different store. The node may be partitioned,
+//!   and an `async` zone must keep serving during a partition.
+//!
+//! The node keeps querying for as long as it runs, because its store may have been replaced during
+//! a partition. It stops serving immediately and permanently if any peer, or its own catalog, has a
+//! later store registered.
+//!
+//! This check is not a lock. A store that no node can reach keeps serving, and its replacement may
+//! be serving elsewhere at the same time.
+//!
+//! A rejected store keeps running its groups, so that other zones can fetch the writes that only it
+//! has through normal replication.
+
+use std::collections::BTreeSet;
+
+use crate::api::message::Admission;
+use crate::api::origin::Origin;
+use crate::api::request::Request;
+use crate::api::store_validity::{StoreRejection, StoreValidity};
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::ids::{NodeId, StoreGeneration};
+use crate::membership::Membership;
+use crate::membership::bootstrap::{Bootstrap, BootstrapContext, HELLO_INTERVAL_MS};
+use crate::node_context::NodeContext;
+use crate::store::keys::{NodeIdentity, StoreRejectionKey};
+use crate::time::Now;
+use crate::tracker::RequestTracker;
+
+/// Interval between rounds of hellos while the node is waiting for responses before it serves
+/// clients.
+const CHECK_INTERVAL_MS: u64 = 100;
+
+/// Interval between rounds of hellos while the node is serving. A peer that does not respond
+/// becomes unreachable (`reachability`).
+const RECHECK_INTERVAL_MS: u64 = 1_000;
+
+/// A peer's report on the store of the node that sent it a hello.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreReport {
+    /// The store is registered in the peer's catalog.
+    Registered,
+    /// The peer's catalog has no store for the node, or only an earlier one.
+    Unknown,
+    /// Another store has replaced this one.
+    Replaced,
+}
+
+/// Interprets a peer's response about a store that was admitted with the generation `own`.
+///
+/// `admitted` is set if the peer's catalog has this store. `replacement` is the node's generation
+/// if that catalog has a different store.
+pub(super) fn store_report(
+    own: StoreGeneration,
+    admitted: Option<StoreGeneration>,
+    replacement: Option<StoreGeneration>,
+) -> StoreReport {
+    match (admitted, replacement) {
+        (Some(_), _) => StoreReport::Registered,
+        // The peer's catalog is outdated.
+        (None, Some(other)) if other < own => StoreReport::Unknown,
+        (None, Some(_)) => StoreReport::Replaced,
+        (None, None) => StoreReport::Unknown,
+    }
+}
+
+/// Returns the interval until the next round of hellos, or `None` if the node sends no more hellos.
+pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bool) -> Option<u64> {
+    match validity {
+        StoreValidity::Checking => Some(CHECK_INTERVAL_MS),
+        StoreValidity::Valid if is_registered => Some(RECHECK_INTERVAL_MS),
+        StoreValidity::Valid => Some(HELLO_INTERVAL_MS),
+        StoreValidity::Rejected(_) => None,
+    }
+}
+
+/// The peers that have responded about this node's store since the node started.
+#[derive(Debug, Default)]
+pub(crate) struct ValidityPoll {
+    started: Now,
+    responded: BTreeSet<NodeId>,
+}
+
+/// Returns whether the catalog has a different store registered for the node, with a generation
+/// that is not earlier than that of `identity`.
+pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
+    let record = catalog.nodes.get(&identity.node);
+    let other = record.filter(|record| record.store.is_some_and(|store| store != identity.store));
+    other
+        .zip(identity.admitted)
+        .is_some_and(|(record, own)| record.generation >= own)
+}
+
+impl Membership {
+    /// Initializes the store's validity at startup. Loads a persisted rejection if there is one.
+    /// Otherwise, if the stored catalog lists other nodes, the store must be checked with them
+    /// before the node serves.
+    pub(crate) fn init_store_validity(&mut self, node: &NodeContext) -> Result<(), Error> {
+        if node.config.injected_bugs.old_disk_serves.is_on() {
+            return Ok(());
+        }
+        let key = StoreRejectionKey::encode();
+        let rejection = node.engine.get(&key)?;
+        let rejection = rejection.map(|record| StoreRejectionKey::decode_record(&key, &record));
+        let own = node.config.node;
+        self.validity_poll.started = node.now;
+        if let Some(rejection) = rejection.transpose()? {
+            self.store_validity = StoreValidity::Rejected(rejection);
+        } else if node.catalog.nodes.keys().any(|other| *other != own)
+            && self.store_validity == StoreValidity::Valid
+        {
+            self.store_validity = StoreValidity::Checking;
+        }
+        Ok(())
+    }
+
+    /// Declares the store valid once all other nodes have responded or the timeout has passed.
+    pub(crate) fn tick_store_validity(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+        let (own, poll) = (node.config.node, &self.validity_poll);
+        let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
+        let all_responded = others.all(|other| poll.responded.contains(other));
+        let timed_out = node.now.mono_ns
+            >= poll
+                .started
+                .after_ms(node.config.timing.store_validation_ms);
+        if self.bootstrap.is_some()
+            && self.store_validity == StoreValidity::Checking
+            && (all_responded || timed_out)
+        {
+            self.set_store_validity(node, desk, StoreValidity::Valid);
+        }
+    }
+
+    /// Calls `action` with the hello protocol's state and its context. Returns `None` on every core
+    /// except core 0.
+    fn with_bootstrap<T>(
+        &mut self,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        action: impl FnOnce(&mut Bootstrap, &mut BootstrapContext<'_>) -> T,
+    ) -> Option<T> {
+        let progress = self.store_progress(node);
+        let mut ctx = BootstrapContext {
+            config: &node.config,
+            catalog: &node.catalog,
+            store_validity: self.store_validity,
+            reachability: &mut self.reachability,
+            contacts: &self.contacts,
+            progress,
+            boot_id: node.boot_id,
+            out: &mut desk.out,
+        };
+        let bootstrap = self.bootstrap.as_mut()?;
+        Some(action(bootstrap, &mut ctx))
+    }
+
+    /// Sends hellos if they are due, and updates the relay routes after each reachability check.
+    pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+        let has_checked = self.with_bootstrap(node, &mut *desk, |bootstrap, ctx| {
+            bootstrap.tick(node.now, ctx)
+        });
+        if has_checked == Some(true) {
+            let nodes = &node.catalog.nodes;
+            self.contacts.retain(|other| nodes.contains_key(other));
+            self.update_relay_routes(node, desk);
+        }
+    }
+
+    /// Handles a hello or a response to one. For a response about this node's store, returns the
+    /// peer's report and the highest progress counter that the peer received from earlier starts of
+    /// this node.
+    pub(super) fn handle_hello_message(
+        &mut self,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        from: NodeId,
+        message: Admission,
+    ) -> Option<(StoreReport, u64)> {
+        // A node that responds is directly reachable, so any earlier relay route to it is obsolete.
+        if matches!(message, Admission::HelloResponse { .. }) {
+            self.unknown_node_relays.remove(&from);
+        }
+        self.record_contact(node, from, &message);
+        let report = self.with_bootstrap(node, desk, |bootstrap, ctx| {
+            bootstrap.receive(from, message, ctx)
+        });
+        let report = report.flatten();
+        if report.is_some() {
+            self.validity_poll.responded.insert(from);
+        }
+        report
+    }
+
+    /// Records a message as a contact with its sender, and the sender's own contacts if it is a
+    /// hello.
+    fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &Admission) {
+        if !node.catalog.nodes.contains_key(&from) {
+            return;
+        }
+        self.contacts.record(node.now, from);
+        if let Admission::Hello {
+            unreachable: Some(unreachable),
+            contact_ages_ms,
+            ..
+        } = message
+        {
+            self.contacts
+                .record_report(node.now, from, unreachable, contact_ages_ms);
+        }
+    }
+
+    /// Sets the store's validity, and returns whether it changed. A rejection is final.
+    pub(super) fn set_store_validity(
+        &mut self,
+        node: &NodeContext,
+        desk: &mut RequestTracker,
+        validity: StoreValidity,
+    ) -> bool {
+        let current = self.store_validity;
+        if node.config.injected_bugs.old_disk_serves.is_on()
+            || current == validity
+            || matches!(current, StoreValidity::Rejected(_))
+        {
+            return false;
+        }
+        self.store_validity = validity;
+        if let Some(bootstrap) = &mut self.bootstrap {
+            // Only a replacement is persisted. A removed node is notified of its removal again at
+            // every start.
+            if validity == StoreValidity::Rejected(StoreRejection::Replaced) {
+                bootstrap.persist_rejection(StoreRejection::Replaced);
+            }
+            desk.out.store_validity = Some(validity);
+        }
+        true
+    }
+
+    /// Returns whether a request may be served, given the store's validity. Status requests and
+    /// this node's internal requests are always accepted, so that its groups keep running.
+    pub(crate) fn can_accept(&self, node: &NodeContext, origin: Origin, request: &Request) -> bool {
+        let is_internal = match origin {
+            Origin::Driver(_) => false,
+            Origin::Peer(from, _) => from == node.config.node,
+            Origin::Core | Origin::Internal(_) => true,
+        };
+        let is_status = matches!(request, Request::Groups | Request::Lag { .. });
+        is_internal || is_status || self.store_validity == StoreValidity::Valid
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_is_replaced_only_by_one_that_is_not_older() {
+        let cases = [
+            (0, Some(0), None, StoreReport::Registered),
+            (0, None, Some(1), StoreReport::Replaced),
+            (2, None, Some(1), StoreReport::Unknown),
+            (2, None, Some(2), StoreReport::Replaced),
+            (0, None, None, StoreReport::Unknown),
+        ];
+        for (own, admitted, replacement, expected) in cases {
+            assert_eq!(store_report(own, admitted, replacement), expected);
+        }
+    }
+}

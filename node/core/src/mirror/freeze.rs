@@ -1,0 +1,108 @@
+//! Freezes a mirror that is being promoted: the zone's coordinator accepts no more cuts, and
+//! reports the current generation to the control group.
+//!
+//! Invariant: the pointer does not move after the coordinator has sent that report. The report is
+//! sent only while no pointer write is pending, and only by a core whose catalog contains the
+//! promotion. A catalog is durable before a core acts on it.
+
+use meridian_causal::ZoneId;
+
+use super::{DueReport, MirrorCoordinator, Mirrors};
+use crate::catalog::{AlterReport, Catalog, PromotionPoint};
+use crate::ids::{GroupId, KeyspaceId};
+use crate::node_context::NodeContext;
+use crate::time::Now;
+
+/// Returns whether the mirror of `keyspace` in `zone` is being promoted, and therefore accepts no
+/// more cuts.
+pub(super) fn is_frozen(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> bool {
+    let promotion = catalog
+        .keyspaces
+        .get(&keyspace)
+        .and_then(|found| found.promotion());
+    promotion.is_some_and(|promotion| promotion.zone == zone)
+}
+
+impl Mirrors {
+    /// Freezes the mirrors that this core coordinates and that are being promoted. Returns the
+    /// reports of their generations that are due.
+    pub(super) fn tick_freezes(&mut self, node: &NodeContext) -> Vec<DueReport> {
+        let frozen = node.mirrors_to_freeze();
+        self.freeze_reports
+            .retain(|keyspace, _| frozen.iter().any(|(id, _)| id == keyspace));
+        let coordinated = frozen.into_iter();
+        let coordinated = coordinated.filter(|(keyspace, _)| node.is_mirror_coordinator(*keyspace));
+        coordinated
+            .map(|(keyspace, group)| {
+                let report = self.freeze_and_report(node.now, keyspace)?;
+                let last_report = self.freeze_reports.entry(keyspace).or_default();
+                let is_due = last_report.try_record(&report, node.now);
+                is_due.then_some(((group, report), last_report.attempts))
+            })
+            .collect()
+    }
+}
+
+impl NodeContext {
+    /// Returns the keyspaces whose mirror in this zone is being promoted and has not yet reported
+    /// its generation. Each comes with the group on whose behalf the report is sent.
+    fn mirrors_to_freeze(&self) -> Vec<(KeyspaceId, GroupId)> {
+        let zone = self.zone();
+        let promoted = self.catalog.keyspaces.values().filter_map(|keyspace| {
+            let alter = keyspace.alter.as_ref()?;
+            let promotion = alter.promotion.as_ref()?;
+            let unreported = promotion.zone == zone && promotion.point.is_none();
+            let successor = self.catalog.keyspaces.get(&alter.successor)?;
+            let group = successor.groups.first().filter(|_| unreported)?;
+            Some((keyspace.id, group.id))
+        });
+        promoted.collect()
+    }
+}
+
+impl Mirrors {
+    /// Freezes the mirror of `keyspace`. Returns the report of its current generation, or `None`
+    /// while a pointer write is pending.
+    fn freeze_and_report(&mut self, now: Now, keyspace: KeyspaceId) -> Option<AlterReport> {
+        let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
+            return Some(AlterReport::MirrorEmpty);
+        };
+        let abandoned_keys = coordinator.freeze();
+        coordinator.freeze_report(now.wall_ms, abandoned_keys)
+    }
+}
+
+impl MirrorCoordinator {
+    /// Abandons the cut that is being received, if any. Returns the number of keys that had arrived
+    /// for it.
+    fn freeze(&mut self) -> u64 {
+        let current = self.current().0;
+        let order = self.order.take();
+        if let Some(order) = order.filter(|order| order.generation != current) {
+            let view = order.cut.view;
+            let reports = self.reports.values();
+            let arrived = reports.filter(|report| {
+                report.durable.1 == view || report.receiving.is_some_and(|(_, id)| id == view)
+            });
+            self.abandoned_keys = arrived.map(|report| report.received.1).sum();
+        }
+        self.abandoned_keys
+    }
+
+    fn freeze_report(&self, wall_ms: u64, abandoned_keys: u64) -> Option<AlterReport> {
+        if self.queued_pointer.is_some() || self.writing_pointer.is_some() {
+            return None;
+        }
+        let Some(pointer) = &self.pointer else {
+            return Some(AlterReport::MirrorEmpty);
+        };
+        Some(AlterReport::MirrorFrozen(PromotionPoint {
+            generation: pointer.generation,
+            view: pointer.cut.view,
+            cut_ms: pointer.cut.time_ms,
+            last_contact_ms: self.home_contact_ms,
+            stopped_ms: wall_ms,
+            missing_keys: abandoned_keys,
+        }))
+    }
+}

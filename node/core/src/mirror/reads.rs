@@ -1,0 +1,423 @@
+//! Handles client requests in a mirror zone. Reads are served from the current generation. Other
+//! requests are rejected with the address of the home zone.
+//!
+//! A generation is read through [`MirrorRead`], which presents its versions as ordinary shard
+//! records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
+//! expires in a mirror: a version is live if the home zone's log had not expired it at the cut
+//! (protocol rule 24).
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_storage::{Read, StorageError, Visitor};
+
+use super::Mirrors;
+use crate::api::mirror::{MirrorRequest, MirrorStamp};
+use crate::api::origin::{Origin, Requester};
+use crate::api::output::{PinnedState, ReleasedRead};
+use crate::api::request::{
+    Filter, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response,
+};
+use crate::catalog::mirrors::{mirror_node, mirror_zones};
+use crate::error::Error;
+use crate::ids::{KeyspaceId, ShardId};
+use crate::node_context::NodeContext;
+use crate::store::keys::mirror::decode_shard_prefix;
+use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
+use crate::tracker::{RequestTracker, Routed};
+
+/// A storage adapter that presents one mirror generation under the storage keys of an ordinary
+/// shard.
+pub(super) struct MirrorRead<'r> {
+    read: &'r dyn Read,
+    generation: u64,
+}
+
+impl<'r> MirrorRead<'r> {
+    pub(super) fn new(read: &'r dyn Read, generation: u64) -> Self {
+        Self { read, generation }
+    }
+
+    fn mirror_key_for(stored: &[u8]) -> Result<Vec<u8>, StorageError> {
+        let place = decode_shard_prefix(stored).map_err(to_corruption)?;
+        let user_key = VersionKey::user_key(stored).map_err(to_corruption)?;
+        Ok(MirrorVersionKey::key_prefix(place, user_key))
+    }
+}
+
+fn to_corruption(error: Error) -> StorageError {
+    StorageError::Corruption {
+        detail: error.to_string(),
+    }
+}
+
+fn is_version_key(stored: &[u8]) -> bool {
+    stored.first() == Some(&RecordKind::Version.number())
+}
+
+impl Read for MirrorRead<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        if !is_version_key(key) {
+            return Ok(None);
+        }
+        let place = decode_shard_prefix(key).map_err(to_corruption)?;
+        let user_key = VersionKey::user_key(key).map_err(to_corruption)?;
+        let (from, to) = MirrorVersionKey::versions_range(place, user_key, self.generation);
+        let mut found = None;
+        self.read.scan(&from, &to, &mut |_, record| {
+            found = Some(Bytes::copy_from_slice(record));
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+
+    /// Scans version records within a single shard. Ranges of any other record kind are empty.
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+        if !is_version_key(from) || from >= to {
+            return Ok(());
+        }
+        let place = decode_shard_prefix(from).map_err(to_corruption)?;
+        let same_shard =
+            is_version_key(to) && decode_shard_prefix(to).is_ok_and(|end| end == place);
+        let end = if same_shard {
+            Self::mirror_key_for(to)?
+        } else {
+            MirrorVersionKey::all(place).1
+        };
+        let mut last: Option<Vec<u8>> = None;
+        let mut outcome = Ok(());
+        self.read.scan_partial(
+            &Self::mirror_key_for(from)?,
+            &end,
+            &mut |stored, record, is_damaged| {
+                let (user_key, generation) = match MirrorVersionKey::decode(stored) {
+                    Ok(decoded) => decoded,
+                    Err(error) => {
+                        outcome = Err(to_corruption(error));
+                        return ControlFlow::Break(());
+                    }
+                };
+                if generation > self.generation || last.as_ref() == Some(&user_key) {
+                    return ControlFlow::Continue(());
+                }
+                // Corruption in a version of another generation does not affect this generation.
+                if is_damaged {
+                    let detail = format!("a value of key {} is damaged", user_key.escape_ascii());
+                    outcome = Err(StorageError::Corruption { detail });
+                    return ControlFlow::Break(());
+                }
+                let flow = visit(&VersionKey::encode(place, &user_key), record);
+                last = Some(user_key);
+                flow
+            },
+        )?;
+        outcome
+    }
+
+    fn scan_back(
+        &self,
+        _from: &[u8],
+        _to: &[u8],
+        _visit: &mut Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        // No query that a mirror supports scans backwards.
+        Err(StorageError::Corruption {
+            detail: "mirrors do not support reverse scans".to_owned(),
+        })
+    }
+}
+
+/// Executes `query` against the generation that `stamp` names.
+pub(crate) fn serve(
+    read: &dyn Read,
+    keyspace: KeyspaceId,
+    shards: u16,
+    query: &Query,
+    stamp: MirrorStamp,
+) -> Result<ReadResult, Error> {
+    let state = MirrorRead::new(read, stamp.generation);
+    let result = crate::reads::serve(&state, keyspace, shards, query)?;
+    Ok(ReadResult::Mirrored(Box::new(result), stamp))
+}
+
+/// Returns whether a mirror can serve `query`. The unsupported queries belong to transactions or
+/// leases, or need indexes that a mirror does not keep.
+pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
+    match query {
+        Query::Get { .. } | Query::Digest { .. } => true,
+        Query::Scan { filter, .. } => !matches!(filter, Filter::Conflicts),
+        Query::StampedGet { .. }
+        | Query::Metadata { .. }
+        | Query::Count { .. }
+        | Query::Range { .. }
+        | Query::Validate { .. }
+        | Query::Leases { .. }
+        | Query::BackupDelta(_)
+        | Query::Invalidation(_)
+        | Query::RecoveredWrites { .. } => false,
+    }
+}
+
+impl Mirrors {
+    /// Handles a client request if it addresses a keyspace that this zone mirrors. Otherwise
+    /// returns the request for normal processing.
+    pub(crate) fn intercept_request(
+        &self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        request: Request,
+    ) -> Option<Request> {
+        let keyspace = match &request {
+            Request::Write(write)
+            | Request::WriteAt { write, .. }
+            | Request::LeasedWrite { write, .. } => write.keyspace,
+            Request::Read(read) => read.keyspace,
+            Request::Transact(transaction) => transaction.keyspace,
+            Request::ViewOpen { keyspace }
+            | Request::LeaseRenew { keyspace, .. }
+            | Request::LeaseEnd { keyspace, .. } => *keyspace,
+            Request::LeaseAcquire(acquire) => acquire.keyspace,
+            Request::Mirrors {
+                keyspace,
+                request: MirrorRequest::CurrentGeneration,
+            } => {
+                let served = self
+                    .current_stamp(node, *keyspace)
+                    .map(Response::MirrorGeneration);
+                tracker.respond(origin, served);
+                return None;
+            }
+            Request::KeyspaceCreate(_)
+            | Request::KeyspaceDelete { .. }
+            | Request::KeyspaceAlter(_)
+            | Request::AlterReport { .. }
+            | Request::Nodes(_)
+            | Request::Users(_)
+            | Request::SetConflictPolicy(_)
+            | Request::Lag { .. }
+            | Request::Groups
+            | Request::Backup(_)
+            | Request::ReplicaHealth
+            | Request::UpgradeFinish
+            | Request::Reincarnate { .. }
+            | Request::ViewClose { .. }
+            | Request::Internal(_)
+            | Request::AtHome(_)
+            | Request::Mirrors { .. } => return Some(request),
+        };
+        if !node.has_mirror_of(keyspace) || is_multi_zone_read(&request) {
+            return Some(request);
+        }
+        if let Some(old) = node.unfenced_predecessor(keyspace) {
+            return Some(redirect_to(request, old));
+        }
+        let shard = request.shard(&node.catalog);
+        let served = mirror_zones(&node.catalog, keyspace).contains(&node.zone());
+        let routed = Routed {
+            deadline_capped: false,
+            origin,
+            deadline_ns,
+            group: node.home_group(keyspace, shard),
+        };
+        let outcome = if let Request::Read(read) = request
+            && served
+            && is_supported_by_mirror(&read.query)
+            && is_mirror_level(read.level)
+        {
+            self.route_read(node, &mut *tracker, &routed, shard, read)
+        } else {
+            Err(not_home_error(node, &*tracker, keyspace, shard))
+        };
+        if let Err(error) = outcome {
+            tracker.respond(origin, Err(error));
+        }
+        None
+    }
+
+    /// Serves a read locally, or forwards it to the node that mirrors the shard.
+    ///
+    /// This is the only place where the request reads the pointer. A request that already names a
+    /// generation does not read it.
+    pub(crate) fn route_read(
+        &self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        routed: &Routed,
+        shard: ShardId,
+        mut read: ReadRequest,
+    ) -> Result<(), Error> {
+        let generation = if let ReadLevel::Mirror { generation } = read.level {
+            generation
+        } else {
+            let pointer = node.load_mirror_pointer(read.keyspace)?;
+            check_staleness(read.level, self.age_ms(node, read.keyspace))?;
+            pointer.map_or(0, |pointer| pointer.generation)
+        };
+        if generation == 0 {
+            return Err(Error::Stale {
+                behind_ms: None,
+                node: None,
+            });
+        }
+        let shard_node = mirror_node(&node.catalog, (read.keyspace, shard), node.zone());
+        if shard_node == Some(node.config.node) {
+            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
+        }
+        read.level = ReadLevel::Mirror { generation };
+        tracker.forward_to(node, routed, shard_node, Request::Read(read));
+        Ok(())
+    }
+
+    fn serve_local_read(
+        &self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        origin: Origin,
+        shard: ShardId,
+        generation: u64,
+        read: ReadRequest,
+    ) -> Result<(), Error> {
+        let mirror_shard = self.shards.get(&(read.keyspace, shard));
+        let stored = mirror_shard.and_then(|mirror_shard| mirror_shard.generation(generation));
+        let Some(stored) = stored.or_else(|| {
+            // The injected bug serves the read even though the generation is not complete.
+            let injected_bug = node.config.injected_bugs.mirror_swap_early.is_on();
+            mirror_shard
+                .filter(|_| injected_bug)
+                .and_then(super::shard::MirrorShard::newest)
+        }) else {
+            // This node does not have the generation yet, or has already dropped it. It must never
+            // serve a different generation instead.
+            return Err(Error::Stale {
+                behind_ms: None,
+                node: None,
+            });
+        };
+        let wall_age_ms = node.now.wall_ms.saturating_sub(stored.cut_ms);
+        let age_ms = self.age_ms(node, read.keyspace);
+        let stamp = MirrorStamp {
+            generation,
+            view: stored.view,
+            cut_ms: stored.cut_ms,
+            age_ms: age_ms.unwrap_or(wall_age_ms),
+        };
+        let pinned = PinnedState::new(node.engine.view()?);
+        let released = |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp);
+        match origin {
+            Origin::Driver(id) => tracker.out.reads.push(released(id)),
+            Origin::Core => {}
+            Origin::Peer(_, id) | Origin::Internal(id) => {
+                let shards = node.shard_count(read.keyspace);
+                let result = released(id).serve(&*node.engine, shards);
+                tracker.respond(origin, result.map(Response::Read));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the stamp of the generation that this node currently serves, or `None` if it does
+    /// not mirror `keyspace`. A request that spans shards uses the stamp to read the same
+    /// generation from all of them.
+    pub(super) fn current_stamp(
+        &self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> Result<Option<MirrorStamp>, Error> {
+        if !node.has_mirror_of(keyspace) {
+            return Ok(None);
+        }
+        let pointer = node.load_mirror_pointer(keyspace)?;
+        let pointer = pointer.ok_or(Error::Stale {
+            behind_ms: None,
+            node: None,
+        })?;
+        let wall_age_ms = node.now.wall_ms.saturating_sub(pointer.cut.time_ms);
+        Ok(Some(MirrorStamp {
+            generation: pointer.generation,
+            view: pointer.cut.view,
+            cut_ms: pointer.cut.time_ms,
+            age_ms: self.age_ms(node, keyspace).unwrap_or(wall_age_ms),
+        }))
+    }
+}
+
+/// Builds the `NotHomeZone` error, which names the keyspace's home zone and the address of a leader
+/// there.
+fn not_home_error(
+    node: &NodeContext,
+    tracker: &RequestTracker,
+    keyspace: KeyspaceId,
+    shard: ShardId,
+) -> Error {
+    let catalog = &node.catalog;
+    let policy = catalog.keyspaces.get(&keyspace).map(|found| &found.policy);
+    let home = policy.and_then(|policy| policy.home).unwrap_or_default();
+    let leader = node
+        .serving_group(keyspace, shard)
+        .and_then(|group| tracker.presumed_leader(node, group))
+        .and_then(|leader| catalog.nodes.get(&leader));
+    Error::NotHomeZone {
+        home: catalog.zones.get(&home).cloned().unwrap_or_default(),
+        addr: leader.map(|leader| leader.addr.clone()).unwrap_or_default(),
+    }
+}
+
+impl NodeContext {
+    /// Supports the injected bug `deposed_home_serves`. If it is enabled, returns the deposed
+    /// predecessor of `keyspace` whose home was this zone.
+    fn unfenced_predecessor(&self, keyspace: KeyspaceId) -> Option<KeyspaceId> {
+        let before = self.catalog.keyspaces.get(&keyspace)?.predecessor?;
+        let old = self.catalog.keyspaces.get(&before)?;
+        let was_home = old.is_deposed() && old.policy.home == Some(self.zone());
+        (self.config.injected_bugs.deposed_home_serves.is_on() && was_home).then_some(before)
+    }
+}
+
+/// Supports the injected bug `deposed_home_serves` by redirecting a read or write to `keyspace`.
+fn redirect_to(mut request: Request, keyspace: KeyspaceId) -> Request {
+    if let Request::Write(write) = &mut request {
+        write.keyspace = keyspace;
+    } else if let Request::Read(read) = &mut request {
+        read.keyspace = keyspace;
+    }
+    request
+}
+
+/// Returns whether `request` is a read at level `zones(n)`, which queries several zones regardless
+/// of which zone receives it.
+fn is_multi_zone_read(request: &Request) -> bool {
+    matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Zones { .. }))
+}
+
+const fn is_mirror_level(level: ReadLevel) -> bool {
+    match level {
+        ReadLevel::Eventual | ReadLevel::Bounded { .. } | ReadLevel::Mirror { .. } => true,
+        ReadLevel::Linearizable
+        | ReadLevel::View { .. }
+        | ReadLevel::Session
+        | ReadLevel::Zones { .. } => false,
+    }
+}
+
+/// Checks the age of the current generation against the bound of a `bounded` read. The check fails
+/// if this node has not measured the age.
+fn check_staleness(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
+    let ReadLevel::Bounded { max_age_ms } = level else {
+        return Ok(());
+    };
+    match age_ms {
+        Some(age_ms) if age_ms <= max_age_ms => Ok(()),
+        Some(age_ms) => Err(Error::Stale {
+            behind_ms: Some(age_ms - max_age_ms),
+            node: None,
+        }),
+        None => Err(Error::Stale {
+            behind_ms: None,
+            node: None,
+        }),
+    }
+}

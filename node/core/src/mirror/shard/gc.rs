@@ -1,0 +1,138 @@
+//! Garbage collection for a mirrored shard. Removes abandoned partial generations, and versions
+//! that no retained generation needs.
+//!
+//! Both are found through the stored list of keys that each generation changed.
+
+use std::ops::ControlFlow;
+
+use meridian_causal::parent_key;
+use meridian_storage::Read;
+
+use super::MirrorShard;
+use crate::error::Error;
+use crate::limits::MIRROR_SWEEP_KEYS;
+use crate::shard::records::key_reader::is_live_key;
+use crate::store::keys::{
+    MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix, VersionKey,
+};
+use crate::store::workspace::Workspace;
+
+impl MirrorShard {
+    /// Deletes the received records of an abandoned generation, up to one turn's limit. Returns the
+    /// new shard state.
+    pub(super) fn roll_back_partial(
+        &self,
+        place: ShardPrefix,
+        work: &mut Workspace<'_>,
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let first = self.newest().map_or(0, |complete| complete.generation) + 1;
+        let changes = load_changes(work, place, (first, u64::MAX))?;
+        for (stored, generation, key) in &changes {
+            work.delete(MirrorVersionKey::encode(place, key, *generation));
+            work.delete(stored.clone());
+        }
+        let mut state = self.state.clone();
+        if changes.len() < MIRROR_SWEEP_KEYS {
+            state.partial = None;
+        }
+        Ok(Some(state))
+    }
+
+    /// Drops the generations older than the one before the current generation, and the versions
+    /// that only they needed.
+    ///
+    /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
+    /// finds them once they can be dropped.
+    pub(super) fn collect_garbage(
+        &self,
+        place: ShardPrefix,
+        work: &mut Workspace<'_>,
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let floor = self.oldest_retained();
+        if floor <= self.state.swept_through {
+            return Ok(None);
+        }
+        let mut state = self.state.clone();
+        state
+            .complete
+            .retain(|complete| complete.generation >= floor);
+        let first = u64::from(self.keeps_tombstones);
+        let changes = load_changes(work, place, (first, floor))?;
+        for (stored, _, key) in &changes {
+            let removable = prune_versions(place, key, floor, work)?;
+            work.delete(stored.clone());
+            if let Some(newest) = removable {
+                if self.keeps_tombstones {
+                    let kept = MirrorChangeKey::encode(place, 0, key);
+                    work.put(kept, MirrorChangeKey::encode_record());
+                } else {
+                    work.delete(newest);
+                }
+            }
+        }
+        if changes.len() < MIRROR_SWEEP_KEYS {
+            state.swept_through = floor;
+        }
+        Ok(Some(state))
+    }
+}
+
+/// An entry of a generation's list of changed keys: its storage key, the generation and the user
+/// key.
+type ChangeEntry = (Vec<u8>, u64, Vec<u8>);
+
+/// Returns the first changed-key entries of the generations `first` to `last`, as many as one turn
+/// may process.
+fn load_changes(
+    read: &dyn Read,
+    place: ShardPrefix,
+    (first, last): (u64, u64),
+) -> Result<Vec<ChangeEntry>, Error> {
+    let (from, to) = MirrorChangeKey::range(place, first, last);
+    let mut changes = Vec::new();
+    let mut outcome = Ok(());
+    read.scan(&from, &to, &mut |stored, _| {
+        outcome = MirrorChangeKey::decode(stored)
+            .map(|(generation, key)| changes.push((stored.to_vec(), generation, key.to_vec())));
+        if outcome.is_err() || changes.len() >= MIRROR_SWEEP_KEYS {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    outcome.map(|()| changes)
+}
+
+/// Deletes all versions of a key up to generation `floor` except the newest. If the newest has no
+/// effect on reads, returns its storage key so that the caller can delete it too.
+fn prune_versions(
+    place: ShardPrefix,
+    key: &[u8],
+    floor: u64,
+    work: &mut Workspace<'_>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let (from, to) = MirrorVersionKey::versions_range(place, key, floor);
+    let mut older: Vec<Vec<u8>> = Vec::new();
+    let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
+    work.scan_partial(&from, &to, &mut |stored, record, _| {
+        if newest.is_none() {
+            let is_needed = affects_reads(key, stored, record);
+            newest = Some(is_needed.map(|is_needed| (!is_needed).then(|| stored.to_vec())));
+        } else {
+            older.push(stored.to_vec());
+        }
+        ControlFlow::Continue(())
+    })?;
+    for stored in older {
+        work.delete(stored);
+    }
+    newest.unwrap_or(Ok(None))
+}
+
+/// Returns whether reads would give a different result without this record. Apart from live data,
+/// that is true of a map's expiry record whose time has passed, because it hides the map's fields.
+fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
+    let (_, set) = VersionKey::decode_borrowed(stored, record)?;
+    let hides_fields = parent_key(name) != name && set.expiry_cutoff_ms() > 0;
+    Ok(hides_fields || is_live_key(stored, record, &set)?)
+}

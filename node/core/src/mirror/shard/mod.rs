@@ -1,0 +1,318 @@
+//! One shard of a mirror. It receives and stores the pages of a generation, which is complete once
+//! its last page is durable.
+//!
+//! A page and the position of the next page are written in one batch, so a node resumes at the
+//! right position after a crash. A partial generation from a different cut is rolled back before a
+//! new one starts. `fetch` requests the pages, `write` stores them, and `gc` removes data that is
+//! no longer needed.
+//!
+//! Invariant: `state` equals the state in the store. It changes only after a batch is written.
+
+mod fetch;
+mod gc;
+mod write;
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::codec::{self, Records as Page};
+use super::delta_base::{DeltaBase, RangeHashes};
+use super::{KeyRange, Mirrors};
+use crate::api::internal::InternalResponse;
+use crate::api::mirror::{MirrorPage, ReceiveOrder, ShardMirrorReport};
+use crate::api::output::Stage;
+use crate::api::transaction::TransactionId;
+use crate::catalog::mirrors::{has_mirror, mirror_node, zones_to_mirror};
+use crate::error::Error;
+use crate::ids::{KeyspaceId, ShardId};
+use crate::node_context::NodeContext;
+use crate::replica::groups::Groups;
+use crate::store::keys::{
+    CompleteGeneration, MirrorShardKey, MirrorShardRecord, ShardPrefix, mirror_shard_ranges,
+};
+use crate::store::record::RecordError;
+use crate::store::workspace::Workspace;
+use crate::time::Now;
+use crate::tracker::{InternalCall, RequestTracker};
+
+/// How long a node keeps a shard after it has moved to another node, in milliseconds. Nodes that
+/// have not yet learned of the move still read the shard here.
+const MOVED_SHARD_GRACE_MS: u64 = 5_000;
+
+/// The state of one shard that this core mirrors.
+#[derive(Default)]
+pub(super) struct MirrorShard {
+    state: MirrorShardRecord,
+    /// The generation and cut that the coordinator has ordered this shard to receive.
+    order: Option<ReceiveOrder>,
+    /// The generation that the zone currently serves.
+    current_generation: u64,
+    is_fetching: bool,
+    retry_ns: u64,
+    failures: u32,
+    /// The id of a view in the home zone that can no longer be read.
+    lost_view: Option<u64>,
+    /// This node's data from the predecessor keyspace. `sent_hashes` has the hashes of its ranges
+    /// that were sent with the last page request.
+    base: Option<DeltaBase>,
+    sent_hashes: RangeHashes,
+    /// A received page that has not yet been added to a batch.
+    page: Option<ReceivedPage>,
+    /// The state that the store will have once the current batch is written.
+    writing: Option<MirrorShardRecord>,
+    /// Whether garbage collection must keep keys that have only tombstones. A deposed home zone may
+    /// still hand over writes that are concurrent with those deletes, and if this mirror is
+    /// promoted, the new keyspace must know of the deletes.
+    pub(super) keeps_tombstones: bool,
+    /// Whether this shard's newest generation was older than the zone's current one when the order
+    /// arrived. The home zone may have dropped tombstones since then, so a delta is not enough.
+    needs_full_copy: bool,
+    /// When this node noticed that the shard has moved to another node.
+    moved_at: Option<Now>,
+}
+
+/// A page received from the home zone, with its decoded records.
+pub(super) struct ReceivedPage {
+    page: MirrorPage,
+    records: Page,
+}
+
+impl ReceivedPage {
+    /// Decodes the records of `page`.
+    pub(super) fn decode(page: MirrorPage) -> Result<Self, RecordError> {
+        let records = codec::decode_page(&page.records)?;
+        Ok(Self { page, records })
+    }
+}
+
+impl MirrorShard {
+    pub(super) fn generation(&self, generation: u64) -> Option<&CompleteGeneration> {
+        let mut have = self.state.complete.iter();
+        have.find(|stored| stored.generation == generation)
+    }
+
+    pub(super) fn newest(&self) -> Option<&CompleteGeneration> {
+        self.state.complete.last()
+    }
+
+    /// Returns the order if it is neither fulfilled nor for a lost view.
+    fn pending_order(&self) -> Option<&ReceiveOrder> {
+        let newest = self.newest().map_or(0, |stored| stored.generation);
+        self.order
+            .as_ref()
+            .filter(|order| order.generation > newest && self.lost_view != Some(order.cut.view))
+    }
+
+    /// Returns whether the order's generation number is unavailable on this shard, because a
+    /// different cut got it before the coordinator learned of that. Such an order can never
+    /// complete. The next order gets a number above those of all shards.
+    fn is_number_taken(&self, order: &ReceiveOrder) -> bool {
+        let newest = self.newest().map_or(0, |stored| stored.generation);
+        let stored = self.generation(order.generation);
+        order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view)
+    }
+
+    /// Returns whether the partially received generation belongs to a different cut than the
+    /// ordered one.
+    fn has_stale_partial(&self) -> bool {
+        match (&self.state.partial, self.pending_order()) {
+            (Some(partial), Some(order)) => {
+                (partial.generation, partial.view) != (order.generation, order.cut.view)
+            }
+            (Some(_), None) | (None, _) => false,
+        }
+    }
+
+    pub(super) fn report(&self) -> ShardMirrorReport {
+        let newest = self.newest();
+        let partial = self.state.partial.as_ref();
+        ShardMirrorReport {
+            durable: newest.map_or((0, 0), |stored| (stored.generation, stored.view)),
+            receiving: partial.map(|partial| (partial.generation, partial.view)),
+            received: partial
+                .map(|partial| (partial.bytes, partial.keys))
+                .or_else(|| newest.map(|stored| (stored.bytes, stored.keys)))
+                .unwrap_or_default(),
+            lost: self.order.as_ref().is_some_and(|order| {
+                self.lost_view == Some(order.cut.view) || self.is_number_taken(order)
+            }),
+        }
+    }
+
+    /// Returns the oldest generation that must be kept, which is the one before the current
+    /// generation.
+    fn oldest_retained(&self) -> u64 {
+        let mut served = self.state.complete.iter().rev();
+        let mut served = served
+            .by_ref()
+            .filter(|stored| stored.generation <= self.current_generation);
+        served.nth(1).map_or(0, |stored| stored.generation)
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_fetching && self.page.is_none() && self.writing.is_none()
+    }
+
+    pub(super) fn advance_current(&mut self, current: u64) {
+        self.current_generation = self.current_generation.max(current);
+    }
+
+    /// Records that `state` has been written to the store.
+    pub(super) fn set_state(&mut self, state: MirrorShardRecord) {
+        self.state = state;
+    }
+
+    pub(super) fn set_order(&mut self, order: Option<ReceiveOrder>) {
+        if order.is_none() || order == self.order {
+            return;
+        }
+        self.order = order;
+        self.needs_full_copy = self
+            .newest()
+            .is_some_and(|stored| stored.generation < self.current_generation);
+        self.page = None;
+        self.failures = 0;
+        self.retry_ns = 0;
+    }
+}
+
+impl Mirrors {
+    pub(super) fn load_shards(&mut self, node: &NodeContext) -> Result<(), Error> {
+        let (from, to) = MirrorShardKey::all();
+        let mut found = Vec::new();
+        node.engine.scan(&from, &to, &mut |stored, record| {
+            found.push((stored.to_vec(), Bytes::copy_from_slice(record)));
+            ControlFlow::Continue(())
+        })?;
+        for (stored, record) in found {
+            let place = MirrorShardKey::shard_prefix(&stored)?;
+            if node.is_own_shard(place.shard) {
+                let mirror = MirrorShard {
+                    state: MirrorShardKey::decode_record(&stored, &record)?,
+                    ..MirrorShard::default()
+                };
+                self.shards.insert((place.keyspace, place.shard), mirror);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the coordinator's `MirrorReceive` request, which contains the order and the current
+    /// generation. Returns the shard's progress.
+    pub(crate) fn handle_receive_order(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        order: Option<ReceiveOrder>,
+        current: u64,
+    ) -> Result<InternalResponse, Error> {
+        let is_own = has_mirror(
+            &node.catalog,
+            (keyspace, shard),
+            node.zone(),
+            node.config.node,
+        );
+        if !is_own || !node.has_mirror_of(keyspace) || !self.loaded {
+            return Err(Error::NotAdmitted);
+        }
+        let mirror = self.shards.entry((keyspace, shard)).or_default();
+        mirror.advance_current(current);
+        mirror.set_order(order);
+        Ok(InternalResponse::MirrorProgress(mirror.report()))
+    }
+
+    /// Returns the keyspace id of each shard that this core should mirror but has no complete
+    /// generation of.
+    pub(crate) fn unfilled_shards(&self, node: &NodeContext) -> Vec<KeyspaceId> {
+        let (catalog, zone) = (&node.catalog, node.zone());
+        let open = catalog.open_keyspaces();
+        let mirrored = open.filter(|found| zones_to_mirror(found).any(|to| to == zone));
+        let shards =
+            mirrored.flat_map(|found| (0..found.shards).map(|shard| (found.id, ShardId(shard))));
+        let is_here = |shard_key: &(KeyspaceId, ShardId)| {
+            node.is_own_shard(shard_key.1)
+                && mirror_node(catalog, *shard_key, zone) == Some(node.config.node)
+        };
+        let is_filled = |shard_key: &(KeyspaceId, ShardId)| {
+            let mirror = self.shards.get(shard_key);
+            mirror.is_some_and(|mirror| mirror.newest().is_some())
+        };
+        let unfilled = shards.filter(|shard_key| is_here(shard_key) && !is_filled(shard_key));
+        unfilled.map(|(keyspace, _)| keyspace).collect()
+    }
+
+    /// Removes the shards that have moved to other nodes, once their grace period for reads has
+    /// passed. Returns the storage ranges to delete.
+    pub(super) fn drop_moved_shards(&mut self, node: &NodeContext) -> Vec<KeyRange> {
+        let now = node.now;
+        let (own_zone, own_node) = (node.zone(), node.config.node);
+        let is_expired = |shard_key: &(KeyspaceId, ShardId), mirror: &mut MirrorShard| {
+            if has_mirror(&node.catalog, *shard_key, own_zone, own_node) {
+                mirror.moved_at = None;
+                return false;
+            }
+            let moved_at = *mirror.moved_at.get_or_insert(now);
+            now.mono_ns >= moved_at.after_ms(MOVED_SHARD_GRACE_MS)
+        };
+        let removed = self.shards.extract_if(.., is_expired);
+        removed
+            .flat_map(|((keyspace, shard), _)| mirror_shard_ranges(ShardPrefix { keyspace, shard }))
+            .collect()
+    }
+
+    pub(super) fn write_shards(
+        &mut self,
+        node: &NodeContext,
+        work: &mut Workspace<'_>,
+    ) -> Result<bool, Error> {
+        let mut sync = false;
+        for ((keyspace, shard), mirror) in &mut self.shards {
+            if mirror.writing.is_some() {
+                continue;
+            }
+            let place = ShardPrefix {
+                keyspace: *keyspace,
+                shard: *shard,
+            };
+            let page = mirror.page.take();
+            let found = node.catalog.keyspaces.get(keyspace);
+            mirror.keeps_tombstones = found.is_some_and(|found| found.predecessor.is_some());
+            let written = mirror.write_turn(place, page, work)?;
+            if let Some(state) = &written {
+                sync |= state.complete.last() != mirror.newest();
+                work.put(
+                    MirrorShardKey::encode(place),
+                    MirrorShardKey::encode_record(state),
+                );
+            }
+            mirror.writing = written;
+        }
+        Ok(sync)
+    }
+
+    /// Updates the shards' state after the turn's batch is written. Returns the requests for their
+    /// next pages.
+    pub(super) fn on_shards_written(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        groups: &Groups,
+    ) -> Vec<InternalCall> {
+        let mut written = Vec::new();
+        for (shard_key, mirror) in &mut self.shards {
+            if let Some(state) = mirror.writing.take() {
+                mirror.set_state(state);
+                written.push(*shard_key);
+            }
+        }
+        if !written.is_empty() {
+            tracker.observe_txn_stage(node, TransactionId(0), Stage::MirrorPage);
+        }
+        let pages = written.into_iter();
+        pages
+            .filter_map(|shard_key| self.request_next_page(node, groups, shard_key))
+            .collect()
+    }
+}

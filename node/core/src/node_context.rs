@@ -1,0 +1,231 @@
+//! The context that all components of a core share: configuration, storage engine, catalog and
+//! current time. It also maps keys and shards to groups. It is read-only while a request is served.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use meridian_causal::ZoneId;
+use meridian_storage::Engine;
+
+use crate::api::request::{Read, Request};
+use crate::api::write::Waiter as ProposalWaiter;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::users::Users;
+use crate::catalog::{Catalog, GroupRecord, Mode, shard_of};
+use crate::config::CoreConfig;
+use crate::error::Error;
+use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
+use crate::time::Now;
+use crate::time::cluster_clock::DriverClockState;
+use crate::time::op_id_clock::StampTime;
+
+/// A core's information about its node and its cluster. Other modules add the queries that they
+/// need in their own `impl` blocks.
+pub(crate) struct NodeContext {
+    pub(crate) config: CoreConfig,
+    pub(crate) engine: Arc<dyn Engine>,
+    /// A random number drawn at each start. It distinguishes this core's proposals from those made
+    /// before a restart.
+    pub(crate) boot_id: u64,
+    pub(crate) catalog: Arc<Catalog>,
+    /// The users and roles with which the server authorizes requests. Set on core 0 only.
+    pub(crate) users: Arc<Users>,
+    /// The time that the driver passed with the latest call.
+    pub(crate) now: Now,
+    pub(crate) clock_state: DriverClockState,
+    /// The last storage error that [`NodeContext::ok_or_report`] received during the current call
+    /// into the core.
+    pub(crate) read_error: Cell<Option<Error>>,
+}
+
+impl NodeContext {
+    /// Replaces the catalog, and enables the storage formats that its feature level allows.
+    pub(crate) fn set_catalog(&mut self, catalog: Arc<Catalog>) {
+        if catalog.level >= FeatureLevel::VALUE_LOG {
+            self.engine.enable_value_log();
+        }
+        self.catalog = catalog;
+    }
+
+    /// Returns the result of a read whose caller can continue without it. A storage error yields
+    /// `None`, and is reported as a notice when the current call into the core ends.
+    pub(crate) fn ok_or_report<T>(&self, read: Result<T, Error>) -> Option<T> {
+        match read {
+            Ok(value) => Some(value),
+            Err(error) => {
+                // A failed store ends the process, so later damage must not replace that error.
+                let earlier = self.read_error.take();
+                let fatal = earlier.filter(|earlier| *earlier == Error::Poisoned);
+                self.read_error.set(fatal.or(Some(error)));
+                None
+            }
+        }
+    }
+
+    pub(crate) fn zone(&self) -> ZoneId {
+        let seed = self
+            .config
+            .seed
+            .nodes
+            .iter()
+            .find(|node| node.id == self.config.node);
+        seed.map_or(ZoneId(0), |node| node.zone)
+    }
+
+    /// Returns the catalog's record of `group`, unless the group was removed or replaced.
+    pub(crate) fn group_record(&self, group: GroupId) -> Option<&GroupRecord> {
+        let record = self
+            .catalog
+            .group_of(group.keyspace, group.shard, group.zone)?;
+        (record.id == group).then_some(record)
+    }
+
+    pub(crate) fn group_for_key(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<GroupId, Error> {
+        if self.catalog.revision == 0 {
+            return Err(Error::NotAdmitted);
+        }
+        let record = self
+            .catalog
+            .keyspaces
+            .get(&keyspace)
+            .ok_or(Error::KeyspaceNotFound)?;
+        self.group_for_shard(keyspace, record.shard_of(key))
+    }
+
+    pub(crate) fn group_for_read(&self, read: &Read) -> Result<GroupId, Error> {
+        let shards = self.shard_count(read.keyspace);
+        let shard = read.query.shard(|key| shard_of(key, shards));
+        self.group_for_shard(read.keyspace, shard)
+    }
+
+    pub(crate) fn group_for_shard(
+        &self,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+    ) -> Result<GroupId, Error> {
+        if self.catalog.revision == 0 {
+            return Err(Error::NotAdmitted);
+        }
+        let record = self
+            .catalog
+            .keyspaces
+            .get(&keyspace)
+            .ok_or(Error::KeyspaceNotFound)?;
+        let skips_fencing =
+            self.config.injected_bugs.deposed_home_serves.is_on() && record.is_deposed();
+        if record.moved && !skips_fencing {
+            return Err(Error::KeyspaceMoving);
+        }
+        self.group_even_if_moved(keyspace, shard)
+    }
+
+    /// Returns the group that serves a shard in this zone, even if its keyspace has moved and no
+    /// longer serves clients. Transactions that were prepared there must still be resolved, or a
+    /// deposed home zone could never report its last write.
+    pub(crate) fn group_even_if_moved(
+        &self,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+    ) -> Result<GroupId, Error> {
+        let record = self.catalog.serving_group(keyspace, shard, self.zone());
+        record
+            .map(|record| record.id)
+            .ok_or_else(|| Error::InvalidArgument {
+                message: self.not_served_message(keyspace, shard),
+            })
+    }
+
+    /// Returns an error message that explains why no group in this zone serves a shard, and lists
+    /// the zones that do.
+    fn not_served_message(&self, keyspace: KeyspaceId, shard: ShardId) -> String {
+        let zone_names = &self.catalog.zones;
+        let record = self.catalog.keyspaces.get(&keyspace);
+        let Some(record) = record.filter(|record| shard.0 < record.shards) else {
+            return format!("the keyspace with id {keyspace} has no shard {}", shard.0);
+        };
+        let zones = record
+            .policy
+            .zones
+            .iter()
+            .filter_map(|zone| zone_names.get(zone));
+        let zones: Vec<&str> = zones.map(String::as_str).collect();
+        format!(
+            "zone {} does not store keyspace {}; connect to a node in one of its zones: {}",
+            zone_names.get(&self.zone()).map_or("", String::as_str),
+            record.name,
+            zones.join(", ")
+        )
+    }
+
+    /// Returns the number of shards of a keyspace, or 1 if the keyspace is unknown.
+    pub(crate) fn shard_count(&self, keyspace: KeyspaceId) -> u16 {
+        let record = self.catalog.keyspaces.get(&keyspace);
+        record.map_or(1, |keyspace| keyspace.shards)
+    }
+
+    pub(crate) const fn proposal_waiter(&self, ticket: RequestId) -> ProposalWaiter {
+        ProposalWaiter {
+            node: self.config.node,
+            boot: self.boot_id,
+            ticket,
+        }
+    }
+
+    /// Returns whether this core would receive `request` if it were sent to `node`. On this node,
+    /// that holds for internal requests to this core's shards, and for all other requests.
+    pub(crate) fn is_for_this_core(&self, node: NodeId, request: &Request) -> bool {
+        let shard = if let Request::Internal(inner) = request {
+            Some(inner.target_shard().1)
+        } else {
+            None
+        };
+        node == self.config.node && shard.is_none_or(|shard| self.is_own_shard(shard))
+    }
+
+    pub(crate) fn is_own_shard(&self, shard: ShardId) -> bool {
+        u32::from(shard.0).checked_rem(self.config.core_count) == Some(self.config.core_index)
+    }
+
+    /// Returns the group that serves a shard in this zone.
+    pub(crate) fn serving_group(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<GroupId> {
+        self.catalog
+            .serving_group(keyspace, shard, self.zone())
+            .map(|record| record.id)
+    }
+
+    /// Returns whether this node serves clients from a mirror of the keyspace.
+    pub(crate) fn has_mirror_of(&self, keyspace: KeyspaceId) -> bool {
+        let record = self.catalog.keyspaces.get(&keyspace);
+        record.is_some_and(|record| {
+            record.policy.mode == Mode::Snapshot && record.policy.home != Some(self.zone())
+        })
+    }
+
+    /// Returns the home zone's group that a mirrored shard is copied from.
+    pub(crate) fn home_group(&self, keyspace: KeyspaceId, shard: ShardId) -> GroupId {
+        self.serving_group(keyspace, shard)
+            .unwrap_or(GroupId::CONTROL)
+    }
+
+    /// Returns the wall clock time if a majority of nodes agrees on it.
+    pub(crate) fn agreed_time_ms(&self) -> Option<u64> {
+        self.clock_state.is_certain.then_some(self.now.wall_ms)
+    }
+
+    /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
+    /// The driver must read it after startup and after each turn.
+    pub(crate) const fn max_op_id_stamp_ms(&self) -> u64 {
+        self.clock_state.stamp_ms
+    }
+
+    /// Returns the current time together with this core's best estimate of the stamp for new op
+    /// ids.
+    pub(crate) fn op_id_time(&self) -> StampTime {
+        let latest_ms = self.clock_state.issued_ms.max(self.clock_state.stamp_ms);
+        StampTime {
+            now: self.now,
+            stamp_ms: latest_ms.max(self.now.wall_ms),
+            is_certain: self.clock_state.is_certain,
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Reads a shard's changes in order, for a watcher.
+//!
+//! The result depends only on the replica's stored state and on the position from which the watcher
+//! continues. Positions are change numbers, which are the same on every replica of the group, so
+//! each page can come from a different replica. This module does not wait for changes, and keeps no
+//! state per watcher.
+//!
+//! Changes are stored in one stream per incarnation (the outbox, in which change numbers increase
+//! with the dot counter), and in one more stream for expirations. A page takes the changes within a
+//! window of numbers from every stream, and sorts them.
+//!
+//! Invariant: a page contains every change between the given position and the returned one. A
+//! missing number causes an error and is never skipped.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_causal::{Content, Incarnation, SiblingDedup, Subkey, parent_key};
+use meridian_storage::Read;
+
+pub use super::watch_event::Change;
+use super::watch_event::to_key_changes;
+pub use crate::api::invalidation::ChangePosition;
+use crate::api::script_keys::is_script_key;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::consensus::log::GroupLog;
+use crate::error::Error;
+use crate::ids::GroupId;
+use crate::shard::load_meta;
+use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::records::versions;
+use crate::shard::replication::outbox;
+use crate::store::keys::{ChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
+use crate::store::meta::ShardMeta;
+
+/// The keys that a watcher subscribes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// A single key.
+    Key(Bytes),
+    /// All keys with this prefix. An empty prefix selects every key.
+    Prefix(Bytes),
+}
+
+/// Limits on the work done for one page of changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageLimits {
+    /// Maximum number of changes to examine.
+    pub changes: u64,
+    /// Maximum size of the records to examine per incarnation. The first record is always included.
+    pub bytes: usize,
+}
+
+/// The result of reading a replica's changes after a position.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WatchResult {
+    /// The next page of changes.
+    Page {
+        /// The changes to selected keys, in order.
+        changes: Vec<Change>,
+        /// The position from which to read the next page.
+        through: ChangePosition,
+        /// Whether more changes follow `through`.
+        more: bool,
+    },
+    /// Some changes after the requested position are no longer retained. Contains the oldest
+    /// position from which a watcher can continue.
+    Compacted(ChangePosition),
+    /// This node has no complete replica of the group.
+    NoReplica,
+}
+
+impl Selection {
+    /// Returns whether `key` is watched.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(watched) => watched == key,
+            Self::Prefix(prefix) => key.starts_with(prefix) && !is_script_key(key),
+        }
+    }
+}
+
+fn low_bits(incarnation: Incarnation) -> u32 {
+    let [.., a, b, c, d] = incarnation.raw().to_be_bytes();
+    u32::from_be_bytes([a, b, c, d])
+}
+
+/// Loads the shard metadata of `group`, or returns `None` if this node has no complete replica.
+fn load_complete_meta(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
+    if !GroupLog::is_stored_complete(group, read)? {
+        return Ok(None);
+    }
+    load_meta(read, group)
+}
+
+/// Returns the position after the last applied change, or `None` if this node has no complete
+/// replica.
+pub fn current_position(read: &dyn Read, group: GroupId) -> Result<Option<ChangePosition>, Error> {
+    let meta = load_complete_meta(read, group)?;
+    Ok(meta.as_ref().map(head_position))
+}
+
+pub(super) fn head_position(meta: &ShardMeta) -> ChangePosition {
+    ChangePosition {
+        incarnation: low_bits(meta.incarnation),
+        change: meta.changes,
+    }
+}
+
+/// Returns the next page of changes after the position `after`.
+///
+/// `read` must be an immutable snapshot (a view). A replica that has not yet reached `after`
+/// returns an empty page.
+pub fn read_page(
+    read: &dyn Read,
+    group: GroupId,
+    after: ChangePosition,
+    selection: &Selection,
+    limits: PageLimits,
+) -> Result<WatchResult, Error> {
+    let Some(meta) = load_complete_meta(read, group)? else {
+        return Ok(WatchResult::NoReplica);
+    };
+    let at = |change| ChangePosition {
+        incarnation: low_bits(meta.incarnation),
+        change,
+    };
+    if after.incarnation != at(0).incarnation || after.change < meta.changes_floor {
+        return Ok(WatchResult::Compacted(at(meta.changes_floor)));
+    }
+    if after.change >= meta.changes {
+        return Ok(WatchResult::Page {
+            changes: Vec::new(),
+            through: after,
+            more: false,
+        });
+    }
+    let window = ChangeWindow {
+        place: group.into(),
+        policy: meta.conflict_policy,
+        selection,
+        limits,
+        after: after.change,
+        through: meta
+            .changes
+            .min(after.change.saturating_add(limits.changes.max(1))),
+        found: BTreeMap::new(),
+    };
+    let (changes, through) = window.fill(read, &meta, group)?;
+    Ok(WatchResult::Page {
+        changes,
+        through: at(through),
+        more: through < meta.changes,
+    })
+}
+
+/// Collects the changes in a range of change numbers for one page.
+struct ChangeWindow<'q> {
+    place: ShardPrefix,
+    policy: ConflictPolicy,
+    selection: &'q Selection,
+    limits: PageLimits,
+    /// The exclusive start of the range.
+    after: u64,
+    /// The inclusive end of the range.
+    through: u64,
+    /// Every change in the range that has been read so far, by number. `None` marks a change that
+    /// produces no event, for example because its key is not watched.
+    found: BTreeMap<u64, Option<Change>>,
+}
+
+impl ChangeWindow<'_> {
+    fn fill(
+        mut self,
+        read: &dyn Read,
+        meta: &ShardMeta,
+        group: GroupId,
+    ) -> Result<(Vec<Change>, u64), Error> {
+        for (incarnation, received) in meta.received.iter() {
+            let kept = (meta.outbox_floor.get(incarnation), received);
+            let after = self.after;
+            let seen = outbox::find_last_matching(read, self.place, incarnation, kept, |frame| {
+                frame.change <= after
+            })?;
+            if seen < received {
+                self.add_effects(read, incarnation, seen.saturating_add(1))?;
+            }
+        }
+        self.add_expirations(read)?;
+        let (reader, policy, bytes) = (
+            LogicalKeyReader::as_logged(read, self.place),
+            self.policy,
+            self.limits.bytes,
+        );
+        let (changes, through) = self.finish(group)?;
+        let (changes, truncated_at) = to_key_changes(changes, reader, policy, bytes)?;
+        Ok((changes, truncated_at.unwrap_or(through)))
+    }
+
+    /// Adds an incarnation's effects, starting at counter `first`. If they exceed the page's byte
+    /// limit, the window shrinks to end before the first omitted effect.
+    fn add_effects(
+        &mut self,
+        read: &dyn Read,
+        incarnation: Incarnation,
+        first: u64,
+    ) -> Result<(), Error> {
+        let (from, to) = OutboxKey::range(self.place, incarnation, first, u64::MAX);
+        let mut bytes = 0;
+        self.scan(read, (&from, &to), &mut |window, stored, record| {
+            let frame = OutboxKey::parse_record(stored, record)?;
+            if window.is_beyond_window(frame.change, &mut bytes, record.len()) {
+                return Ok(ControlFlow::Break(()));
+            }
+            let effect = frame.decode_effect(stored)?;
+            let watched = window.selection.covers(parent_key(&effect.key));
+            let dot = OutboxKey::dot(stored)?;
+            let change = watched.then(|| Change {
+                number: frame.change,
+                key: effect.key,
+                content: effect.content,
+                dot,
+                written_at: effect.written_at,
+                expires_at_ms: effect.expires_at_ms,
+                transaction: effect.transaction,
+                expired: false,
+            });
+            let change = match change {
+                Some(change) => window.visible_change(read, change)?,
+                None => None,
+            };
+            window.found.insert(frame.change, change);
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// Converts a change into the event that matches the result of a read, if there is one.
+    ///
+    /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
+    /// change only removed a sibling, the winning version is sent again, for watchers that received
+    /// the loser first.
+    fn visible_change(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
+        let has_content = change.content != Content::Nothing;
+        if !self.policy.is_lww() || Subkey::parse(&change.key).is_some() {
+            return Ok(Some(change).filter(|_| has_content));
+        }
+        let set = versions::load(read, self.place, &change.key)?;
+        if has_content {
+            let is_loser = set
+                .all_lww_losers(SiblingDedup::Value)
+                .contains(&change.dot);
+            return Ok(Some(change).filter(|_| !is_loser));
+        }
+        let winner = set.lww_view(SiblingDedup::Value);
+        let versions = winner.versions_by(SiblingDedup::Value);
+        let version = versions.iter().find(|version| version.is_live());
+        let newest = version.and_then(|version| Some((version.value()?, version.newest()?)));
+        Ok(newest.map(|(value, newest)| Change {
+            content: Content::Value(value),
+            dot: newest.dot,
+            written_at: newest.written_at,
+            expires_at_ms: newest.expires_at_ms,
+            transaction: newest.transaction,
+            ..change
+        }))
+    }
+
+    /// Adds the expirations that lie within the window.
+    fn add_expirations(&mut self, read: &dyn Read) -> Result<(), Error> {
+        let (from, to) = ChangeKey::range(self.place, self.after.saturating_add(1), u64::MAX);
+        let mut bytes = 0;
+        self.scan(read, (&from, &to), &mut |window, stored, record| {
+            let number = ChangeKey::number(stored)?;
+            if window.is_beyond_window(number, &mut bytes, record.len()) {
+                return Ok(ControlFlow::Break(()));
+            }
+            let (header, expiry) = ChangeKey::decode_record(stored, record)?;
+            let watched = window.selection.covers(parent_key(&expiry.key));
+            let change = watched.then(|| Change {
+                number,
+                key: expiry.key,
+                content: Content::Tombstone,
+                dot: expiry.dot,
+                written_at: header.hlc,
+                expires_at_ms: None,
+                transaction: None,
+                expired: true,
+            });
+            let change = match change {
+                Some(change) => window.visible_change(read, change)?,
+                None => None,
+            };
+            window.found.insert(number, change);
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// Returns whether a change lies beyond the window. If its record exceeds the byte limit, the
+    /// window first shrinks to end before it.
+    fn is_beyond_window(&mut self, change: u64, bytes: &mut usize, record_bytes: usize) -> bool {
+        let first = *bytes == 0;
+        *bytes = bytes.saturating_add(record_bytes);
+        if !first && *bytes > self.limits.bytes {
+            self.through = self.through.min(change.saturating_sub(1));
+        }
+        change > self.through
+    }
+
+    /// Returns the events in the window and the window's last change number. Fails if a change
+    /// number is missing.
+    fn finish(mut self, group: GroupId) -> Result<(Vec<Change>, u64), Error> {
+        drop(self.found.split_off(&self.through.saturating_add(1)));
+        let expected = self.after.saturating_add(1)..=self.through;
+        if !self.found.keys().copied().eq(expected) {
+            let found: Vec<_> = self.found.keys().take(8).collect();
+            return Err(corruption_error(
+                &ShardMetaKey::encode(group),
+                format!(
+                    "the change log is incomplete between changes {} and {}; the first changes found are {found:?}",
+                    self.after, self.through
+                ),
+            ));
+        }
+        let changes = self.found.into_values().flatten().collect();
+        Ok((changes, self.through))
+    }
+
+    fn scan(
+        &mut self,
+        read: &dyn Read,
+        (from, to): (&[u8], &[u8]),
+        visit: &mut Visit<'_, Self>,
+    ) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        read.scan(from, to, &mut |stored, record| {
+            visit(self, stored, record).unwrap_or_else(|error| {
+                outcome = Err(error);
+                ControlFlow::Break(())
+            })
+        })?;
+        outcome
+    }
+}
+
+/// A callback that adds a stored record to a window.
+type Visit<'v, W> = dyn FnMut(&mut W, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;

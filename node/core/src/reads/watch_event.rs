@@ -1,0 +1,104 @@
+//! The change event that a watcher receives. An event always describes a key, never a subkey of a
+//! map.
+//!
+//! All changes to a map's subkeys within one page become a single event, which contains the
+//! complete map as of the time when the page is read. A client that stores the events therefore has
+//! the current map, even if it does not support map fields.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_causal::{Content, Dot, Hlc, Subkey, TransactionTag, parent_key};
+
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::error::Error;
+use crate::shard::records::key_reader::LogicalKeyReader;
+
+/// One change to one key, as delivered to a watcher.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    /// The change's number in the shard's sequence of changes.
+    pub number: u64,
+    /// The key that changed.
+    pub key: Bytes,
+    /// The written content, which is a tombstone for a delete or an expiry.
+    pub content: Content,
+    /// The dot of the version. It identifies the zone that accepted the write.
+    pub dot: Dot,
+    /// The hybrid logical clock timestamp of the write.
+    pub written_at: Hlc,
+    /// The wall-clock time at which the version expires, in milliseconds.
+    pub expires_at_ms: Option<u64>,
+    /// The transaction that made the write, if any.
+    pub transaction: Option<TransactionTag>,
+    /// Whether the version expired, as opposed to being deleted by a client.
+    pub expired: bool,
+}
+
+impl Change {
+    /// Returns the approximate size of the event in memory and on the wire.
+    pub fn size_bytes(&self) -> usize {
+        self.key.len() + self.content.size_bytes() + 64
+    }
+}
+
+/// Converts changes to keys and subkeys into changes to keys only.
+///
+/// If the assembled maps exceed `bytes_max`, the result is truncated, and the second value is the
+/// last change number that it covers.
+pub(super) fn to_key_changes(
+    changes: Vec<Change>,
+    reader: LogicalKeyReader<'_>,
+    policy: ConflictPolicy,
+    bytes_max: usize,
+) -> Result<(Vec<Change>, Option<u64>), Error> {
+    let key_and_number =
+        |change: &Change| (change.key.slice_ref(parent_key(&change.key)), change.number);
+    let last: BTreeMap<Bytes, u64> = changes.iter().map(key_and_number).collect();
+    let (mut events, mut map_bytes) = (Vec::with_capacity(changes.len()), 0);
+    for change in changes {
+        let is_subkey = Subkey::parse(&change.key).is_some();
+        let is_last = last.get(parent_key(&change.key)) == Some(&change.number);
+        if !is_subkey && (change.content.is_live() || !is_last) {
+            events.push(change);
+        } else if is_last && map_bytes > bytes_max {
+            return Ok((events, Some(change.number.saturating_sub(1))));
+        } else if is_last && let Some(change) = with_current_state(change, reader, policy)? {
+            map_bytes += change.content.map().map_or(0, |_| change.size_bytes());
+            events.push(change);
+        }
+    }
+    Ok((events, None))
+}
+
+/// Rewrites a delete or a subkey change to reflect the key's current state.
+///
+/// Map fields that a delete had not seen still exist, so the event then contains the map. Returns
+/// `None` if a plain value is visible in place of the map, because that value has its own event.
+fn with_current_state(
+    change: Change,
+    reader: LogicalKeyReader<'_>,
+    policy: ConflictPolicy,
+) -> Result<Option<Change>, Error> {
+    let key = change.key.slice_ref(parent_key(&change.key));
+    let set = reader.load(&key)?;
+    let visible = policy.read(&set);
+    let map = visible
+        .siblings()
+        .iter()
+        .find(|sibling| sibling.content.map().is_some());
+    let (content, expires_at_ms) = match map {
+        Some(map) => (map.content.clone(), map.expires_at_ms),
+        None if key == change.key => return Ok(Some(change)),
+        None if visible.has_live() => return Ok(None),
+        None => (Content::Tombstone, None),
+    };
+    let expired = change.expired && map.is_none();
+    Ok(Some(Change {
+        key,
+        content,
+        expires_at_ms,
+        expired,
+        ..change
+    }))
+}

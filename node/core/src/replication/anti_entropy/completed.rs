@@ -1,0 +1,36 @@
+//! Records the peers with which a leader has completed an anti-entropy round. The record is
+//! volatile, so a new leader repeats the rounds.
+
+use std::collections::BTreeMap;
+
+use crate::catalog::Catalog;
+use crate::ids::ReplicationSide;
+
+/// For each peer, the catalog revision at which the last completed round with it started.
+#[derive(Default)]
+pub(in crate::replication) struct CompletedRounds {
+    by_peer: BTreeMap<ReplicationSide, u64>,
+    /// The catalog revision at which the current round started.
+    start_revision: u64,
+}
+
+impl CompletedRounds {
+    pub(super) const fn record_start(&mut self, catalog: &Catalog) {
+        self.start_revision = catalog.revision;
+    }
+
+    pub(super) fn record_completion(&mut self, side: ReplicationSide) {
+        self.by_peer.insert(side, self.start_revision);
+    }
+
+    /// Returns whether a round with `side` has completed that started at catalog revision `since`
+    /// or later.
+    pub(in crate::replication) fn has_completed_since(
+        &self,
+        side: ReplicationSide,
+        since: u64,
+    ) -> bool {
+        let revision = self.by_peer.get(&side);
+        revision.is_some_and(|revision| *revision >= since)
+    }
+}

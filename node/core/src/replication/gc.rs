@@ -1,0 +1,340 @@
+//! Garbage collection by a shard's leader: it removes outbox effects that every zone has,
+//! tombstones that every zone has seen, and op ids past their retention time.
+//!
+//! The leader only proposes the removals. Apply checks again every condition that can be checked
+//! from the shard's own state (protocol rules 10, 13, 16).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_causal::{Incarnation, VersionVector};
+
+use super::ReplicationContext;
+use super::peer_vectors::PeerVectors;
+use super::sender::Sender;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::replication_peers::{
+    peer_groups, same_shard_groups, source_keyspace, target_groups,
+};
+use crate::catalog::{Catalog, Keyspace};
+use crate::consensus::{Group, Proposer};
+use crate::ids::GroupId;
+use crate::limits::TOMBSTONES_DROPPED_MAX;
+use crate::log::command::Op;
+use crate::shard::cleanup::lww_losers;
+use crate::shard::cleanup::lww_losers::LoserScan;
+use crate::shard::cleanup::tombstone_gc::{DroppableKeys, GcHorizon, GcReport, StabilityTracker};
+use crate::shard::op_ids::EvictionLimits;
+use crate::shard::replication::outbox;
+use crate::shard::{Shard, op_ids};
+
+/// The interval between two rounds of garbage collection.
+const ROUND_MS: u64 = 1_000;
+
+/// The shorter interval while more tombstones are waiting than one entry can drop, for example
+/// after a day's sessions have all expired.
+const BACKLOG_ROUND_MS: u64 = 100;
+
+/// When the outbox exceeds its bound, it is truncated to the newer half of each incarnation's
+/// effects.
+const OVERFLOW_DIVISOR: u64 = 2;
+
+/// Returns whether the predecessor of the group's keyspace has a predecessor of its own that is
+/// still in the catalog.
+fn has_two_predecessors(catalog: &Catalog, id: GroupId) -> bool {
+    let predecessor = |keyspace: &Keyspace| catalog.keyspaces.get(&keyspace.predecessor?);
+    let own = catalog.keyspaces.get(&id.keyspace);
+    own.and_then(predecessor).and_then(predecessor).is_some()
+}
+
+/// Finds the records that a shard no longer needs, and proposes their removal.
+#[derive(Default)]
+pub(super) struct GarbageCollector {
+    stability: StabilityTracker,
+    /// The expiry report of each other zone's group. `expiry_stability` derives from these reports
+    /// the bound that holds in all zones.
+    expiry_reports: BTreeMap<Incarnation, GcReport>,
+    expiry_stability: StabilityTracker,
+    /// The time at which the next round is due.
+    due_ns: u64,
+    /// The key at which the next scan for LWW losers continues.
+    loser_scan_from: Bytes,
+}
+
+impl GarbageCollector {
+    /// Records the report of another zone's group that none of the live versions it has `received`
+    /// expires by `nothing_ends_by_ms`.
+    pub(super) fn record_expiries(
+        &mut self,
+        incarnation: Incarnation,
+        received: &VersionVector,
+        nothing_ends_by_ms: u64,
+    ) {
+        let report = GcReport {
+            received: received.clone(),
+            no_expiry_until_ms: nothing_ends_by_ms,
+        };
+        self.expiry_reports.insert(incarnation, report);
+    }
+
+    pub(super) fn collect_garbage(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        known: &mut PeerVectors,
+        sender: &Sender,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if context.now.mono_ns < self.due_ns || proposer.group().log().is_installing() {
+            return;
+        }
+        self.due_ns = context.now.after_ms(ROUND_MS);
+        let own = context.catalog.keyspaces.get(&proposer.id().keyspace);
+        if own.is_none_or(|keyspace| keyspace.predecessor.is_some() && !keyspace.is_open()) {
+            // The predecessor keyspace may still hold writes that are concurrent with any tombstone
+            // here. (An unreachable deposed home zone is not known to have seen any tombstone, so
+            // tombstones are kept in that case too. The outbox need not be kept, because no effects
+            // are sent to that zone.)
+            return;
+        }
+        let everywhere = known_everywhere(proposer.group(), known, context);
+        if let Some(through) = outbox_trim_point(proposer.group(), sender, &everywhere, context) {
+            proposer.enqueue(Op::TrimOutbox { through });
+        }
+        let keyspace = context.catalog.keyspaces.get(&proposer.id().keyspace);
+        if keyspace.is_some_and(|keyspace| keyspace.restore_target().is_some()) {
+            // During a restore, a tombstone may arrive before an older version that was its
+            // sibling.
+            return;
+        }
+        if has_two_predecessors(context.catalog, proposer.id()) {
+            self.forget_old_vectors(proposer.group(), known, context);
+        }
+        let stable = self.observe_stability(proposer.group(), known, context);
+        let Some(shard) = proposer.shard() else {
+            return;
+        };
+        let meta = shard.meta();
+        let eviction = op_ids::plan_eviction(
+            context.engine,
+            meta,
+            proposer.id(),
+            EvictionLimits {
+                max_retained: context.config.bounds.op_ids_max,
+                settled_through: proposer
+                    .group()
+                    .min_retention
+                    .index_before_window(context.now),
+                aged_through: proposer
+                    .group()
+                    .max_retention
+                    .index_before_window(context.now),
+            },
+        );
+        let expired = self.observe_expiries(proposer.group(), context);
+        let Some(shard) = proposer.shard_mut() else {
+            return;
+        };
+        let settled = GcHorizon {
+            stable: &stable,
+            peer_report: &expired,
+            mirrored_index: context.tombstones_through,
+        };
+        let limit = TOMBSTONES_DROPPED_MAX.min(context.cleanup_budget);
+        let droppable = shard.find_droppable_keys(context.engine, settled, limit);
+        let scanned = droppable.as_ref().map_or(0, |droppable| droppable.examined);
+        context.cleanup_budget = context.cleanup_budget.saturating_sub(scanned);
+        self.collect_lww_losers(proposer, &stable, context);
+        if let Some(Some(op)) = context.out.ok_or_report(eviction) {
+            proposer.enqueue(op);
+        }
+        if let Some(DroppableKeys {
+            keys,
+            has_more: more,
+            ..
+        }) = context.out.ok_or_report(droppable)
+            && !keys.is_empty()
+        {
+            if more {
+                self.due_ns = context.now.after_ms(BACKLOG_ROUND_MS);
+            }
+            proposer.enqueue(Op::DropTombstones { keys });
+        }
+    }
+
+    /// Scans the next keys in conflict for LWW losers. Proposes to start the retention time of new
+    /// losers, and to drop those whose retention time has passed.
+    fn collect_lww_losers(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        stable: &VersionVector,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let Some(meta) = proposer.shard().map(Shard::meta) else {
+            return;
+        };
+        let ConflictPolicy::Newest { keep_ms } = meta.conflict_policy else {
+            return;
+        };
+        if meta.conflicts == 0
+            || !context.is_clock_certain
+            || meta.feature_level < FeatureLevel::AGREED_TIME
+        {
+            return;
+        }
+        let scan = LoserScan {
+            from: &self.loser_scan_from,
+            now_ms: context.now.wall_ms,
+            retention_ms: keep_ms,
+            stable,
+            retain_by_write_time: context.config.injected_bugs.retain_losers_by_write_time,
+        };
+        let found = lww_losers::scan_losers(context.engine, proposer.id().into(), meta, scan);
+        let found = context.out.ok_or_report(found).unwrap_or_default();
+        self.loser_scan_from = found.next;
+        if !found.new_losers.is_empty() {
+            proposer.enqueue(Op::MarkLwwLosers {
+                keys: found.new_losers,
+            });
+        }
+        if !found.overdue.is_empty() {
+            let keys = found.overdue;
+            proposer.enqueue(Op::DropLwwLosers { keys });
+        }
+    }
+
+    /// Discards the vectors that the predecessor's groups have reported, and restarts the
+    /// computation of the stable vector.
+    ///
+    /// This is needed while two home zones have been deposed in succession and the second is still
+    /// receiving the writes of the first. Those writes may be concurrent with any tombstone here,
+    /// regardless of the vectors that the second zone has reported so far.
+    fn forget_old_vectors(
+        &mut self,
+        group: &Group,
+        known: &mut PeerVectors,
+        context: &ReplicationContext<'_>,
+    ) {
+        let predecessor = source_keyspace(context.catalog, group.id.keyspace);
+        for old in same_shard_groups(context.catalog, predecessor, group.id) {
+            known.remove(old.incarnation);
+        }
+        self.stability = StabilityTracker::default();
+    }
+
+    /// Updates and returns the stable vector. It covers the writes that every zone has, and with
+    /// which no write that is still in flight to this group is concurrent.
+    fn observe_stability(
+        &mut self,
+        group: &Group,
+        known: &PeerVectors,
+        context: &ReplicationContext<'_>,
+    ) -> VersionVector {
+        let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
+            return VersionVector::default();
+        };
+        let peers = peer_groups(context.catalog, group.id).map(|record| record.incarnation);
+
+        self.stability
+            .observe(&received, peers, |peer| GcReport {
+                received: known.get(peer).cloned().unwrap_or_default(),
+                no_expiry_until_ms: 0,
+            })
+            .received
+            .clone()
+    }
+
+    /// Returns the time up to which versions have expired in every zone, and the vector of the
+    /// writes for which this is known.
+    ///
+    /// The time is capped at the agreed clock. A version with a later expiry time has expired too
+    /// early here, and may still be revived.
+    fn observe_expiries(&mut self, group: &Group, context: &ReplicationContext<'_>) -> GcReport {
+        let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
+            return GcReport::default();
+        };
+        let peers = peer_groups(context.catalog, group.id).map(|record| record.incarnation);
+
+        let report = |peer| self.expiry_reports.get(&peer).cloned().unwrap_or_default();
+        let stable = self.expiry_stability.observe(&received, peers, report);
+        if context.config.injected_bugs.forget_expired_early.is_on() {
+            return GcReport {
+                no_expiry_until_ms: u64::MAX,
+                received,
+            };
+        }
+        let agreed_ms = if context.is_clock_certain {
+            context.now.wall_ms
+        } else {
+            0
+        };
+        GcReport {
+            no_expiry_until_ms: stable.no_expiry_until_ms.min(agreed_ms),
+            ..stable.clone()
+        }
+    }
+}
+
+/// Returns the vector of the writes that the groups of all zones, including this one, are known to
+/// hold.
+fn known_everywhere(
+    group: &Group,
+    known: &PeerVectors,
+    context: &ReplicationContext<'_>,
+) -> VersionVector {
+    let Some(shard) = group.shard() else {
+        return VersionVector::default();
+    };
+    let mut everywhere = shard.meta().received.clone();
+    for recipient in target_groups(context.catalog, group.id) {
+        match known.get(recipient.incarnation) {
+            Some(vector) => everywhere.meet(vector),
+            None => return VersionVector::default(),
+        }
+    }
+    everywhere
+}
+
+/// Returns the vector up to which the outbox may be trimmed, or `None` if nothing can be trimmed.
+///
+/// The vector covers the effects that every zone has and that are not retained for watchers. If the
+/// outbox exceeds its bound, the vector also covers the older half of the retained effects. Effects
+/// that are missing from a view that another zone uses for anti-entropy are kept regardless of the
+/// bound (rule 11).
+fn outbox_trim_point(
+    group: &Group,
+    sender: &Sender,
+    everywhere: &VersionVector,
+    context: &mut ReplicationContext<'_>,
+) -> Option<VersionVector> {
+    let meta = group.shard()?.meta();
+    let bounds = &context.config.bounds;
+    let is_over_bound = meta.outbox_bytes > bounds.outbox_bytes_max;
+    let unwatched = outbox::watch_trim_limit(context.engine, meta, group.id, bounds.watch_bytes);
+    let unwatched = context.out.ok_or_report(unwatched)?;
+    let mut through = VersionVector::default();
+    for (incarnation, received) in meta.received.iter() {
+        let floor = meta.outbox_floor.get(incarnation);
+        let mut target = everywhere.get(incarnation).min(unwatched.get(incarnation));
+        if is_over_bound {
+            let half = received.saturating_sub(floor) / OVERFLOW_DIVISOR;
+            target = target.max(
+                floor
+                    .saturating_add(half)
+                    .max(floor.saturating_add(1))
+                    .min(received),
+            );
+        }
+        for view in sender.views.values() {
+            target = target.min(
+                view.snapshot
+                    .get(incarnation)
+                    .max(everywhere.get(incarnation)),
+            );
+        }
+        if target > floor {
+            through.advance(incarnation, target);
+        }
+    }
+    (!through.is_empty()).then_some(through)
+}

@@ -1,0 +1,123 @@
+//! Serves the requests that backups and restores send to a leader.
+//!
+//! A restore delivers versions in the same way as another zone delivers its effects. They have
+//! their own incarnation and are numbered without gaps, so a duplicate is applied only once. Each
+//! version keeps the zone and the time of its original write. Other zones receive the versions by
+//! replication.
+//!
+//! Backup pages are read from a view in `reads::backup_delta`. A restored keyspace gets its name in
+//! `control::restore`.
+
+use crate::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
+use crate::api::request::Response;
+use crate::consensus::Proposer;
+use crate::consensus::preconditions::AccessKind;
+use crate::control::{ControlOp, RestoreOp};
+use crate::core::Core;
+use crate::error::Error;
+use crate::log::command::{BackupEvent, Op};
+use crate::node_context::NodeContext;
+use crate::replication::Replicator;
+use crate::tracker::Routed;
+
+impl Core {
+    /// Serves a backup or restore request at the leader.
+    pub(super) fn handle_backup_request(&mut self, routed: &Routed, request: BackupRequest) {
+        let op = match request {
+            BackupRequest::Started { .. }
+            | BackupRequest::Completed { .. }
+            | BackupRequest::RestoreWrite(_) => {
+                let is_restore = matches!(request, BackupRequest::RestoreWrite(_));
+                let succeeded = self.with_group(routed.group, |replica, node, tracker| {
+                    let proposer = &mut replica.group.proposer();
+                    let result =
+                        handle_shard_request(proposer, &mut replica.replication, node, request);
+                    let succeeded = result.is_ok();
+                    tracker.respond(routed.origin, result.map(Response::Backup));
+                    succeeded
+                });
+                if is_restore && succeeded {
+                    // Activate the group so that followers soon learn the last commit, even if this
+                    // request added nothing.
+                    self.groups.active.insert(routed.group);
+                }
+                return;
+            }
+            BackupRequest::RestoreBegin(mut create) => {
+                create.shards.get_or_insert(self.node.config.default_shards);
+                let nonce = rand::Rng::random(&mut self.rng);
+                RestoreOp::Begin { create, nonce }
+            }
+            BackupRequest::RestoreEnd {
+                keyspace,
+                abort: give_up,
+            } => RestoreOp::End {
+                keyspace,
+                abort: give_up,
+            },
+        };
+        self.propose_control_op(routed, ControlOp::Restore(op));
+    }
+}
+
+fn handle_shard_request(
+    proposer: &mut Proposer<'_>,
+    replication: &mut Replicator,
+    node: &NodeContext,
+    request: BackupRequest,
+) -> Result<RestoreProgress, Error> {
+    match request {
+        BackupRequest::Started { .. } => propose_backup_note(proposer, node, BackupEvent::Started),
+        BackupRequest::Completed {
+            position, cut_ms, ..
+        } => {
+            let incarnation = proposer.shard().map(|shard| shard.meta().incarnation);
+            // An index into another incarnation's log is meaningless here, so only the time is
+            // recorded.
+            let is_same_log = incarnation == Some(position.log);
+            let through = if is_same_log { position.index } else { 0 };
+            propose_backup_note(proposer, node, BackupEvent::Completed { through, cut_ms })
+        }
+        BackupRequest::RestoreWrite(restored) => {
+            propose_restored_versions(proposer, replication, node, *restored)
+        }
+        // These change the catalog, and are proposed to the control group.
+        BackupRequest::RestoreBegin(_) | BackupRequest::RestoreEnd { .. } => {
+            Ok(RestoreProgress::default())
+        }
+    }
+}
+
+fn propose_backup_note(
+    proposer: &mut Proposer<'_>,
+    node: &NodeContext,
+    note: BackupEvent,
+) -> Result<RestoreProgress, Error> {
+    proposer
+        .group()
+        .check_preconditions(node, AccessKind::LinearizableRead)?;
+    let is_logging_deletions = proposer
+        .shard()
+        .is_some_and(|shard| shard.meta().deletion_log.is_enabled);
+    if note != BackupEvent::Started || !is_logging_deletions {
+        proposer.enqueue(Op::Backup(note));
+    }
+    Ok(RestoreProgress::default())
+}
+
+fn propose_restored_versions(
+    proposer: &mut Proposer<'_>,
+    replication: &mut Replicator,
+    node: &NodeContext,
+    restored: RestoreBatch,
+) -> Result<RestoreProgress, Error> {
+    let keyspace = node.catalog.keyspaces.get(&restored.keyspace);
+    let keyspace = keyspace.filter(|keyspace| keyspace.restore_target().is_some());
+    let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+    let access = AccessKind::Write {
+        needs_space: true,
+        depends_on_prior_state: true,
+    };
+    proposer.group().check_preconditions(node, access)?;
+    Ok(replication.restore(proposer, restored, node.catalog.conflict_policy(keyspace)))
+}

@@ -1,0 +1,437 @@
+//! Sends and serves internal requests, which a core makes on its own behalf.
+//!
+//! A request goes to a group that this core leads, or through the leader's node to another core.
+//! Every request that expects a response has a deadline and completes exactly once, at the deadline
+//! at the latest.
+
+use meridian_causal::OpId;
+
+use crate::api::internal::{InternalRequest, Prepare};
+use crate::api::node_condition::needs_disk_space;
+use crate::api::origin::{Origin, Requester};
+use crate::api::request::{Request, Response};
+use crate::api::transaction::{TransactionId, TxnDecision};
+use crate::consensus::Proposer;
+use crate::core::Core;
+use crate::error::Error;
+use crate::ids::{GroupId, NodeId, RequestId};
+use crate::leader::leases::attachments::handle_check_response;
+use crate::leader::txn_decisions::handle_inquiry_response;
+use crate::limits::PREPARE_MS_MAX;
+use crate::log::command::Op;
+use crate::log::two_phase::{PrepareOp, ResolveOp};
+use crate::node_context::NodeContext;
+use crate::requests::handover::serve_handover_page;
+use crate::requests::validate_write::admit_transaction;
+use crate::tracker::forward::ForwardedRequest;
+use crate::tracker::wait_reason::{InternalWait, WaitReason};
+use crate::tracker::waiters::Waiter;
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
+
+/// The timeout of a request that a data group sends to the control group.
+const CONTROL_REQUEST_TIMEOUT_MS: u64 = 1_000;
+
+impl Core {
+    /// Sends an internal request to its target, which may be this core.
+    pub(crate) fn send_internal(&mut self, call: InternalCall) {
+        let InternalCall { to, request, wait } = call;
+        let node = match to {
+            CallTarget::Node(node) => Some(node),
+            CallTarget::Leader(group) => self.tracker.presumed_leader(&self.node, group),
+        };
+        let Some((wait, deadline_ns)) = wait else {
+            if let Some(node) = node {
+                self.send_one_way(node, request);
+            }
+            return;
+        };
+        let mut waiter = Waiter::internal(wait, deadline_ns);
+        let Some(node) = node else {
+            self.complete_waiter(waiter, Err(Error::NotLeader { leader: None }));
+            return;
+        };
+        if let CallTarget::Leader(group) = to {
+            waiter.forwarded = Some(ForwardedRequest {
+                group,
+                target: node,
+                retry: None,
+            });
+        }
+        if !self.node.is_for_this_core(node, &request) {
+            self.tracker.send_request(&self.node, node, request, waiter);
+        } else if let Some(ticket) = self.tracker.register_waiter(waiter) {
+            self.handle_request(
+                Requester {
+                    origin: Origin::Internal(ticket),
+                    deadline_ns,
+                },
+                request,
+            );
+        }
+    }
+
+    fn send_one_way(&mut self, node: NodeId, request: Request) {
+        if self.node.is_for_this_core(node, &request) {
+            let sender = Requester {
+                origin: Origin::Core,
+                deadline_ns: self.node.now.after_ms(PREPARE_MS_MAX),
+            };
+            self.handle_request(sender, request);
+        } else {
+            self.tracker
+                .push_request(node, RequestId(0), PREPARE_MS_MAX, request);
+        }
+    }
+
+    pub(crate) fn send_all_internal(&mut self, calls: Vec<InternalCall>) {
+        for call in calls {
+            self.send_internal(call);
+        }
+    }
+
+    /// Sends a data group's request to the control group. The response is ignored, because the
+    /// result appears in the catalog. Core 0 knows the control group's leader. The other cores try
+    /// the other nodes round-robin, selected by `attempt`.
+    pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
+        let routed = Routed {
+            origin: Origin::Core,
+            deadline_ns: self.node.now.after_ms(CONTROL_REQUEST_TIMEOUT_MS),
+            deadline_capped: false,
+            group: GroupId::CONTROL,
+        };
+        if self.groups.contains_key(&GroupId::CONTROL) {
+            self.dispatch(routed, request);
+            return;
+        }
+        let this_node = self.node.config.node;
+        let others = self
+            .node
+            .catalog
+            .nodes
+            .keys()
+            .filter(|node| **node != this_node);
+        let next = attempt.checked_rem(others.clone().count());
+        if let Some(node) = next.and_then(|next| others.copied().nth(next)) {
+            let waiter = Waiter::for_request(&routed, WaitReason::Control);
+            self.tracker.send_request(&self.node, node, request, waiter);
+        }
+    }
+
+    /// Requests a new incarnation from the control group, if group `id` is quarantined and a
+    /// request is due.
+    pub(crate) fn request_incarnation(&mut self, id: GroupId) {
+        let Some((incarnation, attempt)) = self
+            .groups
+            .group_mut(id)
+            .and_then(|group| group.rollback_detector.take_incarnation_request())
+        else {
+            return;
+        };
+        let request = Request::Reincarnate {
+            group: id,
+            incarnation,
+            forwarded: false,
+        };
+        self.send_to_control_group(attempt, request);
+    }
+
+    /// Serves an internal request for this node's mirrors or replicas, which needs no leader.
+    /// Returns any other request unchanged.
+    pub(super) fn handle_internal_on_node(
+        &mut self,
+        from: Requester,
+        request: Request,
+    ) -> Option<Request> {
+        let Request::Internal(inner) = request else {
+            return Some(request);
+        };
+        let result = match *inner {
+            InternalRequest::MirrorFetch(fetch) => self.serve_mirror_fetch(fetch),
+            InternalRequest::MirrorReceive {
+                keyspace,
+                shard,
+                order,
+                served_generation: pointed,
+            } => self
+                .mirrors
+                .handle_receive_order(&self.node, keyspace, shard, order, pointed),
+            InternalRequest::MirrorPointer { keyspace } => {
+                Ok(self.mirrors.pointer_response(&self.node, keyspace))
+            }
+            InternalRequest::ZoneKeyState {
+                keyspace,
+                shard,
+                key,
+            } => {
+                self.handle_key_state_request(from, keyspace, shard, key);
+                return None;
+            }
+            InternalRequest::Prepare(_)
+            | InternalRequest::Resolve { .. }
+            | InternalRequest::QueryOutcome { .. }
+            | InternalRequest::ViewPin { .. }
+            | InternalRequest::ViewConfirm { .. }
+            | InternalRequest::ViewDrop { .. }
+            | InternalRequest::Measure { .. }
+            | InternalRequest::Read { .. }
+            | InternalRequest::Handover(_)
+            | InternalRequest::MirrorCut { .. } => return Some(Request::Internal(inner)),
+        };
+        self.tracker.respond(from.origin, result.map(Into::into));
+        None
+    }
+
+    /// Serves an internal request, from this or another core, for a group that this core leads.
+    pub(super) fn handle_internal_at_leader(&mut self, routed: &Routed, request: InternalRequest) {
+        let group_id = routed.group;
+        let reason = match request {
+            InternalRequest::Prepare(part) => {
+                self.with_proposer(group_id, |proposer, node, tracker| {
+                    propose_prepare(proposer, node, tracker, routed, part);
+                });
+                return;
+            }
+            InternalRequest::Resolve { id, verdict, .. } => {
+                self.with_proposer(group_id, |proposer, node, tracker| {
+                    propose_resolve(proposer, node, tracker, routed, id, verdict);
+                });
+                return;
+            }
+            InternalRequest::Read { read, .. } => {
+                self.read_at_leader(routed, *read);
+                return;
+            }
+            InternalRequest::Handover(request) => {
+                return self.with_group(group_id, |replica, node, tracker| {
+                    let page = serve_handover_page(&replica.group, node, tracker, &request);
+                    tracker.respond(routed.origin, page);
+                });
+            }
+            InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
+            InternalRequest::Measure { .. } => WaitReason::StalenessProbe(group_id),
+            InternalRequest::ViewPin { id, .. } => {
+                return self.views.handle_pin(
+                    &self.node,
+                    &mut self.tracker,
+                    &mut self.groups,
+                    routed,
+                    id,
+                );
+            }
+            InternalRequest::ViewConfirm { id, pins, .. } => {
+                let groups = &mut self.groups;
+                return self.views.handle_confirm(
+                    &self.node,
+                    &mut self.tracker,
+                    groups,
+                    routed,
+                    id,
+                    pins,
+                );
+            }
+            InternalRequest::ViewDrop { id, .. } => {
+                return self.views.drop_view(&mut self.groups, id);
+            }
+            InternalRequest::MirrorCut { zone, report, .. } => {
+                let calls = self.mirrors.handle_cut_request(
+                    &self.node,
+                    &mut self.tracker,
+                    routed,
+                    zone,
+                    report,
+                );
+                return self.send_all_internal(calls);
+            }
+            // `handle_internal_on_node` serves these before a group is looked up.
+            InternalRequest::MirrorFetch(_)
+            | InternalRequest::MirrorReceive { .. }
+            | InternalRequest::MirrorPointer { .. }
+            | InternalRequest::ZoneKeyState { .. } => return,
+        };
+        self.await_read_index(routed, reason);
+    }
+
+    /// Delivers `result` to a waiter: as the response to its request, or to the component of the
+    /// core that is waiting.
+    pub(crate) fn complete_waiter(&mut self, waiter: Waiter, result: Result<Response, Error>) {
+        match waiter.reason {
+            WaitReason::Internal(wait) => self.on_internal_response(wait, result),
+            // No replica that could serve the read was reachable, so report the staleness of this
+            // one.
+            WaitReason::Level(_) if matches!(result, Err(Error::DeadlineExceeded { .. })) => {
+                let stale = self.error_for_unresolved_wait(&waiter);
+                self.tracker.respond(waiter.origin, Err(stale));
+            }
+            WaitReason::LeaseCheck(check) => {
+                self.with_proposer(check.requester, |proposer, _, _| {
+                    handle_check_response(proposer, *check, result);
+                });
+            }
+            WaitReason::Write(..)
+            | WaitReason::ZoneAcks(_)
+            | WaitReason::Read(..)
+            | WaitReason::StalenessProbe(_)
+            | WaitReason::Level(_)
+            | WaitReason::Control
+            | WaitReason::Forwarded(_)
+            | WaitReason::TxnInquiry(..)
+            | WaitReason::ViewConfirm(..)
+            | WaitReason::ViewPin(..)
+            | WaitReason::MirrorCut
+            | WaitReason::LeaseAcquire(..)
+            | WaitReason::LeaseRenew(..)
+            | WaitReason::LeaseEnd(_) => self.tracker.respond(waiter.origin, result),
+        }
+    }
+
+    /// Delivers the responses to requests that the core sent to itself, until none are left.
+    pub(crate) fn drain_internal_responses(&mut self) {
+        loop {
+            let responses = self.tracker.take_internal_responses();
+            if responses.is_empty() {
+                return;
+            }
+            for (ticket, result) in responses {
+                if let Some(waiter) = self.tracker.waiters.take(ticket) {
+                    self.complete_waiter(waiter, result);
+                }
+            }
+        }
+    }
+
+    fn on_internal_response(&mut self, wait: InternalWait, result: Result<Response, Error>) {
+        match wait {
+            InternalWait::Vote {
+                id,
+                shard,
+                attempts,
+            } => self.handle_vote(id, shard, attempts, result),
+            InternalWait::Decision { id, group } => self.handle_decision(id, group, result),
+            InternalWait::DecisionAck { anchor, id, shard } => {
+                self.with_group(anchor, |replica, node, tracker| {
+                    let (decisions, proposer) = (
+                        &mut replica.leader_state.decisions,
+                        &mut replica.group.proposer(),
+                    );
+                    decisions.handle_resolve_response(proposer, node, tracker, id, shard, &result);
+                });
+            }
+            InternalWait::Inquiry { group, id } => {
+                self.with_proposer(group, |proposer, _, _| {
+                    handle_inquiry_response(proposer, id, &result)
+                });
+            }
+            InternalWait::ViewPin(target) => {
+                let calls = self.views.handle_pin_response(
+                    &self.node,
+                    &mut self.tracker,
+                    &mut self.rng,
+                    target,
+                    result,
+                );
+                self.send_all_internal(calls);
+            }
+            InternalWait::ViewConfirm { view, shard } => {
+                let calls = self.views.handle_confirm_response(
+                    &self.node,
+                    &mut self.tracker,
+                    &mut self.rng,
+                    view,
+                    shard,
+                    result,
+                );
+                self.send_all_internal(calls);
+            }
+            InternalWait::StalenessProbe(probe) => {
+                let group = probe.group;
+                if self.groups.with_replica(group, |replica| {
+                    replica.staleness.handle_probe_response(probe, result)
+                }) {
+                    self.serve_waiting_reads(group);
+                }
+            }
+            InternalWait::ZoneRead(source) => {
+                if let Some(retry) =
+                    self.zone_reads
+                        .handle_response(&self.node, &mut self.tracker, source, result)
+                {
+                    self.send_internal(retry);
+                }
+            }
+            InternalWait::Handover(successor, request) => {
+                self.with_group(successor, |replica, node, _| {
+                    let (polls, proposer) = (
+                        &mut replica.leader_state.handover_polls,
+                        &mut replica.group.proposer(),
+                    );
+                    polls.receive_handover_page(proposer, node, *request, result);
+                });
+            }
+            InternalWait::Mirror {
+                keyspace,
+                call: call_kind,
+            } => {
+                let said = self.mirrors.handle_response(
+                    &self.node,
+                    &mut self.tracker,
+                    keyspace,
+                    call_kind,
+                    result,
+                );
+                self.send_all_internal(said);
+            }
+        }
+    }
+}
+
+/// Proposes to prepare this shard's part of a transaction that another shard decides.
+fn propose_prepare(
+    proposer: &mut Proposer<'_>,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    routed: &Routed,
+    prepare: Prepare,
+) {
+    let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
+    let needs_space = needs_disk_space(actions);
+    if !admit_transaction(proposer.group(), node, tracker, routed, needs_space) {
+        return;
+    }
+    let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);
+    if let Some(ticket) = tracker.register_request(routed, reason) {
+        proposer.enqueue(Op::Prepare(Box::new(PrepareOp {
+            id: prepare.id,
+            op_id: prepare.op_id,
+            anchor: prepare.anchor,
+            parts: prepare.parts,
+            part: prepare.part,
+            abort_on_mismatch: prepare.reject_on_mismatch,
+            waiter: node.proposal_waiter(ticket),
+        })));
+    }
+}
+
+/// Proposes to commit or abort this shard's prepared part of a transaction, according to `verdict`.
+fn propose_resolve(
+    proposer: &mut Proposer<'_>,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    routed: &Routed,
+    id: TransactionId,
+    verdict: TxnDecision,
+) {
+    let op_id = OpId {
+        stamp_ms: 0,
+        id: id.0,
+    };
+    if let Some(ticket) =
+        tracker.register_request(routed, WaitReason::Write(proposer.id(), op_id, 1))
+    {
+        let waiter = node.proposal_waiter(ticket);
+        proposer.enqueue(Op::Resolve(ResolveOp {
+            id,
+            verdict,
+            waiter,
+        }));
+    }
+}

@@ -1,0 +1,14 @@
+//! Request handling: routes each request to its group, validates it, and builds the response.
+//!
+//! `route` is the entry point, and `put` is its fast path. `respond` and `zone_acks` complete the
+//! requests.
+
+mod backups;
+mod damaged_reads;
+mod handover;
+mod internal;
+mod put;
+pub(crate) mod respond;
+mod route;
+pub(crate) mod validate_write;
+pub(crate) mod zone_acks;

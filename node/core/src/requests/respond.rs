@@ -1,0 +1,186 @@
+//! Completes in-flight requests: serves reads whose read index is confirmed, and responds to
+//! rejected proposals and applied writes.
+//!
+//! Routing decisions are made in `route`, and the waiting requests are stored in
+//! `tracker::waiters`.
+
+use meridian_causal::OpId;
+
+use crate::api::internal::InternalResponse;
+use crate::api::origin::Origin;
+use crate::api::output::ReleasedRead;
+use crate::api::request::{ReadResult, Receipt, Response};
+use crate::api::write::Waiter as ProposalWaiter;
+use crate::core::Core;
+use crate::error::Error;
+use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
+use crate::leader::leases::attachments::handle_check_response;
+use crate::leader::txn_decisions::find_verdict;
+use crate::log::command::WriteOutcome;
+use crate::store::record_cache::CachedReader;
+use crate::tracker::ReadyRead;
+use crate::tracker::wait_reason::WaitReason;
+
+impl Core {
+    /// Fails the request whose proposal Raft did not append to the log.
+    pub(crate) fn fail_rejected_proposal(&mut self, proposal: ProposalWaiter) {
+        if let Some(waiter) = self.tracker.waiters.take(proposal.ticket) {
+            let what = "the buffer of uncommitted Raft entries".to_owned();
+            self.complete_waiter(waiter, Err(Error::Overloaded { what }));
+        }
+    }
+
+    /// Serves the linearizable read, or other request, that waited under `ticket` for a read index
+    /// of `group`.
+    pub(crate) fn on_read_index_ready(&mut self, ticket: RequestId, group: GroupId) {
+        let Some(waiter) = self.tracker.waiters.take(ticket) else {
+            return;
+        };
+        let Some(replica) = self.groups.get_mut(&group) else {
+            return;
+        };
+        let origin = waiter.origin;
+        let result = match waiter.reason {
+            WaitReason::Read(..) => {
+                if let Some(ready) = self.views.release_read(
+                    &self.node,
+                    &mut self.tracker,
+                    &replica.group,
+                    ticket,
+                    waiter,
+                ) {
+                    self.execute_read(ready);
+                }
+                return;
+            }
+            WaitReason::TxnInquiry(_, id) => {
+                let is_coordinated = self.coordinations.contains(id);
+                Ok(
+                    InternalResponse::Outcome(find_verdict(&replica.group, id, is_coordinated))
+                        .into(),
+                )
+            }
+            WaitReason::ViewConfirm(_, term)
+                if replica.group.is_leader() && replica.group.term() == term =>
+            {
+                Ok(InternalResponse::ViewConfirmed.into())
+            }
+            WaitReason::ViewConfirm(..) => Err(Error::ViewLost),
+            WaitReason::ViewPin(_, view) => {
+                self.views
+                    .pin_response(&self.node, &self.tracker, group, view)
+            }
+            WaitReason::LeaseRenew(_, lease) => {
+                replica
+                    .leader_state
+                    .leases
+                    .complete_renewal(&replica.group, &self.node, &lease)
+            }
+            WaitReason::LeaseCheck(check) => {
+                let result = self.node.serve_lease_check(&check);
+                self.with_proposer(check.requester, |proposer, _, _| {
+                    handle_check_response(proposer, *check, result);
+                });
+                return;
+            }
+            WaitReason::StalenessProbe(_) => replica
+                .staleness
+                .respond_to_probe(&replica.group, &self.node),
+            WaitReason::Write(..)
+            | WaitReason::ZoneAcks(_)
+            | WaitReason::Level(_)
+            | WaitReason::Control
+            | WaitReason::Forwarded(_)
+            | WaitReason::MirrorCut
+            | WaitReason::Internal(_)
+            | WaitReason::LeaseAcquire(..)
+            | WaitReason::LeaseEnd(_) => return,
+        };
+        self.tracker.respond(origin, result);
+    }
+
+    /// Serves a read that this core has released. Recently written records come from the record
+    /// cache, and all others from the engine.
+    pub fn serve_released_read(
+        &self,
+        released: &ReleasedRead,
+        shards: u16,
+    ) -> Result<ReadResult, Error> {
+        let engine = &*self.node.engine;
+        if self.groups_in_turn.is_empty() {
+            return released.serve(&CachedReader::new(engine, &self.record_cache), shards);
+        }
+        // The cache already contains the current turn's batch, which may not be written yet.
+        released.serve(engine, shards)
+    }
+
+    /// Executes a read that is ready. A read from the local driver is released to the driver, which
+    /// serves it. A read from another node or from the core itself is served here.
+    pub(crate) fn execute_read(&mut self, (origin, read, (pinned, applied)): ReadyRead) {
+        let metadata = self.read_metadata(&read);
+        // A view reflects one point in time, so later expiries do not apply to it.
+        let is_view = pinned.is_some() && applied == 0;
+        let expire_at_ms = self.node.agreed_time_ms().filter(|_| !is_view);
+        let released = |id| ReleasedRead {
+            id,
+            keyspace: read.keyspace,
+            query: read.query,
+            pinned,
+            applied,
+            expired_by_ms: expire_at_ms,
+            metadata,
+            mirror: None,
+            request: Some((read.level, read.session)),
+        };
+        match origin {
+            Origin::Driver(id) => self.tracker.out.reads.push(released(id)),
+            Origin::Core => {}
+            Origin::Peer(_, id) | Origin::Internal(id) => {
+                let shards = self.node.shard_count(read.keyspace);
+                let released = released(id);
+                match self.serve_released_read(&released, shards) {
+                    Ok(result) => self.tracker.respond(origin, Ok(Response::Read(result))),
+                    Err(error) => self.handle_failed_read(origin, released, error),
+                }
+            }
+        }
+    }
+
+    /// Returns the leader of the group that serves a shard, if this core has a replica of the group
+    /// and knows its leader. The server uses it for the topology that it sends to clients.
+    pub fn shard_leader(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
+        let group = self.node.group_for_shard(keyspace, shard).ok()?;
+        self.groups.group(group)?.leader()
+    }
+}
+
+/// Converts the outcome of an applied write into its response. The receipt's list of zones is
+/// filled in later.
+pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Error> {
+    match outcome {
+        WriteOutcome::Written {
+            dot,
+            context,
+            repeated,
+            number,
+        } => Ok(Response::Written(Receipt {
+            dot,
+            context,
+            zones: Vec::new(),
+            op_id,
+            repeated,
+            degraded: false,
+            number,
+        })),
+        WriteOutcome::VersionMismatch { found } => Err(Error::VersionMismatch { found }),
+        WriteOutcome::OutcomeUnknown => Err(Error::OutcomeUnknown { op_id }),
+        WriteOutcome::OpIdReused => Err(Error::OpIdReused { op_id }),
+        WriteOutcome::Locked => Err(Error::Overloaded {
+            what: "the queue of writes waiting for a transaction to unlock the key".to_owned(),
+        }),
+        WriteOutcome::LeaseNotFound => Err(Error::LeaseNotFound),
+        WriteOutcome::Sealed => Err(Error::KeyspaceMoving),
+        WriteOutcome::SiblingOverflow(overflow) => Err(overflow.into()),
+        WriteOutcome::UpdateFailed(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,392 @@
+//! Routes each request: to a group that this core leads, or to the leader's node, at most once. A
+//! request that cannot be routed gets an error. A request that is certain to be rejected is never
+//! proposed.
+
+use meridian_causal::Incarnation;
+use rand::Rng;
+
+use crate::api::lease::LeaseRef;
+use crate::api::origin::Requester;
+use crate::api::request::{
+    GroupStatus, KeyspaceAlter, KeyspaceConflicts, KeyspaceRequest, Query, Read, ReadLevel,
+    Request, Response,
+};
+use crate::catalog::shard_of;
+use crate::consensus::preconditions::AccessKind;
+use crate::consensus::{Group, Proposer};
+use crate::control::{ControlCommand, ControlOp};
+use crate::core::Core;
+use crate::error::Error;
+use crate::ids::{GroupId, ShardId};
+use crate::leader::backpressure::is_new_write;
+use crate::node_context::NodeContext;
+use crate::replica::Replica;
+use crate::requests::{validate_write, zone_acks};
+use crate::tracker::wait_reason::WaitReason;
+use crate::tracker::{RequestTracker, Routed};
+
+impl Core {
+    /// Handles a request from a client, from another node, or from the core itself.
+    pub(crate) fn handle_request(
+        &mut self,
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        request: Request,
+    ) {
+        if !self.members.can_accept(&self.node, origin, &request) {
+            self.tracker.respond(origin, Err(Error::NotAdmitted));
+            return;
+        }
+        let Some(request) = self.try_local_put(origin, deadline_ns, request) else {
+            return;
+        };
+        let Some(request) = self.handle_node_local(
+            Requester {
+                origin,
+                deadline_ns,
+            },
+            request,
+        ) else {
+            return;
+        };
+        let checked = self.members.check_feature_level(&self.node, &request);
+        let group = match checked.and_then(|()| self.node.group_for_request(&request)) {
+            Ok(group) => group,
+            Err(error) => return self.tracker.respond(origin, Err(error)),
+        };
+        let (deadline_ns, deadline_capped) =
+            NodeContext::request_deadline(self.node.now, group, &request, deadline_ns);
+        let routed = Routed {
+            origin,
+            deadline_ns,
+            deadline_capped,
+            group,
+        };
+        self.dispatch(routed, request);
+    }
+
+    /// Serves a request that is addressed to this node or to one of its mirrors. Returns any other
+    /// request for routing to its group, with an `AtHome` wrapper removed.
+    fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
+        let request = if let Request::AtHome(inner) = request {
+            *inner
+        } else {
+            let request = self.handle_internal_on_node(from, request)?;
+            self.mirrors
+                .intercept_request(&self.node, &mut self.tracker, from, request)?
+        };
+        let response = if let Request::ViewOpen { keyspace } = request {
+            let calls =
+                self.views
+                    .open(&self.node, &mut self.tracker, &mut self.rng, from, keyspace);
+            self.send_all_internal(calls);
+            return None;
+        } else if let Request::ViewClose { view } = request {
+            self.send_all_internal(view.drop_calls().collect());
+            Response::ViewClosed
+        } else if matches!(request, Request::Groups) {
+            Response::Groups(self.group_statuses())
+        } else if matches!(request, Request::ReplicaHealth) {
+            Response::ReplicaHealth(Box::new(self.replica_health()))
+        } else {
+            return Some(request);
+        };
+        self.tracker.respond(from.origin, Ok(response));
+        None
+    }
+
+    fn group_statuses(&self) -> Vec<GroupStatus> {
+        let replicas = self.groups.values();
+        replicas.map(|replica| replica.status(&self.node)).collect()
+    }
+
+    /// Runs `action` on the replica of group `id`, with the node context and the request tracker.
+    /// Returns the default value if this core has no such replica.
+    pub(crate) fn with_group<T: Default>(
+        &mut self,
+        id: GroupId,
+        action: impl FnOnce(&mut Replica, &NodeContext, &mut RequestTracker) -> T,
+    ) -> T {
+        self.groups
+            .with_replica(id, |replica| action(replica, &self.node, &mut self.tracker))
+    }
+
+    /// Like [`Core::with_group`], for code that needs no component of the replica and only queues
+    /// work for its group.
+    pub(crate) fn with_proposer<T: Default>(
+        &mut self,
+        id: GroupId,
+        action: impl FnOnce(&mut Proposer<'_>, &NodeContext, &mut RequestTracker) -> T,
+    ) -> T {
+        self.groups.with_replica(id, |replica| {
+            action(&mut replica.group.proposer(), &self.node, &mut self.tracker)
+        })
+    }
+
+    /// Dispatches a request whose group is known: to the leader on this or another node, or, for a
+    /// read, to a replica that can serve it.
+    pub(crate) fn dispatch(&mut self, routed: Routed, request: Request) {
+        let local = self.groups.group(routed.group);
+        if let Request::Read(read) = &request {
+            if let ReadLevel::View { id, node } = read.level {
+                if node == self.node.config.node {
+                    self.read_view(&routed, read.clone(), id);
+                } else {
+                    self.tracker
+                        .forward_to(&self.node, &routed, Some(node), request);
+                }
+                return;
+            }
+            let access = local.map_or(Ok(()), |group| {
+                group.check_preconditions(&self.node, AccessKind::LocalRead)
+            });
+            if let Err(error) = access {
+                self.tracker.respond(routed.origin, Err(error));
+                return;
+            }
+            if read.level.needs_level_check() {
+                self.start_leveled_read(routed, read.clone());
+                return;
+            }
+            let is_complete = local.is_some_and(|group| group.log().is_complete());
+            if read.level == ReadLevel::Eventual && is_complete {
+                self.read_local_replica(&routed, read.clone());
+                return;
+            }
+        }
+        if !local.is_some_and(Group::is_leader) {
+            self.tracker.forward(&self.node, &routed, request);
+            return;
+        }
+        let admitted = self.with_group(routed.group, |replica, node, tracker| {
+            if is_new_write(&request) {
+                replica.group.count_write(node, routed.origin);
+            }
+            let backpressure = &mut replica.leader_state.backpressure;
+            backpressure.admit(tracker, routed, request)
+        });
+        if let Some((routed, request)) = admitted {
+            self.dispatch_at_leader(routed, request);
+        }
+    }
+
+    /// Serves a read from a view of which this core has pinned a shard. If disk space is low, a
+    /// backup's view is dropped, because it keeps old versions on disk.
+    fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
+        if matches!(read.query, Query::BackupDelta(_)) {
+            if self.members.is_low_on_disk(&self.node) {
+                self.views.drop_view(&mut self.groups, id);
+            }
+            self.views.extend_for_backup(self.node.now, id);
+        }
+        if let Some(ready) = self
+            .views
+            .read_from_view(&mut self.tracker, routed, read, id)
+        {
+            self.execute_read(ready);
+        }
+    }
+
+    /// Executes a request at the leader of its group, after it has passed backpressure.
+    pub(crate) fn dispatch_at_leader(&mut self, routed: Routed, request: Request) {
+        let id = routed.group;
+        if let Err(error) = self.check_needed_values(id, &request) {
+            return self.tracker.respond(routed.origin, Err(error));
+        }
+        match request {
+            Request::Write(write) => {
+                self.with_proposer(id, |proposer, node, tracker| {
+                    validate_write::propose_write(proposer, node, tracker, &routed, write, 1);
+                });
+            }
+            Request::WriteAt { write, zones } => {
+                self.with_proposer(id, |proposer, node, tracker| {
+                    zone_acks::propose_write_with_level(
+                        proposer, node, tracker, &routed, write, zones,
+                    );
+                });
+            }
+            Request::LeasedWrite { lease, write } => {
+                self.with_proposer(id, |proposer, node, tracker| {
+                    validate_write::propose_leased_write(
+                        proposer, node, tracker, &routed, lease, write,
+                    );
+                });
+            }
+            Request::Read(read) => self.read_at_leader(&routed, read),
+            Request::Lag { .. } => {
+                self.with_group(id, |replica, node, tracker| {
+                    let lag = replica.zone_progress(node).lag();
+                    tracker.respond(routed.origin, lag.map(Response::Lag));
+                });
+            }
+            Request::Transact(transaction) => self.handle_transaction(routed, *transaction),
+            Request::Internal(inner) => self.handle_internal_at_leader(&routed, *inner),
+            Request::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
+            Request::LeaseRenew { lease, .. } => {
+                self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease))
+            }
+            Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
+            Request::Mirrors { request: want, .. } => {
+                self.mirrors
+                    .handle_mirror_request(&self.node, &mut self.tracker, &routed, want);
+            }
+            Request::Backup(change) => self.handle_backup_request(&routed, change),
+            Request::KeyspaceCreate(mut create) => {
+                create.shards.get_or_insert(self.node.config.default_shards);
+                let nonce = self.rng.random();
+                self.propose_control_op(&routed, ControlOp::KeyspaceCreate { create, nonce });
+            }
+            Request::KeyspaceAlter(alter) => self.alter_keyspace(&routed, alter),
+            Request::KeyspaceDelete { name } => {
+                self.propose_control_op(&routed, ControlOp::KeyspaceDelete { name });
+            }
+            Request::UpgradeFinish => self.finish_upgrade(&routed),
+            Request::Nodes(change) => self.handle_node_request(&routed, change),
+            Request::Users(change) => self.propose_control_op(&routed, ControlOp::Users(change)),
+            Request::SetConflictPolicy(change) => self.change_conflict_policy(&routed, change),
+            Request::AlterReport { group, report, .. } => {
+                self.handle_group_report(&routed, group, report);
+            }
+            Request::Reincarnate {
+                group, incarnation, ..
+            } => self.propose_incarnation(&routed, group, incarnation),
+            Request::Groups
+            | Request::ReplicaHealth
+            | Request::ViewOpen { .. }
+            | Request::ViewClose { .. }
+            | Request::AtHome(_) => {}
+        }
+    }
+
+    /// Starts a linearizable read at the leader.
+    pub(super) fn read_at_leader(&mut self, routed: &Routed, read: Read) {
+        let Some(read) = self.enforce_session(routed, read) else {
+            return;
+        };
+        self.with_proposer(routed.group, |proposer, node, tracker| {
+            match proposer
+                .group()
+                .check_preconditions(node, AccessKind::LinearizableRead)
+            {
+                Ok(()) => {
+                    let reason = WaitReason::Read(routed.group, Box::new(read));
+                    proposer.await_read_index(tracker, routed, reason);
+                }
+                Err(error) => tracker.respond(routed.origin, Err(error)),
+            }
+        });
+    }
+
+    /// Registers a request and queues it for the next read index of its group.
+    pub(crate) fn await_read_index(&mut self, routed: &Routed, reason: WaitReason) {
+        self.with_proposer(routed.group, |proposer, _, tracker| {
+            proposer.await_read_index(tracker, routed, reason);
+        });
+    }
+
+    fn end_lease(&mut self, routed: &Routed, lease: LeaseRef) {
+        self.with_group(routed.group, |replica, node, tracker| {
+            let (leases, proposer) = (
+                &mut replica.leader_state.leases,
+                &mut replica.group.proposer(),
+            );
+            leases.propose_release(proposer, node, tracker, routed, lease);
+        });
+    }
+
+    fn propose_incarnation(&mut self, routed: &Routed, group: GroupId, old: Incarnation) {
+        let nonce = self.rng.random();
+        self.propose_control_op(routed, ControlOp::Reincarnate { group, old, nonce });
+    }
+
+    fn alter_keyspace(&mut self, routed: &Routed, alter: Box<KeyspaceAlter>) {
+        if let Err(error) = self.members.check_alter(&self.node, &alter) {
+            return self.tracker.respond(routed.origin, Err(error));
+        }
+        let nonce = self.rng.random();
+        self.propose_control_op(routed, ControlOp::KeyspaceAlter { alter, nonce });
+    }
+
+    fn change_conflict_policy(&mut self, routed: &Routed, mut change: Box<KeyspaceConflicts>) {
+        if let Some(KeyspaceRequest::Alter(alter)) = &change.combined_with
+            && let Err(error) = self.members.check_alter(&self.node, alter)
+        {
+            return self.tracker.respond(routed.origin, Err(error));
+        }
+        change.set_default_shards(self.node.config.default_shards);
+        let nonce = self.rng.random();
+        self.propose_control_op(
+            routed,
+            ControlOp::SetConflictPolicy {
+                request: change,
+                nonce,
+            },
+        );
+    }
+
+    /// Proposes a catalog change at the leader of the control group.
+    pub(crate) fn propose_control_op(&mut self, routed: &Routed, op: ControlOp) {
+        self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
+            if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {
+                let waiter = node.proposal_waiter(ticket);
+                proposer.enqueue_control(ControlCommand { waiter, op });
+            }
+        });
+    }
+}
+
+impl NodeContext {
+    /// Returns the group that must serve `request`.
+    fn group_for_request(&self, request: &Request) -> Result<GroupId, Error> {
+        match request {
+            Request::Write(write)
+            | Request::WriteAt { write, .. }
+            | Request::LeasedWrite { write, .. } => self.group_for_key(write.keyspace, &write.key),
+            Request::Read(read) => self.group_for_read(read),
+            Request::Lag { keyspace, shard } => self.group_for_shard(*keyspace, *shard),
+            Request::Mirrors { keyspace, .. } => self.group_for_shard(*keyspace, ShardId(0)),
+            Request::LeaseAcquire(acquire) => self.group_for_key(acquire.keyspace, &acquire.name),
+            Request::LeaseRenew { keyspace, lease } | Request::LeaseEnd { keyspace, lease } => {
+                self.group_for_key(*keyspace, &lease.name)
+            }
+            Request::Transact(transaction) => {
+                let shards = self.shard_count(transaction.keyspace);
+                let anchor = transaction.anchor(|key| shard_of(key, shards));
+                self.group_for_shard(transaction.keyspace, anchor)
+            }
+            Request::Internal(inner) => {
+                let (keyspace, shard) = inner.target_shard();
+                if inner.ends_transaction() {
+                    self.group_even_if_moved(keyspace, shard)
+                } else {
+                    self.group_for_shard(keyspace, shard)
+                }
+            }
+            Request::Backup(change) => match change.target_shard() {
+                Some((keyspace, shard)) => self.group_for_shard(keyspace, shard),
+                None => Ok(GroupId::CONTROL),
+            },
+            Request::KeyspaceCreate(_)
+            | Request::KeyspaceAlter(_)
+            | Request::AlterReport { .. }
+            | Request::KeyspaceDelete { .. }
+            | Request::UpgradeFinish
+            | Request::Nodes(_)
+            | Request::Users(_)
+            | Request::SetConflictPolicy(_)
+            | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
+            // A node serves these itself, and no request is forwarded more than once.
+            Request::AtHome(_)
+            | Request::Groups
+            | Request::ReplicaHealth
+            | Request::ViewOpen { .. }
+            | Request::ViewClose { .. } => {
+                let message = "internal error: received a forwarded request that would have to be forwarded again".to_owned();
+                Err(Error::InvalidArgument { message })
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Validates and proposes single-key writes. A write is proposed only if it is well formed and its
+//! group currently accepts it.
+
+use meridian_causal::{Content, MapChange};
+
+use crate::api::fields::{check_fields, check_unreserved};
+use crate::api::lease::LeaseRef;
+use crate::api::request::Write;
+use crate::api::write::WriteIntent;
+use crate::catalog::Mode;
+use crate::consensus::preconditions::AccessKind;
+use crate::consensus::{Group, Proposer};
+use crate::error::Error;
+use crate::ids::GroupId;
+use crate::leader::leases::requests::check_name;
+use crate::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
+use crate::log::command::{Op, WriteOp};
+use crate::node_context::NodeContext;
+use crate::shard::records::versions;
+use crate::tracker::wait_reason::WaitReason;
+use crate::tracker::{RequestTracker, Routed};
+
+/// Validates and queues a write whose response waits until the requested number of zones store it.
+/// Returns `true` if it was queued; otherwise the client has received an error.
+pub(super) fn propose_write(
+    proposer: &mut Proposer<'_>,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    routed: &Routed,
+    write: Write,
+    zones: u16,
+) -> bool {
+    if let Err(error) = check_writable(proposer.group(), node, &write) {
+        tracker.respond(routed.origin, Err(error));
+        return false;
+    }
+    let reason = WaitReason::Write(proposer.id(), write.op_id, zones);
+    let Some(ticket) = tracker.register_request(routed, reason) else {
+        return false;
+    };
+    proposer.enqueue(Op::Write(WriteOp::new(write, node.proposal_waiter(ticket))));
+    true
+}
+
+/// Validates and queues a put whose key is deleted when `lease` ends.
+pub(super) fn propose_leased_write(
+    proposer: &mut Proposer<'_>,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    routed: &Routed,
+    lease: LeaseRef,
+    write: Write,
+) {
+    let checked =
+        check_name(&lease.name).and_then(|()| check_writable(proposer.group(), node, &write));
+    if let Err(error) = checked {
+        tracker.respond(routed.origin, Err(error));
+        return;
+    }
+    let keyspace = node.catalog.keyspaces.get(&write.keyspace);
+    let is_local_lease =
+        keyspace.is_some_and(|record| record.shard_of(&lease.name) == proposer.id().shard);
+    if let Some(ticket) =
+        tracker.register_request(routed, WaitReason::Write(proposer.id(), write.op_id, 1))
+    {
+        let write = WriteOp::new(write, node.proposal_waiter(ticket));
+        proposer.enqueue(Op::LeasedWrite {
+            lease,
+            is_local_lease,
+            write,
+        });
+    }
+}
+
+/// Checks that a write is valid and that its group accepts it.
+pub(crate) fn check_writable(
+    group: &Group,
+    node: &NodeContext,
+    write: &Write,
+) -> Result<(), Error> {
+    NodeContext::check_write(write)?;
+    let depends_on_prior_state = node.depends_on_prior_state(write);
+    let check = |needs_space| {
+        let access = AccessKind::Write {
+            needs_space,
+            depends_on_prior_state,
+        };
+        group.check_preconditions(node, access)
+    };
+    let is_put = !write.content.is_delete_only();
+    match check(is_put) {
+        Err(Error::DiskFull) if is_put && node.is_shrinking_resolution(group.id, write) => {
+            check(false)
+        }
+        checked => checked,
+    }
+}
+
+/// Returns whether a transaction, or one part of it, may be proposed. If not, sends the error
+/// response.
+pub(crate) fn admit_transaction(
+    group: &Group,
+    node: &NodeContext,
+    tracker: &mut RequestTracker,
+    routed: &Routed,
+    needs_space: bool,
+) -> bool {
+    let access = AccessKind::Write {
+        needs_space,
+        depends_on_prior_state: true,
+    };
+    let checked = group.check_preconditions(node, access);
+    let is_admitted = checked.is_ok();
+    if let Err(error) = checked {
+        tracker.respond(routed.origin, Err(error));
+    }
+    is_admitted
+}
+
+impl NodeContext {
+    /// Returns whether a write depends on data that its group may have lost.
+    ///
+    /// An unconditional write does not: it becomes a sibling of the lost data once that is
+    /// recovered from another zone. The home zone of a `snapshot` keyspace never recovers data in
+    /// that way, so all of its writes depend on prior state.
+    fn depends_on_prior_state(&self, write: &Write) -> bool {
+        let keyspace = self.catalog.keyspaces.get(&write.keyspace);
+        let is_home = keyspace.is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot);
+        let has_field_condition = write
+            .content
+            .fields()
+            .is_some_and(MapChange::is_conditional);
+        is_home || has_field_condition || write.intent.is_conditional()
+    }
+
+    /// Returns whether a put replaces several versions with a value that is smaller than their
+    /// total size. Such a put frees disk space, as a delete does.
+    fn is_shrinking_resolution(&self, group: GroupId, write: &Write) -> bool {
+        let (WriteIntent::Context(context) | WriteIntent::IfContext(context)) = &write.intent
+        else {
+            return false;
+        };
+        let set = versions::load_tolerant(&*self.engine, group.into(), &write.key);
+        let Some(set) = self.ok_or_report(set) else {
+            return false;
+        };
+        let bytes = Content::size_bytes;
+        let covered = set.siblings().iter();
+        let covered = covered.filter(|sibling| context.covers(sibling.dot));
+        let replaced: Vec<usize> = covered.map(|sibling| bytes(&sibling.content)).collect();
+        replaced.len() > 1 && bytes(&write.content) < replaced.iter().sum()
+    }
+
+    fn check_write(write: &Write) -> Result<(), Error> {
+        check_unreserved(&write.key)?;
+        check_fields(&write.content)?;
+        if write.key.is_empty() {
+            return Err(Error::InvalidArgument {
+                message: "the key must not be empty".to_owned(),
+            });
+        }
+        if write.key.len() > KEY_SIZE_BYTES_MAX {
+            return Err(Error::too_large(
+                "the key size in bytes",
+                write.key.len(),
+                KEY_SIZE_BYTES_MAX,
+            ));
+        }
+        if !write.content.is_client_writable() {
+            return Err(Error::InvalidArgument {
+                message: "this type of write is internal and cannot be sent by a client".to_owned(),
+            });
+        }
+        let bytes = write.content.value().map_or(0, bytes::Bytes::len);
+        if bytes > VALUE_SIZE_BYTES_MAX {
+            return Err(Error::too_large(
+                "the value size in bytes",
+                bytes,
+                VALUE_SIZE_BYTES_MAX,
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! The context in which the operations of one log entry are applied.
+
+use bytes::Bytes;
+use meridian_causal::{Dot, SiblingSet};
+use meridian_storage::Read;
+
+use super::cleanup::index_watermarks::LowWatermarks;
+use super::op_index::OpIndex;
+use super::records::damaged_values::DamagedValues;
+use super::records::versions::IndexState;
+use super::{Applied, Locks, Shard};
+use crate::api::write::Effect;
+use crate::config::InjectedBugs;
+use crate::error::Error;
+use crate::store::keys::{self, OpOrder, OpOrderKey, ShardPrefix, SubkeySummary};
+use crate::store::meta::ShardMeta;
+use crate::store::record::Header;
+use crate::store::workspace::Workspace;
+
+/// Applies one log entry. It borrows the shard's state and the workspace, and collects the entry's
+/// results.
+///
+/// The methods for each kind of operation are in the module for that operation.
+pub(super) struct Applier<'s, 'w, 'e> {
+    pub(super) prefix: ShardPrefix,
+    pub(super) epoch: u32,
+    pub(super) header: Header,
+    /// The agreed time, on which most nodes' clocks agreed when the entry was proposed. `None` if
+    /// that time was uncertain.
+    pub(super) agreed_ms: Option<u64>,
+    pub(super) injected_bugs: InjectedBugs,
+    pub(super) op_ids_lost_through: u64,
+    pub(super) meta: &'s mut ShardMeta,
+    pub(super) locks: &'s mut Locks,
+    pub(super) op_index: &'s mut OpIndex,
+    pub(super) watermarks: &'s mut LowWatermarks,
+    pub(super) work: &'w mut Workspace<'e>,
+    pub(super) applied: Applied,
+    /// The op ids that this entry has recorded so far.
+    pub(super) new_op_ids: OpOrder,
+}
+
+/// The sibling set of a key or subkey that is loaded for modification, together with its state
+/// before the modification.
+pub(super) struct KeyState {
+    pub(super) store_key: Vec<u8>,
+    /// The encoded record as it was loaded, if there was one.
+    pub(super) record: Option<Bytes>,
+    pub(super) indexed: IndexState,
+    pub(super) set: SiblingSet,
+    pub(super) subkeys: Option<SubkeySummary>,
+    /// The siblings of `set` that hold a stand-in instead of their value.
+    pub(super) damaged: DamagedValues,
+}
+
+impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
+    pub(super) fn new(
+        shard: &'s mut Shard,
+        header: Header,
+        agreed_ms: Option<u64>,
+        work: &'w mut Workspace<'e>,
+    ) -> Self {
+        Self {
+            prefix: shard.group.into(),
+            epoch: shard.group.epoch,
+            header,
+            agreed_ms,
+            injected_bugs: shard.injected_bugs,
+            op_ids_lost_through: shard.op_ids_lost_through,
+            meta: &mut shard.meta,
+            locks: &mut shard.locks,
+            op_index: &mut shard.op_index,
+            watermarks: &mut shard.watermarks,
+            work,
+            applied: Applied::default(),
+            new_op_ids: OpOrder::default(),
+        }
+    }
+
+    /// Stores the op ids that the entry recorded, and returns the entry's results.
+    pub(super) fn finish(self) -> Applied {
+        if !self.new_op_ids.operations.is_empty() {
+            let store_key = OpOrderKey::encode(self.prefix, self.header.index);
+            self.work.put(
+                store_key,
+                OpOrderKey::encode_record(self.header, &self.new_op_ids),
+            );
+        }
+        self.applied
+    }
+
+    pub(super) fn get(&self, store_key: &[u8]) -> Result<Option<Bytes>, Error> {
+        Ok(self.work.get(store_key)?)
+    }
+
+    /// Fails if a value in `state` is damaged. Call this before a value is compared, copied or
+    /// returned.
+    pub(super) fn require_values(&self, state: &KeyState) -> Result<(), Error> {
+        if state.damaged.is_empty() {
+            return Ok(());
+        }
+        self.get(&state.store_key)?;
+        Err(keys::corruption_error(
+            &state.store_key,
+            "a value is unreadable",
+        ))
+    }
+
+    /// Adds an effect to the outbox for other zones, and to the entry's results. The sequence
+    /// number of `dot` must already be allocated.
+    pub(super) fn emit_effect(&mut self, dot: Dot, effect: Effect) {
+        self.append_to_outbox(dot, &effect);
+        self.applied.effects.push((dot, effect));
+    }
+}

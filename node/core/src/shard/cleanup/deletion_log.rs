@@ -1,0 +1,117 @@
+//! A log of the keys whose records were removed from the shard, for incremental backups (protocol
+//! rule 37).
+//!
+//! An incremental backup finds changed keys by the log index in each record, but a removed record
+//! leaves no trace. While backups are in use, each removed key is therefore added to the deletion
+//! log, up to a size limit. Entries from before the last complete backup are discarded.
+//!
+//! Keeping the tombstones instead would cost more, because the tombstone GC scan would step over
+//! all of them every second.
+//!
+//! Invariant: every key that was removed after the deletion log's floor either has an entry in the
+//! log or exists in the shard again.
+
+use std::ops::ControlFlow;
+
+use meridian_storage::Read as _;
+
+use meridian_causal::Subkey;
+
+use crate::catalog::feature_level::FeatureLevel;
+use crate::error::Error;
+use crate::limits::DELETION_LOG_BYTES_MAX;
+use crate::log::command::BackupEvent;
+use crate::shard::applier::Applier;
+use crate::store::keys::DeletionLogKey;
+
+impl Applier<'_, '_, '_> {
+    /// Adds a key whose record is being removed to the deletion log. If logging is off or the log
+    /// is full, abandons the log instead.
+    pub(in crate::shard) fn log_deletion(&mut self, key: &[u8]) {
+        let is_subkey = Subkey::parse(key).is_some();
+        if is_subkey
+            || self.meta.feature_level < FeatureLevel::BACKUPS
+            || self.injected_bugs.skip_deletion_log.is_on()
+        {
+            return;
+        }
+        let bytes = u64::try_from(key.len()).unwrap_or(u64::MAX);
+        let log = &mut self.meta.deletion_log;
+        let log_bytes = log.logged_bytes.saturating_sub(log.truncated_bytes);
+        if log.is_enabled && log_bytes.saturating_add(bytes) <= DELETION_LOG_BYTES_MAX {
+            log.logged_bytes = log.logged_bytes.saturating_add(bytes);
+            let record = DeletionLogKey::encode_record(self.header, log.logged_bytes);
+            let store_key = DeletionLogKey::encode(self.prefix, self.header.index, key);
+            self.work.put(store_key, record);
+        } else {
+            self.abandon_deletion_log();
+        }
+    }
+
+    /// Discards the deletion log and turns logging off. A removal that is not logged makes the
+    /// existing entries useless.
+    fn abandon_deletion_log(&mut self) {
+        let log = &mut self.meta.deletion_log;
+        if log.logged_bytes > log.truncated_bytes {
+            let (from, to) = DeletionLogKey::range_after(self.prefix, 0);
+            self.work.delete_range(from, to);
+        }
+        log.truncated_bytes = log.logged_bytes;
+        log.is_enabled = false;
+        log.floor = self.header.index;
+    }
+
+    /// Raises the shard's feature level to `level`.
+    pub(in crate::shard) fn raise_feature_level(&mut self, level: FeatureLevel) {
+        if self.meta.feature_level < FeatureLevel::BACKUPS && level >= FeatureLevel::BACKUPS {
+            // Removals before this entry were not logged.
+            self.meta.deletion_log.floor = self.header.index;
+        }
+        self.meta.feature_level = self.meta.feature_level.max(level);
+    }
+
+    /// Applies the start or the completion of a backup. A start turns the deletion log on, and a
+    /// completion truncates it.
+    pub(in crate::shard) fn apply_backup_note(&mut self, note: &BackupEvent) -> Result<(), Error> {
+        if self.meta.feature_level < FeatureLevel::BACKUPS {
+            return Ok(());
+        }
+        match note {
+            BackupEvent::Started => self.meta.deletion_log.is_enabled = true,
+            BackupEvent::Completed { through, cut_ms } => {
+                self.truncate_deletion_log(*through)?;
+                self.meta.deletion_log.backup_ms = self.meta.deletion_log.backup_ms.max(*cut_ms);
+            }
+        }
+        Ok(())
+    }
+
+    fn truncate_deletion_log(&mut self, through: u64) -> Result<(), Error> {
+        let through = through.min(self.header.index);
+        if through <= self.meta.deletion_log.floor {
+            return Ok(());
+        }
+        let (from, to) = DeletionLogKey::range_after(self.prefix, through);
+        let mut truncated_bytes = None;
+        let mut outcome = Ok(());
+        self.work.scan(&from, &to, &mut |store_key, record| {
+            outcome =
+                bytes_logged_before(store_key, record).map(|before| truncated_bytes = Some(before));
+            ControlFlow::Break(())
+        })?;
+        outcome?;
+        let (from, to) = DeletionLogKey::range_through(self.prefix, through);
+        self.work.delete_range(from, to);
+        let log = &mut self.meta.deletion_log;
+        log.truncated_bytes = truncated_bytes.unwrap_or(log.logged_bytes);
+        log.floor = through;
+        Ok(())
+    }
+}
+
+/// Given the first entry that a truncation keeps, returns the total size of all keys logged before
+/// it.
+fn bytes_logged_before(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
+    let key_bytes = u64::try_from(DeletionLogKey::user_key(store_key)?.len()).unwrap_or(u64::MAX);
+    Ok(DeletionLogKey::decode_record(store_key, record)?.saturating_sub(key_bytes))
+}

@@ -1,0 +1,10 @@
+//! The stored records of a shard's keys.
+//!
+//! * `versions` loads and stores sibling sets, and maintains the indexes and totals derived from
+//!   them.
+//! * `key_reader` reads a key as clients see it, including the fields of its map.
+//! * `damaged_values` lets a replica apply entries to a key whose large value is unreadable.
+
+pub(crate) mod damaged_values;
+pub mod key_reader;
+pub mod versions;

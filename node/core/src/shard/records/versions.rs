@@ -1,0 +1,365 @@
+//! Loads and stores the sibling sets of a shard's keys, and maintains the data derived from them:
+//! the conflict, tombstone and expiry indexes, and the totals in the shard's metadata.
+//!
+//! Invariant: an index entry exists exactly when its key's record requires it. To ensure this,
+//! every change to a record goes through [`Applier::load_key`] and [`Applier::store_key_state`].
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
+use meridian_storage::Read;
+
+use super::damaged_values::DamagedValues;
+use crate::error::Error;
+use crate::shard::applier::{Applier, KeyState};
+use crate::store::keys::{
+    ConflictKey, ExpiryKey, LwwLosers, RecordKind, ShardPrefix, SubkeySummary, TombstoneKey,
+    VersionKey,
+};
+use crate::store::record::Header;
+
+/// Loads the sibling set of a subkey, or of a key without its subkeys. Returns an empty set if
+/// there is no record.
+///
+/// To read a key as clients see it, use `LogicalKeyReader`.
+pub fn load(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<SiblingSet, Error> {
+    let store_key = VersionKey::encode(prefix, key);
+    match read.get(&store_key)? {
+        Some(record) => VersionKey::decode_record(&store_key, &record).map(|(_, set)| set),
+        None => Ok(SiblingSet::new()),
+    }
+}
+
+/// Like [`load`], but with stand-ins for damaged values. For callers that do not need the content
+/// of a value.
+pub fn load_tolerant(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    key: &[u8],
+) -> Result<SiblingSet, Error> {
+    let store_key = VersionKey::encode(prefix, key);
+    match read.get_partial(&store_key)? {
+        Some(record) => DamagedValues::decode(&store_key, &record).map(|(set, _)| set),
+        None => Ok(SiblingSet::new()),
+    }
+}
+
+/// Returns the log index of a key's last change, or `None` if the key has no record.
+pub fn stamp(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<Option<u64>, Error> {
+    let store_key = VersionKey::encode(prefix, key);
+    let record = read.get_without_values(&store_key)?;
+    record
+        .map(|record| VersionKey::header(&store_key, &record).map(|header| header.index))
+        .transpose()
+}
+
+/// Returns `record`, which the latest entry wrote, for a reader of the state in which it was
+/// current.
+///
+/// If the same entry then wrote the key again, both changes have the same log index, so validating
+/// the read would miss the second change. In that case the returned record has the index
+/// `u64::MAX`, which matches no stored record.
+pub(crate) fn mark_if_overwritten(read: &dyn Read, store_key: &[u8], record: &Bytes) -> Bytes {
+    let is_version = store_key.first() == Some(&RecordKind::Version.number());
+    if !is_version
+        || read
+            .get(store_key)
+            .is_ok_and(|current| current.as_ref() == Some(record))
+    {
+        return record.clone();
+    }
+    let decoded = VersionKey::decode_record(store_key, record);
+    decoded.map_or_else(
+        |_error| record.clone(),
+        |(header, set)| {
+            let index = u64::MAX;
+            let subkeys = VersionKey::subkey_summary(store_key, record).unwrap_or_default();
+            VersionKey::encode_with_summary(Header { index, ..header }, &set, subkeys)
+        },
+    )
+}
+
+/// Returns whether `set` has exactly one version, and that version has this value.
+pub fn has_single_value(set: &SiblingSet, value: &Bytes, dedup: SiblingDedup) -> bool {
+    match set.versions_by(dedup).as_slice() {
+        [only] => only.value().as_ref() == Some(value),
+        _ => false,
+    }
+}
+
+/// A scan callback that receives a store key and its record.
+pub type RecordVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
+
+/// Visits the version records of `[from, to)` in key order, including tombstones. Without `to`,
+/// scans to the end of the shard.
+pub fn scan(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    (from, to): (&[u8], Option<&[u8]>),
+    visit: &mut RecordVisitor<'_>,
+) -> Result<(), Error> {
+    let (first, end) = VersionKey::range(prefix, from, to);
+    let mut outcome = Ok(());
+    read.scan(
+        &first,
+        &end,
+        &mut |store_key, record| match visit(store_key, record) {
+            Ok(flow) => flow,
+            Err(error) => {
+                outcome = Err(error);
+                ControlFlow::Break(())
+            }
+        },
+    )?;
+    outcome
+}
+
+/// The contribution of one sibling set to the shard's indexes and totals.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::shard) struct IndexState {
+    is_live: bool,
+    /// Whether the key is in the conflict index. Siblings are deduplicated by op id only, at every
+    /// feature level, so readers of the index must skip keys whose siblings have equal content.
+    is_conflict: bool,
+    /// The dots of all siblings if all of them are tombstones, and otherwise empty.
+    tombstones: Vec<Dot>,
+    /// The expiry times of the live siblings, and the times that counter siblings would outlive.
+    /// Sorted and without duplicates.
+    expiries: Vec<u64>,
+}
+
+impl IndexState {
+    /// Computes the index state of a sibling set. A subkey does not count as a key, and its
+    /// siblings do not count as a conflict.
+    fn new(name: &[u8], set: &SiblingSet, subkeys: Option<SubkeySummary>) -> Self {
+        let (is_live, is_map) = (set.has_live(), SubkeySummary::has_visible_fields(subkeys));
+        let is_key = Subkey::parse(name).is_none();
+        let tombstones = if is_live {
+            Vec::new()
+        } else {
+            dots(set).collect()
+        };
+        Self {
+            is_live: is_key && (is_live || is_map),
+            is_conflict: is_key
+                && is_live
+                && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
+            tombstones,
+            expiries: expiry_times(set),
+        }
+    }
+}
+
+fn expiry_times(set: &SiblingSet) -> Vec<u64> {
+    let live = set.siblings().iter().filter(|sibling| sibling.is_live());
+    let times = live.filter_map(|sibling| sibling.expires_at_ms);
+    let mut times: Vec<u64> = times.filter(|time| *time != NEVER_MS).collect();
+    times.extend(
+        set.overdue_counters()
+            .iter()
+            .map(|(expiry_ms, _)| *expiry_ms),
+    );
+    times.sort_unstable();
+    times.dedup();
+    times
+}
+
+/// Returns the dots of all siblings.
+pub(in crate::shard) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_ {
+    set.siblings().iter().map(|sibling: &Sibling| sibling.dot)
+}
+
+impl Applier<'_, '_, '_> {
+    /// Loads the sibling set of a key or subkey for modification.
+    pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<KeyState, Error> {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let record = self.work.get_partial(&store_key)?;
+        let ((set, damaged), subkeys) = match &record {
+            Some(record) => (
+                DamagedValues::decode(&store_key, record)?,
+                VersionKey::subkey_summary(&store_key, &record.bytes)?,
+            ),
+            None => Default::default(),
+        };
+        Ok(KeyState {
+            indexed: IndexState::new(key, &set, subkeys),
+            store_key,
+            record: record.map(|record| record.bytes),
+            set,
+            subkeys,
+            damaged,
+        })
+    }
+
+    /// Like [`Applier::load_key`], but without reading a large value. Returns `None` if the key has
+    /// subkeys or several siblings.
+    ///
+    /// The sibling may hold an unmarked stand-in, so the result may be stored only after a write
+    /// has replaced that sibling.
+    pub(in crate::shard) fn load_key_without_value(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<KeyState>, Error> {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let record = self.work.get_without_values(&store_key)?;
+        let (set, subkeys) = match &record {
+            Some(record) => (
+                VersionKey::decode_record(&store_key, record)?.1,
+                VersionKey::subkey_summary(&store_key, record)?,
+            ),
+            None => Default::default(),
+        };
+        let is_simple = set.siblings().len() <= 1 && subkeys.is_none();
+        Ok(is_simple.then(|| KeyState {
+            indexed: IndexState::new(key, &set, subkeys),
+            store_key,
+            record,
+            set,
+            subkeys,
+            damaged: DamagedValues::default(),
+        }))
+    }
+
+    /// Stores a modified sibling set and updates the indexes and totals. A set without siblings is
+    /// dropped, unless its context covers writes that have not arrived yet.
+    pub(in crate::shard) fn store_key_state(
+        &mut self,
+        key: &[u8],
+        state: KeyState,
+    ) -> Result<(), Error> {
+        self.store_with_header(key, state, self.header)
+    }
+
+    /// Like `store_key_state`, but writes the record with `header`, which may be that of an earlier
+    /// entry.
+    pub(in crate::shard) fn store_with_header(
+        &mut self,
+        key: &[u8],
+        mut state: KeyState,
+        header: Header,
+    ) -> Result<(), Error> {
+        self.update_indexes(
+            key,
+            &state.indexed,
+            &IndexState::new(key, &state.set, state.subkeys),
+        );
+        let is_retained =
+            !state.set.is_empty() || !state.set.context().is_within(&self.meta.received);
+        if !is_retained && state.record.is_some() {
+            self.meta
+                .record_dropped_context(std::mem::take(&mut state.set).context());
+        }
+        if is_retained || state.subkeys.is_some() {
+            let record = VersionKey::encode_with_summary(header, &state.set, state.subkeys);
+            let mut record = state.damaged.mark(&state.store_key, record)?;
+            if self.injected_bugs.store_stand_ins.is_on() {
+                record.damaged.clear();
+            }
+            self.work.put_partial(state.store_key.into(), record);
+        } else if state.record.is_some() {
+            self.log_deletion(key);
+            self.work.delete(state.store_key);
+        }
+        let Some(subkey) = Subkey::parse(key) else {
+            return Ok(());
+        };
+        let before = state
+            .record
+            .map(|record| VersionKey::decode_record(key, &record));
+        let before = before.transpose()?.map(|(_, set)| set);
+        self.update_map_summary(
+            subkey,
+            [before.as_ref(), Some(&state.set).filter(|_| is_retained)],
+        )
+    }
+
+    /// Drops a sibling set permanently. A key with subkeys keeps its record and the log index of
+    /// its last change, so it does not appear modified.
+    pub(in crate::shard) fn drop_set(
+        &mut self,
+        key: &[u8],
+        mut state: KeyState,
+    ) -> Result<(), Error> {
+        self.meta
+            .record_dropped_context(std::mem::take(&mut state.set).context());
+        let header = state
+            .record
+            .as_ref()
+            .map(|record| VersionKey::header(&state.store_key, record));
+        let header = header.transpose()?.unwrap_or(self.header);
+        self.store_with_header(key, state, header)
+    }
+
+    /// Updates the indexes and totals for a key whose index state changes from `before` to `after`.
+    fn update_indexes(&mut self, key: &[u8], before: &IndexState, after: &IndexState) {
+        adjust_total(
+            &mut self.meta.keys,
+            before.is_live.into(),
+            after.is_live.into(),
+        );
+        adjust_total(
+            &mut self.meta.conflicts,
+            before.is_conflict.into(),
+            after.is_conflict.into(),
+        );
+        adjust_total(
+            &mut self.meta.tombstones,
+            before.tombstones.len(),
+            after.tombstones.len(),
+        );
+        if before.is_conflict != after.is_conflict {
+            let store_key = ConflictKey::encode(self.prefix, key);
+            if after.is_conflict {
+                let record = ConflictKey::encode_record(self.header, &LwwLosers::new());
+                self.work.put(store_key, record);
+            } else {
+                self.work.delete(store_key);
+            }
+        }
+        self.index_tombstones(key, &before.tombstones, &after.tombstones);
+        self.index_expiries(key, &before.expiries, &after.expiries);
+    }
+
+    fn index_expiries(&mut self, key: &[u8], before: &[u64], after: &[u64]) {
+        for removed in before.iter().filter(|time| !after.contains(time)) {
+            self.work
+                .delete(ExpiryKey::encode(self.prefix, *removed, key));
+        }
+        for added in after.iter().filter(|time| !before.contains(time)) {
+            let store_key = ExpiryKey::encode(self.prefix, *added, key);
+            self.watermarks.expiries.record_insert(&store_key);
+            self.work
+                .put(store_key, ExpiryKey::encode_record(self.header));
+        }
+    }
+
+    fn index_tombstones(&mut self, key: &[u8], before: &[Dot], after: &[Dot]) {
+        for removed in before.iter().filter(|dot| !after.contains(dot)) {
+            self.work
+                .delete(TombstoneKey::encode(self.prefix, *removed));
+        }
+        for added in after.iter().filter(|dot| !before.contains(dot)) {
+            let store_key = TombstoneKey::encode(self.prefix, *added);
+            self.watermarks.record_tombstone(*added, &store_key);
+            let record = TombstoneKey::encode_record(self.header, key);
+            self.work.put(store_key, record);
+        }
+    }
+}
+
+/// Adjusts `total` for a contribution that changes from `before` to `after`.
+pub(in crate::shard) fn adjust_total(total: &mut u64, before: usize, after: usize) {
+    let [before, after] = [before, after].map(|n| u64::try_from(n).unwrap_or(u64::MAX));
+    let n = total.saturating_add(after).checked_sub(before);
+    assert!(
+        n.is_some(),
+        "internal error: a shard's count of stored versions would become negative"
+    );
+    *total = n.unwrap_or(0);
+}
+
+/// Returns a copy of the canonical encoding of a record's sibling set, without the record's frame.
+pub(in crate::shard) fn set_bytes(store_key: &[u8], record: &[u8]) -> Result<Bytes, Error> {
+    VersionKey::set_bytes(store_key, record).map(Bytes::copy_from_slice)
+}

@@ -1,0 +1,295 @@
+//! Applies an anti-entropy round: joins complete key states from another zone into this shard
+//! (protocol rule 11).
+//!
+//! Until the end of the round is logged, the shard applies no effects of any incarnation for which
+//! the other zone's view is ahead. A round can be abandoned at any time by starting a new one. The
+//! states joined so far remain correct, because each joined sibling set carries the context of the
+//! writes that it has seen.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_causal::{CausalContext, Dot, Sibling, SiblingSet, Subkey, VersionVector, ZoneId};
+use meridian_storage::TolerantRead;
+
+use super::anti_entropy;
+use crate::error::Error;
+use crate::log::command::JoinAtOp;
+use crate::shard::applier::Applier;
+use crate::shard::records::versions;
+use crate::store::keys::VersionKey;
+use crate::store::meta::AntiEntropyState;
+
+impl Applier<'_, '_, '_> {
+    /// Starts an anti-entropy round with a view of the zone `source`, whose received vector is
+    /// `snapshot`.
+    ///
+    /// Does nothing if `source` is fenced, or if it claims to have more of this group's writes than
+    /// the group has made. Such a zone has a different history of this group, so none of its data
+    /// is accepted (protocol rule 5).
+    pub(in crate::shard) fn begin_anti_entropy(
+        &mut self,
+        source: ZoneId,
+        snapshot: &VersionVector,
+    ) {
+        let own = self.meta.incarnation;
+        if snapshot.get(own) > self.meta.received.get(own) || self.meta.is_zone_fenced(source) {
+            return;
+        }
+        self.meta.anti_entropy = Some(AntiEntropyState {
+            source,
+            snapshot: snapshot.clone(),
+        });
+        self.applied.anti_entropy_changed = true;
+    }
+
+    fn is_current_round(&self, snapshot: &VersionVector) -> bool {
+        self.meta
+            .anti_entropy
+            .as_ref()
+            .is_some_and(|round| round.snapshot == *snapshot)
+    }
+
+    /// Joins `states`, which are all keys that the remote view has in a range, with all local keys
+    /// in that range.
+    pub(in crate::shard) fn join_range(
+        &mut self,
+        snapshot: &VersionVector,
+        revive_after_ms: Option<u64>,
+        (from, to): (&[u8], &[u8]),
+        states: &[(Bytes, Bytes)],
+    ) -> Result<(), Error> {
+        if !self.is_current_round(snapshot) {
+            return Ok(());
+        }
+        let to = (!to.is_empty()).then_some(to);
+        let Some(theirs) = decode_states(states) else {
+            // Every replica fails to decode the same states. The round is useless without this
+            // range, so it is aborted.
+            self.meta.anti_entropy = None;
+            self.applied.anti_entropy_changed = true;
+            return Ok(());
+        };
+        let mut joins: BTreeMap<Bytes, SiblingSet> = self.local_keys_in(from, to)?;
+        joins.extend(
+            theirs
+                .into_iter()
+                .filter(|(key, _)| **key >= *from && to.is_none_or(|to| **key < *to)),
+        );
+        let mut changed = false;
+        for (key, theirs) in joins {
+            changed |= self.join_key(&key, &theirs, snapshot, revive_after_ms)?;
+        }
+        if changed {
+            self.invalidate_watches()?;
+        }
+        Ok(())
+    }
+
+    /// Like `join_range`, for an entry that also carries the agreed time, so that versions that
+    /// expired too early can be revived.
+    pub(in crate::shard) fn join_range_at(&mut self, join: &JoinAtOp) -> Result<(), Error> {
+        self.join_range(
+            &join.snapshot,
+            Some(join.expires_after_ms),
+            (&join.from, &join.to),
+            &join.states,
+        )
+    }
+
+    /// Returns every local key in a range with an empty sibling set, which is the remote state of
+    /// any key that the other zone did not send.
+    fn local_keys_in(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<BTreeMap<Bytes, SiblingSet>, Error> {
+        let mut keys = BTreeMap::new();
+        versions::scan(
+            &TolerantRead(&*self.work),
+            self.prefix,
+            (from, to),
+            &mut |store_key, _| {
+                keys.insert(
+                    Bytes::copy_from_slice(VersionKey::user_key(store_key)?),
+                    SiblingSet::new(),
+                );
+                Ok(ControlFlow::Continue(()))
+            },
+        )?;
+        Ok(keys)
+    }
+
+    /// Joins the remote state of one key into the local state. Returns whether the key changed.
+    fn join_key(
+        &mut self,
+        key: &[u8],
+        theirs: &SiblingSet,
+        snapshot: &VersionVector,
+        revive_after_ms: Option<u64>,
+    ) -> Result<bool, Error> {
+        let mut state = self.load_key(key)?;
+        state.damaged.repair(&mut state.set, theirs);
+        let before = state.set.clone();
+        state.set.join_at(theirs, &self.meta.received, snapshot);
+        if let Some(revive_after_ms) = revive_after_ms {
+            let seen = [&self.meta.received, snapshot];
+            revive_early_expiries(&mut state.set, [&before, theirs], seen, revive_after_ms);
+        }
+        let has_no_own_writes = self.meta.received.get(self.meta.incarnation) == 0;
+        if has_no_own_writes && snapshot.includes(&self.meta.received) {
+            // The local data came from a mirror, which drops tombstones. The other zone has seen
+            // all of this data, and still has the tombstones that must be kept.
+            state.set.keep_tombstones(theirs);
+        }
+        // If the join emptied the key, leave a tombstone. The other zone may have dropped its own,
+        // because it does not wait for this zone's mirrors. If the key simply disappeared here,
+        // those mirrors would serve it forever (protocol rule 24). Only `drop_tombstones` removes a
+        // tombstone, and only after the mirrors have passed it.
+        if Subkey::parse(key).is_some() {
+            // Clear the expiry times, so that a deleted expiry subkey is not mistaken for one that
+            // has expired.
+            state.set.leave_tombstone(&before.clone().without_expiry());
+        } else {
+            state.set.leave_tombstone(&before);
+        }
+        if state.set == before
+            || (self.injected_bugs.anti_entropy_drops_subkeys.is_on()
+                && Subkey::parse(key).is_some())
+        {
+            return Ok(false);
+        }
+        let arrived: Vec<_> = state
+            .set
+            .siblings()
+            .iter()
+            .filter(|s| !before.context().covers(s.dot))
+            .cloned()
+            .collect();
+        state.damaged.equalize(&mut state.set);
+        self.store_key_state(key, state)?;
+        let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
+        self.list_recovered_writes(key, &dots)?;
+        for sibling in arrived {
+            if let Some(op_id) = sibling.op_id
+                && self.should_record_op_id(op_id)?
+            {
+                self.record_write_op_id(
+                    op_id,
+                    key,
+                    None,
+                    sibling.dot,
+                    &CausalContext::from_dot(sibling.dot),
+                );
+            }
+        }
+        Ok(true)
+    }
+
+    /// Records op ids from the remote view. They are sent separately because no key state contains
+    /// the op id of a version that was replaced before the view was taken.
+    ///
+    /// Also raises the op id floor to `floor_ms`, because the op ids that the view has evicted
+    /// cannot be recovered.
+    pub(in crate::shard) fn join_op_ids(
+        &mut self,
+        snapshot: &VersionVector,
+        floor_ms: u64,
+        operations: &[(Bytes, Bytes)],
+    ) -> Result<(), Error> {
+        if !self.is_current_round(snapshot) {
+            return Ok(());
+        }
+        self.import_op_ids(operations)?;
+        self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
+        Ok(())
+    }
+
+    /// Stores the op id records of another group that this shard does not have yet.
+    pub(in crate::shard) fn import_op_ids(
+        &mut self,
+        operations: &[(Bytes, Bytes)],
+    ) -> Result<(), Error> {
+        for (id, record) in operations {
+            // Every replica skips the same malformed records.
+            if let Some((op_id, operation)) = anti_entropy::decode_op_id(id, record)
+                && self.should_record_op_id(op_id)?
+            {
+                self.record_op_id(op_id, operation);
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the round after all ranges are joined: every write that the view had received now
+    /// counts as received here.
+    ///
+    /// The effects in between never arrive individually, so this zone can neither relay them nor
+    /// report them to watchers. Its outbox starts after them.
+    ///
+    /// Tombstones among those effects may not have arrived at all. A mirror keeps none, and a
+    /// predecessor group may have dropped some that a third group still has. The whole interval is
+    /// therefore added to the `dropped` vector, which writes to empty keys replace.
+    pub(in crate::shard) fn finish_anti_entropy(
+        &mut self,
+        snapshot: &VersionVector,
+    ) -> Result<(), Error> {
+        if !self.is_current_round(snapshot) {
+            return Ok(());
+        }
+        if !self.meta.received.includes(snapshot) {
+            self.invalidate_watches()?;
+        }
+        for (incarnation, counter) in snapshot.iter() {
+            let received = self.meta.received.get(incarnation);
+            if counter <= received || incarnation == self.meta.incarnation {
+                continue;
+            }
+            let bytes_added = self
+                .meta
+                .outbox_totals
+                .get(&incarnation)
+                .map_or(0, |totals| totals.appended);
+            if received > self.meta.outbox_floor.get(incarnation) {
+                self.drop_outbox_through(incarnation, received, bytes_added);
+            }
+            self.meta.received.advance(incarnation, counter);
+            self.meta.outbox_floor.advance(incarnation, counter);
+            self.meta.dropped.advance(incarnation, counter);
+        }
+        self.meta.anti_entropy = None;
+        self.applied.anti_entropy_changed = true;
+        self.save_recovered_counts();
+        Ok(())
+    }
+}
+
+/// Revives versions in `joined` that are expired on one side and live on the other.
+///
+/// A version is revived only if the side where it is live has seen every write to the key that the
+/// other side has seen. Otherwise it may have been replaced. A version that is live here stays live
+/// until this zone logs its expiry. A version that has expired here is revived only if it expires
+/// after `revive_after_ms`.
+fn revive_early_expiries(
+    joined: &mut SiblingSet,
+    [ours, theirs]: [&SiblingSet; 2],
+    [ours_seen, theirs_seen]: [&VersionVector; 2],
+    revive_after_ms: u64,
+) {
+    if theirs.context().is_within(ours_seen) {
+        joined.revive(ours, |_| true);
+    }
+    if ours.context().is_within(theirs_seen) {
+        let expires_later = |version: &Sibling| version.expires_at_ms > Some(revive_after_ms);
+        joined.revive(theirs, expires_later);
+    }
+}
+
+/// Decodes key states into sibling sets. Returns `None` if any of them is malformed.
+fn decode_states(states: &[(Bytes, Bytes)]) -> Option<BTreeMap<Bytes, SiblingSet>> {
+    states
+        .iter()
+        .map(|(key, set)| Some((key.clone(), SiblingSet::decode_shared(set).ok()?)))
+        .collect()
+}

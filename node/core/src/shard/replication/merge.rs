@@ -1,0 +1,94 @@
+//! Applies effects received from another zone (protocol rule 8).
+
+use meridian_causal::{Dot, Incarnation, Subkey, parent_key};
+
+use crate::api::write::Effect;
+use crate::catalog::key_hash;
+use crate::error::Error;
+use crate::shard::applier::Applier;
+use crate::store::keys::OpIdRecord;
+
+impl Applier<'_, '_, '_> {
+    /// Applies consecutive effects of `incarnation`, starting at sequence number `first`, and skips
+    /// those already received.
+    ///
+    /// If there is a gap before `first`, or if a running anti-entropy round will deliver these
+    /// writes, applies nothing and requests a rewind.
+    pub(in crate::shard) fn merge_effects(
+        &mut self,
+        incarnation: Incarnation,
+        first: u64,
+        effects: Vec<Effect>,
+    ) -> Result<(), Error> {
+        if incarnation == self.meta.incarnation || first == 0 {
+            // This group already has all of its own effects, however many are sent back. No effect
+            // has sequence number 0.
+            return Ok(());
+        }
+        if self.meta.is_zone_fenced(incarnation.zone())
+            && !self.injected_bugs.accept_retired_zone.is_on()
+        {
+            return Ok(());
+        }
+        let received = self.meta.received.get(incarnation);
+        let skipped =
+            usize::try_from(received.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
+        if skipped >= effects.len() {
+            return Ok(());
+        }
+        if first.saturating_sub(1) > received || self.meta.waits_for_anti_entropy(incarnation) {
+            self.request_rewind(incarnation);
+            return Ok(());
+        }
+        self.applied.effects.reserve(effects.len() - skipped);
+        for effect in effects.into_iter().skip(skipped) {
+            self.merge_effect(incarnation, effect)?;
+        }
+        Ok(())
+    }
+
+    fn merge_effect(&mut self, incarnation: Incarnation, mut effect: Effect) -> Result<(), Error> {
+        let counter = self.meta.received.get(incarnation).checked_add(1);
+        let Some(counter) = counter else {
+            return Ok(());
+        };
+        let dot = Dot::new(incarnation, counter);
+        let state = self.load_key(&effect.key)?;
+        if self.injected_bugs.delete_concurrent_fields.is_on()
+            && !effect.content.is_live()
+            && Subkey::parse(&effect.key).is_some()
+        {
+            effect.replaced.join(state.set.context());
+        }
+        let is_known = state.set.context().covers(dot);
+        self.meta.received.advance(incarnation, counter);
+        let new_op_id = match effect.op_id {
+            Some(op_id) if self.should_record_op_id(op_id)? => {
+                Some((op_id, key_hash(parent_key(&effect.key))))
+            }
+            Some(_) | None => None,
+        };
+        let recovered_key =
+            (!is_known && self.meta.promotion_base.is_some()).then(|| effect.key.clone());
+        let context = self.apply_effect(dot, effect, state)?;
+        if let Some(key) = recovered_key {
+            self.list_recovered_writes(&key, &[dot])?;
+        }
+        if let Some((op_id, key_hash)) = new_op_id {
+            let operation = OpIdRecord {
+                dot,
+                context,
+                key_hash,
+                stamp_ms: op_id.stamp_ms,
+            };
+            self.record_op_id(op_id, operation);
+        }
+        Ok(())
+    }
+
+    fn request_rewind(&mut self, incarnation: Incarnation) {
+        if !self.applied.rewind.contains(&incarnation) {
+            self.applied.rewind.push(incarnation);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Fences the writes of a retired zone (protocol rules 14 and 15).
+//!
+//! Once the fence is logged, the shard merges no more effects of that zone, even if another zone
+//! relays them. Any further writes that the surviving zones have are fetched by anti-entropy. After
+//! that no more can arrive, so all of the zone's writes are treated as received. Contexts that
+//! refer to writes that no zone has, and the tombstones with such contexts, can then be dropped.
+
+use meridian_causal::{Incarnation, VersionVector, ZoneId};
+
+use crate::error::Error;
+use crate::log::command::FenceStage;
+use crate::shard::applier::Applier;
+use crate::store::meta::ShardMeta;
+
+/// The placeholder for an incarnation's final sequence number while other zones may still have more
+/// of its writes than this zone.
+const FINAL_UNKNOWN: u64 = u64::MAX;
+
+/// The marker for "every surviving write" of a retired incarnation. It exceeds the number of writes
+/// that any incarnation makes, but is small enough not to overflow a sum.
+const ALL_WRITES: u64 = 1 << 48;
+
+impl ShardMeta {
+    /// Returns whether `zone` is fenced, so that its effects are no longer merged.
+    pub(crate) fn is_zone_fenced(&self, zone: ZoneId) -> bool {
+        self.finals_of_zone(zone).next().is_some()
+    }
+
+    /// Returns whether `zone` is fenced and this shard has received all of its surviving writes.
+    pub(crate) fn has_final_writes_of(&self, zone: ZoneId) -> bool {
+        self.is_zone_fenced(zone)
+            && self
+                .finals_of_zone(zone)
+                .all(|(_, last)| last != FINAL_UNKNOWN)
+    }
+
+    /// Returns whether the retirement of `zone` is complete in this shard, so that no data is
+    /// retained because of it.
+    pub(crate) fn is_zone_dropped(&self, zone: ZoneId) -> bool {
+        let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL_WRITES;
+        self.has_final_writes_of(zone) && self.finals_of_zone(zone).all(is_all)
+    }
+
+    /// Returns `vector` with each `ALL_WRITES` marker replaced by the final sequence number of its
+    /// incarnation. Sessions compare real sequence numbers, so every vector that enters or comes
+    /// from a session token must be converted.
+    ///
+    /// A group that was created after the retirement inherits the marker by anti-entropy and has no
+    /// final sequence number. In such a group the marker is left unchanged.
+    pub(crate) fn resolve_markers(&self, vector: &VersionVector) -> VersionVector {
+        let resolve = |(incarnation, counter): (Incarnation, u64)| {
+            if counter < ALL_WRITES || !self.has_final_writes_of(incarnation.zone()) {
+                return (incarnation, counter);
+            }
+            // An earlier incarnation that only another zone knew of arrives after the fence, and so
+            // has no final sequence number recorded.
+            let last = self.final_counters.get(&incarnation).copied();
+            let last = last.unwrap_or_else(|| self.received.get(incarnation));
+            (incarnation, last)
+        };
+        let resolved = vector.iter().map(resolve);
+        resolved.filter(|(_, counter)| *counter > 0).collect()
+    }
+
+    /// Returns the writes that a session has observed after reading this state.
+    pub(crate) fn observed(&self) -> VersionVector {
+        self.resolve_markers(&self.received)
+    }
+
+    /// Returns the zones that are fenced.
+    pub(crate) fn fenced_zones(&self) -> impl Iterator<Item = ZoneId> {
+        let mut last = None;
+        let zones = self
+            .final_counters
+            .keys()
+            .map(|incarnation| incarnation.zone());
+        zones.filter(move |zone| last.replace(*zone) != Some(*zone))
+    }
+
+    fn finals_of_zone(&self, zone: ZoneId) -> impl Iterator<Item = (Incarnation, u64)> {
+        let finals = self.final_counters.iter();
+        let finals = finals.filter(move |(incarnation, _)| incarnation.zone() == zone);
+        finals.map(|(incarnation, last)| (*incarnation, *last))
+    }
+}
+
+impl Applier<'_, '_, '_> {
+    pub(in crate::shard) fn apply_fence(
+        &mut self,
+        incarnation: Incarnation,
+        fence: FenceStage,
+    ) -> Result<(), Error> {
+        let zone = incarnation.zone();
+        if zone == self.meta.incarnation.zone() {
+            return Ok(());
+        }
+        match fence {
+            FenceStage::Open => self.open_fence(incarnation),
+            FenceStage::Final if self.meta.is_zone_fenced(zone) => self.record_final_writes(zone),
+            FenceStage::Released if self.meta.has_final_writes_of(zone) => self.drop_zone(zone)?,
+            FenceStage::Final | FenceStage::Released => {}
+        }
+        Ok(())
+    }
+
+    /// Fences all known incarnations of the retired zone, including those that its group had
+    /// earlier. Aborts any anti-entropy round with that zone, because it can never complete.
+    fn open_fence(&mut self, incarnation: Incarnation) {
+        let zone = incarnation.zone();
+        if self.meta.is_zone_fenced(zone) {
+            return;
+        }
+        let received = self.meta.received.iter().map(|(known, _)| known);
+        let known = received.filter(|known| known.zone() == zone);
+        let all: Vec<Incarnation> = known.chain([incarnation]).collect();
+        self.meta
+            .final_counters
+            .extend(all.into_iter().map(|fenced| (fenced, FINAL_UNKNOWN)));
+        let round = self.meta.anti_entropy.as_ref();
+        if round.is_some_and(|round| round.source == zone) {
+            self.meta.anti_entropy = None;
+            self.applied.anti_entropy_changed = true;
+        }
+    }
+
+    fn record_final_writes(&mut self, zone: ZoneId) {
+        let received = &self.meta.received;
+        for (incarnation, last) in &mut self.meta.final_counters {
+            if incarnation.zone() == zone && *last == FINAL_UNKNOWN {
+                *last = received.get(*incarnation);
+            }
+        }
+    }
+
+    fn drop_zone(&mut self, zone: ZoneId) -> Result<(), Error> {
+        let finals: Vec<(Incarnation, u64)> = self.meta.finals_of_zone(zone).collect();
+        let last: VersionVector = finals.iter().copied().collect();
+        self.trim_outbox(&last)?;
+        for (incarnation, _) in finals {
+            self.meta.received.advance(incarnation, ALL_WRITES);
+            self.meta.outbox_floor.advance(incarnation, ALL_WRITES);
+        }
+        Ok(())
+    }
+}

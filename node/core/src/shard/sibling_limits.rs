@@ -1,0 +1,63 @@
+//! Limits on the number and total size of a key's siblings.
+//!
+//! A client write that would grow a key beyond a limit is rejected, and the client must resolve the
+//! conflict. Writes replicated from other zones are never rejected.
+
+use meridian_causal::{CausalContext, Content, Sibling, SiblingSet};
+
+use super::applier::Applier;
+use crate::api::write::SiblingOverflow;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::error::Error;
+use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
+
+impl From<SiblingOverflow> for Error {
+    fn from(overflow: SiblingOverflow) -> Self {
+        match overflow {
+            SiblingOverflow::Number(siblings) => Self::TooManySiblings {
+                siblings,
+                limit: SIBLINGS_MAX,
+            },
+            SiblingOverflow::Bytes(bytes) => Self::SiblingsTooLarge {
+                bytes,
+                limit: SIBLINGS_BYTES_MAX,
+            },
+            SiblingOverflow::Fields(fields) => {
+                Self::too_large("the number of fields in the map", fields, MAP_FIELDS_MAX)
+            }
+            SiblingOverflow::FieldBytes(bytes) => {
+                Self::too_large("the size of the map in bytes", bytes, MAP_BYTES_MAX)
+            }
+        }
+    }
+}
+
+impl Applier<'_, '_, '_> {
+    /// Returns the limit that a write of `content` would exceed, if any, when it replaces the
+    /// siblings of `set` that `replaced` covers.
+    pub(super) fn sibling_overflow(
+        &self,
+        set: &SiblingSet,
+        replaced: &CausalContext,
+        content: &Content,
+    ) -> Option<SiblingOverflow> {
+        let (removed, remaining): (Vec<&Sibling>, Vec<&Sibling>) = set
+            .siblings()
+            .iter()
+            .partition(|sibling| replaced.covers(sibling.dot));
+        if removed.is_empty() && remaining.len() >= SIBLINGS_MAX {
+            return Some(SiblingOverflow::Number(remaining.len()));
+        }
+        let added = content.size_bytes();
+        let bytes = total_bytes(&remaining).saturating_add(added);
+        let grows = !remaining.is_empty() && added > total_bytes(&removed);
+        let has_size_limit = self.meta.feature_level >= FeatureLevel::SIBLING_BYTES;
+        (has_size_limit && grows && bytes > SIBLINGS_BYTES_MAX)
+            .then_some(SiblingOverflow::Bytes(bytes))
+    }
+}
+
+fn total_bytes(siblings: &[&Sibling]) -> usize {
+    let contents = siblings.iter().map(|sibling| &sibling.content);
+    contents.map(Content::size_bytes).sum()
+}

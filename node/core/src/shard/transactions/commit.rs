@@ -1,0 +1,588 @@
+//! Applies transactions. A transaction is checked against the current state, and is then either
+//! committed in one step, or prepared and later resolved by two-phase commit.
+//!
+//! A *part* is the share of a transaction that concerns one shard. Its comparisons select one of
+//! two *branches* of actions, `then` or `otherwise`.
+//!
+//! Invariants:
+//! * all writes of a transaction in one shard take effect in one entry, with consecutive sequence
+//!   numbers;
+//! * a part that was prepared successfully can always be committed, because its conditions were
+//!   checked and its keys are locked;
+//! * a part takes effect at most once. The attempt's id is recorded with the op ids, so a prepare
+//!   that arrives after its attempt took effect is rejected. A prepare that arrives after its
+//!   attempt was aborted holds its locks until the shard has queried the anchor shard.
+
+use bytes::Bytes;
+use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, parent_key};
+use meridian_storage::Read;
+
+use crate::api::internal::InternalResponse;
+use crate::api::request::Response;
+use crate::api::transaction::{
+    Action, ActionResult, Compare, TransactionId, TransactionPart, TransactionResult, TxnDecision,
+    Vote,
+};
+use crate::api::write::Effect;
+use crate::error::Error;
+use crate::limits::PREPARED_MAX;
+use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
+use crate::shard::applier::{Applier, KeyState};
+use crate::shard::records::damaged_values::needs_value;
+use crate::shard::transactions::conditions;
+use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
+use crate::store::txn_records::{CommitDecision, Intent, IntentWrite};
+
+/// The values that replace the key hash in a transaction's op id record, and identify the branch
+/// that ran.
+///
+/// No key hash is looked up under a transaction's op id. If a client reuses the op id for a put,
+/// the probability of a collision is 1 in 2^63.
+const THEN_MARK: u64 = 0x7472_616e_7361_6374;
+const OTHERWISE_MARK: u64 = THEN_MARK + 1;
+
+/// Returns whether an op id record belongs to a transaction.
+pub(in crate::shard) const fn is_transaction(record: &OpIdRecord) -> bool {
+    matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
+}
+
+/// The resolution of a prepared part, for views that were opened before it was resolved.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ResolvedPart {
+    /// The id of the transaction attempt.
+    pub id: TransactionId,
+    /// Whether the attempt committed or aborted.
+    pub verdict: TxnDecision,
+    /// The store keys and new contents of the part's version records and conflict index entries.
+    /// `None` means that the record does not exist.
+    pub records: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// The writes of a branch whose conditions hold. A small sibling set that was loaded for the check
+/// is kept for the write.
+type WritePlan = Vec<(IntentWrite, Option<KeyState>)>;
+
+/// The size of the largest record that a plan keeps in memory. A transaction may replace thousands
+/// of large values.
+const PLANNED_RECORD_BYTES_MAX: usize = 4 << 10;
+
+impl Applier<'_, '_, '_> {
+    /// Applies a transaction that involves only this shard.
+    pub(in crate::shard) fn apply_transaction(&mut self, op: &TransactOp) -> Result<(), Error> {
+        let outcome = self.try_transaction(op)?;
+        self.applied.transactions.push((op.waiter, outcome));
+        Ok(())
+    }
+
+    fn try_transaction(&mut self, op: &TransactOp) -> Result<Result<Response, Error>, Error> {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+            return Ok(previous);
+        }
+        let holds = match self.check_comparisons(&op.part, op.part.otherwise.is_empty())? {
+            Ok(holds) => holds,
+            Err(error) => return Ok(Err(error)),
+        };
+        let branch = op.part.branch(holds);
+        let plan = match self.plan_branch(branch)? {
+            Ok(plan) => plan,
+            Err(error) => return Ok(Err(error)),
+        };
+        let reads = self.read_branch(branch, &plan)?;
+        let tag = TransactionTag {
+            id: op.op_id.id,
+            parts: 1,
+        };
+        let written = self.apply_plan(plan, tag)?;
+        if let Some((dot, context)) = written.last() {
+            self.record_txn_op_id(op.op_id, holds, *dot, context);
+        }
+        let results = action_results(branch, reads, written.into_iter().map(Some));
+        Ok(Ok(self.txn_response(op.op_id, holds, results, 1)))
+    }
+
+    /// Prepares this shard's part of a transaction that another shard decides, and reports the
+    /// vote.
+    pub(in crate::shard) fn apply_prepare(&mut self, op: &PrepareOp) -> Result<(), Error> {
+        let outcome = self.try_prepare(op)?;
+        self.applied.transactions.push((
+            op.waiter,
+            outcome.map(|vote| InternalResponse::Voted(vote).into()),
+        ));
+        Ok(())
+    }
+
+    fn try_prepare(&mut self, op: &PrepareOp) -> Result<Result<Vote, Error>, Error> {
+        let store_key = IntentKey::encode(self.prefix, op.id);
+        if let Some(record) = self.get(&store_key)? {
+            let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
+            return self.build_vote(&intent).map(Ok);
+        }
+        if let Some(error) = self.prepare_rejection(op)? {
+            return Ok(Err(error));
+        }
+        let holds = match self.check_comparisons(&op.part, op.abort_on_mismatch)? {
+            Ok(holds) => holds,
+            Err(error) => return Ok(Err(error)),
+        };
+        // The anchor shard chooses the branch, so the write conditions must hold in every branch
+        // that could still run.
+        let then = if holds { op.part.then.as_slice() } else { &[] };
+        let (then_plan, otherwise_plan) = match (
+            self.plan_branch(then)?,
+            self.plan_branch(&op.part.otherwise)?,
+        ) {
+            (Ok(then), Ok(otherwise)) => (then, otherwise),
+            (Err(error), _) | (_, Err(error)) => return Ok(Err(error)),
+        };
+        let intent = Intent {
+            stamp_ms: op.op_id.stamp_ms,
+            tag: op.op_id.id,
+            anchor: op.anchor,
+            participants: op.parts,
+            comparisons_hold: holds,
+            reads: keys_to_read_lock(&op.part),
+            ranges: compared_ranges(&op.part),
+            then: into_writes(then_plan),
+            otherwise: into_writes(otherwise_plan),
+            then_reads: keys_to_get(then),
+            otherwise_reads: keys_to_get(&op.part.otherwise),
+        };
+        self.work
+            .put(store_key, IntentKey::encode_record(self.header, &intent));
+        self.locks.lock(op.id, &intent);
+        self.build_vote(&intent).map(Ok)
+    }
+
+    /// Returns the error for an attempt that cannot be prepared regardless of its content, because
+    /// too many are prepared or because it arrived too late.
+    fn prepare_rejection(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
+        if self.locks.prepared().len() >= PREPARED_MAX {
+            let what = "the table of prepared transactions".to_owned();
+            return Ok(Some(Error::Overloaded { what }));
+        }
+        let is_late = op.op_id.stamp_ms < self.meta.op_floor_ms
+            || self
+                .lookup_op_id(OpId {
+                    id: op.id.0,
+                    ..op.op_id
+                })?
+                .is_some();
+        Ok(is_late.then(|| conflict_error("the prepare request of the two-phase commit arrived after the transaction had ended")))
+    }
+
+    fn build_vote(&self, intent: &Intent) -> Result<Vote, Error> {
+        let read = |keys: &[Bytes]| -> Result<Vec<SiblingSet>, Error> {
+            keys.iter().map(|key| self.read_key(key)).collect()
+        };
+        Ok(Vote {
+            holds: intent.comparisons_hold,
+            then: read(&intent.then_reads)?,
+            otherwise: read(&intent.otherwise_reads)?,
+        })
+    }
+
+    /// Applies the anchor shard's part of a transaction and stores the commit decision.
+    pub(in crate::shard) fn apply_decision(&mut self, op: &DecideOp) -> Result<(), Error> {
+        let outcome = self.try_decision(op)?;
+        self.applied.transactions.push((op.waiter, outcome));
+        Ok(())
+    }
+
+    fn try_decision(&mut self, op: &DecideOp) -> Result<Result<Response, Error>, Error> {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+            return Ok(previous);
+        }
+        let holds = match self.check_comparisons(&op.part, op.abort_on_mismatch)? {
+            Ok(holds) => holds && op.others_hold,
+            Err(error) => return Ok(Err(error)),
+        };
+        let branch = op.part.branch(holds);
+        let plan = match self.plan_branch(branch)? {
+            Ok(plan) => plan,
+            Err(error) => return Ok(Err(error)),
+        };
+        let reads = self.read_branch(branch, &plan)?;
+        let parts = u16::try_from(op.others.len().saturating_add(1)).unwrap_or(u16::MAX);
+        let tag = TransactionTag {
+            id: op.op_id.id,
+            parts,
+        };
+        let written = self.apply_plan(plan, tag)?;
+        let (dot, context) = written
+            .last()
+            .cloned()
+            .unwrap_or_else(|| self.placeholder_receipt());
+        self.record_txn_op_id(op.op_id, holds, dot, &context);
+        let decided = CommitDecision {
+            succeeded: holds,
+            others: op.others.clone(),
+        };
+        let store_key = DecisionKey::encode(self.prefix, op.id);
+        self.work
+            .put(store_key, DecisionKey::encode_record(self.header, &decided));
+        self.locks.add_decision(op.id, self.header.index, decided);
+        let results = action_results(branch, reads, written.into_iter().map(Some));
+        Ok(Ok(self.txn_response(op.op_id, holds, results, parts)))
+    }
+
+    /// Returns the dot and context for the op id record of a transaction that wrote nothing in this
+    /// shard.
+    fn placeholder_receipt(&self) -> (Dot, CausalContext) {
+        let own = self.meta.incarnation;
+        let counter = self.meta.received.get(own).max(1);
+        (Dot::new(own, counter), CausalContext::new())
+    }
+
+    /// Commits or aborts a prepared part. If its intent is not stored, the part was already
+    /// resolved.
+    pub(in crate::shard) fn apply_resolution(&mut self, op: &ResolveOp) -> Result<(), Error> {
+        let store_key = IntentKey::encode(self.prefix, op.id);
+        if let Some(record) = self.get(&store_key)? {
+            let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
+            self.work.delete(store_key);
+            self.locks.unlock(op.id);
+            let records = match op.verdict {
+                TxnDecision::Committed { succeeded, .. } => {
+                    self.commit_intent(op.id, &intent, succeeded)?
+                }
+                TxnDecision::Aborted => Vec::new(),
+            };
+            self.applied.resolved.push(ResolvedPart {
+                id: op.id,
+                verdict: op.verdict,
+                records,
+            });
+        }
+        self.applied
+            .transactions
+            .push((op.waiter, Ok(InternalResponse::Resolved.into())));
+        Ok(())
+    }
+
+    fn commit_intent(
+        &mut self,
+        id: TransactionId,
+        intent: &Intent,
+        succeeded: bool,
+    ) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
+        let writes = intent.writes(succeeded).iter();
+        let plan: WritePlan = writes.map(|write| (write.clone(), None)).collect();
+        let effects_before = self.applied.effects.len();
+        let mut keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
+        let tag = TransactionTag {
+            id: intent.tag,
+            parts: intent.participants,
+        };
+        let written = self.apply_plan(plan, tag)?;
+        let (dot, context) = written
+            .last()
+            .cloned()
+            .unwrap_or_else(|| self.placeholder_receipt());
+        let op_id = OpId {
+            stamp_ms: intent.stamp_ms,
+            id: id.0,
+        };
+        self.record_txn_op_id(op_id, succeeded, dot, &context);
+        let effects = self.applied.effects.iter().skip(effects_before);
+        let names = effects.map(|(_, effect)| effect.key.clone());
+        keys.extend(names.filter(|name| parent_key(name) != name));
+        let mut records = Vec::new();
+        for key in keys {
+            for store_key in [
+                VersionKey::encode(self.prefix, &key),
+                ConflictKey::encode(self.prefix, &key),
+            ] {
+                // An empty record does not decode, so a view that reads a damaged key fails instead
+                // of returning a stand-in.
+                let record = self.work.get_partial(&store_key)?.map(|record| {
+                    if record.damaged.is_empty() {
+                        record.bytes
+                    } else {
+                        Bytes::new()
+                    }
+                });
+                records.push((Bytes::from(store_key), record));
+            }
+        }
+        Ok(records)
+    }
+
+    /// Deletes commit decisions that every participant has applied.
+    pub(in crate::shard) fn remove_decisions(&mut self, ids: &[TransactionId]) {
+        for id in ids {
+            self.work.delete(DecisionKey::encode(self.prefix, *id));
+            self.locks.remove_decision(*id);
+        }
+    }
+
+    /// Returns the outcome for a retry of a transaction, or `None` if the transaction is new. The
+    /// outcome is `OutcomeUnknown` if the op id may have been evicted.
+    fn txn_retry_outcome(&self, op_id: OpId) -> Result<Option<Result<Response, Error>>, Error> {
+        if let Some(OpIdRecord { key_hash, .. }) = self.lookup_op_id(op_id)? {
+            let succeeded = match key_hash {
+                THEN_MARK => true,
+                OTHERWISE_MARK => false,
+                _ => return Ok(Some(Err(Error::OpIdReused { op_id }))),
+            };
+            let mut response = self.txn_response(op_id, succeeded, Vec::new(), 0);
+            if let Response::Transacted(transacted) = &mut response {
+                transacted.repeated = true;
+            }
+            return Ok(Some(Ok(response)));
+        }
+        let may_be_evicted = op_id.stamp_ms < self.meta.op_ids_complete_since_ms();
+        Ok(may_be_evicted.then_some(Err(Error::OutcomeUnknown { op_id })))
+    }
+
+    fn record_txn_op_id(
+        &mut self,
+        op_id: OpId,
+        succeeded: bool,
+        dot: Dot,
+        context: &CausalContext,
+    ) {
+        let mark = if succeeded { THEN_MARK } else { OTHERWISE_MARK };
+        self.record_op_id(
+            op_id,
+            OpIdRecord {
+                dot,
+                context: context.clone(),
+                key_hash: mark,
+                stamp_ms: op_id.stamp_ms,
+            },
+        );
+    }
+
+    fn txn_response(
+        &self,
+        op_id: OpId,
+        succeeded: bool,
+        results: Vec<ActionResult>,
+        parts: u16,
+    ) -> Response {
+        Response::Transacted(Box::new(TransactionResult {
+            succeeded,
+            results,
+            parts,
+            zones: vec![self.meta.incarnation.zone()],
+            op_id,
+            repeated: false,
+            degraded: false,
+        }))
+    }
+
+    /// Returns whether the comparisons of a part hold.
+    ///
+    /// The inner result is an error if the shard is sealed, if the part conflicts with the locks of
+    /// a prepared transaction, or if a comparison fails and `must_hold` is set.
+    fn check_comparisons(
+        &mut self,
+        part: &TransactionPart,
+        must_hold: bool,
+    ) -> Result<Result<bool, Error>, Error> {
+        if self.meta.is_sealed() {
+            return Ok(Err(Error::KeyspaceMoving));
+        }
+        if self.locks.find_conflict(part).is_some() {
+            return Ok(Err(conflict_error(
+                "a key is locked by another transaction",
+            )));
+        }
+        for key in part.keys() {
+            if !self.is_locked(key) {
+                self.expire_if_due(key)?;
+            }
+        }
+        let rules = conditions::CompareRules {
+            conflict_policy: self.meta.conflict_policy,
+            feature_level: self.meta.feature_level,
+            dedup: self.meta.sibling_dedup(),
+        };
+        for comparison in &part.compare {
+            if self.injected_bugs.skip_range_validation.is_on()
+                && matches!(comparison, Compare::RangeUnchanged { .. })
+            {
+                continue;
+            }
+            if !conditions::holds(&*self.work, self.prefix, comparison, rules)? {
+                return Ok(if must_hold {
+                    Err(conflict_error(
+                        "a key or range that the transaction read or compared has changed",
+                    ))
+                } else {
+                    Ok(false)
+                });
+            }
+        }
+        Ok(Ok(true))
+    }
+
+    /// Plans the writes of a branch. The inner result is an error if one of the writes is rejected,
+    /// for example because its condition fails.
+    fn plan_branch(&self, branch: &[Action]) -> Result<Result<WritePlan, Error>, Error> {
+        let mut plan = WritePlan::new();
+        for action in branch {
+            let Action::Write {
+                key,
+                content,
+                intent,
+                expires_at_ms,
+            } = action
+            else {
+                continue;
+            };
+            let mut write = IntentWrite {
+                key: key.clone(),
+                content: content.clone(),
+                replaced: CausalContext::new(),
+                expires_at_ms: *expires_at_ms,
+            };
+            if plan.last().is_some_and(|(before, _)| before.key == *key) {
+                // This is an increment of the integer that the previous write puts. The coordinator
+                // has checked that it succeeds.
+                plan.push((write, None));
+                continue;
+            }
+            let without_value = if *content == Content::Tombstone && !needs_value(intent, content) {
+                self.load_key_without_value(key)?
+            } else {
+                None
+            };
+            let is_complete = without_value.is_none();
+            let state = without_value.map_or_else(|| self.load_key(key), Ok)?;
+            write.replaced = match self.plan_write(key, &state, intent, content)? {
+                Ok(replaced) => replaced,
+                Err(error) => return Ok(Err(error.into())),
+            };
+            let is_small = state.record.as_ref().map_or(0, Bytes::len) <= PLANNED_RECORD_BYTES_MAX;
+            plan.push((write, (is_complete && is_small).then_some(state)));
+        }
+        Ok(Ok(plan))
+    }
+
+    fn read_key(&self, key: &[u8]) -> Result<SiblingSet, Error> {
+        self.key_reader().load(key)
+    }
+
+    fn read_branch(&self, branch: &[Action], plan: &WritePlan) -> Result<Vec<SiblingSet>, Error> {
+        let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
+            Some((_, Some(state))) if state.subkeys.is_none() && state.damaged.is_empty() => {
+                Ok(state.set.clone())
+            }
+            Some(_) | None => self.read_key(key),
+        };
+        keys_to_get(branch).iter().map(read).collect()
+    }
+
+    /// Loads the sibling set that `write` changes. A delete does not read the value that it
+    /// replaces.
+    fn load_for_write(&self, write: &IntentWrite) -> Result<KeyState, Error> {
+        if write.content == Content::Tombstone
+            && let Some(state) = self.load_key_without_value(&write.key)?
+            && state
+                .set
+                .siblings()
+                .iter()
+                .all(|sibling| write.replaced.covers(sibling.dot))
+        {
+            return Ok(state);
+        }
+        self.load_key(&write.key)
+    }
+
+    /// Applies all planned writes, and returns the dot and context of each.
+    fn apply_plan(
+        &mut self,
+        plan: WritePlan,
+        tag: TransactionTag,
+    ) -> Result<Vec<(Dot, CausalContext)>, Error> {
+        let mut written = Vec::with_capacity(plan.len());
+        for (mut write, state) in plan {
+            let state = state.map_or_else(|| self.load_for_write(&write), Ok)?;
+            if write.content.delta().is_some() {
+                // The increment also builds on the increments that have arrived since the part was
+                // prepared.
+                write.replaced.join(&state.set.numeric_context());
+            }
+            if state.involves_subkeys(&write.content) {
+                let result = self.apply_map_write(&write, None, Some(tag))?;
+                written.push((result.dot, result.context));
+                continue;
+            }
+            if write.content == Content::SetExpiry {
+                self.require_values(&state)?;
+            }
+            let replaced = self.with_dropped(write.replaced, &state.set);
+            let effect = Effect {
+                transaction: Some(tag),
+                ..self.build_effect(
+                    &write.key,
+                    &state.set,
+                    &write.content,
+                    replaced,
+                    write.expires_at_ms,
+                )
+            };
+            let dot = self.allocate_dot();
+            let context = self.apply_effect(dot, effect, state)?;
+            written.push((dot, context));
+        }
+        Ok(written)
+    }
+}
+
+/// Combines the read and write results of a branch in the order of its actions.
+pub(crate) fn action_results(
+    branch: &[Action],
+    reads: impl IntoIterator<Item = SiblingSet>,
+    writes: impl IntoIterator<Item = Option<(Dot, CausalContext)>>,
+) -> Vec<ActionResult> {
+    let (mut reads, mut writes) = (reads.into_iter(), writes.into_iter());
+    branch
+        .iter()
+        .map(|action| match action {
+            Action::Get { .. } => ActionResult::Read(reads.next().unwrap_or_default()),
+            Action::Write { .. } => ActionResult::Written(writes.next().flatten()),
+        })
+        .collect()
+}
+
+fn into_writes(plan: WritePlan) -> Vec<IntentWrite> {
+    plan.into_iter().map(|(write, _)| write).collect()
+}
+
+fn conflict_error(reason: &str) -> Error {
+    Error::Conflict {
+        what: reason.to_owned(),
+    }
+}
+
+fn keys_to_get(branch: &[Action]) -> Vec<Bytes> {
+    branch
+        .iter()
+        .filter(|action| !action.is_write())
+        .map(|action| action.key().clone())
+        .collect()
+}
+
+fn keys_to_read_lock(part: &TransactionPart) -> Vec<Bytes> {
+    let compared = part.compare.iter().filter_map(Compare::key).cloned();
+    compared
+        .chain(keys_to_get(&part.then))
+        .chain(keys_to_get(&part.otherwise))
+        .collect()
+}
+
+fn compared_ranges(part: &TransactionPart) -> Vec<(Bytes, Bytes)> {
+    part.compare
+        .iter()
+        .filter_map(|compare| match compare {
+            Compare::RangeUnchanged { from, to, .. } => Some((from.clone(), to.clone())),
+            Compare::Unchanged { .. }
+            | Compare::Absent { .. }
+            | Compare::Exists { .. }
+            | Compare::Value { .. }
+            | Compare::Context { .. } => None,
+        })
+        .collect()
+}

@@ -1,0 +1,81 @@
+//! Evaluates a transaction's comparisons against one state of a shard.
+
+use meridian_causal::SiblingDedup;
+use meridian_storage::{Read, TolerantRead};
+
+use super::range;
+use crate::api::transaction::Compare;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::error::Error;
+use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::records::versions;
+use crate::store::keys::{ShardMetaKey, ShardPrefix};
+
+/// The settings that determine which versions of a key a comparison sees.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CompareRules {
+    /// The keyspace's conflict policy.
+    pub conflict_policy: ConflictPolicy,
+    /// The shard's feature level.
+    pub feature_level: FeatureLevel,
+    /// The rule for which siblings count as one version.
+    pub dedup: SiblingDedup,
+}
+
+/// Returns whether all comparisons hold, under the rules for a read and the shard's stored
+/// settings.
+pub(crate) fn all_hold(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    comparisons: &[Compare],
+) -> Result<bool, Error> {
+    let meta = ShardMetaKey::load_latest(read, prefix)?;
+    let rules = CompareRules {
+        conflict_policy: meta
+            .as_ref()
+            .map(|meta| meta.conflict_policy)
+            .unwrap_or_default(),
+        feature_level: meta.map(|meta| meta.feature_level).unwrap_or_default(),
+        dedup: SiblingDedup::Content,
+    };
+    for comparison in comparisons {
+        if !holds(read, prefix, comparison, rules)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns whether one comparison holds.
+pub(crate) fn holds(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    compare: &Compare,
+    rules: CompareRules,
+) -> Result<bool, Error> {
+    let set = |key: &[u8]| {
+        let key_reader = LogicalKeyReader::as_logged(read, prefix);
+        let set = if matches!(compare, Compare::Value { .. }) {
+            key_reader.load(key)
+        } else {
+            key_reader.load_tolerant(key)
+        };
+        set.map(|set| {
+            rules
+                .conflict_policy
+                .for_condition(&set, rules.feature_level)
+                .into_owned()
+        })
+    };
+    Ok(match compare {
+        Compare::Unchanged { key, stamp } => versions::stamp(read, prefix, key)? == *stamp,
+        Compare::RangeUnchanged {
+            from, to, stamp, ..
+        } => range::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
+        Compare::Absent { key } => !set(key)?.has_live(),
+        Compare::Exists { key } => set(key)?.has_live(),
+        Compare::Value { key, value } => versions::has_single_value(&set(key)?, value, rules.dedup),
+        Compare::Context { key, context } => set(key)?.is_covered_by(context),
+    })
+}

@@ -1,0 +1,110 @@
+//! The list of writes that were recovered from a deposed home zone, indexed by key.
+
+use bytes::Bytes;
+use meridian_storage::prefix_end;
+
+use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
+use crate::api::recovered_writes::{RecoveredCounts, RecoveredWrite};
+use crate::error::Error;
+use crate::store::record::{self, Header};
+
+const FORMAT: u8 = 1;
+
+/// Maps `[RecoveredWrite][keyspace][shard][key]` to the recovered writes of the key, oldest first.
+/// The empty key, which no client can use, holds the totals of the shard.
+pub struct RecoveredWriteKey;
+
+impl RecoveredWriteKey {
+    /// Returns the storage key for the recovered writes of `user_key`.
+    pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
+        build_key(RecordKind::RecoveredWrite, shard_prefix, user_key)
+    }
+
+    /// Extracts the user key from a storage key.
+    pub fn user_key(store_key: &[u8]) -> Result<&[u8], Error> {
+        key_suffix(store_key)
+    }
+
+    /// Returns the exclusive end of the key range of a shard's recovered writes.
+    pub fn range_end(shard_prefix: ShardPrefix) -> Vec<u8> {
+        prefix_end(&begin_key(RecordKind::RecoveredWrite, shard_prefix, 0))
+    }
+
+    /// Returns the storage key of the shard's totals.
+    pub fn counts_key(shard_prefix: ShardPrefix) -> Vec<u8> {
+        Self::encode(shard_prefix, &[])
+    }
+
+    /// Encodes the record of the shard's totals.
+    pub fn encode_counts(header: Header, counts: RecoveredCounts) -> Bytes {
+        record::encode(FORMAT, header, &counts, 16)
+    }
+
+    /// Decodes the record of the shard's totals.
+    pub fn decode_counts(store_key: &[u8], record: &[u8]) -> Result<RecoveredCounts, Error> {
+        record::decode(record, FORMAT)
+            .map(|(_, counts)| counts)
+            .map_err(corruption_at(store_key))
+    }
+
+    /// Encodes the recovered writes of one key.
+    pub fn encode_record(header: Header, writes: &[RecoveredWrite]) -> Bytes {
+        record::encode(FORMAT, header, &writes, 64)
+    }
+
+    /// Decodes the recovered writes of one key.
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<Vec<RecoveredWrite>, Error> {
+        record::decode(record, FORMAT)
+            .map(|(_, writes)| writes)
+            .map_err(corruption_at(store_key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_causal::Incarnation;
+
+    use super::*;
+    use crate::api::recovered_writes::RecoveryOutcome;
+    use crate::ids::{KeyspaceId, ShardId};
+    use meridian_causal::Dot;
+
+    #[test]
+    fn recovered_writes_round_trip_and_truncation_is_detected() {
+        let shard_prefix = ShardPrefix {
+            keyspace: KeyspaceId(3),
+            shard: ShardId(1),
+        };
+        let writes = [
+            RecoveryOutcome::Newest,
+            RecoveryOutcome::Sibling,
+            RecoveryOutcome::Unseen,
+        ]
+        .map(|outcome| RecoveredWrite {
+            dot: Dot::new(Incarnation::from_raw(9), 4),
+            outcome,
+        });
+        let store_key = RecoveredWriteKey::encode(shard_prefix, b"k");
+        let record = RecoveredWriteKey::encode_record(Header::default(), &writes);
+        assert_eq!(RecoveredWriteKey::user_key(&store_key).unwrap(), b"k");
+        assert_eq!(
+            RecoveredWriteKey::decode_record(&store_key, &record),
+            Ok(writes.to_vec())
+        );
+        assert!(RecoveredWriteKey::decode_record(&store_key, &record[..record.len() - 1]).is_err());
+        assert!(store_key < RecoveredWriteKey::range_end(shard_prefix));
+        let counts = RecoveredCounts {
+            writes: 3,
+            versions: 2,
+            keys: 1,
+        };
+        let totals_key = RecoveredWriteKey::counts_key(shard_prefix);
+        let record = RecoveredWriteKey::encode_counts(Header::default(), counts);
+        assert_eq!(
+            RecoveredWriteKey::decode_counts(&totals_key, &record),
+            Ok(counts)
+        );
+        assert!(RecoveredWriteKey::decode_counts(&totals_key, b"").is_err());
+        assert!(totals_key < store_key);
+    }
+}

@@ -1,0 +1,33 @@
+//! The reason why this store may no longer be served from. It is persisted so that a node that
+//! restarts with the store knows it even if no peer is reachable.
+
+use bytes::Bytes;
+
+use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
+use crate::api::store_validity::StoreRejection;
+use crate::error::Error;
+use crate::store::record::{self, Header};
+
+const FORMAT: u8 = 1;
+
+/// Maps `[StoreRejection][0][0]` to a [`StoreRejection`].
+pub struct StoreRejectionKey;
+
+impl StoreRejectionKey {
+    /// Returns the storage key of the rejection.
+    pub fn encode() -> Vec<u8> {
+        begin_key(RecordKind::StoreRejection, ShardPrefix::NODE, 0)
+    }
+
+    /// Encodes the record of a rejection.
+    pub fn encode_record(rejection: StoreRejection) -> Bytes {
+        record::encode(FORMAT, Header::default(), &rejection, 1)
+    }
+
+    /// Decodes the record of a rejection.
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<StoreRejection, Error> {
+        record::decode(record, FORMAT)
+            .map(|(_, rejection)| rejection)
+            .map_err(corruption_at(store_key))
+    }
+}

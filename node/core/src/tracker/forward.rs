@@ -1,0 +1,307 @@
+//! Forwards requests to other nodes and handles their responses. No other module sends a request to
+//! another node.
+//!
+//! A node forwards a request once, to the presumed leader. If the group spans zones and the
+//! response names another leader, the request is sent once more, to that leader. A request
+//! therefore crosses zones at most twice, and only the node that received it from the client
+//! resends it.
+//!
+//! No request waits longer than [`MULTI_ZONE_WAIT_MS_MAX`] for other zones. It then fails with
+//! `NO_QUORUM` if it was certainly not proposed, and otherwise with `OUTCOME_UNKNOWN` (protocol
+//! rule 21).
+//!
+//! `leader_cache` selects the presumed leader, and `requests::route` handles a request at the
+//! leader.
+
+use crate::api::message::PeerMessage;
+use crate::api::origin::Origin;
+use crate::api::request::{ReadLevel, Request, Response};
+use crate::error::{EffectStatus, Error};
+use crate::ids::{GroupId, NodeId, RequestId};
+use crate::limits::{MULTI_ZONE_WAIT_MS_MAX, RESPONSE_MARGIN_MS};
+use crate::node_context::NodeContext;
+use crate::time::{MS, Now};
+use crate::tracker::wait_reason::WaitReason;
+use crate::tracker::waiters::Waiter;
+use crate::tracker::{RequestTracker, Routed};
+
+/// A request that was sent to the presumed leader of a group.
+#[derive(Clone, Debug)]
+pub(crate) struct ForwardedRequest {
+    pub(crate) group: GroupId,
+    pub(crate) target: NodeId,
+    /// A copy of the request, to send once more if the response names another leader.
+    pub(crate) retry: Option<Box<Request>>,
+}
+
+impl RequestTracker {
+    /// Forwards a request to the leader of its group. An eventual read of a multi-zone group goes
+    /// to the nearest replica instead.
+    pub(crate) fn forward(&mut self, node: &NodeContext, routed: &Routed, request: Request) {
+        if routed.group.spans_zones() && is_eventual(&request) {
+            let this_node = node.config.node;
+            let nearest = node.nearest_voter(routed.group, |other| *other != this_node);
+            self.forward_to(node, routed, nearest, request);
+        } else {
+            let reason = WaitReason::Forwarded(no_response_error(&request));
+            self.forward_to_leader(node, routed, reason, request);
+        }
+    }
+
+    /// Forwards a request to the leader of its group, and registers a waiter with the given wait
+    /// reason.
+    pub(crate) fn forward_to_leader(
+        &mut self,
+        node: &NodeContext,
+        routed: &Routed,
+        reason: WaitReason,
+        mut request: Request,
+    ) {
+        let leader = self.remote_leader(node, routed.group);
+        let Some(target) = leader.filter(|_| claim_forward_hop(routed.origin, &mut request)) else {
+            self.respond(routed.origin, Err(cannot_forward_error(routed, leader)));
+            return;
+        };
+        let is_multi_zone = routed.group.spans_zones();
+        let forwarded = ForwardedRequest {
+            group: routed.group,
+            target,
+            retry: is_multi_zone.then(|| Box::new(request.clone())),
+        };
+        let waiter = Waiter {
+            forwarded: Some(forwarded),
+            ..Waiter::for_request(routed, reason)
+        };
+        self.send_request(node, target, request, waiter);
+    }
+
+    /// Forwards a request to a specific node, which need not be the leader.
+    pub(crate) fn forward_to(
+        &mut self,
+        node: &NodeContext,
+        routed: &Routed,
+        to: Option<NodeId>,
+        mut request: Request,
+    ) {
+        let reason = WaitReason::Forwarded(no_response_error(&request));
+        match to.filter(|_| claim_forward_hop(routed.origin, &mut request)) {
+            Some(to) => self.send_request(node, to, request, Waiter::for_request(routed, reason)),
+            None => self.respond(routed.origin, Err(cannot_forward_error(routed, to))),
+        }
+    }
+
+    /// Registers `waiter` and sends a request to a node. The waiter completes when the response
+    /// arrives or its deadline passes.
+    pub(crate) fn send_request(
+        &mut self,
+        node: &NodeContext,
+        to: NodeId,
+        request: Request,
+        waiter: Waiter,
+    ) {
+        let deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
+        if let Some(id) = self.register_waiter(waiter) {
+            self.push_request(to, id, deadline_ms, request);
+        }
+    }
+
+    /// Adds a request for another node to the outputs. Request id 0 means that no response is
+    /// expected.
+    pub(crate) fn push_request(
+        &mut self,
+        to: NodeId,
+        id: RequestId,
+        deadline_ms: u64,
+        request: Request,
+    ) {
+        let message = PeerMessage::Forward {
+            id,
+            deadline_ms,
+            request: Box::new(request),
+        };
+        self.out.messages.push((to, message));
+    }
+
+    /// Handles the response to a forwarded request, and returns the waiter together with its
+    /// result. Returns `None` if the waiter no longer exists, or if the request was resent to
+    /// another leader.
+    pub(crate) fn on_forward_response(
+        &mut self,
+        node: &NodeContext,
+        id: RequestId,
+        result: Result<Response, Error>,
+    ) -> Option<(Waiter, Result<Response, Error>)> {
+        let mut waiter = self.waiters.take(id)?;
+        let mut result = result.map(Response::into_local_form);
+        if let Some(forwarded) = waiter.forwarded.take() {
+            self.learn_leader(node, forwarded.group, forwarded.target, &result);
+            if let Err(Error::NotLeader { leader }) = result {
+                let next = leader.filter(|next| {
+                    *next != forwarded.target && !node.is_this_core(*next, forwarded.group)
+                });
+                if let Some((next, request)) = next.zip(forwarded.retry) {
+                    waiter.forwarded = Some(ForwardedRequest {
+                        group: forwarded.group,
+                        target: next,
+                        retry: None,
+                    });
+                    self.send_request(node, next, *request, waiter);
+                    return None;
+                }
+                result = Err(NodeContext::not_leader_error(
+                    forwarded.group,
+                    waiter.origin,
+                    leader,
+                ));
+            }
+        }
+        let result = result.map_err(|error| map_capped_timeout(error, waiter.deadline_capped));
+        Some((waiter, result))
+    }
+
+    /// Handles a waiter that got no response in time, and returns its error. If its request was
+    /// forwarded, the next voter becomes the presumed leader.
+    pub(crate) fn on_timeout(&mut self, node: &NodeContext, waiter: &Waiter) -> Error {
+        if let Some(forwarded) = &waiter.forwarded {
+            self.try_next_voter(node, forwarded.group, forwarded.target);
+        }
+        map_capped_timeout(waiter.reason.timeout_error(), waiter.deadline_capped)
+    }
+}
+
+impl NodeContext {
+    /// Returns the deadline of a request, and whether it was shortened. The client's deadline is
+    /// capped so that a partitioned node responds in time. Lease acquisitions are exempt, because
+    /// they wait for the lease's holder and not for other zones.
+    pub(crate) fn request_deadline(
+        now: Now,
+        group: GroupId,
+        request: &Request,
+        deadline_ns: u64,
+    ) -> (u64, bool) {
+        if matches!(request, Request::LeaseAcquire(_)) {
+            return (deadline_ns, false);
+        }
+        Self::cap_deadline(now, group, deadline_ns)
+    }
+
+    /// Limits the deadline of a request to a multi-zone group to [`MULTI_ZONE_WAIT_MS_MAX`].
+    /// Returns the deadline, and whether it was shortened.
+    pub(crate) fn cap_deadline(now: Now, group: GroupId, deadline_ns: u64) -> (u64, bool) {
+        let cap_ns = now.after_ms(MULTI_ZONE_WAIT_MS_MAX);
+        if !group.spans_zones() || deadline_ns <= cap_ns {
+            (deadline_ns, false)
+        } else {
+            (cap_ns, true)
+        }
+    }
+
+    /// Returns the error for a request to a group that this node does not lead. A client gets
+    /// `NO_QUORUM` if a multi-zone group has no leader. A forwarding node always gets `NOT_LEADER`,
+    /// and decides the client's error itself.
+    pub(crate) fn not_leader_error(
+        group: GroupId,
+        origin: Origin,
+        leader: Option<NodeId>,
+    ) -> Error {
+        match (leader, origin) {
+            (None, Origin::Driver(_)) if group.spans_zones() => Error::NoQuorum,
+            (_, Origin::Driver(_) | Origin::Peer(..) | Origin::Core | Origin::Internal(_)) => {
+                Error::NotLeader { leader }
+            }
+        }
+    }
+
+    /// Returns the latest time at which to respond to a waiting request, so that the response
+    /// reaches a forwarding node before `deadline_ns`.
+    pub(crate) fn respond_by_ns(now: Now, deadline_ns: u64) -> u64 {
+        let remaining_ns = deadline_ns.saturating_sub(now.mono_ns);
+        let margin_ns = RESPONSE_MARGIN_MS.saturating_mul(MS).min(remaining_ns / 2);
+        deadline_ns.saturating_sub(margin_ns)
+    }
+}
+
+/// Returns whether a request may be forwarded. Only the node that first received it may do so.
+/// Requests for the control group that can be sent to any node get one more hop, which this
+/// function records in `request`.
+fn claim_forward_hop(origin: Origin, request: &mut Request) -> bool {
+    match (origin, request) {
+        (Origin::Driver(_) | Origin::Core, _) => true,
+        (
+            Origin::Peer(..),
+            Request::Reincarnate {
+                forwarded: was_forwarded,
+                ..
+            }
+            | Request::AlterReport {
+                forwarded: was_forwarded,
+                ..
+            },
+        ) => !std::mem::replace(was_forwarded, true),
+        (Origin::Peer(..) | Origin::Internal(_), _) => false,
+    }
+}
+
+/// Returns the error for a request that cannot be forwarded.
+const fn cannot_forward_error(routed: &Routed, leader: Option<NodeId>) -> Error {
+    match (leader, routed.origin) {
+        (None, Origin::Driver(_)) => Error::NoQuorum,
+        (_, Origin::Driver(_) | Origin::Peer(..) | Origin::Core | Origin::Internal(_)) => {
+            Error::NotLeader { leader }
+        }
+    }
+}
+
+/// Returns the error to report if a forwarded request gets no response.
+fn no_response_error(request: &Request) -> Error {
+    let write_op_id = match request {
+        Request::Write(write)
+        | Request::LeasedWrite { write, .. }
+        | Request::WriteAt { write, .. } => Some(write.op_id),
+        Request::Transact(transaction) => Some(transaction.op_id),
+        Request::LeaseAcquire(acquire) => Some(acquire.op_id),
+        Request::KeyspaceCreate(_)
+        | Request::KeyspaceAlter(_)
+        | Request::AlterReport { .. }
+        | Request::KeyspaceDelete { .. }
+        | Request::UpgradeFinish
+        | Request::Nodes(_)
+        | Request::Users(_)
+        | Request::SetConflictPolicy(_)
+        | Request::Reincarnate { .. }
+        | Request::LeaseEnd { .. }
+        | Request::Backup(_)
+        | Request::Mirrors { .. } => {
+            let effect = EffectStatus::Unknown;
+            return Error::DeadlineExceeded { effect };
+        }
+        Request::LeaseRenew { .. }
+        | Request::Read(_)
+        | Request::Lag { .. }
+        | Request::Groups
+        | Request::ReplicaHealth
+        | Request::ViewOpen { .. }
+        | Request::ViewClose { .. }
+        | Request::AtHome(_)
+        | Request::Internal(_) => None,
+    };
+    let effect = EffectStatus::None;
+    write_op_id.map_or(Error::DeadlineExceeded { effect }, |op_id| {
+        Error::OutcomeUnknown { op_id }
+    })
+}
+
+/// Converts a timeout without effect into `NO_QUORUM` if the core had capped the deadline. Returns
+/// any other error unchanged.
+fn map_capped_timeout(error: Error, deadline_capped: bool) -> Error {
+    let none = EffectStatus::None;
+    if deadline_capped && error == (Error::DeadlineExceeded { effect: none }) {
+        Error::NoQuorum
+    } else {
+        error
+    }
+}
+
+const fn is_eventual(request: &Request) -> bool {
+    matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Eventual))
+}

@@ -1,0 +1,181 @@
+//! Tracks a core's in-flight requests: the waiters, the presumed leader of each group, the
+//! forwarded requests and the pending outputs. All responses, and all requests to other nodes, are
+//! sent through the tracker.
+//!
+//! The tracker only keeps records. Routing and request handling are in `requests`.
+//!
+//! `wait_reason` defines the events that a request can wait for, `waiters` stores the waiting
+//! requests, `leader_cache` tracks leaders, and `forward` sends requests to other nodes.
+
+pub(crate) mod forward;
+pub(crate) mod leader_cache;
+pub(crate) mod wait_reason;
+pub(crate) mod waiters;
+
+use std::collections::BTreeMap;
+
+use leader_cache::LeaderCache;
+use wait_reason::{InternalWait, WaitReason};
+use waiters::{ForwardDedup, Waiter, WaiterTable};
+
+use crate::api::internal::InternalRequest;
+use crate::api::message::PeerMessage;
+use crate::api::origin::Origin;
+use crate::api::output::{Observation, Outputs, PinnedState, Stage};
+use crate::api::request::{Read, Request, Response};
+use crate::api::transaction::TransactionId;
+use crate::error::Error;
+use crate::ids::{GroupId, NodeId, RequestId};
+use crate::node_context::NodeContext;
+
+/// Tracks the in-flight requests of one core, and sends their responses.
+pub(crate) struct RequestTracker {
+    pub(crate) waiters: WaiterTable,
+    leaders: LeaderCache,
+    /// The requests that each peer has recently forwarded to this core, to detect duplicates.
+    forward_dedup: BTreeMap<NodeId, ForwardDedup>,
+    /// The undelivered responses to requests that the core sent to itself.
+    internal_responses: Vec<(RequestId, Result<Response, Error>)>,
+    /// The driver's output buffer, for the duration of one call into the core. Empty between calls.
+    pub(crate) out: Outputs,
+}
+
+/// The origin, deadline and target group of a request that has been routed.
+pub(crate) struct Routed {
+    pub(crate) origin: Origin,
+    pub(crate) deadline_ns: u64,
+    /// Whether the core has shortened the client's deadline. See [`Waiter::deadline_capped`].
+    pub(crate) deadline_capped: bool,
+    pub(crate) group: GroupId,
+}
+
+/// A read that is ready to be served: its origin, the read, the pinned state to read from, and the
+/// applied index of its group (0 for a view).
+pub(crate) type ReadyRead = (Origin, Read, (Option<PinnedState>, u64));
+
+/// A request that the core sends on its own behalf.
+pub(crate) struct InternalCall {
+    pub(crate) to: CallTarget,
+    pub(crate) request: Request,
+    /// The purpose of the call and its deadline in monotonic nanoseconds. A result is always
+    /// delivered, at the deadline at the latest. `None` marks a one-way message: if it is lost, the
+    /// side that needs the information requests it again.
+    pub(crate) wait: Option<(InternalWait, u64)>,
+}
+
+impl InternalCall {
+    pub(crate) fn new(
+        to: CallTarget,
+        request: impl Into<Request>,
+        wait: (InternalWait, u64),
+    ) -> Self {
+        Self {
+            to,
+            request: request.into(),
+            wait: Some(wait),
+        }
+    }
+
+    /// Creates a call that expects no response.
+    pub(crate) fn one_way(to: CallTarget, request: InternalRequest) -> Self {
+        Self {
+            to,
+            request: request.into(),
+            wait: None,
+        }
+    }
+}
+
+/// The recipient of an internal call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallTarget {
+    /// The leader of a group.
+    Leader(GroupId),
+    /// A specific node. The core that owns the request's shard on that node serves the call.
+    Node(NodeId),
+}
+
+impl RequestTracker {
+    /// Creates an empty tracker. `boot_id` is the random id of this start of the core.
+    pub(crate) fn new(boot_id: u64) -> Self {
+        Self {
+            waiters: WaiterTable::new(boot_id),
+            leaders: LeaderCache::default(),
+            forward_dedup: BTreeMap::new(),
+            internal_responses: Vec::new(),
+            out: Outputs::default(),
+        }
+    }
+
+    /// Sends the result of a request to its origin.
+    pub(crate) fn respond(&mut self, origin: Origin, result: Result<Response, Error>) {
+        match origin {
+            Origin::Driver(id) => self.out.replies.push((id, result)),
+            Origin::Core => {}
+            Origin::Internal(ticket) => self.internal_responses.push((ticket, result)),
+            Origin::Peer(node, id) => {
+                let result = Box::new(result.map(Response::into_wire_form));
+                let message = PeerMessage::ForwardResponse { id, result };
+                self.out.messages.push((node, message));
+            }
+        }
+    }
+
+    /// Removes and returns the pending responses to requests that the core sent to itself.
+    pub(crate) fn take_internal_responses(&mut self) -> Vec<(RequestId, Result<Response, Error>)> {
+        std::mem::take(&mut self.internal_responses)
+    }
+
+    /// Records a request that node `from` has forwarded, and returns whether this is its first
+    /// delivery. A link may deliver a message more than once.
+    pub(crate) fn is_first_delivery(&mut self, from: NodeId, id: RequestId) -> bool {
+        self.forward_dedup
+            .entry(from)
+            .or_default()
+            .insert_if_new(id)
+    }
+
+    pub(crate) fn register_request(
+        &mut self,
+        routed: &Routed,
+        reason: WaitReason,
+    ) -> Option<RequestId> {
+        self.register_waiter(Waiter::for_request(routed, reason))
+    }
+
+    /// Registers a waiter and returns its ticket. If the table is full, fails the request with
+    /// `Error::Overloaded` and returns `None`.
+    pub(crate) fn register_waiter(&mut self, waiter: Waiter) -> Option<RequestId> {
+        let waiter = match self.waiters.try_add(waiter) {
+            Ok(ticket) => return Some(ticket),
+            Err(waiter) => *waiter,
+        };
+        let what = "the queue of pending requests".to_owned();
+        let rejection = Err(Error::Overloaded { what });
+        if matches!(waiter.reason, WaitReason::Internal(_)) {
+            // The core receives this error together with its other internal responses.
+            let ticket = self.waiters.add(waiter);
+            self.internal_responses.push((ticket, rejection));
+        } else {
+            self.respond(waiter.origin, rejection);
+        }
+        None
+    }
+
+    pub(crate) fn observe_txn_stage(
+        &mut self,
+        node: &NodeContext,
+        id: TransactionId,
+        stage: Stage,
+    ) {
+        if node.config.observe {
+            self.out.observations.push(Observation::Stage { id, stage });
+        }
+    }
+
+    pub(crate) fn report_read_error(&mut self, result: Result<(), Error>) {
+        if let Err(error) = result {
+            self.out.report_read_error(&error);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The table of requests that wait for a commit, a read index, another node's response or another
+//! event.
+//!
+//! The table holds at most [`WAITERS_MAX`] requests. Each has a deadline, after which it fails with
+//! an error that reports whether it may have taken effect.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::api::lease::LeaseAcquire;
+use crate::api::origin::Origin;
+use crate::error::{EffectStatus, Error};
+use crate::ids::{GroupId, NodeId, RequestId};
+use crate::limits::WAITERS_MAX;
+use crate::time::Now;
+use crate::tracker::Routed;
+use crate::tracker::forward::ForwardedRequest;
+use crate::tracker::wait_reason::{InternalWait, WaitReason};
+
+/// The number of bits in the first ticket. The driver reserves the top 8 of the 64 bits, and the
+/// remaining bit leaves space for tickets to increase.
+const FIRST_TICKET_BITS: u32 = 55;
+
+/// A request that waits for an event.
+#[derive(Clone, Debug)]
+pub(crate) struct Waiter {
+    pub(crate) origin: Origin,
+    pub(crate) deadline_ns: u64,
+    /// Whether the core has set a deadline earlier than the client's. A read that misses such a
+    /// deadline fails with `NO_QUORUM`.
+    pub(crate) deadline_capped: bool,
+    pub(crate) reason: WaitReason,
+    /// Set while the request is in flight to the presumed leader.
+    pub(crate) forwarded: Option<ForwardedRequest>,
+}
+
+impl Waiter {
+    /// Creates a waiter for a routed request.
+    pub(crate) const fn for_request(routed: &Routed, reason: WaitReason) -> Self {
+        Self {
+            origin: routed.origin,
+            deadline_ns: routed.deadline_ns,
+            deadline_capped: routed.deadline_capped,
+            reason,
+            forwarded: None,
+        }
+    }
+
+    /// Creates a waiter for an operation that the core started on its own behalf.
+    pub(crate) const fn internal(wait: InternalWait, deadline_ns: u64) -> Self {
+        Self {
+            origin: Origin::Core,
+            deadline_ns,
+            deadline_capped: false,
+            reason: WaitReason::Internal(wait),
+            forwarded: None,
+        }
+    }
+}
+
+/// The number of forwarded request ids that are retained per peer. It covers the messages that a
+/// link may still redeliver.
+const DEDUP_IDS_MAX: usize = 8_192;
+
+/// Detects duplicates among the requests that one peer has forwarded.
+///
+/// A request that a link delivers twice must not be handled twice, because the second response
+/// could report a failure while the first attempt is about to take effect.
+#[derive(Default)]
+pub(crate) struct ForwardDedup {
+    ids: BTreeSet<RequestId>,
+    order: VecDeque<RequestId>,
+}
+
+impl ForwardDedup {
+    /// Records `id` and returns whether it is new. One-way requests have id 0, and always count as
+    /// new.
+    pub(crate) fn insert_if_new(&mut self, id: RequestId) -> bool {
+        if id == RequestId(0) {
+            return true;
+        }
+        if !self.ids.insert(id) {
+            return false;
+        }
+        self.order.push_back(id);
+        if self.order.len() > DEDUP_IDS_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.ids.remove(&oldest);
+        }
+        true
+    }
+}
+
+/// The waiting requests of one core, indexed by the ticket that the core assigned to each.
+#[derive(Default)]
+pub(crate) struct WaiterTable {
+    by_ticket: BTreeMap<RequestId, Waiter>,
+    last_ticket: u64,
+}
+
+impl WaiterTable {
+    /// Creates an empty table. The first ticket is derived from the random `boot_id`, so that
+    /// tickets differ between two starts of a core.
+    pub(crate) const fn new(boot_id: u64) -> Self {
+        Self {
+            by_ticket: BTreeMap::new(),
+            last_ticket: boot_id & ((1 << FIRST_TICKET_BITS) - 1),
+        }
+    }
+
+    /// Adds a waiter and returns its ticket. Returns the waiter as the error if the table is full.
+    pub(crate) fn try_add(&mut self, waiter: Waiter) -> Result<RequestId, Box<Waiter>> {
+        if self.by_ticket.len() >= WAITERS_MAX {
+            return Err(Box::new(waiter));
+        }
+        Ok(self.add(waiter))
+    }
+
+    /// Adds a waiter and returns its ticket, even if the table is full.
+    pub(super) fn add(&mut self, waiter: Waiter) -> RequestId {
+        self.last_ticket = self.last_ticket.saturating_add(1);
+        self.by_ticket.insert(RequestId(self.last_ticket), waiter);
+        RequestId(self.last_ticket)
+    }
+
+    pub(crate) fn get(&self, ticket: RequestId) -> Option<&Waiter> {
+        self.by_ticket.get(&ticket)
+    }
+
+    /// Reinserts a waiter under its previous ticket, so that it continues to wait.
+    pub(crate) fn put_back(&mut self, ticket: RequestId, waiter: Waiter) {
+        self.by_ticket.insert(ticket, waiter);
+    }
+
+    pub(crate) fn take(&mut self, ticket: RequestId) -> Option<Waiter> {
+        self.by_ticket.remove(&ticket)
+    }
+
+    /// Removes and returns the waiters whose deadline has passed.
+    pub(crate) fn take_expired(&mut self, now: Now) -> Vec<Waiter> {
+        self.extract(|waiter| waiter.deadline_ns <= now.mono_ns)
+    }
+
+    /// Removes and returns the waiters that depend on `group`.
+    pub(crate) fn take_for_group(&mut self, group: GroupId) -> Vec<Waiter> {
+        self.extract(|waiter| waiter.reason.group() == Some(group))
+    }
+
+    /// Removes and returns the waiters of `group` whose write or lease change may still take
+    /// effect.
+    pub(crate) fn take_writes_for_group(&mut self, group: GroupId) -> Vec<Waiter> {
+        self.extract(|waiter| waiter.reason.group() == Some(group) && waiter.reason.is_write())
+    }
+
+    /// Removes and returns the waiters of client requests, including those that a node other than
+    /// `this_node` has forwarded.
+    pub(crate) fn take_client_requests(&mut self, this_node: NodeId) -> Vec<Waiter> {
+        self.extract(|waiter| match waiter.origin {
+            Origin::Driver(_) => true,
+            Origin::Peer(node, _) => node != this_node,
+            Origin::Core | Origin::Internal(_) => false,
+        })
+    }
+
+    /// Returns whether another attempt of the same lease acquisition is waiting to be committed.
+    pub(crate) fn has_other_attempt(&self, group: GroupId, attempt: &LeaseAcquire) -> bool {
+        let is_another = |waiter: &Waiter| {
+            let WaitReason::LeaseAcquire(other_group, other) = &waiter.reason else {
+                return false;
+            };
+            let identity = (*other_group, &other.name, other.op_id.id);
+            identity == (group, &attempt.name, attempt.op_id.id) && other.op_id != attempt.op_id
+        };
+        self.by_ticket.values().any(is_another)
+    }
+
+    /// Removes and returns all waiters.
+    pub(crate) fn take_all(&mut self) -> Vec<Waiter> {
+        self.extract(|_| true)
+    }
+
+    fn extract(&mut self, matches: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
+        let tickets: Vec<RequestId> = self
+            .by_ticket
+            .iter()
+            .filter(|(_, waiter)| matches(waiter))
+            .map(|(ticket, _)| *ticket)
+            .collect();
+        tickets
+            .iter()
+            .filter_map(|ticket| self.by_ticket.remove(ticket))
+            .collect()
+    }
+}
+
+impl WaitReason {
+    /// Returns the error for a waiter that will never observe the event that it waits for.
+    pub(crate) fn timeout_error(&self) -> Error {
+        match self {
+            Self::Forwarded(error) => error.clone(),
+            Self::Write(_, op_id, _) => Error::OutcomeUnknown { op_id: *op_id },
+            Self::Read(..)
+            | Self::StalenessProbe(_)
+            | Self::Level(_)
+            | Self::LeaseRenew(..)
+            | Self::LeaseCheck(_)
+            | Self::TxnInquiry(..)
+            | Self::ViewConfirm(..)
+            | Self::ViewPin(..)
+            | Self::Internal(
+                InternalWait::Vote { .. }
+                | InternalWait::DecisionAck { .. }
+                | InternalWait::Inquiry { .. }
+                | InternalWait::ViewPin(_)
+                | InternalWait::ViewConfirm { .. }
+                | InternalWait::StalenessProbe(_)
+                | InternalWait::ZoneRead(_)
+                | InternalWait::Handover(..)
+                | InternalWait::Mirror { .. },
+            ) => Error::DeadlineExceeded {
+                effect: EffectStatus::None,
+            },
+            Self::MirrorCut => crate::tracker::wait_reason::MIRROR_TIMEOUT_ERROR,
+            // The operation may already be in the log.
+            Self::Control | Self::LeaseEnd(_) | Self::Internal(InternalWait::Decision { .. }) => {
+                Error::DeadlineExceeded {
+                    effect: EffectStatus::Unknown,
+                }
+            }
+            Self::ZoneAcks(acks) => acks.not_reached_error(Vec::new(), acks.zones),
+            Self::LeaseAcquire(_, acquire) => Error::OutcomeUnknown {
+                op_id: acquire.op_id,
+            },
+        }
+    }
+}

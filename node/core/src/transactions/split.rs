@@ -1,0 +1,103 @@
+//! Validates a client's transaction, and splits it into one part per shard.
+
+use std::collections::BTreeMap;
+
+use crate::api::fields::{check_fields, check_unreserved};
+use crate::api::put_then_add::check_repeated_writes;
+use crate::api::transaction::{Action, Compare, Transaction, TransactionPart};
+use crate::error::Error;
+use crate::ids::ShardId;
+use crate::limits::{
+    KEY_SIZE_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_SIZE_BYTES_MAX,
+};
+use crate::node_context::NodeContext;
+
+impl NodeContext {
+    pub(super) fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
+        let operations =
+            transaction.compare.len() + transaction.then.len() + transaction.otherwise.len();
+        check_limit(
+            "the number of operations in the transaction",
+            operations,
+            TRANSACTION_OPERATIONS_MAX,
+        )?;
+        let compared: usize = transaction.compare.iter().map(Compare::encoded_bytes).sum();
+        let actions = transaction.then.iter().chain(&transaction.otherwise);
+        let bytes = compared + actions.clone().map(Action::encoded_bytes).sum::<usize>();
+        check_limit(
+            "the transaction size in bytes",
+            bytes,
+            TRANSACTION_BYTES_MAX,
+        )?;
+        let compared = transaction.compare.iter().filter_map(Compare::key);
+        for key in compared.chain(actions.clone().map(Action::key)) {
+            if key.is_empty() {
+                let message = "the key must not be empty".to_owned();
+                return Err(Error::InvalidArgument { message });
+            }
+            check_limit("the key size in bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
+            check_unreserved(key)?;
+        }
+        for action in actions {
+            if let Action::Write { content, .. } = action {
+                check_fields(content)?;
+                let bytes = content.size_bytes();
+                check_limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
+            }
+        }
+        check_repeated_writes(&transaction.then)?;
+        check_repeated_writes(&transaction.otherwise)
+    }
+
+    /// Splits a transaction into the comparisons and actions for each shard.
+    pub(super) fn split_transaction(
+        &self,
+        transaction: &Transaction,
+    ) -> Result<BTreeMap<ShardId, TransactionPart>, Error> {
+        let keyspace = self
+            .catalog
+            .keyspaces
+            .get(&transaction.keyspace)
+            .ok_or(Error::KeyspaceNotFound)?;
+        let mut parts: BTreeMap<ShardId, TransactionPart> = BTreeMap::new();
+        for compare in &transaction.compare {
+            let shard = match compare {
+                Compare::RangeUnchanged { shard, .. } => *shard,
+                Compare::Unchanged { key, .. }
+                | Compare::Absent { key }
+                | Compare::Exists { key }
+                | Compare::Value { key, .. }
+                | Compare::Context { key, .. } => keyspace.shard_of(key),
+            };
+            if shard.0 >= keyspace.shards {
+                let message = format!("the keyspace has no shard {}", shard.0);
+                return Err(Error::InvalidArgument { message });
+            }
+            parts
+                .entry(shard)
+                .or_default()
+                .compare
+                .push(compare.clone());
+        }
+        for action in &transaction.then {
+            let part = parts.entry(keyspace.shard_of(action.key())).or_default();
+            part.then.push(action.clone());
+        }
+        for action in &transaction.otherwise {
+            let part = parts.entry(keyspace.shard_of(action.key())).or_default();
+            part.otherwise.push(action.clone());
+        }
+        Ok(parts)
+    }
+}
+
+fn check_limit(what: &str, found: usize, limit: usize) -> Result<(), Error> {
+    if found <= limit {
+        return Ok(());
+    }
+    Err(Error::TooLarge {
+        what: what.to_owned(),
+        found: u64::try_from(found).unwrap_or(u64::MAX),
+        limit: u64::try_from(limit).unwrap_or(u64::MAX),
+    })
+}

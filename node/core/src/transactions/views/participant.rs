@@ -1,0 +1,332 @@
+//! The participant side of a view: a core pins a snapshot of its store, and tracks the transactions
+//! that were prepared in that snapshot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_storage::View;
+
+use super::Views;
+use super::reads::reads_key;
+use crate::api::internal::InternalResponse;
+use crate::api::output::{Observation, PinnedState, Stage};
+use crate::api::request::{Query, Response};
+use crate::api::transaction::{TransactionId, TxnDecision};
+use crate::consensus::preconditions::AccessKind;
+use crate::error::Error;
+use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use crate::limits::{MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX};
+use crate::node_context::NodeContext;
+use crate::replica::groups::Groups;
+use crate::shard::{PreparedPart, ResolvedPart};
+use crate::time::Now;
+use crate::tracker::wait_reason::WaitReason;
+use crate::tracker::{RequestTracker, Routed};
+
+/// One core's share of a view: a snapshot of the store for the groups that the core led at the time
+/// of the pin.
+pub(crate) struct PinnedView {
+    view: Arc<dyn View>,
+    expires_ns: u64,
+    /// The log index and term at which each group was pinned.
+    pub(super) groups: BTreeMap<GroupId, (u64, u64)>,
+    /// The transactions that were prepared at the time of the pin and have not been resolved since.
+    unresolved: BTreeMap<(GroupId, TransactionId), PreparedPart>,
+    /// The transactions that committed before the other shards' pins were known. Each has its
+    /// anchor shard, the log index of its decision, and the records that it wrote.
+    early_commits: Vec<EarlyCommit>,
+    /// For each shard, the node that pinned it and the log index of the pin. Empty until all pins
+    /// are known.
+    pub(super) pins: Vec<(NodeId, u64)>,
+    overlay: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+type EarlyCommit = (ShardId, u64, Vec<(Bytes, Option<Bytes>)>);
+
+impl PinnedView {
+    /// Returns the unresolved transactions of `group` that write a key that `query` reads.
+    pub(super) fn blocking_transactions(
+        &self,
+        group: GroupId,
+        query: &Query,
+    ) -> BTreeSet<TransactionId> {
+        let ids = (group, TransactionId(0))..=(group, TransactionId(u128::MAX));
+        self.unresolved
+            .range(ids)
+            .filter(|(_, part)| part.writes.iter().any(|key| reads_key(query, key)))
+            .map(|((_, id), _)| *id)
+            .collect()
+    }
+
+    /// Returns a group's share of a cut: the pinned log index and, once all its prepared
+    /// transactions are resolved, the state to read. Extends the lifetime of the view.
+    ///
+    /// Returns `None` if the group is not pinned here, or if not all shards are known to be pinned.
+    pub(crate) fn state_for_cut(
+        &mut self,
+        now: Now,
+        group: GroupId,
+    ) -> Option<(u64, Option<PinnedState>)> {
+        let (index, _) = *self.groups.get(&group)?;
+        if self.pins.is_empty() {
+            return None;
+        }
+        self.expires_ns = now.after_ms(VIEW_MS_MAX);
+        let ids = (group, TransactionId(0))..=(group, TransactionId(u128::MAX));
+        let has_unresolved = self.unresolved.range(ids).next().is_some();
+        Some((index, (!has_unresolved).then(|| self.read_state())))
+    }
+
+    pub(super) fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedPart) {
+        let Some(part) = self.unresolved.remove(&(group, resolved.id)) else {
+            return;
+        };
+        match resolved.verdict {
+            TxnDecision::Aborted => {}
+            TxnDecision::Committed { index: at, .. } => {
+                self.early_commits
+                    .push((part.anchor, at, resolved.records.clone()));
+                self.apply_early_commits();
+            }
+        }
+    }
+
+    /// Adds to the overlay the records of the committed transactions whose decision is at or before
+    /// their anchor's pin. Does nothing until all pins are known.
+    fn apply_early_commits(&mut self) {
+        if self.pins.is_empty() {
+            return;
+        }
+        for (anchor, at, records) in std::mem::take(&mut self.early_commits) {
+            let anchor_pin = self.pins.get(usize::from(anchor.0));
+            if anchor_pin.is_some_and(|(_, index)| at <= *index) {
+                self.overlay.extend(records);
+            }
+        }
+    }
+
+    pub(super) fn read_state(&self) -> PinnedState {
+        PinnedState {
+            view: Arc::clone(&self.view),
+            overlay: self
+                .overlay
+                .iter()
+                .map(|(key, record)| (key.clone(), record.clone()))
+                .collect(),
+        }
+    }
+}
+
+impl Views {
+    /// Handles `ViewPin`. The first request for a view pins all groups of the keyspace that this
+    /// core leads, in one step.
+    pub(crate) fn handle_pin(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        groups: &mut Groups,
+        routed: &Routed,
+        id: u64,
+    ) {
+        let group_id = routed.group;
+        let local = groups
+            .group(group_id)
+            .ok_or(Error::NotLeader { leader: None });
+        let allowed =
+            local.and_then(|group| group.check_preconditions(node, AccessKind::LinearizableRead));
+        let pinned = allowed.and_then(|()| {
+            if self.pinned.contains_key(&id) {
+                return Ok(());
+            }
+            self.pin_groups(node, &mut *tracker, groups, group_id.keyspace, id)
+        });
+        if let Err(error) = pinned {
+            tracker.respond(routed.origin, Err(error));
+            return;
+        }
+        let barrier = groups
+            .get(&group_id)
+            .map(|replica| &replica.leader_state.view_barrier);
+        let ahead = barrier
+            .map(|barrier| barrier.views_ahead_of(id))
+            .unwrap_or_default();
+        if ahead.iter().any(|other| *other <= id) {
+            self.drop_view(groups, id);
+            tracker.respond(routed.origin, Err(Error::ViewLost));
+        } else if ahead.is_empty() {
+            let result = self.pin_response(node, &*tracker, group_id, id);
+            tracker.respond(routed.origin, result);
+        } else if let Some(ticket) =
+            tracker.register_request(routed, WaitReason::ViewPin(group_id, id))
+            && let Some(replica) = groups.get_mut(&group_id)
+        {
+            replica.leader_state.view_barrier.defer_pin(id, ticket);
+        }
+    }
+
+    /// Returns the response to `ViewPin` for one group: the pinned log index, or an error if the
+    /// group is not pinned here.
+    pub(crate) fn pin_response(
+        &self,
+        node: &NodeContext,
+        tracker: &RequestTracker,
+        group: GroupId,
+        view: u64,
+    ) -> Result<Response, Error> {
+        let pinned = self.pinned.get(&view).ok_or(Error::ViewLost)?;
+        match pinned.groups.get(&group) {
+            Some((index, _)) => Ok(InternalResponse::ViewPinned { index: *index }.into()),
+            None => Err(Error::NotLeader {
+                leader: tracker.remote_leader(node, group),
+            }),
+        }
+    }
+
+    fn pin_groups(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        groups: &mut Groups,
+        keyspace: KeyspaceId,
+        id: u64,
+    ) -> Result<(), Error> {
+        let now = node.now;
+        if self.pinned.len() >= READ_VIEWS_MAX {
+            let reason = "the table of open read-only transactions".to_owned();
+            return Err(Error::Overloaded { what: reason });
+        }
+        let mut view = PinnedView {
+            view: Arc::from(node.engine.view()?),
+            expires_ns: now.after_ms(VIEW_MS_MAX),
+            groups: BTreeMap::new(),
+            unresolved: BTreeMap::new(),
+            early_commits: Vec::new(),
+            pins: Vec::new(),
+            overlay: BTreeMap::new(),
+        };
+        let replicas = groups.values_mut();
+        let replicas = replicas.filter(|replica| replica.group.id.keyspace == keyspace);
+        for replica in replicas {
+            let group = &replica.group;
+            let is_intact = !group.is_quarantined() && !group.disk_lost;
+            if !group.has_applied_in_term() || !is_intact {
+                continue;
+            }
+            let (group_id, term) = (group.id, group.term());
+            let Some(shard) = group.shard() else { continue };
+            let index = shard.meta().applied;
+            view.groups.insert(group_id, (index, term));
+            if node.config.observe {
+                let observation = Observation::Pinned {
+                    view: id,
+                    group: group_id,
+                    index,
+                };
+                tracker.out.observations.push(observation);
+            }
+            if !node.config.injected_bugs.read_through_prepared.is_on() {
+                let prepared = shard.locks().prepared().iter();
+                view.unresolved
+                    .extend(prepared.map(|(id, part)| ((group_id, *id), part.clone())));
+            }
+            let hold_ms = if group_id.spans_zones() {
+                MULTI_ZONE_BARRIER_MS_MAX
+            } else {
+                VIEW_BARRIER_MS_MAX
+            };
+            replica
+                .leader_state
+                .view_barrier
+                .begin_hold(id, now.after_ms(hold_ms));
+            replica.group.wake();
+        }
+        self.pinned.insert(id, view);
+        tracker.observe_txn_stage(node, TransactionId(0), Stage::Pinned);
+        Ok(())
+    }
+
+    /// Handles `ViewConfirm`, which means that all shards are pinned. Releases the group's
+    /// responses, and requests a read index to prove that this replica has led the group since the
+    /// pin.
+    pub(crate) fn handle_confirm(
+        &mut self,
+        _: &NodeContext,
+        tracker: &mut RequestTracker,
+        groups: &mut Groups,
+        routed: &Routed,
+        id: u64,
+        pins: Vec<(NodeId, u64)>,
+    ) {
+        let group_id = routed.group;
+        let Some(replica) = groups.all.get_mut(&group_id) else {
+            return;
+        };
+        replica.leader_state.view_barrier.end_hold(id);
+        if replica.leader_state.view_barrier.has_releasable() {
+            groups.active.insert(group_id);
+        }
+        let term = replica.group.term();
+        let expected_index = pins
+            .get(usize::from(group_id.shard.0))
+            .map(|(_, index)| *index);
+        let pinned = self.pinned.get_mut(&id).and_then(|view| {
+            view.pins = pins;
+            view.apply_early_commits();
+            view.groups.get(&group_id).copied()
+        });
+        // If the pin was dropped and taken again, its index may differ from the one that the
+        // coordinator received.
+        let is_same = |(index, pinned)| pinned == term && Some(index) == expected_index;
+        if !pinned.is_some_and(is_same) || !replica.group.is_leader() {
+            self.pinned.remove(&id);
+            tracker.respond(routed.origin, Err(Error::ViewLost));
+            return;
+        }
+        let reason = WaitReason::ViewConfirm(group_id, term);
+        groups.with_replica(group_id, |replica| {
+            replica
+                .group
+                .proposer()
+                .await_read_index(tracker, routed, reason);
+        });
+    }
+
+    /// Drops a view, and ends its hold in every group.
+    pub(crate) fn drop_view(&mut self, groups: &mut Groups, id: u64) {
+        self.pinned.remove(&id);
+        for (group_id, replica) in &mut groups.all {
+            replica.leader_state.view_barrier.end_hold(id);
+            if replica.leader_state.view_barrier.has_releasable() {
+                groups.active.insert(*group_id);
+            }
+        }
+    }
+
+    /// Extends the lifetime of a view for a backup. A backup reads from its view for as long as it
+    /// needs, and keeps sending requests to all shards in the meantime.
+    pub(crate) fn extend_for_backup(&mut self, now: Now, id: u64) {
+        if let Some(view) = self.pinned.get_mut(&id) {
+            view.expires_ns = now.after_ms(VIEW_MS_MAX);
+        }
+    }
+
+    /// Drops the views that have expired, and those with a hold that was not ended in time.
+    pub(crate) fn tick(&mut self, now: Now, groups: &mut Groups, awake: &[GroupId]) {
+        let mut expired = Vec::new();
+        for group_id in awake {
+            let Some(replica) = groups.all.get_mut(group_id) else {
+                continue;
+            };
+            expired.extend(replica.leader_state.view_barrier.expire_holds(now));
+            if replica.leader_state.view_barrier.has_releasable() {
+                groups.active.insert(*group_id);
+            }
+        }
+        for view in expired {
+            self.drop_view(groups, view);
+        }
+        self.pinned
+            .retain(|_, pinned| pinned.expires_ns > now.mono_ns);
+    }
+}

@@ -1,0 +1,187 @@
+//! Tests for a node that starts from a disk that had already been replaced, in zones of one and of
+//! three nodes.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
+
+use meridian_core::api::message::{Admission, PeerMessage};
+use meridian_core::api::request::ReadLevel;
+use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
+use meridian_core::catalog::Policy;
+use meridian_core::ids::NodeId;
+use meridian_core::{Error, Input};
+use meridian_storage::MemoryEngine;
+
+use crate::three_zones::{TICK_MS, World};
+
+const REJECTED: StoreValidity = StoreValidity::Rejected(StoreRejection::Replaced);
+
+const LEVELS: [ReadLevel; 2] = [ReadLevel::Linearizable, ReadLevel::Eventual];
+
+fn store_validity(world: &World) -> StoreValidity {
+    world.nodes[0].core.as_ref().unwrap().store_validity()
+}
+
+/// Returns a cluster whose first node has continued on an empty disk, and that node's original disk
+/// as it was when it was removed.
+fn cluster_with_replaced_disk(per_zone: usize) -> (World, MemoryEngine) {
+    let mut world = World::with_zone_size(per_zone, 1, Policy::default());
+    world.write(0, "k", "before").unwrap();
+    world.run(1_000);
+    let old = world.nodes[0].engine.durable_copy();
+    world.replace_disk(0, MemoryEngine::new());
+    world.run(20_000);
+    world.write(0, "k", "since").unwrap();
+    world.run(1_000);
+    (world, old)
+}
+
+/// Asserts at every tick for `ms` that the first node, which has the stale disk, rejects reads and
+/// writes.
+fn assert_not_admitted(world: &mut World, ms: u64) {
+    for _ in 0..ms / TICK_MS {
+        for level in LEVELS {
+            assert_eq!(world.get(0, "k", level), Err(Error::NotAdmitted));
+        }
+        assert_eq!(world.write(0, "k", "refused"), Err(Error::NotAdmitted));
+        world.run(TICK_MS);
+    }
+}
+
+#[test]
+fn node_on_a_stale_disk_rejects_requests_in_zones_of_any_size() {
+    for per_zone in [1, 3] {
+        let (mut world, old) = cluster_with_replaced_disk(per_zone);
+        let newer = world.nodes[0].engine.durable_copy();
+        world.replace_disk(0, old);
+        assert_not_admitted(&mut world, 10_000);
+        assert_eq!(store_validity(&world), REJECTED);
+        world.replace_disk(0, newer);
+        world.run(10_000);
+        assert_eq!(store_validity(&world), StoreValidity::Valid);
+        for level in LEVELS {
+            assert_eq!(world.get(0, "k", level).unwrap(), ["since"]);
+        }
+        assert_eq!(world.damage_reports, Vec::<String>::new());
+    }
+}
+
+#[test]
+fn writes_accepted_by_an_isolated_node_on_a_stale_disk_are_not_lost() {
+    let (mut world, old) = cluster_with_replaced_disk(1);
+    let newer = world.nodes[0].engine.durable_copy();
+    world.isolated[0] = true;
+    world.replace_disk(0, old);
+    world.run(1_000);
+    assert_eq!(
+        world.get(0, "k", ReadLevel::Linearizable).unwrap(),
+        ["before"]
+    );
+    for n in 0..20 {
+        world.write(0, &format!("own{n}"), "taken").unwrap();
+    }
+    world.isolated[0] = false;
+    world.run(4_000);
+    assert_not_admitted(&mut world, 1_000);
+    world.run(10_000);
+    world.replace_disk(0, newer);
+    world.run(20_000);
+    for n in 0..20 {
+        assert_eq!(world.converged_values(&format!("own{n}")), ["taken"]);
+    }
+    assert_eq!(world.converged_values("k"), ["since"]);
+    world.assert_equal_digests();
+    assert_eq!(world.damage_reports, Vec::<String>::new());
+}
+
+#[test]
+fn rejection_of_a_stale_disk_survives_a_restart_in_isolation() {
+    let (mut world, old) = cluster_with_replaced_disk(1);
+    world.replace_disk(0, old);
+    world.run(1_000);
+    world.isolated[0] = true;
+    world.restart(0);
+    assert_not_admitted(&mut world, 5_000);
+}
+
+/// The original process was isolated and kept running, while a second process took over the node
+/// with a new disk.
+#[test]
+fn running_node_stops_serving_when_it_learns_that_it_was_replaced() {
+    let mut world = World::new(1);
+    world.write(0, "k", "before").unwrap();
+    world.run(1_000);
+    let empty = MemoryEngine::new();
+    let mut running = world.take_node(0);
+    world.replace_disk(0, empty);
+    world.run(20_000);
+    std::mem::swap(&mut world.nodes[0], &mut running);
+    world.isolated[0] = true;
+    world.run(1_000);
+    assert_eq!(
+        world.get(0, "k", ReadLevel::Linearizable).unwrap(),
+        ["before"]
+    );
+    world.isolated[0] = false;
+    world.run(3_000);
+    assert_not_admitted(&mut world, 1_000);
+}
+
+#[test]
+fn isolated_node_that_restarts_on_its_current_disk_serves_again() {
+    let mut world = World::new(1);
+    world.write(0, "k", "v").unwrap();
+    world.isolated[0] = true;
+    world.restart(0);
+    assert_eq!(
+        world.get(0, "k", ReadLevel::Eventual),
+        Err(Error::NotAdmitted)
+    );
+    world.run(200);
+    for level in LEVELS {
+        assert_eq!(world.get(0, "k", level).unwrap(), ["v"]);
+    }
+    world.write(0, "k", "w").unwrap();
+    world.isolated[0] = false;
+    world.run(10_000);
+    assert_eq!(world.converged_values("k"), ["w"]);
+}
+
+#[test]
+fn nodes_that_restart_together_validate_each_others_stores() {
+    let mut world = World::with_zone_size(3, 1, Policy::default());
+    world.write(0, "k", "v").unwrap();
+    (0..9).for_each(|node| world.restart(node));
+    world.run(TICK_MS);
+    assert_eq!(store_validity(&world), StoreValidity::Valid);
+}
+
+/// A node of the previous release does not report which store is registered, only that it is not
+/// the node's original store.
+#[test]
+fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
+    let (mut world, old) = cluster_with_replaced_disk(1);
+    world.replace_disk(0, old);
+    world.ms += TICK_MS;
+    world.input(0, Input::Tick);
+    let store = |message: PeerMessage| {
+        if let PeerMessage::Admission(Admission::Hello { store, .. }) = message {
+            Some(store)
+        } else {
+            None
+        }
+    };
+    let sent = std::mem::take(&mut world.messages).into_iter();
+    let mut stores = sent.filter_map(|(_, _, message)| store(message));
+    let response = Admission::HelloResponse {
+        run: 0,
+        earlier_progress: 0,
+        store: stores.next().unwrap(),
+        on_record: 0,
+        admitted: None,
+        replaced_by: None,
+    };
+    let message = PeerMessage::Admission(response);
+    let from = NodeId(2);
+    world.input(0, Input::Peer { from, message });
+    assert_eq!(store_validity(&world), REJECTED);
+}

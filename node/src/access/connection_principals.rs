@@ -1,0 +1,28 @@
+//! The per-connection cache of principals.
+
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+
+use super::caller::Caller;
+use super::principal::{Principal, UserDirectory};
+
+/// The principals that have sent requests on one connection.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionPrincipals {
+    /// The principal of the connection itself, identified by its client certificate, if any.
+    connection: OnceLock<Principal>,
+    /// The principals that logged in with a password, each with a hash of the credentials that it
+    /// sent.
+    pub(super) logins: tokio::sync::Mutex<VecDeque<(blake3::Hash, Principal)>>,
+}
+
+impl ConnectionPrincipals {
+    pub(crate) fn connection_principal(
+        &self,
+        caller: &Caller,
+        directory: &UserDirectory,
+    ) -> Principal {
+        let create = || Principal::new(caller.clone(), directory);
+        self.connection.get_or_init(create).clone()
+    }
+}

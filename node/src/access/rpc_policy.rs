@@ -1,0 +1,264 @@
+//! The access policy for each RPC method, which is checked before the request message is decoded.
+//!
+//! A caller whose name is not a registered user is authorized by the role in its certificate. A
+//! registered user is authorized by the grants of its roles.
+
+use meridian_core::catalog::users::Permission;
+use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
+use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
+use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
+use meridian_proto::kv::v1::kv_server::SERVICE_NAME as KV;
+use meridian_proto::kv::v1::readers_server::SERVICE_NAME as READERS;
+use meridian_proto::peer::v1::peer_server::SERVICE_NAME as PEER;
+use meridian_tls::Role;
+
+use super::Principal;
+use super::authorize::Resource;
+use super::caller::Caller;
+use crate::convert::ApiError;
+
+const HEALTH: &str = "grpc.health.v1.Health";
+
+const REFLECTION: &str = "grpc.reflection.";
+
+/// The `admin.v1` methods that every client needs, to get the location and status of nodes and
+/// keyspaces.
+const CLIENT_METHODS: [&str; 5] = [
+    "Topology",
+    "Status",
+    "KeyspaceShow",
+    "KeyspaceList",
+    "ConsoleOpen",
+];
+
+/// The `admin.v1` methods that operate on one keyspace. The permission on that keyspace is checked
+/// when the message is decoded.
+const KEYSPACE_METHODS: [&str; 10] = [
+    "KeyspaceAlter",
+    "KeyspaceDelete",
+    "KeyspaceUnlock",
+    "Mirror",
+    "Returned",
+    "Lag",
+    "Digest",
+    "Changed",
+    "BackupBegin",
+    "BackupDone",
+];
+
+const WHOAMI: &str = "Whoami";
+
+/// The kind of certificate that a method requires from a caller who is authorized by certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequiredCert {
+    Nothing,
+    Node,
+    /// A user certificate or an operator certificate.
+    User,
+    Operator,
+}
+
+/// The access that a method requires from a caller who is authorized by roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequiredAccess {
+    /// An identity, without any permission.
+    Identity,
+    /// At least one permission. The resources in the message are checked when it is decoded.
+    AnyPermission,
+    /// The admin permission on the entire cluster.
+    Admin,
+    /// A node certificate. No role can grant this access.
+    Node,
+}
+
+fn split_path(path: &str) -> (&str, &str) {
+    let mut parts = path.trim_start_matches('/').split('/');
+    (parts.next().unwrap_or(""), parts.next().unwrap_or(""))
+}
+
+impl RequiredCert {
+    fn for_path(path: &str) -> Self {
+        match split_path(path) {
+            (HEALTH, _) => Self::Nothing,
+            (PEER, _) => Self::Node,
+            (KV | READERS, _) | (USERS, WHOAMI) => Self::User,
+            (ADMIN, method) if CLIENT_METHODS.contains(&method) => Self::User,
+            (service, _) if service.starts_with(REFLECTION) => Self::User,
+            _ => Self::Operator,
+        }
+    }
+
+    const fn description(self) -> &'static str {
+        match self {
+            Self::Nothing => "no certificate",
+            Self::Node => "a node certificate",
+            Self::User => "a user certificate",
+            Self::Operator => "an operator certificate",
+        }
+    }
+
+    const fn is_met_by(self, role: Role) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Node => matches!(role, Role::Node),
+            Self::User => matches!(role, Role::User | Role::Operator),
+            Self::Operator => matches!(role, Role::Operator),
+        }
+    }
+}
+
+impl RequiredAccess {
+    fn for_path(path: &str) -> Self {
+        match split_path(path) {
+            (USERS, WHOAMI) => Self::Identity,
+            (PEER, _) => Self::Node,
+            (KV | READERS, _) => Self::AnyPermission,
+            (ADMIN | BACKUPS, method)
+                if CLIENT_METHODS.contains(&method) || KEYSPACE_METHODS.contains(&method) =>
+            {
+                Self::AnyPermission
+            }
+            (service, _) if service.starts_with(REFLECTION) => Self::AnyPermission,
+            _ => Self::Admin,
+        }
+    }
+}
+
+/// Checks that `principal` may call the RPC method `path` on the cluster named `cluster`.
+pub(super) fn authorize_call(
+    principal: &Principal,
+    cluster: &str,
+    path: &str,
+) -> Result<(), ApiError> {
+    let required = RequiredCert::for_path(path);
+    match principal.caller() {
+        Caller::PlainText => Err(ApiError::tls_required()),
+        _ if required == RequiredCert::Nothing => Ok(()),
+        // In a cluster without TLS, peer nodes are anonymous callers too.
+        Caller::Anonymous if required == RequiredCert::Node => Ok(()),
+        Caller::NoCertificate => Err(ApiError::certificate_required(required.description())),
+        Caller::Certificate(identity) if identity.cluster() != cluster => {
+            let cert_cluster = identity.cluster();
+            let message = format!(
+                "the certificate was issued for cluster {cert_cluster}, but this is cluster {cluster}"
+            );
+            Err(ApiError::permission_denied(message))
+        }
+        Caller::Certificate(identity) if identity.role() == Role::Node => {
+            check_certificate(principal, required, path)
+        }
+        Caller::Anonymous | Caller::Certificate(_) | Caller::LoggedIn(_) => {
+            if principal.permissions().from_certificate {
+                return check_certificate(principal, required, path);
+            }
+            check_grants(principal, path)
+        }
+    }
+}
+
+fn check_certificate(
+    principal: &Principal,
+    required: RequiredCert,
+    path: &str,
+) -> Result<(), ApiError> {
+    let caller = principal.caller();
+    if caller
+        .identity()
+        .is_some_and(|identity| required.is_met_by(identity.role()))
+    {
+        return Ok(());
+    }
+    let (method, needed) = (path.trim_start_matches('/'), required.description());
+    let message = format!("{method} requires {needed}, but the caller is {caller}");
+    Err(ApiError::permission_denied(message))
+}
+
+fn check_grants(principal: &Principal, path: &str) -> Result<(), ApiError> {
+    match RequiredAccess::for_path(path) {
+        RequiredAccess::Identity => Ok(()),
+        RequiredAccess::AnyPermission => principal.permissions().require_any(),
+        RequiredAccess::Admin => {
+            let permissions = principal.permissions();
+            permissions
+                .authorize(Permission::Admin, Resource::Cluster)
+                .map(drop)
+        }
+        RequiredAccess::Node => {
+            let message = format!("only nodes may call {}", path.trim_start_matches('/'));
+            Err(ApiError::permission_denied(message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_core::catalog::users::Users;
+    use meridian_tls::Identity;
+
+    use super::*;
+    use crate::access::principal::tests::{directory_with, user_with_roles, users_with};
+
+    const PUT: &str = "/kv.v1.Kv/Put";
+
+    fn reason_with(users: Users, caller: &Caller, path: &str) -> &'static str {
+        let principal = Principal::new(caller.clone(), &directory_with(users, false));
+        authorize_call(&principal, "demo", path).map_or_else(|error| error.reason(), |()| "")
+    }
+
+    fn reason(caller: &Caller, path: &str) -> &'static str {
+        reason_with(Users::default(), caller, path)
+    }
+
+    fn certificate(cluster: &str, role: Role) -> Caller {
+        Caller::Certificate(Arc::new(Identity::new(cluster, role, "x").unwrap()))
+    }
+
+    #[test]
+    fn certificate_of_another_cluster_allows_only_health_checks() {
+        for role in [Role::Node, Role::User, Role::Operator] {
+            assert_eq!(reason(&certificate("prod", role), PUT), "PERMISSION_DENIED");
+            assert_eq!(
+                reason(&certificate("prod", role), "/grpc.health.v1.Health/Check"),
+                ""
+            );
+        }
+        assert_eq!(reason(&certificate("demo", Role::User), PUT), "");
+    }
+
+    #[test]
+    fn plain_text_has_full_access_if_allowed_and_none_if_tls_is_required() {
+        for path in [PUT, "/grpc.health.v1.Health/Check", "/peer.v1.Peer/Link"] {
+            assert_eq!(reason(&Caller::Anonymous, path), "");
+            assert_eq!(reason(&Caller::PlainText, path), "TLS_REQUIRED");
+        }
+    }
+
+    #[test]
+    fn unlisted_method_requires_an_operator() {
+        let writer = || users_with("x", user_with_roles(&["writer"]));
+        let operator = || users_with("x", user_with_roles(&["operator"]));
+        for path in ["/admin.v1.Admin/New", "/new.v1.New/Call", "/", ""] {
+            let user = certificate("demo", Role::User);
+            assert_eq!(reason(&user, path), "PERMISSION_DENIED");
+            assert_eq!(reason(&certificate("demo", Role::Operator), path), "");
+            assert_eq!(reason_with(writer(), &user, path), "PERMISSION_DENIED");
+            assert_eq!(reason_with(operator(), &user, path), "");
+        }
+    }
+
+    #[test]
+    fn user_without_a_role_may_call_only_whoami() {
+        let no_roles = || users_with("x", user_with_roles(&[]));
+        let user = certificate("demo", Role::Operator);
+        assert_eq!(reason_with(no_roles(), &user, "/admin.v1.Users/Whoami"), "");
+        for path in [PUT, "/admin.v1.Admin/Topology", "/admin.v1.Users/List"] {
+            assert_eq!(reason_with(no_roles(), &user, path), "PERMISSION_DENIED");
+        }
+        assert_eq!(
+            reason_with(no_roles(), &user, "/peer.v1.Peer/Link"),
+            "PERMISSION_DENIED"
+        );
+    }
+}

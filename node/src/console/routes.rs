@@ -1,0 +1,61 @@
+//! Dispatches the API requests of a logged-in user to their handlers.
+
+use axum::http::StatusCode;
+use meridian_core::catalog::users::Permission;
+use serde_json::{Value, json};
+
+use super::error::ConsoleError;
+use super::user::ConsoleUser;
+use super::{actions, browse, cluster, conflicts, edit_key, history, key_versions, resolve};
+use crate::access::Resource;
+
+impl ConsoleUser<'_> {
+    pub(super) async fn handle(
+        &self,
+        endpoint: &str,
+        params: &Value,
+    ) -> Result<Value, ConsoleError> {
+        let result = match endpoint {
+            "me" => Ok(self.whoami()),
+            "leave" => {
+                self.console.sessions.end(&self.session.id);
+                Ok(json!({}))
+            }
+            "cluster" => cluster::overview(self).await,
+            "hour" => history::last_hour(self, params).await,
+            "keys" => browse::list_keys(self, params).await,
+            "edit" => edit_key::apply_edit(self, params).await,
+            "rehearsal" => self
+                .console
+                .rehearsal
+                .handle(&self.session.principal, params),
+            "conflicts" => conflicts::list_conflicts(self, params).await,
+            "settle" => resolve::resolve_conflicts(self, params).await,
+            "versions" => key_versions::read_versions(self, params).await,
+            "node" => actions::node_action(self, params).await,
+            "keyspace" => actions::alter_keyspace(self, params).await,
+            _ => {
+                return Err(ConsoleError::new(
+                    StatusCode::NOT_FOUND,
+                    "unknown console API endpoint",
+                ));
+            }
+        };
+        result.map_err(|status| ConsoleError::from_status(&status))
+    }
+
+    /// Returns the user's name and permissions, from which the page decides which buttons to offer.
+    fn whoami(&self) -> Value {
+        let permissions = self.session.principal.permissions();
+        let is_allowed = |permission| {
+            permissions
+                .find_grant(permission, Resource::Cluster)
+                .is_some()
+        };
+        json!({
+            "who": self.session.principal.caller().to_string(),
+            "admin": is_allowed(Permission::Admin),
+            "write": is_allowed(Permission::Write) || permissions.grants().iter().any(|grant| grant.permissions.contains(&Permission::Write)),
+        })
+    }
+}

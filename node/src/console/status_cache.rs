@@ -1,0 +1,92 @@
+//! A cache of the status of all nodes. It queries the nodes at most once a second, however many
+//! console pages are open.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use meridian_core::ids::NodeId;
+use meridian_proto::admin::v1 as pb;
+use prost::Message as _;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::core_client::CoreClient;
+use crate::links::{PeerStatusSample, StatusProvider};
+
+/// How long a fetched status is reused for all requests.
+const CACHE_TTL: Duration = Duration::from_secs(1);
+
+/// Timeout for fetching a peer's status. The status of a slower peer is displayed as unknown.
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The status sample of each node that responded, including this node.
+pub(super) type StatusSamples = BTreeMap<NodeId, PeerStatusSample>;
+
+/// A node's status sample, together with the decoded status that it contains.
+pub(super) struct PeerReport<'a> {
+    pub(super) sample: &'a PeerStatusSample,
+    pub(super) status: pb::StatusResponse,
+}
+
+pub(super) type ReportsByNode<'a> = BTreeMap<NodeId, PeerReport<'a>>;
+
+pub(super) fn decode_reports(samples: &StatusSamples) -> ReportsByNode<'_> {
+    let reports = samples.iter().filter_map(|(node, sample)| {
+        let status = pb::StatusResponse::decode(&*sample.response.status).ok()?;
+        Some((*node, PeerReport { sample, status }))
+    });
+    reports.collect()
+}
+
+/// Fetches the status of all nodes and caches the result for one second.
+pub(super) struct StatusCache {
+    calls: Arc<CoreClient>,
+    local_status: StatusProvider,
+    latest: Mutex<Option<(Instant, Arc<StatusSamples>)>>,
+}
+
+impl StatusCache {
+    pub(super) fn new(calls: &Arc<CoreClient>, local_status: StatusProvider) -> Self {
+        Self {
+            calls: Arc::clone(calls),
+            local_status,
+            latest: Mutex::default(),
+        }
+    }
+
+    pub(super) async fn samples(&self) -> Arc<StatusSamples> {
+        // The lock is held during the fetch, so concurrent requests wait here and share its result.
+        let mut latest = self.latest.lock().await;
+        if let Some((fetched_at, samples)) = &*latest
+            && fetched_at.elapsed() < CACHE_TTL
+        {
+            return Arc::clone(samples);
+        }
+        let samples = Arc::new(self.fetch_all().await);
+        *latest = Some((Instant::now(), Arc::clone(&samples)));
+        samples
+    }
+
+    async fn fetch_all(&self) -> StatusSamples {
+        let shared = &self.calls.shared;
+        let catalog = shared.catalog();
+        let peers = catalog.nodes.iter();
+        let peers = peers.filter(|(id, node)| **id != shared.node && !node.is_pending_join());
+        let peer_samples = peers.map(|(id, _)| async {
+            let sample = timeout(PEER_TIMEOUT, self.calls.links.fetch_status(*id)).await;
+            Some((*id, sample.ok()??))
+        });
+        let (local, peer_samples) = tokio::join!((self.local_status.0)(), join_all(peer_samples));
+        let local = PeerStatusSample {
+            response: local,
+            round_trip: Duration::ZERO,
+        };
+        peer_samples
+            .into_iter()
+            .flatten()
+            .chain([(shared.node, local)])
+            .collect()
+    }
+}

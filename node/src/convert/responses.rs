@@ -1,0 +1,249 @@
+//! Converts the results of a core to responses of the client API.
+
+use bytes::Bytes;
+use meridian_causal::{Dot, OpId, SiblingDedup, SiblingSet, Version, ZoneId, token};
+use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::request::{ReadLevel, Receipt};
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::reads::watch::Change;
+use meridian_proto::kv::v1 as kv;
+
+use super::failure::op_id_to_wire;
+use super::scope::Scope;
+
+/// The metadata of a response: where it was served, and the timestamp and session token for the
+/// client's next requests.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ResponseMeta {
+    /// The node that served the request. `None` if the stream reports it instead of each response.
+    pub(crate) served_by: Option<kv::ServedBy>,
+    /// The timestamp for new op ids. 0 if the stream reports it instead of each response.
+    pub(crate) stamp_ms: u64,
+    pub(crate) session: Bytes,
+    /// The mirror's generation and cut time, if a mirror served the read.
+    pub(crate) mirror: Option<MirrorStamp>,
+}
+
+impl Scope<'_> {
+    /// Builds the response to a read of one key, applying the keyspace's conflict policy.
+    pub(crate) fn get_response(
+        &self,
+        key: &[u8],
+        set: &SiblingSet,
+        level: ReadLevel,
+        meta: ResponseMeta,
+    ) -> kv::GetResponse {
+        let set = &*self.conflict_policy().read(set);
+        self.get_all_response(key, set, level, meta)
+    }
+
+    /// Returns the keyspace's conflict policy, which determines the siblings that reads return.
+    pub(crate) fn conflict_policy(&self) -> ConflictPolicy {
+        self.catalog.conflict_policy(self.keyspace)
+    }
+
+    /// Builds the response to a read of one key with all versions in `set`, regardless of the
+    /// conflict policy.
+    pub(crate) fn get_all_response(
+        &self,
+        key: &[u8],
+        set: &SiblingSet,
+        level: ReadLevel,
+        meta: ResponseMeta,
+    ) -> kv::GetResponse {
+        let found = set.has_live();
+        kv::GetResponse {
+            found,
+            siblings: if found {
+                self.siblings_to_wire(set, SiblingDedup::Content)
+            } else {
+                Vec::new()
+            },
+            context: self.seal_context(key, set),
+            level: Some(read_level_to_wire(level)),
+            served_by: meta.served_by,
+            staleness_ms: meta.mirror.map_or(0, |stamp| stamp.age_ms),
+            session: meta.session,
+            stamp_ms: meta.stamp_ms,
+            stamp: Bytes::new(),
+            span: None,
+            zones: Vec::new(),
+            staleness_unknown: false,
+            mirror: meta.mirror.map(mirror_to_wire),
+            mirrors: Vec::new(),
+        }
+    }
+
+    /// Builds the response to a write.
+    pub(crate) fn write_response(
+        &self,
+        key: &[u8],
+        receipt: &Receipt,
+        meta: ResponseMeta,
+    ) -> kv::WriteResponse {
+        let context = token::seal(&self.token_key(), self.token_scope(), key, &receipt.context);
+        let zones = self.zone_names(&receipt.zones);
+        kv::WriteResponse {
+            receipt: Some(kv::Receipt {
+                degraded: receipt.degraded,
+                ..self.receipt(Some(receipt.dot), zones, receipt.op_id)
+            }),
+            context,
+            session: meta.session,
+            served_by: meta.served_by,
+            stamp_ms: meta.stamp_ms,
+            number: receipt.number,
+        }
+    }
+
+    /// Builds the receipt for a write that is on disk in `zones`.
+    pub(super) fn receipt(&self, dot: Option<Dot>, zones: Vec<String>, op_id: OpId) -> kv::Receipt {
+        kv::Receipt {
+            dot: dot.map(|dot| self.dot_to_wire(dot)),
+            mode: self.keyspace.policy.mode.name().to_owned(),
+            level: Some(self.level_reached(zones.len())),
+            zones,
+            degraded: false,
+            op_id: Some(op_id_to_wire(op_id)),
+            epoch: self.keyspace.policy.epoch,
+        }
+    }
+
+    /// Returns the write level that a write has reached when it is on disk in `zones` zones.
+    fn level_reached(&self, zones: usize) -> kv::WriteLevel {
+        use kv::write_level::Kind;
+        let count = u32::try_from(zones).unwrap_or(u32::MAX);
+        let (kind, zones) = match zones {
+            0 | 1 => (Kind::Zone, 0),
+            all if all >= self.keyspace.policy.zones.len() => (Kind::All, 0),
+            _some => (Kind::Zones, count),
+        };
+        kv::WriteLevel {
+            kind: i32::from(kind),
+            zones,
+        }
+    }
+
+    pub(super) fn zone_names(&self, zones: &[ZoneId]) -> Vec<String> {
+        zones.iter().map(|zone| self.zone_name(*zone)).collect()
+    }
+
+    /// Builds the scan entry for one key.
+    ///
+    /// `dedup` determines which siblings are merged into one version. In a scan without values,
+    /// siblings are compared by the operation that wrote them.
+    pub(crate) fn scan_entry(
+        &self,
+        key: Bytes,
+        set: &SiblingSet,
+        dedup: SiblingDedup,
+    ) -> kv::Entry {
+        let context = self.seal_context(&key, set);
+        kv::Entry {
+            siblings: self.siblings_to_wire(set, dedup),
+            context,
+            key,
+        }
+    }
+
+    fn seal_context(&self, key: &[u8], set: &SiblingSet) -> Bytes {
+        token::seal(
+            &self.token_key(),
+            self.token_scope(),
+            key,
+            &set.read_context(),
+        )
+    }
+
+    fn siblings_to_wire(&self, set: &SiblingSet, dedup: SiblingDedup) -> Vec<kv::Sibling> {
+        set.versions_by(dedup)
+            .iter()
+            .filter_map(|version| self.sibling_to_wire(version))
+            .collect()
+    }
+
+    /// Converts a version, which has at least one dot, to a single sibling on the wire.
+    fn sibling_to_wire(&self, version: &Version<'_>) -> Option<kv::Sibling> {
+        let newest = version.newest()?;
+        let dots: Vec<Dot> = version.dots().collect();
+        let first = dots.first().copied()?;
+        let written_at_ms = newest.written_at.wall_ms();
+        let expires_at_ms = version.expires_at_ms().unwrap_or(0);
+        Some(kv::Sibling {
+            value: version.value().unwrap_or_default(),
+            count: version.is_counter(),
+            map: self.map_to_wire(&newest.content),
+            deleted: !version.is_live(),
+            dot: Some(self.dot_to_wire(first)),
+            zone: self.zone_name(first.zone()),
+            written_at_ms,
+            age_ms: self.times.wall_ms.saturating_sub(written_at_ms),
+            op_id: newest.op_id.map(op_id_to_wire),
+            dots: if dots.len() > 1 {
+                dots.into_iter().map(|dot| self.dot_to_wire(dot)).collect()
+            } else {
+                Vec::new()
+            },
+            held_by: Vec::new(),
+            expires_at_ms,
+            expires_in_ms: expires_at_ms.saturating_sub(self.times.wall_ms),
+        })
+    }
+
+    /// Builds the watch event for `change`. `revision` is the token that resumes the watch after
+    /// this event.
+    pub(crate) fn watch_event(&self, change: Change, revision: Bytes) -> kv::WatchEvent {
+        kv::WatchEvent {
+            deleted: !change.content.is_live(),
+            value: change.content.visible_value().unwrap_or_default(),
+            map: self.map_to_wire(&change.content),
+            key: change.key,
+            expired: change.expired,
+            dot: Some(self.dot_to_wire(change.dot)),
+            zone: self.zone_name(change.dot.zone()),
+            written_at_ms: change.written_at.wall_ms(),
+            transaction: change.transaction.map(|tag| kv::TransactionTag {
+                id: Bytes::copy_from_slice(&tag.id.to_be_bytes()),
+                parts: u32::from(tag.parts),
+            }),
+            revision,
+        }
+    }
+
+    fn dot_to_wire(&self, dot: Dot) -> kv::Dot {
+        let zone = self.zone_name(dot.zone());
+        kv::Dot {
+            text: format!("{zone}.{:012x}:{}", dot.incarnation.nonce(), dot.counter),
+            zone,
+            incarnation: dot.incarnation.raw(),
+            counter: dot.counter,
+        }
+    }
+}
+
+/// Converts the generation and cut time of the mirror that served a read.
+pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
+    kv::MirrorStamp {
+        generation: stamp.generation,
+        cut_time_ms: stamp.cut_ms,
+    }
+}
+
+/// Converts the level at which a read was served.
+pub(crate) fn read_level_to_wire(level: ReadLevel) -> kv::ReadLevel {
+    use kv::read_level::Kind;
+    let (kind, max_age_ms, zones) = match level {
+        // A view contains the latest data as of the time when it was opened.
+        ReadLevel::Linearizable | ReadLevel::View { .. } => (Kind::Linearizable, 0, 0),
+        ReadLevel::Eventual | ReadLevel::Mirror { .. } => (Kind::Eventual, 0, 0),
+        ReadLevel::Session => (Kind::Session, 0, 0),
+        ReadLevel::Bounded { max_age_ms } => (Kind::Bounded, max_age_ms, 0),
+        ReadLevel::Zones { count } => (Kind::Zones, 0, u32::from(count)),
+    };
+    kv::ReadLevel {
+        kind: i32::from(kind),
+        max_age_ms,
+        zones,
+        ..kv::ReadLevel::default()
+    }
+}

@@ -1,0 +1,86 @@
+//! Converts the outcome of a transaction to a response of the client API.
+
+use bytes::Bytes;
+use meridian_causal::Dot;
+use meridian_core::api::request::ReadLevel;
+use meridian_core::api::transaction::{ActionResult, TransactionResult};
+use meridian_core::error::EffectStatus;
+use meridian_proto::kv::v1 as kv;
+
+use crate::convert::failure::{ApiError, op_id_to_wire};
+use crate::convert::responses::ResponseMeta;
+use crate::convert::scope::{ActionKeys, Scope};
+
+impl Scope<'_> {
+    /// Builds the response to a transaction. `keys` are the keys of its actions.
+    ///
+    /// Fails if read results are missing, which means that another node omitted them because they
+    /// were too large to send.
+    pub(crate) fn transact_response(
+        &self,
+        transacted: &TransactionResult,
+        keys: &ActionKeys,
+        meta: ResponseMeta,
+    ) -> Result<kv::TransactResponse, ApiError> {
+        let keys = if transacted.succeeded {
+            &keys.then
+        } else {
+            &keys.otherwise
+        };
+        if transacted.results.len() < keys.len() && !transacted.repeated {
+            let wrote = !transacted.results.is_empty();
+            let effect = if wrote {
+                EffectStatus::Applied
+            } else {
+                EffectStatus::None
+            };
+            return Err(ApiError::results_too_large(effect).with_op_id(Some(transacted.op_id)));
+        }
+        let results = keys.iter().zip(&transacted.results);
+        Ok(kv::TransactResponse {
+            succeeded: transacted.succeeded,
+            results: results
+                .map(|(key, result)| self.action_result(key, result, transacted))
+                .collect(),
+            parts: u32::from(transacted.parts),
+            mode: self.keyspace.policy.mode.name().to_owned(),
+            zones: self.zone_names(&transacted.zones),
+            degraded: transacted.degraded,
+            op_id: Some(op_id_to_wire(transacted.op_id)),
+            repeated: transacted.repeated,
+            served_by: meta.served_by,
+            stamp_ms: meta.stamp_ms,
+        })
+    }
+
+    fn action_result(
+        &self,
+        key: &Bytes,
+        result: &ActionResult,
+        transacted: &TransactionResult,
+    ) -> kv::ActionResult {
+        use kv::action_result::Result as Wire;
+        let result = match result {
+            ActionResult::Read(set) => {
+                let level = ReadLevel::Linearizable;
+                Wire::Get(self.get_response(key, set, level, ResponseMeta::default()))
+            }
+            ActionResult::Written(written) => {
+                let dot = written.as_ref().map(|(dot, _)| *dot);
+                Wire::Write(self.action_receipt(dot, transacted))
+            }
+        };
+        kv::ActionResult {
+            key: key.clone(),
+            result: Some(result),
+        }
+    }
+
+    fn action_receipt(&self, dot: Option<Dot>, transacted: &TransactionResult) -> kv::Receipt {
+        let zones = self.zone_names(&transacted.zones);
+        kv::Receipt {
+            degraded: transacted.degraded,
+            ..self.receipt(dot, zones, transacted.op_id)
+        }
+    }
+}

@@ -1,0 +1,364 @@
+//! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
+//! and the metrics endpoint use this module.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_core::Error;
+use meridian_core::api::mirror::{MirrorRequest, MirrorStamp, MirrorStatus};
+use meridian_core::api::replica_health::ReplicaHealth;
+use meridian_core::api::request::{GroupStatus, ReadLevel, Request, Response, ZoneLag};
+use meridian_core::catalog::{Keyspace, Mode};
+use meridian_core::error::EffectStatus;
+use meridian_core::ids::{KeyspaceId, ShardId};
+
+use crate::access::Authorized;
+use crate::cores::{Completion, Cores, RequestKind, ResponseQueue, Submission, Ticket};
+use crate::links::Links;
+use crate::node_state::NodeState;
+
+/// Extra time to wait for a response after its deadline. A core reports an expired deadline only on
+/// its next tick.
+const DEADLINE_GRACE: Duration = Duration::from_secs(2);
+
+/// A request for a core, with the keyspace and shard that it is routed by.
+#[derive(Debug)]
+pub(crate) struct CoreCall {
+    pub(crate) kind: RequestKind,
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) shard: ShardId,
+    pub(crate) request: Request,
+    /// Proof that the caller is authorized to make the request.
+    pub(crate) authorized: Authorized,
+}
+
+impl CoreCall {
+    /// If `forward` is set, marks the request so that a mirror zone forwards it to the home zone.
+    pub(crate) fn with_forwarding(self, forward: bool) -> Self {
+        let request = if forward {
+            Request::AtHome(Box::new(self.request))
+        } else {
+            self.request
+        };
+        Self { request, ..self }
+    }
+}
+
+/// The handle through which services send requests to this node's cores.
+#[derive(Debug)]
+pub(crate) struct CoreClient {
+    pub(crate) shared: Arc<NodeState>,
+    pub(crate) cores: Arc<Cores>,
+    pub(crate) links: Arc<Links>,
+    /// A round-robin counter that selects the core on which a view is opened.
+    pub(crate) round_robin: AtomicUsize,
+}
+
+impl CoreClient {
+    /// Creates a ticket that routes the response to `replies`. The fields that are only needed to
+    /// encode a client response, such as the key and the session, are left empty.
+    pub(crate) fn new_ticket(
+        &self,
+        call: &CoreCall,
+        slot: u64,
+        replies: &Arc<ResponseQueue>,
+        timeout: Duration,
+    ) -> Ticket {
+        Ticket {
+            responses: Arc::clone(replies),
+            slot,
+            kind: call.kind,
+            started: Instant::now(),
+            deadline_ns: self.shared.clock.now().after_ms(millis(timeout)),
+            keyspace: call.keyspace,
+            shard: call.shard,
+            key: Bytes::new(),
+            session: Bytes::new(),
+            level: ReadLevel::Linearizable,
+            all_versions: false,
+            op_id: None,
+            action_keys: None,
+            authorized: call.authorized,
+        }
+    }
+
+    /// Submits all requests together, and returns their responses in the order of the requests.
+    pub(crate) async fn call_all(
+        &self,
+        calls: Vec<CoreCall>,
+        timeout: Duration,
+    ) -> Vec<Result<Response, Error>> {
+        if self.shared.is_bootstrapping() {
+            return calls.iter().map(|_| Err(Error::NotAdmitted)).collect();
+        }
+        let replies = ResponseQueue::new();
+        let count = calls.len();
+        let submissions = (0..).zip(calls).map(|(slot, call)| Submission {
+            ticket: self.new_ticket(&call, slot, &replies, timeout),
+            request: call.request,
+        });
+        self.cores.submit(submissions.collect());
+        let done = self.collect_responses(&replies, count, timeout).await;
+        order_by_slot(done, count)
+    }
+
+    /// Submits one request and returns its response.
+    pub(crate) async fn call(&self, call: CoreCall, timeout: Duration) -> Result<Response, Error> {
+        self.call_all(vec![call], timeout)
+            .await
+            .pop()
+            .unwrap_or(Err(TIMED_OUT))
+    }
+
+    /// Sends a request to the core with the given index, regardless of which core owns the shard.
+    pub(crate) async fn call_core(
+        &self,
+        index: usize,
+        call: CoreCall,
+        timeout: Duration,
+    ) -> Result<Response, Error> {
+        let replies = ResponseQueue::new();
+        let ticket = self.new_ticket(&call, 0, &replies, timeout);
+        let request = call.request;
+        self.cores
+            .submit_to(index, vec![Submission { request, ticket }]);
+        let done = self.collect_responses(&replies, 1, timeout).await;
+        order_by_slot(done, 1).pop().unwrap_or(Err(TIMED_OUT))
+    }
+
+    /// Returns the mirror generation of `keyspace` that this node currently serves, or `None` if
+    /// the node has no mirror of the keyspace.
+    ///
+    /// To read several shards consistently, call this first and then request that generation from
+    /// each shard.
+    pub(crate) async fn visible_generation(
+        &self,
+        keyspace: &Keyspace,
+        timeout: Duration,
+    ) -> Result<Option<MirrorStamp>, Error> {
+        if keyspace.policy.mode != Mode::Snapshot || keyspace.policy.home == Some(self.shared.zone)
+        {
+            return Ok(None);
+        }
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace: keyspace.id,
+            shard: ShardId(0),
+            request: Request::Mirrors {
+                keyspace: keyspace.id,
+                request: MirrorRequest::CurrentGeneration,
+            },
+            authorized: Authorized::internal(),
+        };
+        if let Response::MirrorGeneration(generation) = self.call(call, timeout).await? {
+            Ok(generation)
+        } else {
+            Err(TIMED_OUT)
+        }
+    }
+
+    /// Returns the status of a keyspace's mirrors, as known in the zone that takes the keyspace's
+    /// cuts.
+    pub(crate) async fn mirror_status(
+        &self,
+        keyspace: KeyspaceId,
+        timeout: Duration,
+    ) -> Option<MirrorStatus> {
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard: ShardId(0),
+            request: Request::Mirrors {
+                keyspace,
+                request: MirrorRequest::Status,
+            },
+            authorized: Authorized::internal(),
+        };
+        if let Ok(Response::Mirror(status)) = self.call(call, timeout).await {
+            Some(*status)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the index of the next core in round-robin order.
+    pub(crate) fn next_core(&self) -> usize {
+        let counter = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        counter.checked_rem(self.cores.count()).unwrap_or(0)
+    }
+
+    /// Waits for `count` responses and returns those that arrive. Stops waiting shortly after
+    /// `timeout`.
+    pub(crate) async fn collect_responses(
+        &self,
+        replies: &ResponseQueue,
+        count: usize,
+        timeout: Duration,
+    ) -> Vec<Completion> {
+        let mut all = Vec::with_capacity(count);
+        let on_batch = |done: Vec<Completion>| all.extend(done);
+        self.for_each_batch(replies, count, timeout, on_batch).await;
+        all
+    }
+
+    /// Like `collect_responses`, but passes each batch of responses to `on_batch` as it arrives.
+    pub(crate) async fn for_each_batch(
+        &self,
+        replies: &ResponseQueue,
+        mut remaining: usize,
+        timeout: Duration,
+        mut on_batch: impl FnMut(Vec<Completion>) + Send,
+    ) {
+        let collected = tokio::time::timeout(timeout + DEADLINE_GRACE, async {
+            while remaining > 0 {
+                let done = replies.take().await;
+                remaining = remaining.saturating_sub(done.len());
+                for response in &done {
+                    self.record_response(response);
+                }
+                on_batch(done);
+            }
+        });
+        // A request that still has no response is reported to the client as timed out.
+        drop(collected.await);
+    }
+
+    /// Records a completed request in the metrics and the history.
+    pub(crate) fn record_response(&self, done: &Completion) {
+        let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
+        self.record_outcome(
+            done.ticket.keyspace,
+            done.ticket.kind,
+            outcome,
+            done.ticket.started.elapsed(),
+        );
+    }
+
+    /// Records the outcome and latency of a request in the metrics and the history. `outcome` is
+    /// `ok` or an error reason.
+    pub(crate) fn record_outcome(
+        &self,
+        keyspace: KeyspaceId,
+        kind: RequestKind,
+        outcome: &'static str,
+        latency: Duration,
+    ) {
+        self.shared.metrics.record_request(kind, outcome, latency);
+        self.shared
+            .history
+            .record_request(keyspace, kind, outcome, latency);
+    }
+
+    /// Sends the current condition of this node to its cores.
+    pub(crate) fn publish_condition(&self) {
+        let shared = &self.shared;
+        self.cores.report_condition(shared.node, shared.condition());
+    }
+
+    /// Returns the status of every group on this node, or `None` if a core does not respond.
+    pub(crate) async fn groups(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
+        let mut groups = Vec::new();
+        for response in self.call_each_core(&Request::Groups, timeout).await {
+            let Ok(Response::Groups(part)) = response else {
+                return None;
+            };
+            groups.extend(part);
+        }
+        Some(groups)
+    }
+
+    /// Returns the replica health that all cores report, merged into one value, or `None` if a core
+    /// does not respond.
+    pub(crate) async fn replica_health(&self, timeout: Duration) -> Option<ReplicaHealth> {
+        let responses = self.call_each_core(&Request::ReplicaHealth, timeout).await;
+        let reports = responses.into_iter().map(|response| match response {
+            Ok(Response::ReplicaHealth(copies)) => Some(*copies),
+            Ok(_) | Err(_) => None,
+        });
+        let reports: Option<Vec<ReplicaHealth>> = reports.collect();
+        reports?.into_iter().reduce(ReplicaHealth::merge)
+    }
+
+    /// Sends `request` to every core, and returns the responses in the order of the cores.
+    async fn call_each_core(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Vec<Result<Response, Error>> {
+        let replies = ResponseQueue::new();
+        let cores = self.cores.count();
+        for index in 0..cores {
+            let call = CoreCall {
+                kind: RequestKind::Admin,
+                keyspace: KeyspaceId::CONTROL,
+                shard: ShardId(0),
+                request: request.clone(),
+                authorized: Authorized::internal(),
+            };
+            let slot = u64::try_from(index).unwrap_or(u64::MAX);
+            let ticket = self.new_ticket(&call, slot, &replies, timeout);
+            self.cores.submit_to(
+                index,
+                vec![Submission {
+                    request: call.request,
+                    ticket,
+                }],
+            );
+        }
+        order_by_slot(
+            self.collect_responses(&replies, cores, timeout).await,
+            cores,
+        )
+    }
+
+    /// Returns the replication lag of the given shards. Shards that do not respond are omitted.
+    pub(crate) async fn shard_lag(
+        &self,
+        shards: Vec<(KeyspaceId, ShardId)>,
+        timeout: Duration,
+    ) -> Vec<(KeyspaceId, ZoneLag)> {
+        let lag_request = |&(keyspace, shard): &(KeyspaceId, ShardId)| CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard,
+            request: Request::Lag { keyspace, shard },
+            authorized: Authorized::internal(),
+        };
+        let responses = self
+            .call_all(shards.iter().map(lag_request).collect(), timeout)
+            .await;
+        let mut lags = Vec::new();
+        for ((keyspace, _), response) in shards.into_iter().zip(responses) {
+            if let Ok(Response::Lag(zones)) = response {
+                lags.extend(zones.into_iter().map(|lag| (keyspace, lag)));
+            }
+        }
+        lags
+    }
+}
+
+/// The error for a request to which the core did not respond in time.
+const TIMED_OUT: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
+};
+
+fn order_by_slot(done: Vec<Completion>, count: usize) -> Vec<Result<Response, Error>> {
+    let mut by_slot: BTreeMap<u64, Result<Response, Error>> = done
+        .into_iter()
+        .map(|done| (done.ticket.slot, done.result))
+        .collect();
+    (0..)
+        .take(count)
+        .map(|slot| by_slot.remove(&slot).unwrap_or(Err(TIMED_OUT)))
+        .collect()
+}
+
+/// Converts `duration` to milliseconds, rounded down but at least 1.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis())
+        .unwrap_or(u64::MAX)
+        .max(1)
+}

@@ -1,0 +1,138 @@
+//! Stalls a core thread while the disk is full.
+//!
+//! Nothing is lost during the stall. The current write is retried, new requests are rejected, and
+//! pending requests that pass their deadline fail with an unknown outcome.
+//!
+//! The free space monitor (`run/disk`) normally stops the cores from writing before this happens.
+//! It is too late only if the disk fills within half a second.
+
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::{Duration, Instant};
+
+use meridian_core::error::{EffectStatus, Error};
+use meridian_storage::{Batch, Durability, StorageError};
+
+use super::response_queue::Completion;
+use super::response_queue::Ticket;
+use super::thread::{CoreThread, Flow};
+use super::{Submission, Work};
+
+/// Interval between retries of a write that failed because the disk is full.
+const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
+
+impl CoreThread {
+    /// Retries the write until it succeeds, it fails with another error, or the node is stopped.
+    pub(super) fn retry_until_space_is_free(
+        &mut self,
+        batch: &Batch,
+        durability: Durability,
+    ) -> Result<(), StorageError> {
+        tracing::error!(
+            core = self.index,
+            "the disk is full; writes are paused until space is freed"
+        );
+        self.shared.record_disk_stall(true);
+        loop {
+            match self.reject_requests_for(DISK_FULL_RETRY) {
+                Flow::Stop => {
+                    self.shared.record_disk_stall(false);
+                    break Err(StorageError::Poisoned);
+                }
+                Flow::Continue => {}
+            }
+            match self.engine.write(batch, durability) {
+                Err(StorageError::DiskFull { .. }) => {}
+                outcome => {
+                    tracing::info!(
+                        core = self.index,
+                        "disk space is available again; resuming writes"
+                    );
+                    self.shared.record_disk_stall(false);
+                    break outcome;
+                }
+            }
+        }
+    }
+
+    /// Rejects incoming requests for the duration of `timeout`, because no new work can start. Then
+    /// fails the pending requests whose deadline has passed.
+    fn reject_requests_for(&mut self, timeout: Duration) -> Flow {
+        let until = Instant::now() + timeout;
+        loop {
+            let remaining = until.saturating_duration_since(Instant::now());
+            match self.inbox.recv_timeout(remaining) {
+                Ok(Work::Requests(submissions)) => {
+                    self.depth
+                        .requests
+                        .fetch_sub(submissions.len(), Ordering::Relaxed);
+                    for Submission { ticket, .. } in submissions {
+                        let error = self.stall_error(&ticket);
+                        self.fail_request(ticket, error);
+                    }
+                }
+                Ok(Work::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
+                Ok(Work::Peer { bytes, .. }) => {
+                    self.depth.peer_bytes.fetch_sub(bytes, Ordering::Relaxed);
+                }
+                Ok(
+                    work @ (Work::Catalog(_)
+                    | Work::StoreValidity(_)
+                    | Work::RelayRoutes(_)
+                    | Work::StoreRolledBack
+                    | Work::NodeCondition { .. }
+                    | Work::Announced { .. }),
+                ) => self.deferred.push(work),
+                Ok(Work::Stop) | Err(RecvTimeoutError::Disconnected) => return Flow::Stop,
+                Err(RecvTimeoutError::Timeout) => break,
+            }
+        }
+        self.expire_pending();
+        Flow::Continue
+    }
+
+    /// Returns the error for a request that arrives during a stall. If the group has other voters,
+    /// they soon elect a leader without this core, so `NotLeader` sends the client to another node.
+    fn stall_error(&self, ticket: &Ticket) -> Error {
+        let zone = self.shared.zone;
+        let group = self
+            .catalog
+            .serving_group(ticket.keyspace, ticket.shard, zone);
+        if group.is_some_and(|group| group.voters.len() > 1) {
+            Error::NotLeader { leader: None }
+        } else {
+            Error::DiskFull
+        }
+    }
+
+    fn expire_pending(&mut self) {
+        let now = self.shared.clock.mono_ns();
+        let expired: Vec<u64> = self
+            .pending
+            .iter()
+            .filter(|(_, ticket)| ticket.deadline_ns <= now)
+            .map(|(id, _)| *id)
+            .collect();
+        for id in expired {
+            if let Some(ticket) = self.pending.remove(&id) {
+                let error = match ticket.op_id {
+                    Some(op_id) => Error::OutcomeUnknown { op_id },
+                    None => Error::DeadlineExceeded {
+                        effect: EffectStatus::Unknown,
+                    },
+                };
+                self.fail_request(ticket, error);
+            }
+        }
+    }
+
+    pub(super) fn fail_request(&self, ticket: Ticket, error: Error) {
+        self.shared.remove_in_flight(1);
+        Completion {
+            ticket,
+            served_by: None,
+            result: Err(error),
+        }
+        .deliver();
+    }
+}

@@ -1,0 +1,262 @@
+//! Estimates the size of a peer message on the wire. The byte limits of queues and frames are
+//! measured with this estimate.
+
+use bytes::Bytes;
+use meridian_causal::Content;
+use meridian_core::api::backup::{BackupQuery, BackupRequest};
+use meridian_core::api::internal::{InternalRequest, InternalResponse};
+use meridian_core::api::message::{PeerMessage, RaftSnapshot, Replication};
+use meridian_core::api::request::{Query, ReadResult, Request, Response};
+use meridian_core::api::transaction::ActionResult;
+use meridian_core::api::write::Effect;
+
+use crate::convert::transactions;
+
+/// Estimated size of a message, excluding its keys and values.
+const OVERHEAD: usize = 64;
+
+/// Estimated size of an effect, excluding its key and value.
+const EFFECT_OVERHEAD: usize = 96;
+
+pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
+    let body = match message {
+        PeerMessage::Raft { group: _, message } => {
+            let entries = message
+                .entries
+                .iter()
+                .map(|entry| entry.data.len() + entry.context.len() + OVERHEAD)
+                .sum();
+            message
+                .snapshot
+                .as_ref()
+                .map_or(0, |snapshot| snapshot.data.len())
+                .saturating_add(entries)
+        }
+        PeerMessage::Forward { request, .. } => request_size(request),
+        PeerMessage::ForwardResponse { result, .. } => match &**result {
+            Ok(response) => response_size(response),
+            Err(_) => OVERHEAD,
+        },
+        PeerMessage::Replication { body, .. } => replication_size(body),
+        PeerMessage::RaftSnapshot { group: _, body } => match body {
+            RaftSnapshot::Page { records, .. } => pairs_size(records),
+            RaftSnapshot::Fetch { after, .. } => after.len(),
+            RaftSnapshot::Lost { .. } => 0,
+        },
+        PeerMessage::Admission(_) => OVERHEAD,
+        PeerMessage::Relayed(relayed) => estimate_size(&relayed.message),
+    };
+    body + OVERHEAD
+}
+
+fn replication_size(body: &Replication) -> usize {
+    match body {
+        Replication::Subscribe { known, relay, .. } => OVERHEAD * (known.len() + relay.len() + 1),
+        Replication::Effects { effects, .. } => effects.iter().map(effect_size).sum(),
+        Replication::AntiEntropyRanges { ranges, .. } => {
+            ranges.iter().map(|(to, _)| to.len() + OVERHEAD).sum()
+        }
+        Replication::AntiEntropyStates { states, .. } => pairs_size(states),
+        Replication::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
+        Replication::NeedsAntiEntropy
+        | Replication::AntiEntropyOpen { .. }
+        | Replication::AntiEntropyOpened { .. }
+        | Replication::AntiEntropyHashes { .. }
+        | Replication::AntiEntropyFetch { .. }
+        | Replication::AntiEntropyFetchOpIds { .. }
+        | Replication::AntiEntropyLost { .. } => OVERHEAD,
+    }
+}
+
+fn effect_size(effect: &Effect) -> usize {
+    effect.key.len() + content_size(&effect.content) + EFFECT_OVERHEAD
+}
+
+fn request_size(request: &Request) -> usize {
+    match request {
+        Request::Write(write)
+        | Request::LeasedWrite { write, .. }
+        | Request::WriteAt { write, .. } => {
+            write.key.len() + content_size(&write.content) + OVERHEAD
+        }
+        Request::Transact(transaction) => transactions::size_bytes(transaction) + OVERHEAD,
+        Request::Read(read) => match &read.query {
+            Query::Validate { compare, .. } => transactions::compare_bytes(compare) + OVERHEAD,
+            Query::Get { .. }
+            | Query::Scan { .. }
+            | Query::Digest { .. }
+            | Query::Count { .. }
+            | Query::StampedGet { .. }
+            | Query::Metadata { .. }
+            | Query::Range { .. } => OVERHEAD,
+            Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
+                from.len() + OVERHEAD
+            }
+            Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
+            Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
+        },
+        Request::KeyspaceCreate(_)
+        | Request::KeyspaceDelete { .. }
+        | Request::KeyspaceAlter(_)
+        | Request::AlterReport { .. }
+        | Request::Nodes(_)
+        | Request::Users(_)
+        | Request::SetConflictPolicy(_)
+        | Request::Reincarnate { .. }
+        | Request::Lag { .. }
+        | Request::ViewOpen { .. }
+        | Request::ViewClose { .. }
+        | Request::LeaseAcquire(_)
+        | Request::LeaseRenew { .. }
+        | Request::LeaseEnd { .. }
+        | Request::Mirrors { .. }
+        | Request::UpgradeFinish
+        | Request::Groups
+        | Request::ReplicaHealth => OVERHEAD,
+        Request::Backup(backup) => backup_size(backup) + OVERHEAD,
+        Request::AtHome(inner) => request_size(inner),
+        Request::Internal(inner) => internal_request_size(inner),
+    }
+}
+
+fn backup_size(request: &BackupRequest) -> usize {
+    match request {
+        BackupRequest::RestoreWrite(restored) => restored.effects.iter().map(effect_size).sum(),
+        BackupRequest::Started { .. }
+        | BackupRequest::Completed { .. }
+        | BackupRequest::RestoreBegin(_)
+        | BackupRequest::RestoreEnd { .. } => OVERHEAD,
+    }
+}
+
+fn internal_request_size(inner: &InternalRequest) -> usize {
+    match inner {
+        InternalRequest::Prepare(prepare) => prepare.part.encoded_bytes() + OVERHEAD,
+        InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
+        InternalRequest::Resolve { .. }
+        | InternalRequest::QueryOutcome { .. }
+        | InternalRequest::ViewPin { .. }
+        | InternalRequest::Measure { .. }
+        | InternalRequest::Read { .. }
+        | InternalRequest::ViewDrop { .. }
+        | InternalRequest::MirrorCut { .. }
+        | InternalRequest::MirrorPointer { .. } => OVERHEAD,
+        InternalRequest::Handover(request) => request.encoded_bytes() + OVERHEAD,
+        InternalRequest::ZoneKeyState { key, .. } => key.len() + OVERHEAD,
+        InternalRequest::MirrorFetch(fetch) => {
+            let known = fetch.range_hashes.iter();
+            let known: usize = known.map(|(end, _)| end.len() + OVERHEAD).sum();
+            fetch.from.len() + known + OVERHEAD
+        }
+        InternalRequest::MirrorReceive { order, .. } => {
+            order.as_ref().map_or(0, |order| order.cut.pins.len() * 8) + OVERHEAD
+        }
+    }
+}
+
+fn response_size(response: &Response) -> usize {
+    match response {
+        Response::Read(result) => read_result_size(result),
+        Response::Mirror(status) => status.zones.len() * OVERHEAD,
+        Response::Transacted(transacted) => transacted.results.iter().map(action_result_size).sum(),
+        Response::Written(_)
+        | Response::CounterWritten(..)
+        | Response::LeasesFreed(_)
+        | Response::KeyspaceCreated(_)
+        | Response::KeyspaceDeleted(_)
+        | Response::NodeChanged(_)
+        | Response::ZoneAdded(_)
+        | Response::UsersChanged(_)
+        | Response::KeyspaceAltered { .. }
+        | Response::Lag(_)
+        | Response::ViewOpened(_)
+        | Response::ViewClosed
+        | Response::LeaseHeld(_)
+        | Response::LeaseEnded
+        | Response::MirrorGeneration(_)
+        | Response::Groups(_)
+        | Response::Backup(_)
+        | Response::ReplicaHealth(_) => OVERHEAD,
+        Response::Internal(inner) => match &**inner {
+            InternalResponse::Voted(vote) => {
+                let read = vote.then.iter().chain(&vote.otherwise);
+                read.map(siblings_size).sum::<usize>() + OVERHEAD
+            }
+            InternalResponse::Measured { received, ages, .. } => {
+                (received.len() + ages.len()) * 16 + OVERHEAD
+            }
+            InternalResponse::Resolved
+            | InternalResponse::Outcome(_)
+            | InternalResponse::ViewPinned { .. }
+            | InternalResponse::ViewConfirmed
+            | InternalResponse::MirrorWait
+            | InternalResponse::MirrorProgress(_) => OVERHEAD,
+            InternalResponse::ZoneKeyState(state) => {
+                siblings_size(&state.set) + state.seen.len() * 16 + OVERHEAD
+            }
+            InternalResponse::HandoverPage(page) => page.encoded_bytes() + OVERHEAD,
+            InternalResponse::MirrorPage(page) => page.shipped_bytes() + OVERHEAD,
+            InternalResponse::MirrorCut { offer } => {
+                offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + OVERHEAD
+            }
+            InternalResponse::MirrorPointer(shown) => {
+                let pins = shown.as_ref().map_or(0, |(shown, _)| shown.cut.pins.len());
+                pins * 8 + OVERHEAD
+            }
+        },
+    }
+}
+
+fn read_result_size(result: &ReadResult) -> usize {
+    match result {
+        ReadResult::Key(set) | ReadResult::StampedKey { set, .. } => siblings_size(set),
+        ReadResult::Page { keys, .. } | ReadResult::Range { keys, .. } => keys
+            .iter()
+            .map(|(key, set)| key.len() + siblings_size(set))
+            .sum(),
+        ReadResult::Leases(leases) => leases.len() * OVERHEAD,
+        ReadResult::Annotated(annotated) => {
+            read_result_size(&annotated.result) + annotated.seen.len() * 16 + OVERHEAD
+        }
+        ReadResult::Digest(_) | ReadResult::Count(_) | ReadResult::Validated(_) => OVERHEAD,
+        ReadResult::RecoveredWrites { rows, .. } => rows
+            .iter()
+            .map(|row| row.key.len() + (1 + row.writes.len()) * OVERHEAD)
+            .sum(),
+        ReadResult::BackupDelta(page) => {
+            let keys = page.keys.iter();
+            keys.map(|key| key.key.len() + siblings_size(&key.set) + OVERHEAD)
+                .sum()
+        }
+        ReadResult::Invalidation(invalidation) => {
+            let keys = invalidation.keys.iter().flatten();
+            keys.map(Bytes::len).sum::<usize>() + OVERHEAD
+        }
+        ReadResult::Mirrored(result, _) => read_result_size(result) + OVERHEAD,
+    }
+}
+
+fn action_result_size(result: &ActionResult) -> usize {
+    match result {
+        ActionResult::Read(set) => siblings_size(set) + OVERHEAD,
+        ActionResult::Written(_) => OVERHEAD,
+    }
+}
+
+fn siblings_size(set: &meridian_causal::SiblingSet) -> usize {
+    set.siblings()
+        .iter()
+        .map(|sibling| content_size(&sibling.content) + EFFECT_OVERHEAD)
+        .sum()
+}
+
+fn content_size(content: &Content) -> usize {
+    content.size_bytes()
+}
+
+fn pairs_size(pairs: &[(Bytes, Bytes)]) -> usize {
+    pairs
+        .iter()
+        .map(|(key, value)| key.len() + value.len() + OVERHEAD)
+        .sum()
+}

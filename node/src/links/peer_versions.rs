@@ -1,0 +1,78 @@
+//! Tracks the feature level and upgrade policy that each peer announced, for as long as its
+//! incoming link is open.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
+use meridian_core::ids::NodeId;
+
+use crate::cores::Cores;
+
+/// The version announcements of the connected peers.
+///
+/// Links are numbered, because a peer that reconnects opens its new link before the old one is
+/// detected as closed.
+#[derive(Debug, Default)]
+pub(crate) struct PeerVersions(Mutex<OpenLinks>);
+
+#[derive(Debug, Default)]
+struct OpenLinks {
+    last_link: u64,
+    links: BTreeMap<NodeId, (u64, VersionAnnouncement)>,
+}
+
+impl PeerVersions {
+    /// Records the announcement on a new link from `node`, and returns the link's number.
+    pub(super) fn on_link_opened(
+        &self,
+        node: NodeId,
+        announcement: VersionAnnouncement,
+        cores: &Cores,
+    ) -> u64 {
+        let mut state = self.lock();
+        state.last_link += 1;
+        let link = state.last_link;
+        state.links.insert(node, (link, announcement));
+        // Notify the core while holding the lock, so that it sees link events in order.
+        cores.report_announcement(node, Some(announcement));
+        link
+    }
+
+    /// Records that a link has closed. The announcement is kept if a newer link has replaced that
+    /// link.
+    pub(super) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
+        let mut state = self.lock();
+        if state
+            .links
+            .get(&node)
+            .is_some_and(|(current, _)| *current == link)
+        {
+            state.links.remove(&node);
+            cores.report_announcement(node, None);
+        }
+    }
+
+    /// Returns the highest feature level that each connected peer supports.
+    pub(crate) fn levels(&self) -> BTreeMap<NodeId, FeatureLevel> {
+        let state = self.lock();
+        let links = state.links.iter();
+        links
+            .map(|(node, (_, announcement))| (*node, announcement.level))
+            .collect()
+    }
+
+    /// Returns the announcements of all connected peers.
+    pub(crate) fn all(&self) -> Vec<VersionAnnouncement> {
+        let state = self.lock();
+        state
+            .links
+            .values()
+            .map(|(_, announcement)| *announcement)
+            .collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, OpenLinks> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,431 @@
+//! The state that all parts of the server share: the node's identity, the catalog, the known
+//! leaders, and the node's health.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use meridian_causal::ZoneId;
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
+use meridian_core::catalog::Catalog;
+use meridian_core::catalog::feature_level::VersionAnnouncement;
+use meridian_core::catalog::users::Users;
+use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use meridian_proto::kv::v1 as kv;
+use tokio::sync::watch;
+
+use crate::change_notifier::ChangeNotifier;
+use crate::clock::Clock;
+use crate::config::{LoopbackName, NodeConfig};
+use crate::health::Health;
+use crate::history::History;
+use crate::metrics::Metrics;
+use crate::pubsub::PubSub;
+use crate::reachability::Reachability;
+use crate::script_files::ScriptFiles;
+use crate::tls::Tls;
+
+/// The last known leader of a group, and its term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Leader {
+    pub(crate) node: NodeId,
+    pub(crate) term: u64,
+}
+
+/// The process-wide state that does not belong to any core.
+#[derive(Debug)]
+pub(crate) struct NodeState {
+    pub(crate) cluster: String,
+    pub(crate) node: NodeId,
+    pub(crate) node_name: String,
+    pub(crate) zone: ZoneId,
+    pub(crate) zone_name: String,
+    pub(crate) metrics_addrs: BTreeMap<u64, String>,
+    /// Configured host names that resolve only to loopback addresses, which other machines cannot
+    /// reach.
+    pub(crate) loopback_names: Vec<LoopbackName>,
+    /// The zone ids by name, from the cluster file or from the response to this node's join
+    /// request.
+    zones: BTreeMap<String, ZoneId>,
+    /// Whether the node joined an existing cluster instead of being an initial member.
+    pub(crate) joins: bool,
+    pub(crate) clock: Clock,
+    pub(crate) reachability: Reachability,
+    pub(crate) tls: Arc<Tls>,
+    pub(crate) metrics: Metrics,
+    /// The release information that this node announces to its peers.
+    pub(crate) announcement: VersionAnnouncement,
+    catalog: watch::Sender<Arc<Catalog>>,
+    users: watch::Sender<Arc<Users>>,
+    leaders: RwLock<BTreeMap<GroupId, Leader>>,
+    config_mismatches: Mutex<BTreeSet<String>>,
+    /// Whether the store is valid, so that the node may serve requests from it.
+    store_validity: watch::Sender<StoreValidity>,
+    /// The path of the data directory, for error messages.
+    data_dir: PathBuf,
+    /// Whether the node started with an empty store and `run::bootstrap` has not admitted clients
+    /// yet.
+    bootstrapping: AtomicBool,
+    draining: AtomicBool,
+    /// Whether an operator is about to restart the node.
+    restart_pending: AtomicBool,
+    /// Whether streams should close once all their requests have received a response.
+    closing: watch::Sender<bool>,
+    /// The condition of the disk according to the last check of free space.
+    disk: Mutex<NodeCondition>,
+    /// The number of core threads that are waiting for free disk space.
+    stalled_cores: AtomicUsize,
+    /// The number of records that are known to refer to a damaged value.
+    damaged_records: AtomicUsize,
+    health: watch::Sender<Arc<Health>>,
+    /// The number of requests that were submitted to cores and have no response yet.
+    in_flight: AtomicUsize,
+    poisoned: watch::Sender<Option<String>>,
+    /// The watchers that core threads wake when shards change.
+    pub(crate) change_notifier: Arc<ChangeNotifier>,
+    pub(crate) pubsub: PubSub,
+    pub(crate) history: History,
+    pub(crate) script_files: Arc<ScriptFiles>,
+}
+
+impl NodeState {
+    pub(crate) fn new(config: &NodeConfig, clock: Clock, tls: &Arc<Tls>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: config.cluster.cluster.clone(),
+            node: config.node.id,
+            node_name: config.node.name.clone(),
+            zone: config.node.zone,
+            zone_name: config.zone_name.clone(),
+            metrics_addrs: config.metrics_addrs.clone(),
+            loopback_names: config.loopback_names.clone(),
+            zones: config
+                .cluster
+                .zones
+                .iter()
+                .map(|zone| (zone.name.clone(), zone.id))
+                .collect(),
+            joins: config.joins,
+            clock,
+            reachability: Reachability::default(),
+            tls: Arc::clone(tls),
+            metrics: Metrics::new(&tls.rejections),
+            announcement: config.announcement(),
+            catalog: watch::Sender::new(Arc::new(Catalog::default())),
+            users: watch::Sender::default(),
+            leaders: RwLock::default(),
+            config_mismatches: Mutex::default(),
+            store_validity: watch::Sender::default(),
+            data_dir: config.data.clone(),
+            bootstrapping: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
+            restart_pending: AtomicBool::new(false),
+            closing: watch::Sender::new(false),
+            disk: Mutex::default(),
+            stalled_cores: AtomicUsize::new(0),
+            damaged_records: AtomicUsize::new(0),
+            health: watch::Sender::default(),
+            in_flight: AtomicUsize::new(0),
+            poisoned: watch::Sender::new(None),
+            change_notifier: Arc::default(),
+            pubsub: PubSub::default(),
+            history: History::default(),
+            script_files: Arc::new(ScriptFiles::new(&config.data)),
+        })
+    }
+
+    /// Returns this node's copy of the catalog. Its revision is 0 until the cluster has
+    /// bootstrapped or has admitted the node.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog.borrow())
+    }
+
+    /// Returns the address at which other nodes reach this node, or an empty string if the catalog
+    /// has none yet.
+    pub(crate) fn peer_addr(&self) -> String {
+        let catalog = self.catalog.borrow();
+        let own = catalog.nodes.get(&self.node);
+        own.map_or_else(String::new, |record| record.peer_addr.clone())
+    }
+
+    /// Looks up a zone by name among the zones in this node's cluster file.
+    pub(crate) fn zone_by_name(&self, name: &str) -> Option<ZoneId> {
+        self.zones.get(name).copied()
+    }
+
+    /// Subscribes to changes of the catalog.
+    pub(crate) fn watch_catalog(&self) -> watch::Receiver<Arc<Catalog>> {
+        self.catalog.subscribe()
+    }
+
+    pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
+        self.clock.set_members(catalog.nodes.keys().copied());
+        self.reachability.set_members(catalog.nodes.keys().copied());
+        self.catalog.send_replace(catalog);
+    }
+
+    /// Subscribes to changes of the users and roles against which requests are authorized.
+    pub(crate) fn watch_users(&self) -> watch::Receiver<Arc<Users>> {
+        self.users.subscribe()
+    }
+
+    pub(crate) fn set_users(&self, users: Arc<Users>) {
+        self.users.send_replace(users);
+    }
+
+    pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
+        let mut leaders = self.leaders.write().unwrap_or_else(PoisonError::into_inner);
+        match leader {
+            Some(node) => leaders.insert(group, Leader { node, term }),
+            None => leaders.remove(&group),
+        };
+    }
+
+    /// Returns the leader of every group whose leader this node knows.
+    pub(crate) fn leaders(&self) -> BTreeMap<GroupId, Leader> {
+        self.leaders
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Returns the known leader of the group that serves a shard for this zone.
+    pub(crate) fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
+        let leaders = self.leaders.read().unwrap_or_else(PoisonError::into_inner);
+        let zone = self
+            .catalog()
+            .keyspaces
+            .get(&keyspace)
+            .map_or(self.zone, |found| found.policy.serving_zone(self.zone));
+        let first = GroupId {
+            keyspace,
+            shard,
+            zone,
+            epoch: 0,
+        };
+        let last = GroupId {
+            epoch: u32::MAX,
+            ..first
+        };
+        leaders
+            .range(first..=last)
+            .next_back()
+            .map(|(_, leader)| leader.node)
+    }
+
+    pub(crate) fn record_config_mismatch(&self, mismatch: String) {
+        self.config_mismatches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(mismatch);
+    }
+
+    /// Returns the recorded differences between the cluster file and the catalog.
+    pub(crate) fn config_mismatches(&self) -> Vec<String> {
+        self.config_mismatches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn begin_bootstrap(&self) {
+        self.bootstrapping.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn end_bootstrap(&self) {
+        self.bootstrapping.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_bootstrapping(&self) -> bool {
+        self.bootstrapping.load(Ordering::Acquire)
+    }
+
+    /// Returns whether clients should see this node as a member of the cluster: it has a catalog,
+    /// and the bootstrap has finished.
+    pub(crate) fn is_member(&self) -> bool {
+        !self.is_bootstrapping() && self.catalog.borrow().revision > 0
+    }
+
+    pub(crate) fn start_draining(&self) {
+        self.draining.store(true, Ordering::Release);
+    }
+
+    /// Signals streams to close once their pending requests have completed.
+    pub(crate) fn close_streams(&self) {
+        self.closing.send_replace(true);
+    }
+
+    pub(crate) fn watch_closing(&self) -> watch::Receiver<bool> {
+        self.closing.subscribe()
+    }
+
+    /// Makes the node ineligible to lead until it restarts. The node keeps serving requests.
+    pub(crate) fn prepare_restart(&self) {
+        self.restart_pending.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_disk_condition(&self, condition: NodeCondition) {
+        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = condition;
+    }
+
+    /// Records that a core thread started (`true`) or stopped waiting for free disk space.
+    pub(crate) fn record_disk_stall(&self, started: bool) {
+        if started {
+            self.stalled_cores.fetch_add(1, Ordering::AcqRel);
+        } else {
+            self.stalled_cores.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Returns how full the disk is. The disk counts as full while any core thread is waiting for
+    /// space.
+    pub(crate) fn disk_condition(&self) -> NodeCondition {
+        if self.stalled_cores.load(Ordering::Acquire) > 0 {
+            return NodeCondition::DiskFull;
+        }
+        *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the condition of this node, which is reported to its own cores and to its peers.
+    pub(crate) fn condition(&self) -> NodeCondition {
+        if self.is_draining() || self.restart_pending.load(Ordering::Acquire) {
+            return NodeCondition::Stopping;
+        }
+        // Low disk space takes precedence over damage, because the cores reject writes based on it.
+        // It also makes the node ineligible to lead.
+        let disk = self.disk_condition();
+        if disk == NodeCondition::Healthy && self.damaged_records() > 0 {
+            NodeCondition::Damaged
+        } else {
+            disk
+        }
+    }
+
+    pub(crate) fn set_damaged_records(&self, count: usize) {
+        self.damaged_records.store(count, Ordering::Release);
+    }
+
+    /// Returns the number of records that are known to refer to a damaged value.
+    pub(crate) fn damaged_records(&self) -> usize {
+        self.damaged_records.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_health(&self, health: Health) {
+        self.health.send_replace(Arc::new(health));
+    }
+
+    /// Returns the result of the latest health check.
+    pub(crate) fn health(&self) -> Arc<Health> {
+        Arc::clone(&self.health.borrow())
+    }
+
+    pub(crate) fn set_store_validity(&self, validity: StoreValidity) {
+        self.store_validity.send_replace(validity);
+        if let Some(reason) = self.invalid_store_reason()
+            && validity != StoreValidity::Checking
+        {
+            tracing::error!("not serving requests: {reason}");
+        }
+    }
+
+    /// Subscribes to changes of the store's validity.
+    pub(crate) fn watch_store_validity(&self) -> watch::Receiver<StoreValidity> {
+        self.store_validity.subscribe()
+    }
+
+    /// Returns the reason why the node may not serve requests from its store, or `None` if the
+    /// store is valid.
+    pub(crate) fn invalid_store_reason(&self) -> Option<String> {
+        let (dir, node) = (self.data_dir.display(), &self.node_name);
+        match *self.store_validity.borrow() {
+            StoreValidity::Valid => None,
+            StoreValidity::Checking => Some(
+                "the node is checking with its peers that its data directory is not an outdated copy"
+                    .to_owned(),
+            ),
+            StoreValidity::Rejected(StoreRejection::Replaced) => Some(format!(
+                "{dir} is an outdated data directory of node {node}: the cluster has seen this node run with a newer one. Stop \
+                 {node}, then restore the newer directory or start with an empty one"
+            )),
+            StoreValidity::Rejected(StoreRejection::Removed) => Some(format!(
+                "node {node} was removed from the cluster. To add it again, run kv node add {node} --in ZONE --addr HOST:PORT \
+                 --peer-addr HOST:PORT, then start it with --join and an empty data directory"
+            )),
+        }
+    }
+
+    /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
+    /// problem.
+    pub(crate) fn not_serving_reason(&self) -> Option<String> {
+        if let Some(reason) = self.poisoned.borrow().clone() {
+            return Some(reason);
+        }
+        if self.is_draining() {
+            return Some("the node is shutting down".to_owned());
+        }
+        let is_full = self.disk_condition() == NodeCondition::DiskFull;
+        let full = is_full.then(|| "the disk is full".to_owned());
+        self.invalid_store_reason().or(full)
+    }
+
+    /// Records that the store has failed, which makes the node exit with an error. Only the first
+    /// reason is kept.
+    pub(crate) fn poison(&self, reason: String) {
+        self.poisoned.send_if_modified(|current| {
+            let is_first = current.is_none();
+            if is_first {
+                *current = Some(reason);
+            }
+            is_first
+        });
+    }
+
+    /// Subscribes to the failure of the store.
+    pub(crate) fn watch_poison(&self) -> watch::Receiver<Option<String>> {
+        self.poisoned.subscribe()
+    }
+
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.clock.mono_ns() / meridian_core::time::MS
+    }
+
+    pub(crate) fn add_in_flight(&self, requests: usize) {
+        self.in_flight.fetch_add(requests, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_in_flight(&self, requests: usize) {
+        self.in_flight.fetch_sub(requests, Ordering::Relaxed);
+    }
+
+    /// Returns the number of requests that were submitted to cores and have no response yet.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Relaxed)
+    }
+
+    /// Returns the `ServedBy` field for a response that this node served.
+    pub(crate) fn served_by(&self) -> kv::ServedBy {
+        kv::ServedBy {
+            zone: self.zone_name.clone(),
+            node: self.node_name.clone(),
+        }
+    }
+
+    /// Returns the `ServedBy` field for a response that `node` served, or `None` if the catalog
+    /// does not list that node.
+    pub(crate) fn served_by_node(&self, node: NodeId) -> Option<kv::ServedBy> {
+        let catalog = self.catalog.borrow();
+        let record = catalog.nodes.get(&node)?;
+        let zone = catalog.zones.get(&record.zone)?;
+        Some(kv::ServedBy {
+            zone: zone.clone(),
+            node: record.name.clone(),
+        })
+    }
+}

@@ -1,0 +1,153 @@
+//! Tracks when this node last received a message from each peer.
+//!
+//! Every node sends a clock report about once per second, in addition to its other traffic, so the
+//! reports serve as heartbeats. Nodes of the first release send no reports, and count as reachable
+//! while their links are connected.
+//!
+//! Memory is bounded by one timestamp per node of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::ids::NodeId;
+
+/// A peer that sends nothing for this long has missed several heartbeats, and is considered
+/// partitioned or down.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// A peer that sends nothing for this long has missed one heartbeat.
+const OVERDUE_AFTER: Duration = Duration::from_millis(1_700);
+
+/// The time of the last contact with each node of the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Reachability(Mutex<BTreeMap<NodeId, Contact>>);
+
+/// The last contact with one peer.
+#[derive(Clone, Copy, Debug)]
+struct Contact {
+    /// When the last message arrived. Before the first message, this is when this node learned of
+    /// the peer.
+    at: Instant,
+    has_message: bool,
+}
+
+impl Reachability {
+    /// Updates the set of nodes that belong to the cluster.
+    pub(crate) fn set_members(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
+        let mut contacts = self.contacts();
+        contacts.retain(|node, _| nodes.contains(node));
+        let initial = Contact {
+            at: Instant::now(),
+            has_message: false,
+        };
+        for node in nodes {
+            contacts.entry(node).or_insert(initial);
+        }
+    }
+
+    /// Records that a message from `node` has arrived.
+    pub(crate) fn record_message(&self, node: NodeId) {
+        if let Some(contact) = self.contacts().get_mut(&node) {
+            *contact = Contact {
+                at: Instant::now(),
+                has_message: true,
+            };
+        }
+    }
+
+    /// Returns the time since the last contact with `node` if it is unreachable, and `None`
+    /// otherwise. `level` is the feature level that the node announced on its link, if that link is
+    /// connected.
+    pub(crate) fn unreachable_for(
+        &self,
+        node: NodeId,
+        level: Option<FeatureLevel>,
+    ) -> Option<Duration> {
+        let contact = self.contacts().get(&node).copied()?;
+        contact.unreachable_for(Instant::now(), level)
+    }
+
+    /// Returns whether `node` has sent messages before and has now missed a heartbeat, but does not
+    /// count as unreachable yet.
+    pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
+        let contact = self.contacts().get(&node).copied();
+        contact.is_some_and(|contact| {
+            contact.has_message
+                && (OVERDUE_AFTER..UNREACHABLE_AFTER).contains(&contact.at.elapsed())
+        })
+    }
+
+    /// Returns the time since the last message of each node that has ever sent one.
+    pub(crate) fn last_contact_ages(&self) -> Vec<(NodeId, Duration)> {
+        let (now, contacts) = (Instant::now(), self.contacts());
+        let contacted = contacts.iter().filter(|(_, contact)| contact.has_message);
+        let age = |contact: &Contact| now.saturating_duration_since(contact.at);
+        contacted
+            .map(|(node, contact)| (*node, age(contact)))
+            .collect()
+    }
+
+    fn contacts(&self) -> MutexGuard<'_, BTreeMap<NodeId, Contact>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Contact {
+    fn unreachable_for(self, now: Instant, level: Option<FeatureLevel>) -> Option<Duration> {
+        let elapsed = now.saturating_duration_since(self.at);
+        let sends_no_heartbeats = level == Some(FeatureLevel::FIRST) && !self.has_message;
+        (elapsed >= UNREACHABLE_AFTER && !sends_no_heartbeats).then_some(elapsed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONNECTED: Option<FeatureLevel> = Some(FeatureLevel::NEWEST);
+
+    fn unreachable_for(
+        has_message: bool,
+        after: Duration,
+        level: Option<FeatureLevel>,
+    ) -> Option<Duration> {
+        let at = Instant::now();
+        Contact { at, has_message }.unreachable_for(at + after, level)
+    }
+
+    #[test]
+    fn node_without_heartbeats_is_unreachable_since_its_last_message() {
+        let (short, long) = (UNREACHABLE_AFTER / 2, UNREACHABLE_AFTER * 2);
+        assert_eq!(unreachable_for(true, short, CONNECTED), None);
+        // A link can stay connected while it drops all messages, even the first one.
+        assert_eq!(unreachable_for(true, long, CONNECTED), Some(long));
+        assert_eq!(unreachable_for(false, long, CONNECTED), Some(long));
+        assert_eq!(unreachable_for(true, long, None), Some(long));
+    }
+
+    #[test]
+    fn first_release_node_is_unreachable_only_while_disconnected() {
+        let long = UNREACHABLE_AFTER * 2;
+        assert_eq!(unreachable_for(false, long, None), Some(long));
+        assert_eq!(
+            unreachable_for(false, long, Some(FeatureLevel::FIRST)),
+            None
+        );
+    }
+
+    #[test]
+    fn nodes_that_left_the_cluster_are_forgotten() {
+        let (reachability, node) = (Reachability::default(), NodeId(2));
+        reachability.record_message(node);
+        assert!(
+            reachability.contacts().is_empty(),
+            "it is not of the cluster yet"
+        );
+        reachability.set_members([NodeId(1), node]);
+        reachability.set_members([NodeId(1)]);
+        assert_eq!(reachability.contacts().len(), 1);
+    }
+}

@@ -1,0 +1,272 @@
+//! Sends the operations of Redis clients to the `KvService` that also serves gRPC, so that the same
+//! validation, permissions, limits and metrics apply.
+//!
+//! This module retries an operation that had no effect and may succeed later. It also retries a
+//! write whose outcome is unknown, with the same op id, so that the write takes effect only once.
+//! Redis clients cannot do that: most of them resend a command that got no reply as a new command.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `retries` | tracks the failed attempts of one operation |
+//! | `pipeline` | delivers the results of concurrent operations in request order |
+//! | `scan`, `cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
+//! | `wait` | `WAIT` |
+
+pub(super) mod cursors;
+mod pipeline;
+mod retries;
+pub(super) mod scan;
+pub(super) mod wait;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_proto::kv::v1 as kv;
+
+use crate::access::Permissions;
+use crate::convert::ApiError;
+use crate::service::CallContext;
+use crate::service::{KvService, ShardOp, WireResponse};
+use pipeline::PipelineReplies;
+use retries::{Retries, retry_delay};
+
+/// The result of one operation.
+pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
+
+/// A handle for calling the service on behalf of a client: the keyspace, the client's permissions,
+/// and the deadline of the current commands.
+#[derive(Debug)]
+pub(super) struct Backend<'a> {
+    pub(super) service: &'a KvService,
+    pub(super) keyspace: &'a str,
+    pub(super) permissions: Arc<Permissions>,
+    timeout: Duration,
+    deadline: Instant,
+}
+
+impl<'a> Backend<'a> {
+    pub(super) fn new(
+        service: &'a KvService,
+        keyspace: &'a str,
+        permissions: Arc<Permissions>,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            service,
+            keyspace,
+            permissions,
+            timeout,
+            deadline: Instant::now() + timeout,
+        }
+    }
+
+    /// Returns a copy whose timeout starts now. Commands that process many pages use one copy per
+    /// page.
+    pub(super) fn with_new_deadline(&self) -> Self {
+        Self::new(
+            self.service,
+            self.keyspace,
+            Arc::clone(&self.permissions),
+            self.timeout,
+        )
+    }
+
+    /// Returns the `eventual` read level if this zone has only a mirror of the keyspace, because
+    /// mirrors support no other level.
+    pub(super) fn mirror_read_level(&self) -> Option<kv::ReadLevel> {
+        self.service
+            .is_mirrored(self.keyspace)
+            .then(|| kv::ReadLevel {
+                kind: kv::read_level::Kind::Eventual.into(),
+                ..kv::ReadLevel::default()
+            })
+    }
+
+    /// Returns whether every node of the cluster supports the feature level `level`.
+    pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
+        self.service.calls.shared.catalog().level >= level
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Executes the operations concurrently and returns their results. Operations on the same key
+    /// take effect in order.
+    pub(super) async fn execute_all(&self, ops: &[ShardOp]) -> Vec<OpResult> {
+        let mut results = Vec::with_capacity(ops.len());
+        self.execute_each(ops, |result| results.push(result)).await;
+        results
+    }
+
+    /// Like `execute_all`, but passes the results to `on_result` in order, each as soon as it is
+    /// final.
+    pub(super) async fn execute_each(
+        &self,
+        ops: &[ShardOp],
+        on_result: impl FnMut(OpResult) + Send,
+    ) {
+        let mut pipeline = PipelineReplies::new(ops.len(), on_result);
+        let mut indexes: Vec<usize> = (0..ops.len()).collect();
+        let mut pending = ops.to_vec();
+        let mut retries: BTreeMap<usize, Retries> = BTreeMap::new();
+        loop {
+            let record = |nth: usize, mut result: OpResult| {
+                let Some(&index) = indexes.get(nth) else {
+                    return;
+                };
+                if let Err(error) = &mut result {
+                    let is_write = ops.get(index).is_none_or(ShardOp::is_write);
+                    retries.entry(index).or_default().record(error, is_write);
+                }
+                pipeline.record(index, result, is_retryable);
+            };
+            self.send_once(pending, record).await;
+            let again = select_retries(ops, pipeline.undelivered());
+            let pause = again.iter().map(|(_, pause)| *pause).max();
+            let Some(pause) = pause.filter(|pause| *pause < self.time_left()) else {
+                return pipeline.deliver_until(ops.len());
+            };
+            indexes = again.iter().map(|(index, _)| *index).collect();
+            pipeline.deliver_until(indexes.first().copied().unwrap_or_default());
+            tokio::time::sleep(pause).await;
+            pending = copies_for_retry(ops, &indexes, pipeline.undelivered());
+        }
+    }
+
+    /// Executes one operation and returns its result.
+    pub(super) async fn execute_one(&self, op: ShardOp) -> OpResult {
+        let result = self.execute_all(&[op]).await.pop();
+        result.unwrap_or_else(|| Err(Box::new(ApiError::no_response(None).into_wire())))
+    }
+
+    /// Sends the operations once, without retries. Passes each result to `on_result` as it arrives,
+    /// with the index of its operation.
+    async fn send_once(
+        &self,
+        ops: Vec<ShardOp>,
+        mut on_result: impl FnMut(usize, OpResult) + Send,
+    ) {
+        let count = ops.len();
+        let access = CallContext {
+            rights: &self.permissions,
+            timeout: self.time_left(),
+        };
+        let forward = |index, result: Result<WireResponse, ApiError>| {
+            on_result(
+                index,
+                result.map_err(|failure| Box::new(failure.into_wire())),
+            );
+        };
+        let request = self
+            .service
+            .execute_each(self.keyspace, ops, access, forward);
+        if let Err(failure) = request.await {
+            let error = Box::new(failure.into_wire());
+            for index in 0..count {
+                on_result(index, Err(error.clone()));
+            }
+        }
+    }
+}
+
+/// Returns whether the result is an error after which the operation may be retried, so that the
+/// result is not final.
+fn is_retryable(result: &OpResult) -> bool {
+    result
+        .as_ref()
+        .is_err_and(|error| retry_delay(error).is_some())
+}
+
+/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id of its
+/// earlier attempt.
+fn copies_for_retry<'a>(
+    ops: &[ShardOp],
+    indexes: &[usize],
+    results: impl Iterator<Item = (usize, &'a OpResult)>,
+) -> Vec<ShardOp> {
+    let again = results.filter(|(index, _)| indexes.contains(index));
+    let copies = again.filter_map(|(index, result)| {
+        let op_id = result.as_ref().err()?.op_id.clone();
+        ops.get(index).map(|op| op.with_op_id(op_id))
+    });
+    copies.collect()
+}
+
+/// Returns the indexes of the operations to retry, each with the delay before its retry.
+///
+/// A write is not retried if a later write to the same key has succeeded, because the retry would
+/// undo that write.
+fn select_retries<'a>(
+    ops: &'a [ShardOp],
+    results: impl DoubleEndedIterator<Item = (usize, &'a OpResult)>,
+) -> Vec<(usize, Duration)> {
+    let mut again = Vec::new();
+    let mut written: Vec<&Bytes> = Vec::new();
+    for (index, result) in results.rev() {
+        let Some(op) = ops.get(index) else {
+            continue;
+        };
+        let key = op.key();
+        match result {
+            Ok(_) => written.extend(key.filter(|_| op.is_write())),
+            Err(error) => {
+                let is_superseded = key.is_some_and(|key| written.contains(&key));
+                let pause = retry_delay(error).filter(|_| !(is_superseded && op.is_write()));
+                again.extend(pause.map(|pause| (index, pause)));
+            }
+        }
+    }
+    again.reverse();
+    again
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(key: &'static str) -> ShardOp {
+        ShardOp::Put(kv::Put {
+            key: key.into(),
+            ..kv::Put::default()
+        })
+    }
+
+    fn retryable_error(effect: kv::Effect, reason: &str) -> OpResult {
+        Err(Box::new(kv::Error {
+            reason: reason.to_owned(),
+            effect: effect.into(),
+            retryable: true,
+            ..kv::Error::default()
+        }))
+    }
+
+    fn retried_indexes(ops: &[ShardOp], results: &[OpResult]) -> Vec<usize> {
+        let again = select_retries(ops, results.iter().enumerate()).into_iter();
+        again.map(|(index, _)| index).collect()
+    }
+
+    #[test]
+    fn write_is_not_retried_after_a_later_write_to_its_key_succeeds() {
+        let ops = [put("a"), put("b"), put("a"), put("a")];
+        let done = || Ok(WireResponse::Write(kv::WriteResponse::default()));
+        let rejected = || retryable_error(kv::Effect::None, "NOT_LEADER");
+        let results = [rejected(), rejected(), done(), rejected()];
+        assert_eq!(retried_indexes(&ops, &results), [1, 3]);
+    }
+
+    #[test]
+    fn write_with_unknown_outcome_is_retried_only_with_its_op_id() {
+        let unknown = retryable_error(kv::Effect::Unknown, "OUTCOME_UNKNOWN");
+        let mut with_op_id = unknown.clone();
+        if let Err(error) = &mut with_op_id {
+            error.op_id = Some(kv::OpId::default());
+        }
+        let draining = retryable_error(kv::Effect::None, "DRAINING");
+        let ops = [put("a"), put("b"), put("c")];
+        assert_eq!(retried_indexes(&ops, &[unknown, with_op_id, draining]), [1]);
+    }
+}

@@ -1,0 +1,179 @@
+//! Implements `WAIT`, which returns the number of other zones that have the connection's last write
+//! on disk.
+//!
+//! A single write is resent with the same op id and the requested write level. It takes effect only
+//! once, and the response arrives when enough zones have it. Transactions have no write level, so
+//! after a transaction `WAIT` counts the zones that have all writes of the keyspace.
+
+use std::time::{Duration, Instant};
+
+use meridian_proto::kv::v1 as kv;
+
+use super::{Backend, OpResult};
+use crate::limits::DEADLINE_MAX;
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
+use crate::service::CallContext;
+use crate::service::{ShardOp, WireResponse};
+
+/// The interval between two checks of the replication lag.
+const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The last write of a connection, which `WAIT` refers to.
+#[derive(Clone, Debug)]
+pub(in crate::redis) enum LastWrite {
+    /// A single operation that can be resent. It is stored with its op id and without its value.
+    Operation(Box<ShardOp>),
+    Untracked,
+}
+
+impl LastWrite {
+    /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
+    pub(in crate::redis) fn from_result(op: &ShardOp, result: &OpResult) -> Option<Self> {
+        match result {
+            Ok(WireResponse::Write(write)) => {
+                let op_id = write.receipt.as_ref()?.op_id.clone();
+                Some(Self::Operation(Box::new(
+                    op.with_op_id(op_id).without_value(),
+                )))
+            }
+            Ok(WireResponse::Transact(done)) if done.succeeded => Some(Self::Untracked),
+            Ok(WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_))
+            | Err(_) => None,
+        }
+    }
+}
+
+/// Converts the timeout argument of `WAIT`. In Redis, 0 means no timeout; here it means the maximum
+/// deadline of a request.
+pub(in crate::redis) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
+    let ms = u64::try_from(ms).map_err(|_negative| Reply::error("ERR timeout is negative"))?;
+    Ok(match ms {
+        0 => DEADLINE_MAX,
+        ms => Duration::from_millis(ms).min(DEADLINE_MAX),
+    })
+}
+
+impl Backend<'_> {
+    /// Waits until `min_zones` other zones have the last write or until the timeout, and returns
+    /// the number of other zones that have it.
+    pub(in crate::redis) async fn wait(
+        &self,
+        last_write: Option<&LastWrite>,
+        min_zones: usize,
+        timeout: Duration,
+    ) -> Result<Reply, Reply> {
+        let other_zones = self.service.zone_count(self.keyspace).saturating_sub(1);
+        // Do not wait for more zones than exist.
+        let min_zones = min_zones.min(other_zones);
+        let reached = match last_write {
+            None => other_zones,
+            Some(LastWrite::Operation(op)) => self.wait_for_write(op, min_zones, timeout).await?,
+            Some(LastWrite::Untracked) => self.wait_for_zero_lag(min_zones, timeout).await,
+        };
+        Ok(Reply::Number(i64::try_from(reached).unwrap_or(i64::MAX)))
+    }
+
+    async fn wait_for_write(
+        &self,
+        op: &ShardOp,
+        min_zones: usize,
+        timeout: Duration,
+    ) -> Result<usize, Reply> {
+        let zones = u32::try_from(min_zones + 1).unwrap_or(u32::MAX);
+        let op = op.with_level(kv::WriteLevel {
+            kind: kv::write_level::Kind::Zones.into(),
+            zones,
+        });
+        let results = self
+            .service
+            .execute_batch(
+                self.keyspace,
+                vec![op],
+                CallContext {
+                    rights: &self.permissions,
+                    timeout,
+                },
+            )
+            .await;
+        let result = results.and_then(|mut results| match results.pop() {
+            Some(result) => result,
+            None => Err(crate::convert::ApiError::no_response(None)),
+        });
+        let error = match result.map_err(crate::convert::ApiError::into_wire) {
+            Ok(WireResponse::Write(write)) => {
+                let zones = write.receipt.map_or(1, |receipt| receipt.zones.len());
+                return Ok(zones.saturating_sub(1));
+            }
+            Ok(_) => return Ok(0),
+            Err(error) => error,
+        };
+        match error.reason.as_str() {
+            "LEVEL_NOT_REACHED" => {
+                let reached = error
+                    .metadata
+                    .get("held")
+                    .and_then(|reached| reached.parse().ok());
+                Ok(reached.unwrap_or(1_usize).saturating_sub(1))
+            }
+            // Report no zones. Mirrors receive the write only with their next cut, and nothing is
+            // known about a write that this zone no longer remembers, for example after a
+            // promotion.
+            "LEVEL_UNSUPPORTED" | "VERSION_MISMATCH" => Ok(0),
+            _ => Err(errors::from_service(&error)),
+        }
+    }
+
+    async fn wait_for_zero_lag(&self, min_zones: usize, timeout: Duration) -> usize {
+        let deadline = Instant::now() + timeout;
+        loop {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let zones = self
+                .service
+                .caught_up_zones(self.keyspace, time_left.max(LAG_POLL_INTERVAL));
+            let zones = zones.await;
+            if zones >= min_zones || time_left <= LAG_POLL_INTERVAL {
+                return zones;
+            }
+            tokio::time::sleep(LAG_POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn op_id() -> kv::OpId {
+        kv::OpId {
+            stamp_ms: 7,
+            id: vec![9; 16].into(),
+        }
+    }
+
+    #[test]
+    fn last_write_is_stored_without_its_value_and_cannot_apply_again() {
+        let put = ShardOp::Put(kv::Put {
+            key: "k".into(),
+            value: vec![1; 1 << 20].into(),
+            ..kv::Put::default()
+        });
+        let result = Ok(WireResponse::Write(kv::WriteResponse {
+            receipt: Some(kv::Receipt {
+                op_id: Some(op_id()),
+                ..kv::Receipt::default()
+            }),
+            ..kv::WriteResponse::default()
+        }));
+        let Some(LastWrite::Operation(kept)) = LastWrite::from_result(&put, &result) else {
+            unreachable!("one write")
+        };
+        let ShardOp::Put(kept) = *kept else {
+            unreachable!("of the same kind")
+        };
+        assert_eq!((kept.key, kept.op_id), ("k".into(), Some(op_id())));
+        assert!(kept.value.is_empty());
+        assert_eq!(kept.intent, i32::from(kv::Intent::IfValue));
+        assert_eq!(kept.expected, vec![9; 16]);
+    }
+}

@@ -1,0 +1,257 @@
+//! The fast path for commands that map to a single operation of the store, as most commands in
+//! practice do. Many such commands are executed concurrently in one batch.
+//!
+//! The replies must be the same as those of the general implementations in `commands`. Tests
+//! compare the two.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_proto::kv::v1 as kv;
+
+use crate::redis::backend::OpResult;
+use crate::redis::commands::{CommandArgs, Condition, SetOptions, field_pairs};
+use crate::redis::overlay::{FieldChange, StoredValue, change_fields_op};
+use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
+use crate::service::{ShardOp, WireResponse};
+
+/// Specifies how the result of an operation is converted into a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::redis) enum ReplyFormat {
+    Value,
+    StatusOk,
+    /// `OK` if the write's condition held, and null otherwise.
+    OkOrNull,
+    /// 1 if the write's condition held, and 0 otherwise.
+    Flag,
+    Sum,
+    /// The new value of an incremented hash field.
+    FieldSum,
+    /// The number of hash fields that were added or removed.
+    ChangedFields,
+    /// 1 if the comparison of a transaction succeeded, and 0 otherwise.
+    Compared,
+}
+
+/// A command that has been translated into a single operation, with the format of its reply.
+#[derive(Debug)]
+pub(in crate::redis) struct FastCommand {
+    pub(in crate::redis) op: ShardOp,
+    pub(in crate::redis) format: ReplyFormat,
+}
+
+/// Translates a command into a single operation, or returns `None` if the command cannot use the
+/// fast path.
+pub(super) fn translate(
+    args: &[Bytes],
+    now_ms: u64,
+    level: Option<kv::ReadLevel>,
+) -> Option<FastCommand> {
+    let (name, args) = (args.first()?, CommandArgs(args));
+    let key = args.key().clone();
+    let fast = |op, format| Some(FastCommand { op, format });
+    let add = |by| fast(ShardOp::Add(add_op(key.clone(), by)), ReplyFormat::Sum);
+    match args.0.len() {
+        2 if is_keyword(name, "get") => {
+            let get = kv::Get {
+                key,
+                level,
+                ..kv::Get::default()
+            };
+            fast(ShardOp::Get(get), ReplyFormat::Value)
+        }
+        2 if is_keyword(name, "incr") => add(1),
+        2 if is_keyword(name, "decr") => add(-1),
+        3 if is_keyword(name, "incrby") => add(parse_integer(args.at(2)).ok()?),
+        3 if is_keyword(name, "decrby") => add(parse_integer(args.at(2)).ok()?.checked_neg()?),
+        2 if is_keyword(name, "del") || is_keyword(name, "unlink") => {
+            fast(delete_op(key), ReplyFormat::Compared)
+        }
+        3 if is_keyword(name, "expire") => translate_expire(key, args, ExpiryUnit::SECONDS, now_ms),
+        3 if is_keyword(name, "pexpire") => {
+            translate_expire(key, args, ExpiryUnit::MILLISECONDS, now_ms)
+        }
+        3.. if ["set", "setex", "psetex", "setnx"]
+            .iter()
+            .any(|set| is_keyword(name, set)) =>
+        {
+            translate_set(key, args, now_ms)
+        }
+        3.. => translate_hash_write(key, args),
+        _ => None,
+    }
+}
+
+/// Translates a command that writes hash fields. These writes read nothing first, so they cost the
+/// same in a large hash as in a small one.
+fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastCommand> {
+    let (name, field) = (args.at(0), args.at(2).clone());
+    let (changes, format): (BTreeMap<Bytes, FieldChange>, _) = match args.0.len() {
+        4.. if is_keyword(name, "hset") || is_keyword(name, "hmset") => {
+            let puts = field_pairs(args)?.into_iter();
+            let puts = puts.map(|(name, value)| (name.clone(), FieldChange::Put(value.clone())));
+            (
+                puts.collect(),
+                if is_keyword(name, "hset") {
+                    ReplyFormat::ChangedFields
+                } else {
+                    ReplyFormat::StatusOk
+                },
+            )
+        }
+        4 if is_keyword(name, "hsetnx") => (
+            [(field, FieldChange::PutIfAbsent(args.at(3).clone()))].into(),
+            ReplyFormat::Flag,
+        ),
+        4 if is_keyword(name, "hincrby") => (
+            [(field, FieldChange::Add(parse_integer(args.at(3)).ok()?))].into(),
+            ReplyFormat::FieldSum,
+        ),
+        _ if is_keyword(name, "hdel") => {
+            let names = args.tail(2).iter().cloned();
+            (
+                names
+                    .map(|name| (name, FieldChange::Delete(true)))
+                    .collect(),
+                ReplyFormat::ChangedFields,
+            )
+        }
+        _ => return None,
+    };
+    let op = ShardOp::ChangeFields(change_fields_op(key, changes));
+    Some(FastCommand { op, format })
+}
+
+fn add_op(key: Bytes, by: i64) -> kv::Add {
+    kv::Add {
+        key,
+        by,
+        ..kv::Add::default()
+    }
+}
+
+fn delete_op(key: Bytes) -> ShardOp {
+    let compare = kv::compare::Compare::Exists(key.clone());
+    let delete = kv::action::Action::Delete(kv::Delete {
+        key: key.clone(),
+        intent: kv::Intent::Overwrite.into(),
+        ..kv::Delete::default()
+    });
+    let get = kv::action::Action::Get(kv::Get {
+        key,
+        ..kv::Get::default()
+    });
+    let action = |action| kv::Action {
+        action: Some(action),
+    };
+    ShardOp::Transact(kv::Transact {
+        compare: vec![kv::Compare {
+            compare: Some(compare),
+        }],
+        then: vec![action(delete)],
+        otherwise: vec![action(get)],
+        op_id: None,
+    })
+}
+
+/// Translates `EXPIRE` or `PEXPIRE`. Returns `None` if the expiry time has passed, because the
+/// command is then a delete and runs as a transaction.
+fn translate_expire(
+    key: Bytes,
+    args: CommandArgs<'_>,
+    unit: ExpiryUnit,
+    now_ms: u64,
+) -> Option<FastCommand> {
+    let expires_at_ms = u64::try_from(unit.to_unix_ms(args.at(2), now_ms).ok()??).ok()?;
+    (expires_at_ms > now_ms).then(|| FastCommand {
+        op: ShardOp::Expire(kv::Expire {
+            key,
+            expires_at_ms,
+            ..kv::Expire::default()
+        }),
+        format: ReplyFormat::Flag,
+    })
+}
+
+fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastCommand> {
+    let (options, value) = SetOptions::parse(args, now_ms).ok()?;
+    let intent = match options.condition {
+        Condition::Always => kv::Intent::Overwrite,
+        Condition::IfAbsent => kv::Intent::IfAbsent,
+        Condition::IfPresent | Condition::IfEqual(_) | Condition::IfNotEqual(_) => return None,
+    };
+    if options.returns_old || options.keeps_ttl {
+        return None;
+    }
+    if options.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+        return None;
+    }
+    let format = if intent == kv::Intent::Overwrite {
+        ReplyFormat::StatusOk
+    } else if is_keyword(args.at(0), "setnx") {
+        ReplyFormat::Flag
+    } else {
+        ReplyFormat::OkOrNull
+    };
+    let put = kv::Put {
+        key,
+        value: value.clone(),
+        intent: intent.into(),
+        expires_at_ms: options.expires_at_ms.unwrap_or(0),
+        ..kv::Put::default()
+    };
+    Some(FastCommand {
+        op: ShardOp::Put(put),
+        format,
+    })
+}
+
+impl ReplyFormat {
+    /// Converts the result of an operation into the reply to its command.
+    pub(in crate::redis) fn to_reply(self, result: OpResult) -> Reply {
+        let response = match result {
+            Ok(response) => response,
+            Err(error) => return self.error_to_reply(&error),
+        };
+        match (self, response) {
+            (Self::Value, WireResponse::Get(get)) => match StoredValue::from_response(get) {
+                StoredValue::Absent => Reply::Null,
+                StoredValue::Present(value) if value.fields.is_some() => errors::wrong_type(),
+                StoredValue::Present(value) => Reply::Bulk(value.bytes),
+                StoredValue::Conflict(versions) => errors::conflict(versions),
+            },
+            (Self::StatusOk | Self::OkOrNull, WireResponse::Write(_)) => Reply::OK,
+            (Self::Flag, WireResponse::Write(_)) => Reply::flag(true),
+            (Self::Sum | Self::FieldSum | Self::ChangedFields, WireResponse::Write(write)) => {
+                match write.number {
+                    Some(sum) => Reply::Number(sum),
+                    None => unexpected_response(),
+                }
+            }
+            (Self::Compared, WireResponse::Transact(txn)) if !txn.repeated => {
+                Reply::flag(txn.succeeded)
+            }
+            // A retry found that the transaction had already taken effect. The result of its
+            // comparison is no longer known.
+            (Self::Compared, WireResponse::Transact(_)) => Reply::flag(true),
+            _ => unexpected_response(),
+        }
+    }
+
+    /// Converts an error into a reply. In Redis, a failed condition is a normal reply instead of an
+    /// error.
+    fn error_to_reply(self, error: &kv::Error) -> Reply {
+        match (self, error.reason.as_str()) {
+            (Self::OkOrNull, "VERSION_MISMATCH") => Reply::Null,
+            (Self::Flag, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
+            (Self::FieldSum, "NOT_A_NUMBER") => errors::field_not_a_number(),
+            _ => errors::from_service(error),
+        }
+    }
+}
+
+fn unexpected_response() -> Reply {
+    errors::from_service(&crate::convert::ApiError::unexpected_response().into_wire())
+}

@@ -1,0 +1,317 @@
+//! The state of one connection, and the dispatch of its commands.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
+
+use super::batch::Batch;
+use super::reply_queue::ReplyQueue;
+use super::{fast_path, multi_key};
+use crate::access::Principal;
+use crate::connections::RemoteInfo;
+use crate::limits::REDIS_REPLIES_BYTES_MAX;
+use crate::redis::RedisFrontend;
+use crate::redis::backend::wait::LastWrite;
+use crate::redis::backend::{Backend, OpResult};
+use crate::redis::commands::{
+    self, CommandFn, CommandSpec, Handler, KeySpec, LocalCommand, StandaloneCommand,
+};
+use crate::redis::introspection::server_commands;
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::resp_parser::Command;
+use crate::redis::pubsub::SessionSubscriptions;
+use crate::redis::transactions::read_set::WatchedKeys;
+use crate::redis::transactions::steps::{QueuedTransaction, Step};
+
+/// The maximum length of the name that a client sets with `SETNAME`.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The state of one connection: its user, selected database, protocol version, subscriptions and
+/// queued transaction.
+pub(in crate::redis) struct Session {
+    pub(in crate::redis) frontend: Arc<RedisFrontend>,
+    pub(in crate::redis) remote: RemoteInfo,
+    pub(in crate::redis) id: u64,
+    /// The user that has logged in, or else the identity that the connection itself provides.
+    pub(in crate::redis) principal: Principal,
+    pub(in crate::redis) protocol: Protocol,
+    pub(in crate::redis) name: Bytes,
+    pub(in crate::redis) database: usize,
+    pub(in crate::redis) queued: Option<QueuedTransaction>,
+    pub(in crate::redis) watched: WatchedKeys,
+    pub(in crate::redis) last_write: Option<LastWrite>,
+    pub(in crate::redis) replies: Arc<ReplyQueue>,
+    /// The connection's subscriptions, or `None` if it has none.
+    pub(in crate::redis) subscriptions: Option<SessionSubscriptions>,
+    /// The average size of the values that the last batch read. The larger it is, the fewer reads
+    /// the next batch contains. The initial estimate assumes large values.
+    average_value_bytes: usize,
+    /// Whether the client has sent `QUIT`.
+    pub(super) has_quit: bool,
+}
+
+impl Session {
+    pub(in crate::redis) fn new(frontend: &Arc<RedisFrontend>, remote: RemoteInfo) -> Self {
+        Self {
+            principal: remote
+                .principals
+                .connection_principal(&remote.caller, &frontend.users),
+            frontend: Arc::clone(frontend),
+            id: frontend.allocate_client_id(),
+            remote,
+            protocol: Protocol::default(),
+            name: Bytes::new(),
+            database: 0,
+            queued: None,
+            watched: WatchedKeys::new(),
+            last_write: None,
+            replies: Arc::new(ReplyQueue::new(&frontend.unsent_bytes)),
+            subscriptions: None,
+            average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
+            has_quit: false,
+        }
+    }
+
+    /// Returns whether the client may run commands, because it has logged in or does not need to.
+    pub(super) fn is_authenticated(&self) -> bool {
+        !self.principal.permissions().is_denied()
+    }
+
+    pub(in crate::redis) fn backend(&self) -> Backend<'_> {
+        let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
+        Backend::new(
+            &self.frontend.service,
+            keyspace,
+            self.principal.permissions(),
+            self.frontend.command_timeout,
+        )
+    }
+
+    pub(in crate::redis) fn send_reply(&self, reply: &Reply) {
+        self.replies.push(reply, self.protocol);
+    }
+
+    /// Executes the first of `commands`, together with any following commands that can share its
+    /// batch, and queues their replies. Returns `Break` if the client has sent `QUIT`.
+    pub(super) async fn execute_next(
+        &mut self,
+        commands: &mut VecDeque<Command>,
+    ) -> ControlFlow<()> {
+        let batch = self.take_batch(commands);
+        self.frontend
+            .commands_processed
+            .fetch_add(batch.ops.len().max(1), Ordering::Relaxed);
+        if !batch.ops.is_empty() {
+            self.execute_batch(batch).await;
+        } else if let Some(command) = commands.pop_front() {
+            self.execute_command(command).await;
+        }
+        if self.has_quit {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn take_batch(&self, commands: &mut VecDeque<Command>) -> Batch {
+        let mut batch = Batch::default();
+        if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
+            return batch;
+        }
+        let (now_ms, level) = (self.frontend.now_ms(), self.backend().mirror_read_level());
+        let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.average_value_bytes.max(1)).max(1);
+        while reads_left > 0
+            && let Some(command) = commands
+                .front()
+                .filter(|command| command.skipped_bytes == 0)
+            && let Some(fast) = fast_path::translate(&command.args, now_ms, level)
+            && !batch.conflicts_with(&fast.op)
+        {
+            reads_left -= usize::from(!fast.op.is_write());
+            batch.ops.push(fast.op);
+            batch.formats.push(fast.format);
+            commands.pop_front();
+        }
+        batch
+    }
+
+    async fn execute_batch(&mut self, batch: Batch) {
+        let (mut last_write, mut bytes) = (None, 0);
+        let mut pending = batch.ops.iter().zip(&batch.formats);
+        let on_result = |result: OpResult| {
+            let Some((op, format)) = pending.next() else {
+                return;
+            };
+            last_write = LastWrite::from_result(op, &result).or(last_write.take());
+            let reply = format.to_reply(result);
+            if let Reply::Bulk(value) = &reply {
+                bytes += value.len();
+            }
+            self.send_reply(&reply);
+        };
+        self.backend().execute_each(&batch.ops, on_result).await;
+        let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
+        self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
+        self.last_write = last_write.or(self.last_write.take());
+    }
+
+    async fn execute_command(&mut self, command: Command) {
+        let result = match self.validate_command(&command) {
+            Ok(spec) => self.dispatch(spec, command.args).await,
+            Err(error) => Err(error),
+        };
+        if let Some(queued) = &mut self.queued {
+            queued.is_aborted |= result.is_err();
+        }
+        if let Ok(Some(reply)) | Err(reply) = result {
+            self.send_reply(&reply);
+        }
+    }
+
+    /// Looks up a command, and checks that it is well-formed and allowed in the session's current
+    /// state.
+    fn validate_command(&self, command: &Command) -> Result<&'static CommandSpec, Reply> {
+        let args = &command.args;
+        let name = args.first().cloned().unwrap_or_default();
+        let pre_auth = [
+            StandaloneCommand::Auth,
+            StandaloneCommand::Hello,
+            StandaloneCommand::Quit,
+            StandaloneCommand::Reset,
+        ];
+        let spec = commands::lookup(&name);
+        let is_pre_auth = spec
+            .is_some_and(|spec| matches!(spec.handler, Handler::Standalone(standalone) if pre_auth.contains(&standalone)));
+        if !is_pre_auth && !self.is_authenticated() {
+            return Err(errors::not_logged_in());
+        }
+        let spec = spec.ok_or_else(|| errors::unknown_command(args))?;
+        if !spec.accepts_arg_count(args.len()) {
+            return Err(errors::arity(spec.name));
+        }
+        if command.skipped_bytes > 0 {
+            return Err(errors::too_long(
+                command.skipped_bytes,
+                VALUE_SIZE_BYTES_MAX,
+            ));
+        }
+        self.check_subscriber_mode(spec).map(|()| spec)
+    }
+
+    /// Executes or queues a command. Returns its reply, or `None` if the command has already sent
+    /// its own replies.
+    async fn dispatch(
+        &mut self,
+        spec: &CommandSpec,
+        args: Vec<Bytes>,
+    ) -> Result<Option<Reply>, Reply> {
+        let not_in_multi = || Reply::error("ERR Command not allowed inside a transaction");
+        let step = match spec.handler {
+            Handler::Data(keys, run) => {
+                if self.queued.is_none()
+                    && let Some(chunks) = multi_key::split_into_chunks(spec.name, &args)
+                {
+                    return self
+                        .run_in_chunks(spec.name, chunks, keys, run)
+                        .await
+                        .map(Some);
+                }
+                Step::Data { args, keys, run }
+            }
+            Handler::Local(command) => Step::Precomputed(self.run_local(command, &args).await?),
+            Handler::Script(scripts) => self.script_step(scripts, &args).await?,
+            Handler::Multi(gathers) => {
+                return self.run_multi_command(gathers, &args).await.map(Some);
+            }
+            Handler::Subscribe(..) if self.queued.is_some() => return Err(not_in_multi()),
+            Handler::Subscribe(listens, topic) => {
+                return self
+                    .change_subscriptions(listens, topic, &args)
+                    .map(|()| None);
+            }
+            Handler::Standalone(standalone)
+                if self.queued.is_some() && !standalone.resets_session() =>
+            {
+                return Err(not_in_multi());
+            }
+            Handler::Standalone(standalone) => {
+                let reply = self.run_standalone(standalone, &args).await;
+                self.update_listener_login();
+                return reply.map(Some);
+            }
+        };
+        self.queue_or_run(step).await.map(Some)
+    }
+
+    async fn queue_or_run(&mut self, step: Step) -> Result<Reply, Reply> {
+        if let Some(queued) = &mut self.queued {
+            return queued.enqueue(step);
+        }
+        if let Step::Precomputed(precomputed) = step {
+            return Ok(precomputed);
+        }
+        let result = self.transact(vec![step], &WatchedKeys::new()).await?;
+        let reply = result.and_then(|mut replies| replies.pop());
+        Ok(reply.unwrap_or(Reply::NullArray))
+    }
+
+    async fn run_in_chunks(
+        &mut self,
+        name: &str,
+        chunks: Vec<Vec<Bytes>>,
+        keys: KeySpec,
+        run: CommandFn,
+    ) -> Result<Reply, Reply> {
+        let mut replies = Vec::with_capacity(chunks.len());
+        for args in chunks {
+            let step = Step::Data { args, keys, run };
+            let result = self.transact(vec![step], &WatchedKeys::new()).await;
+            let result =
+                result.map_err(|error| multi_key::chunk_error(name, replies.len(), error))?;
+            replies.extend(result.into_iter().flatten());
+        }
+        Ok(multi_key::merge_replies(replies))
+    }
+
+    /// Executes a command that does not access keys. Returns `Err` if the arguments are invalid for
+    /// the command, which also aborts an open `MULTI`.
+    async fn run_local(&mut self, command: LocalCommand, args: &[Bytes]) -> Result<Reply, Reply> {
+        Ok(match (command, args) {
+            (LocalCommand::Ping, [_] | [_, _]) if self.is_in_subscriber_mode() => {
+                Reply::List(vec![
+                    Reply::text("pong"),
+                    Reply::Bulk(args.get(1).cloned().unwrap_or_default()),
+                ])
+            }
+            (LocalCommand::Ping, [_]) => Reply::Status("PONG"),
+            (LocalCommand::Ping | LocalCommand::Echo, [_, text]) => Reply::Bulk(text.clone()),
+            (LocalCommand::Ping | LocalCommand::Echo, _) => errors::arity("ping"),
+            (LocalCommand::Time, _) => server_commands::time(self.frontend.reserve_times(1)),
+            (LocalCommand::Command, _) => server_commands::command(args)?,
+            (LocalCommand::Config, _) => {
+                server_commands::config(args, self.frontend.databases.len())?
+            }
+            (LocalCommand::Info, _) => self.info(args).await,
+            (LocalCommand::Pubsub, _) => self.pubsub(args).await?,
+            (LocalCommand::Client, _) => self.client(args)?,
+        })
+    }
+
+    /// Sets the client's name. The name must not contain whitespace, because `CLIENT INFO` returns
+    /// it in a space-separated list.
+    pub(in crate::redis) fn set_name(&mut self, name: &Bytes) -> Result<(), Reply> {
+        let is_valid = name.iter().all(u8::is_ascii_graphic) && name.len() <= NAME_BYTES_MAX;
+        if !is_valid {
+            let message = "ERR Client names cannot contain spaces, newlines or special characters.";
+            return Err(Reply::error(message));
+        }
+        // Copy the name, so that it does not keep the large read buffer alive.
+        self.name = Bytes::copy_from_slice(name);
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Commands that cannot be part of a transaction, because they act on the connection or on an
+//! entire keyspace.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::session::Session;
+use crate::limits::REDIS_KEYS_BYTES_MAX;
+use crate::redis::backend::Backend;
+use crate::redis::backend::scan::Listing;
+use crate::redis::backend::wait::{self, LastWrite};
+use crate::redis::commands::StandaloneCommand;
+use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::{arguments, errors};
+
+impl Session {
+    pub(super) async fn run_standalone(
+        &mut self,
+        command: StandaloneCommand,
+        args: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        let empty = Bytes::new();
+        let arg = |index: usize| args.get(index).unwrap_or(&empty);
+        match command {
+            StandaloneCommand::Quit => self.has_quit = true,
+            StandaloneCommand::Reset => return Ok(self.reset()),
+            StandaloneCommand::Select => self.select(arg(1))?,
+            StandaloneCommand::Auth => self.log_in(args).await?,
+            StandaloneCommand::Hello => return self.hello(args).await,
+            StandaloneCommand::Scan => {
+                let page = self.backend().scan(args, &self.frontend.cursors, 1).await;
+                return page.map(Listing::into_scan_reply);
+            }
+            StandaloneCommand::Keys => {
+                let keys = self.backend().keys(arg(1), REDIS_KEYS_BYTES_MAX).await;
+                return keys.map(Listing::into_keys_reply);
+            }
+            StandaloneCommand::Dbsize => {
+                return self.backend().count_keys().await.map(Reply::count);
+            }
+            StandaloneCommand::Flushdb => {
+                check_flush_options(args)?;
+                self.last_write = Some(LastWrite::Untracked);
+                return self.backend().flush().await;
+            }
+            StandaloneCommand::Flushall => {
+                check_flush_options(args)?;
+                self.last_write = Some(LastWrite::Untracked);
+                self.flush_all().await?;
+            }
+            StandaloneCommand::Wait => {
+                let min_zones = usize::try_from(arguments::parse_integer(arg(1))?).unwrap_or(0);
+                let timeout = wait::parse_timeout(arguments::parse_integer(arg(2))?)?;
+                let last_write = self.last_write.as_ref();
+                self.frontend
+                    .blocked_clients
+                    .fetch_add(1, Ordering::Relaxed);
+                let zones = self.backend().wait(last_write, min_zones, timeout).await;
+                self.frontend
+                    .blocked_clients
+                    .fetch_sub(1, Ordering::Relaxed);
+                return zones;
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    fn select(&mut self, database: &Bytes) -> Result<(), Reply> {
+        let database = usize::try_from(arguments::parse_integer(database)?).ok();
+        let database = database.filter(|database| self.frontend.keyspace(*database).is_some());
+        let database = database.ok_or_else(|| Reply::error("ERR DB index is out of range"))?;
+        if database != self.database {
+            if !self.watched.is_empty() {
+                let message =
+                    "ERR cannot select another database while keys are watched; send UNWATCH first";
+                return Err(Reply::error(message));
+            }
+            self.database = database;
+            self.last_write = None;
+        }
+        Ok(())
+    }
+
+    /// Deletes this zone's keys in all databases. Fails without deleting anything if one of the
+    /// databases accepts writes only in another zone.
+    async fn flush_all(&self) -> Result<(), Reply> {
+        let service = &self.frontend.service;
+        let databases = self.frontend.databases.iter();
+        let databases: Vec<&String> = databases
+            .filter(|name| service.zone_count(name) > 0)
+            .collect();
+        if let Some(name) = databases.iter().find(|name| service.is_mirrored(name)) {
+            let message = format!(
+                "READONLY keyspace {name} accepts writes only in its home zone; nothing was done"
+            );
+            return Err(Reply::error(message));
+        }
+        for (flushed, name) in databases.into_iter().enumerate() {
+            let backend = Backend::new(
+                service,
+                name,
+                self.principal.permissions(),
+                self.frontend.command_timeout,
+            );
+            match backend.flush().await {
+                Err(error) if flushed > 0 => return Err(errors::partly_deleted(error)),
+                result => result?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Handles `RESET`: returns the session to the state of a new connection.
+    fn reset(&mut self) -> Reply {
+        self.queued = None;
+        self.subscriptions = None;
+        self.watched.clear();
+        self.last_write = None;
+        (self.database, self.protocol, self.name) = (0, Protocol::default(), Bytes::new());
+        let (principals, caller) = (&self.remote.principals, &self.remote.caller);
+        self.principal = principals.connection_principal(caller, &self.frontend.users);
+        Reply::Status("RESET")
+    }
+}
+
+fn check_flush_options(args: &[Bytes]) -> Result<(), Reply> {
+    match args.get(1..).unwrap_or_default() {
+        [] => Ok(()),
+        [mode] if arguments::is_keyword(mode, "SYNC") || arguments::is_keyword(mode, "ASYNC") => {
+            Ok(())
+        }
+        _ => Err(errors::syntax()),
+    }
+}

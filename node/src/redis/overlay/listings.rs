@@ -1,0 +1,62 @@
+//! Implements `KEYS` and `SCAN` inside a script: takes the result from the store, and applies the
+//! transaction's own changes to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{StoredValue, TxnOverlay};
+use crate::glob;
+use crate::redis::backend::scan::{Listing, ScanArgs};
+use crate::redis::commands::CommandArgs;
+use crate::redis::protocol::arguments;
+use crate::redis::protocol::reply::Reply;
+
+/// The store's result for each `KEYS` or `SCAN` command, indexed by the command's arguments.
+pub(in crate::redis) type Listings = BTreeMap<Vec<Bytes>, Result<Listing, Reply>>;
+
+impl TxnOverlay {
+    pub(in crate::redis) fn set_listings(&mut self, listings: Arc<Listings>) {
+        let sizes = listings.iter().map(|(args, listing)| {
+            let arg_bytes: usize = args.iter().map(Bytes::len).sum();
+            arg_bytes + listing.as_ref().map_or(0, Listing::size_bytes)
+        });
+        self.read_bytes += sizes.sum::<usize>();
+        self.listings = listings;
+    }
+
+    pub(in crate::redis) fn keys(&mut self, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+        let pattern = arguments::check_pattern(args.at(1))?;
+        let listing = self.listing(args, |key, _| glob::matches(pattern, key))?;
+        Ok(listing.into_keys_reply())
+    }
+
+    pub(in crate::redis) fn scan(&mut self, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+        let request = ScanArgs::parse(args.0)?;
+        // The keys that the transaction has written are all on the first page.
+        let is_on_page =
+            |key: &[u8], is_hash| request.cursor == 0 && request.matches_key(key, is_hash);
+        Ok(self.listing(args, is_on_page)?.into_scan_reply())
+    }
+
+    /// Returns the stored keys that the transaction has not changed, and the changed keys for which
+    /// `is_listed` returns true.
+    fn listing(
+        &mut self,
+        args: CommandArgs<'_>,
+        is_listed: impl Fn(&[u8], bool) -> bool,
+    ) -> Result<Listing, Reply> {
+        let Some(stored) = self.listings.get(args.0) else {
+            self.missing_listing.get_or_insert_with(|| args.0.to_vec());
+            return Ok(Listing::default());
+        };
+        let mut listing = stored.clone()?;
+        listing.keys.retain(|key| !self.changes.contains_key(key));
+        let written = self.changes.keys().filter(|key| {
+            matches!(self.values.get(*key), Some(StoredValue::Present(value)) if is_listed(key, value.fields.is_some()))
+        });
+        listing.keys.extend(written.cloned());
+        Ok(listing)
+    }
+}

@@ -1,0 +1,308 @@
+//! A transaction's private copy of its keys: the values that it has read, overlaid with its
+//! buffered changes.
+//!
+//! Commands run against the overlay first. Their changes are then committed atomically, provided
+//! that the keys they depend on have not changed in the meantime.
+//!
+//! Invariants:
+//! * Each key has one buffered change, however many commands have written it.
+//! * A key is a dependency, and is compared at commit, if its stored value has affected the outcome
+//!   of any command.
+//! * A *blind* increment, which adds to a key that the transaction does not otherwise read, creates
+//!   no dependency. The commit returns the value that is needed to compute its sum.
+
+mod change;
+mod fields;
+mod increments;
+mod listings;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_causal::parse_integer;
+use meridian_proto::kv::v1 as kv;
+
+use change::{Change, TtlChange, action};
+pub(super) use change::{FieldChange, change_fields_op};
+use increments::Increments;
+pub(super) use listings::Listings;
+pub(super) use stored::{StoredValue, Value};
+
+use super::protocol::errors;
+use super::protocol::reply::Reply;
+use super::pubsub::Publisher;
+
+/// The keys that one run of a transaction sees, with its buffered changes and its read
+/// dependencies.
+#[derive(Debug, Default)]
+pub(super) struct TxnOverlay {
+    pub(super) now_ms: u64,
+    /// The reply to `TIME` in the next script, in microseconds.
+    pub(super) time_us: u64,
+    values: BTreeMap<Bytes, StoredValue>,
+    dependencies: BTreeSet<Bytes>,
+    /// The keys whose values were needed but have not been read.
+    missing_values: BTreeSet<Bytes>,
+    changes: BTreeMap<Bytes, Change>,
+    increments: Increments,
+    /// The results of `KEYS` and `SCAN` for scripts.
+    listings: Arc<Listings>,
+    /// The `KEYS` or `SCAN` command that a script has called and whose result has not been fetched
+    /// yet.
+    pub(super) missing_listing: Option<Vec<Bytes>>,
+    /// The total size of the values, key names and listings that were read or requested.
+    read_bytes: usize,
+    /// The total size of the replies of the transaction's earlier scripts.
+    pub(super) reply_bytes: usize,
+    /// The total size of the keys and values in the buffered changes.
+    written_bytes: usize,
+    /// The number of keys that commands accessed but that have not been read. If it is not 0, the
+    /// outcome of this run is speculative.
+    unread_keys: usize,
+    /// Whether keys may be incremented blindly, without reading their values first.
+    pub(super) allows_blind_adds: bool,
+    /// The keys that were incremented blindly. For these keys, `values` holds only the sum of the
+    /// increments.
+    blind_keys: BTreeSet<Bytes>,
+    /// The key that the last command incremented blindly, if any. That command's reply must be
+    /// corrected after the commit.
+    last_blind_key: Option<Bytes>,
+    /// Buffers the published messages until the transaction has committed.
+    pub(super) publisher: Option<Publisher>,
+    /// The error that aborts the entire transaction, if any. Nothing is committed if this is set.
+    pub(super) abort_error: Option<Reply>,
+}
+
+impl TxnOverlay {
+    pub(super) fn new(now_ms: u64, values: BTreeMap<Bytes, StoredValue>) -> Self {
+        Self {
+            now_ms,
+            time_us: now_ms * 1000,
+            read_bytes: values.values().map(StoredValue::size_bytes).sum(),
+            values,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn lookup(&mut self, key: &Bytes) -> &StoredValue {
+        let is_blind = self.blind_keys.contains(key);
+        let is_dependency = is_blind || !self.changes.contains_key(key);
+        if is_dependency && self.dependencies.insert(key.clone()) {
+            self.unread_keys += usize::from(is_blind || !self.values.contains_key(key));
+            self.read_bytes += key.len();
+        }
+        self.values.get(key).unwrap_or(&StoredValue::Absent)
+    }
+
+    pub(super) fn exists(&mut self, key: &Bytes) -> bool {
+        *self.lookup(key) != StoredValue::Absent
+    }
+
+    /// Returns the key's value if it is a string. Fails if it is a hash.
+    pub(super) fn string_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        match self.any_value(key)? {
+            Some(Value {
+                fields: Some(_), ..
+            }) => Err(errors::wrong_type()),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the key's value, of either type. Fails if the key has conflicting versions, which
+    /// the application must resolve.
+    pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        let stored = self
+            .values
+            .get(key)
+            .filter(|_| !self.blind_keys.contains(key));
+        let is_omitted = stored.is_some_and(|stored| stored.omitted_bytes().is_some());
+        if (is_omitted || stored.is_none()) && self.missing_values.insert(key.clone()) {
+            self.unread_keys += usize::from(is_omitted);
+        }
+        self.metadata(key)
+    }
+
+    /// Like [`TxnOverlay::any_value`], but for a command that does not use the value's content,
+    /// which may therefore be omitted.
+    pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        match self.lookup(key) {
+            StoredValue::Absent => Ok(None),
+            StoredValue::Present(value) => Ok(Some(value.clone())),
+            StoredValue::Conflict(versions) => Err(errors::conflict(*versions)),
+        }
+    }
+
+    pub(super) fn put(&mut self, key: &Bytes, bytes: Bytes, expires_at_ms: Option<u64>) {
+        self.put_value(key, Value::string(bytes, expires_at_ms));
+    }
+
+    /// Writes a value of either type. If its expiry time has passed, the key is deleted instead.
+    pub(super) fn put_value(&mut self, key: &Bytes, value: Value) {
+        self.increments.forget_key(key);
+        if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
+            return self.record_change(key, StoredValue::Absent, Change::Delete);
+        }
+        self.record_change(key, StoredValue::Present(value.clone()), Change::Put(value));
+    }
+
+    /// Deletes the key, and returns whether it existed.
+    pub(super) fn delete(&mut self, key: &Bytes) -> bool {
+        let exists = self.exists(key);
+        if exists {
+            self.record_change(key, StoredValue::Absent, Change::Delete);
+        }
+        exists
+    }
+
+    /// Returns the sum of the key's blind increments as a value, or `None` if the key was not
+    /// incremented blindly.
+    pub(super) fn blind_value(&self, key: &Bytes) -> Option<Value> {
+        match self.values.get(key) {
+            Some(StoredValue::Present(value)) if self.blind_keys.contains(key) => {
+                Some(value.clone())
+            }
+            _ => None,
+        }
+    }
+
+    /// Takes the key that the last command incremented blindly. That command's reply does not yet
+    /// include the key's stored value.
+    pub(super) const fn take_last_blind_key(&mut self) -> Option<Bytes> {
+        self.last_blind_key.take()
+    }
+
+    pub(super) fn blind_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.blind_keys.iter()
+    }
+
+    pub(super) fn add(&mut self, key: &Bytes, by: i64) -> Result<i64, Reply> {
+        if self.allows_blind_adds && !self.values.contains_key(key) {
+            self.blind_keys.insert(key.clone());
+            self.values.insert(key.clone(), StoredValue::Absent);
+        }
+        let found = if self.blind_keys.contains(key) {
+            self.last_blind_key = Some(key.clone());
+            self.blind_value(key)
+        } else {
+            self.string_value(key)?
+        };
+        let number = found
+            .as_ref()
+            .map_or(Some(0), |found| parse_integer(&found.bytes));
+        let number = number.ok_or_else(errors::not_a_number)?;
+        let sum = number.checked_add(by).ok_or_else(errors::overflow)?;
+        let value = Value::string(
+            sum.to_string().into(),
+            found.and_then(|found| found.expires_at_ms),
+        );
+        let change = match self.changes.get(key) {
+            None => Change::Add {
+                by,
+                ttl: TtlChange::Keep,
+            },
+            Some(Change::Expire(at)) => Change::Add {
+                by,
+                ttl: TtlChange::Set(*at),
+            },
+            // The combined increments may overflow the range of a single add operation.
+            Some(Change::Add { by: before, ttl }) => match before.checked_add(by) {
+                Some(by) => Change::Add { by, ttl: *ttl },
+                None => return Err(errors::overflow()),
+            },
+            Some(Change::Put(_) | Change::Delete | Change::Fields { .. }) => {
+                self.increments.record(key, None, number);
+                Change::Put(value.clone())
+            }
+        };
+        self.record_change(key, StoredValue::Present(value), change);
+        Ok(sum)
+    }
+
+    /// Changes the expiry time of `found`, the key's current value. A time that has passed deletes
+    /// the key.
+    pub(super) fn expire(&mut self, key: &Bytes, found: Value, expires_at_ms: Option<u64>) {
+        if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
+            return self.record_change(key, StoredValue::Absent, Change::Delete);
+        }
+        let value = Value {
+            expires_at_ms,
+            ..found
+        };
+        let change = match self.changes.get(key) {
+            None | Some(Change::Expire(_) | Change::Delete) => Change::Expire(expires_at_ms),
+            Some(Change::Add { by, .. }) => Change::Add {
+                by: *by,
+                ttl: TtlChange::Set(expires_at_ms),
+            },
+            Some(Change::Fields { changes, .. }) => Change::Fields {
+                changes: changes.clone(),
+                ttl: TtlChange::Set(expires_at_ms),
+            },
+            Some(Change::Put(_)) => Change::Put(value.clone()),
+        };
+        self.record_change(key, StoredValue::Present(value), change);
+    }
+
+    fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: Change) {
+        if stored == StoredValue::Absent {
+            self.increments.forget_key(key);
+        }
+        self.values.insert(key.clone(), stored);
+        self.written_bytes += key.len() + change.value_bytes();
+        if let Some(before) = self.changes.insert(key.clone(), change) {
+            self.written_bytes -= key.len() + before.value_bytes();
+        }
+    }
+
+    pub(super) fn publish(&mut self, channel: &Bytes, payload: &Bytes) -> Result<Reply, Reply> {
+        let unavailable = || Reply::error("ERR PUBLISH is not available in this context");
+        self.publisher
+            .as_mut()
+            .ok_or_else(unavailable)?
+            .enqueue(channel, payload)
+    }
+
+    /// Returns the total size of the buffered changes and of the messages to publish.
+    pub(super) fn written_bytes(&self) -> usize {
+        self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::size_bytes)
+    }
+
+    /// Returns the number of bytes that the transaction keeps in memory outside of Lua.
+    pub(super) fn retained_bytes(&self) -> usize {
+        self.read_bytes + self.written_bytes() + self.reply_bytes
+    }
+
+    pub(super) const fn missing_values(&self) -> &BTreeSet<Bytes> {
+        &self.missing_values
+    }
+
+    pub(super) const fn unread_keys(&self) -> usize {
+        self.unread_keys
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Returns the keys whose stored values have affected the outcome of a command. The commit
+    /// checks that they are unchanged.
+    pub(super) const fn dependencies(&self) -> &BTreeSet<Bytes> {
+        &self.dependencies
+    }
+
+    /// Returns the actions that commit the changes. If `may_put_then_add` is false, a number that
+    /// was put and then incremented is committed as a put of the sum.
+    pub(super) fn actions(&self, may_put_then_add: bool) -> Vec<kv::Action> {
+        let actions = self.changes.iter().flat_map(|(key, change)| {
+            let mut change = change.clone();
+            let add = may_put_then_add.then(|| self.increments.split(key, &mut change));
+            let changes = std::iter::once(change).chain(add.flatten());
+            changes.map(|change| kv::Action {
+                action: Some(action(key.clone(), change)),
+            })
+        });
+        actions.collect()
+    }
+}

@@ -1,0 +1,96 @@
+//! Buffers the messages that one attempt of a transaction publishes.
+//!
+//! The messages are sent only after the commit. They are therefore sent once, even if the
+//! transaction is retried, and only when its writes can be read in its zone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::catalog::users::Permission;
+use meridian_proto::peer::v1::Published;
+use tokio::time::{Instant, sleep};
+
+use super::permissions;
+use crate::access::Permissions;
+use crate::pubsub::{TopicKind, size_bytes};
+use crate::redis::backend::Backend;
+use crate::redis::protocol::reply::Reply;
+use crate::service::KvService;
+
+/// The interval at which a publisher checks whether the links are still congested.
+const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The messages that a transaction attempt has published, and the permissions under which it may
+/// publish.
+#[derive(Debug)]
+pub(in crate::redis) struct Publisher {
+    service: KvService,
+    keyspace: String,
+    permissions: Arc<Permissions>,
+    messages: Vec<Published>,
+    bytes: usize,
+}
+
+impl Publisher {
+    pub(in crate::redis) fn new(backend: &Backend<'_>) -> Self {
+        Self {
+            service: backend.service.clone(),
+            keyspace: backend.keyspace.to_owned(),
+            permissions: Arc::clone(&backend.permissions),
+            messages: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Authorizes and buffers a message, and returns the reply to `PUBLISH`.
+    ///
+    /// As on a node of a Redis Cluster, the reply counts only this node's subscriptions, so the
+    /// command does not wait for other zones.
+    pub(in crate::redis) fn enqueue(
+        &mut self,
+        channel: &Bytes,
+        payload: &Bytes,
+    ) -> Result<Reply, Reply> {
+        permissions::check_available(&self.service)?;
+        permissions::authorize(
+            &self.service,
+            &self.keyspace,
+            &self.permissions,
+            Permission::Write,
+            TopicKind::Channel,
+            channel,
+        )?;
+        // Copy the arguments. Otherwise a small queued message would keep the entire read buffer
+        // alive.
+        let message = Published {
+            keyspace: self.keyspace.clone(),
+            channel: Bytes::copy_from_slice(channel),
+            payload: Bytes::copy_from_slice(payload),
+        };
+        self.bytes += size_bytes(&message);
+        self.messages.push(message);
+        let channels = &self.service.calls.shared.pubsub;
+        Ok(Reply::count(
+            channels.subscriptions().count_matching(channel),
+        ))
+    }
+
+    pub(in crate::redis) const fn size_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Sends the buffered messages to the peers and to the local subscribers. Waits at most
+    /// `timeout` in total for congested links.
+    pub(in crate::redis) async fn send(self, timeout: Duration) {
+        let (calls, deadline) = (&self.service.calls, Instant::now() + timeout);
+        for message in &self.messages {
+            while calls.links.is_pubsub_congested() && Instant::now() < deadline {
+                sleep(CONGESTION_POLL_INTERVAL).await;
+            }
+            calls.links.publish(message);
+            calls.shared.pubsub.subscriptions().deliver(message);
+            tokio::task::consume_budget().await;
+        }
+    }
+}

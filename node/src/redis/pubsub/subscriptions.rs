@@ -1,0 +1,84 @@
+//! The subscriptions of one connection, and the delivery of messages to it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use meridian_core::catalog::users::Permission;
+use meridian_proto::peer::v1::Published;
+
+use crate::access::{Principal, Resource};
+use crate::node_state::NodeState;
+use crate::pubsub::{Subscriber, TopicKind};
+use crate::redis::connection::reply_queue::ReplyQueue;
+use crate::redis::protocol::reply::{Protocol, Reply};
+
+/// The channels and patterns that one connection is subscribed to. Dropping this value removes the
+/// subscriptions.
+#[derive(Debug)]
+pub(in crate::redis) struct SessionSubscriptions {
+    pub(super) id: u64,
+    /// The subscribed channels and patterns, each with the number of the database in which it was
+    /// authorized.
+    pub(super) names: BTreeMap<(TopicKind, Bytes), usize>,
+    pub(super) listener: Arc<Listener>,
+}
+
+impl Drop for SessionSubscriptions {
+    fn drop(&mut self) {
+        let mut registry = self.listener.node.pubsub.subscriptions_mut();
+        for name in self.names.keys() {
+            registry.remove(name, self.id);
+        }
+    }
+}
+
+/// The handle through which publishers deliver messages to a connection.
+pub(super) struct Listener {
+    pub(super) node: Arc<NodeState>,
+    pub(super) replies: Arc<ReplyQueue>,
+    pub(super) login: Mutex<(Principal, Protocol)>,
+}
+
+impl std::fmt::Debug for Listener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Listener")
+    }
+}
+
+impl Listener {
+    pub(super) fn login(&self) -> MutexGuard<'_, (Principal, Protocol)> {
+        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether `principal` may receive `message`. The check uses the publisher's keyspace,
+    /// so users of different keyspaces do not receive each other's messages.
+    fn can_receive(&self, principal: &Principal, message: &Published) -> bool {
+        let permissions = principal.permissions();
+        let can_read = |resource| permissions.find_grant(Permission::Read, resource).is_some();
+        let catalog = self.node.catalog();
+        can_read(Resource::Cluster)
+            || catalog
+                .keyspace_named(&message.keyspace)
+                .is_some_and(|keyspace| can_read(Resource::Key(keyspace, &message.channel)))
+    }
+}
+
+impl Subscriber for Listener {
+    fn receive(&self, pattern: Option<&Bytes>, message: &Published) {
+        let (principal, protocol) = &*self.login();
+        if !self.can_receive(principal, message) {
+            return;
+        }
+        let kind = Bytes::from(pattern.map_or("message", |_| "pmessage"));
+        let elements = [
+            Some(&kind),
+            pattern,
+            Some(&message.channel),
+            Some(&message.payload),
+        ];
+        let elements = elements.into_iter().flatten().cloned().map(Reply::Bulk);
+        self.replies
+            .push_message(&Reply::Push(elements.collect()), *protocol);
+    }
+}

@@ -1,0 +1,148 @@
+//! Commits one attempt of a transaction: writes the overlay's changes, on condition that the keys
+//! that they depend on still have the same version stamps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use meridian_causal::parse_integer;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_proto::kv::v1 as kv;
+
+use super::read_set::{ReadSet, WatchedKeys};
+use crate::convert::ApiError;
+use crate::redis::backend::Backend;
+use crate::redis::overlay::{StoredValue, TxnOverlay};
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
+use crate::service::CallContext;
+use crate::service::{ShardOp, WireResponse};
+
+/// The outcome of a commit.
+pub(in crate::redis) enum CommitOutcome {
+    /// The transaction committed. Holds the previous value of each counter that was incremented
+    /// without being read.
+    Committed(BTreeMap<Bytes, i64>),
+    /// Another write has changed a key that the transaction depends on.
+    Conflict,
+    /// A key that was incremented without being read does not hold an integer, or the sum is out of
+    /// range.
+    BlindAddFailed,
+}
+
+impl Backend<'_> {
+    pub(in crate::redis) async fn commit(
+        &self,
+        overlay: &TxnOverlay,
+        read_set: &ReadSet,
+        watched: &WatchedKeys,
+    ) -> Result<CommitOutcome, Reply> {
+        let compared = overlay.dependencies().iter().chain(watched.keys());
+        let compared: BTreeSet<&Bytes> = compared.collect();
+        let (has_changes, is_mirror) = (overlay.has_changes(), self.mirror_read_level().is_some());
+        if !has_changes && (compared.len() < 2 || is_mirror) {
+            return Ok(CommitOutcome::Committed(BTreeMap::new()));
+        }
+        let mut compare = Vec::with_capacity(compared.len());
+        for key in compared {
+            let stamp = read_set.version(key).map(|version| version.stamp);
+            let Some(stamp) = stamp.filter(|stamp| !stamp.is_empty()) else {
+                // The key was read from a mirror, which returns no stamps. If this zone has since
+                // become the home zone, the next attempt gets stamps.
+                return if is_mirror {
+                    Err(self.read_only_error())
+                } else {
+                    Ok(CommitOutcome::Conflict)
+                };
+            };
+            let unchanged = kv::Unchanged {
+                key: key.clone(),
+                stamp,
+            };
+            compare.push(kv::Compare {
+                compare: Some(kv::compare::Compare::Unchanged(unchanged)),
+            });
+        }
+        if !has_changes {
+            return self.validate_reads(compare).await;
+        }
+        let transact = kv::Transact {
+            compare,
+            then: overlay
+                .blind_keys()
+                .map(get_action)
+                .chain(overlay.actions(self.has_feature_level(FeatureLevel::PUT_THEN_ADD)))
+                .collect(),
+            ..kv::Transact::default()
+        };
+        let has_blind_adds = overlay.blind_keys().next().is_some();
+        match self.execute_one(ShardOp::Transact(transact)).await {
+            Ok(WireResponse::Transact(response)) if has_blind_adds && response.repeated => {
+                let message = "UNKNOWN the command was applied, but its reply (the new counter values) was lost; read the keys to get \
+                    their current values";
+                Err(Reply::error(message))
+            }
+            Ok(WireResponse::Transact(response)) => {
+                Ok(CommitOutcome::Committed(previous_values(response)))
+            }
+            Ok(_) => Err(errors::from_service(
+                &ApiError::unexpected_response().into_wire(),
+            )),
+            Err(error) => match error.reason.as_str() {
+                "CONFLICT" => Ok(CommitOutcome::Conflict),
+                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE" if has_blind_adds => {
+                    Ok(CommitOutcome::BlindAddFailed)
+                }
+                _ => Err(errors::from_service(&error)),
+            },
+        }
+    }
+
+    /// Checks that the keys of a read-only transaction are unchanged, which proves that all values
+    /// that it read were current at the same time.
+    async fn validate_reads(&self, compare: Vec<kv::Compare>) -> Result<CommitOutcome, Reply> {
+        let access = CallContext {
+            rights: &self.permissions,
+            timeout: self.time_left(),
+        };
+        match self
+            .service
+            .comparisons_hold(self.keyspace, compare, access)
+            .await
+        {
+            Ok(true) => Ok(CommitOutcome::Committed(BTreeMap::new())),
+            Ok(false) => Ok(CommitOutcome::Conflict),
+            Err(failure) => Err(errors::from_service(&failure.into_wire())),
+        }
+    }
+
+    fn read_only_error(&self) -> Reply {
+        let keyspace = self.keyspace;
+        Reply::error(format!(
+            "READONLY keyspace {keyspace} accepts writes only in its home zone; nothing was done (NOT_HOME_ZONE)"
+        ))
+    }
+}
+
+/// Returns an action that reads the value of a key before the transaction changes it.
+fn get_action(key: &Bytes) -> kv::Action {
+    let get = kv::Get {
+        key: key.clone(),
+        ..kv::Get::default()
+    };
+    kv::Action {
+        action: Some(kv::action::Action::Get(get)),
+    }
+}
+
+/// Returns the integer values that the transaction's read actions returned, by key.
+fn previous_values(response: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
+    let results = response.results.into_iter();
+    let number = |result: kv::ActionResult| match result.result {
+        Some(kv::action_result::Result::Get(get)) => match StoredValue::from_response(get) {
+            StoredValue::Present(value) => Some((result.key, parse_integer(&value.bytes)?)),
+            StoredValue::Absent | StoredValue::Conflict(_) => None,
+        },
+        _ => None,
+    };
+    results.filter_map(number).collect()
+}

@@ -1,0 +1,310 @@
+//! Runs data commands as one optimistic transaction in the local zone.
+//!
+//! An attempt reads the keys, runs the commands on an overlay of their values, and commits the
+//! changes if no other write has modified those keys in the meantime. Otherwise the transaction is
+//! retried from the start.
+//!
+//! The commands also run once before anything is read, which shows the keys that their outcome
+//! depends on. A script may need more keys in each run. A transaction that only increments counters
+//! and sets their TTLs compares no keys, so it never conflicts with other writes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_core::api::fields::check_unreserved;
+use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+
+use super::commit::CommitOutcome;
+use super::key_latches::LatchGuard;
+use super::read_set::{ReadSet, WatchedKeys};
+use super::steps::{self, Execution, Step};
+use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
+use crate::redis::RedisFrontend;
+use crate::redis::backend::Backend;
+use crate::redis::commands::CommandArgs;
+use crate::redis::overlay::{Listings, TxnOverlay};
+use crate::redis::protocol::arguments::is_keyword;
+use crate::redis::protocol::reply::Reply;
+use crate::redis::pubsub::Publisher;
+
+/// The maximum delay between two attempts.
+const RETRY_DELAY_MS_MAX: u64 = 64;
+
+/// The outcome of a transaction: the replies of all steps (`None` if a watched key has changed),
+/// and whether anything was written.
+pub(in crate::redis) type TxnOutcome = (Option<Vec<Reply>>, bool);
+
+/// The keys to read before the next run of the steps.
+#[derive(Clone, Debug, Default)]
+struct KeysToRead {
+    all: BTreeSet<Bytes>,
+    /// The subset of `all` whose values are needed, in addition to their metadata.
+    with_values: BTreeSet<Bytes>,
+}
+
+impl KeysToRead {
+    fn add_values<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) {
+        for key in keys {
+            self.all.insert(key.clone());
+            self.with_values.insert(key.clone());
+        }
+    }
+}
+
+/// The state of one transaction across its attempts.
+struct Transaction<'a> {
+    backend: &'a Backend<'a>,
+    frontend: &'a RedisFrontend,
+    steps: Arc<[Step]>,
+    watched: &'a WatchedKeys,
+    /// The valid keys that the steps name in their arguments. An invalid key is an error only if a
+    /// command uses it.
+    declared_keys: Vec<Bytes>,
+    /// The keys that earlier runs depended on. A retry reads them before its first run.
+    needed_keys: KeysToRead,
+    has_script: bool,
+    allows_blind_adds: bool,
+}
+
+impl Backend<'_> {
+    pub(in crate::redis) async fn transact(
+        &self,
+        steps: Vec<Step>,
+        watched: &WatchedKeys,
+        frontend: &RedisFrontend,
+    ) -> Result<TxnOutcome, Reply> {
+        let has_script = steps.iter().any(Step::is_script);
+        let mut txn = Transaction {
+            backend: self,
+            frontend,
+            declared_keys: valid_keys(steps.iter()),
+            needed_keys: KeysToRead::default(),
+            has_script,
+            allows_blind_adds: !has_script,
+            steps: steps.into(),
+            watched,
+        };
+        for attempt in 1.. {
+            if let Some(outcome) = txn.attempt().await? {
+                return Ok(outcome);
+            }
+            let pause = Duration::from_millis(RETRY_DELAY_MS_MAX.min(attempt));
+            if pause >= self.time_left() {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+        }
+        Err(contended_error())
+    }
+}
+
+impl<'a> Transaction<'a> {
+    /// Makes one attempt to run and commit the transaction. Returns `None` if it must be retried,
+    /// for example because another write has changed a key.
+    async fn attempt(&mut self) -> Result<Option<TxnOutcome>, Reply> {
+        let (mut read_set, mut listings) = (ReadSet::default(), Arc::new(Listings::new()));
+        let (mut guard, mut time_us) = (None, None);
+        let mut to_read = self.initial_keys(&read_set);
+        loop {
+            if !to_read.all.is_empty() {
+                if guard.is_none() {
+                    guard = self.acquire_latches(&to_read.all).await?;
+                }
+                Box::pin(self.read_keys(&mut read_set, &to_read)).await?;
+                let is_unchanged = |(key, version)| read_set.version(key).as_ref() == Some(version);
+                if !self.watched.iter().all(is_unchanged) {
+                    return Ok(Some((None, false)));
+                }
+            }
+            // A script must see the same time in all its runs, or it might access different keys in
+            // each run.
+            let fixed_us = time_us.filter(|_| self.has_script);
+            let now_us = fixed_us.unwrap_or_else(|| self.frontend.reserve_times(self.steps.len()));
+            time_us = Some(now_us);
+            let mut overlay = TxnOverlay::new(now_us / 1000, read_set.contents());
+            overlay.time_us = now_us;
+            overlay.set_listings(Arc::clone(&listings));
+            overlay.publisher = Some(Publisher::new(self.backend));
+            overlay.allows_blind_adds = self.allows_blind_adds && read_set.is_empty();
+            let mut execution = self.run_steps(overlay).await?;
+            to_read = self.missing_keys(&execution.overlay, &read_set)?;
+            let missing_listing = execution.overlay.missing_listing.take();
+            if to_read.all.is_empty() && missing_listing.is_none() {
+                if let Some(error) = execution.overlay.abort_error.take() {
+                    return Err(error);
+                }
+                return self.commit(execution, &read_set).await;
+            }
+            drop(execution);
+            if self.backend.time_left().is_zero() {
+                let message =
+                    "UNAVAILABLE timed out before all keys could be read; nothing was done";
+                return Err(Reply::error(message));
+            }
+            if let Some(args) = missing_listing {
+                Box::pin(self.fetch_listing(Arc::make_mut(&mut listings), args)).await;
+            }
+        }
+    }
+
+    async fn read_keys(&self, read_set: &mut ReadSet, to_read: &KeysToRead) -> Result<(), Reply> {
+        let with_values: Vec<Bytes> = to_read.with_values.iter().cloned().collect();
+        if self.has_script {
+            read_set
+                .read_script_values(self.backend, &with_values)
+                .await?;
+        } else {
+            read_set.read_values(self.backend, &with_values).await?;
+        }
+        read_set
+            .read_metadata(self.backend, to_read.all.iter())
+            .await
+    }
+
+    /// Executes a script's `KEYS` or `SCAN` command, and stores the result in `listings`. An error
+    /// is stored too, for the script to handle.
+    async fn fetch_listing(&self, listings: &mut Listings, args: Vec<Bytes>) {
+        let (backend, command) = (self.backend, CommandArgs(&args));
+        let listing = if is_keyword(command.at(0), "keys") {
+            backend
+                .keys(command.at(1), REDIS_READ_BATCH_BYTES_MAX)
+                .await
+        } else {
+            backend
+                .scan(&args, &self.frontend.cursors, REDIS_SCRIPT_SCAN_KEYS_MIN)
+                .await
+        };
+        listings.insert(args, listing);
+    }
+
+    async fn commit(
+        &mut self,
+        mut execution: Execution,
+        read_set: &ReadSet,
+    ) -> Result<Option<TxnOutcome>, Reply> {
+        let overlay = &execution.overlay;
+        let has_changes = overlay.has_changes();
+        Ok(
+            match self.backend.commit(overlay, read_set, self.watched).await? {
+                CommitOutcome::Committed(previous) => {
+                    if let Some(publisher) = execution.overlay.publisher.take() {
+                        publisher.send(self.backend.time_left()).await;
+                    }
+                    Some((Some(execution.into_replies(&previous)), has_changes))
+                }
+                CommitOutcome::Conflict => None,
+                CommitOutcome::BlindAddFailed => {
+                    self.allows_blind_adds = false;
+                    None
+                }
+            },
+        )
+    }
+
+    /// Returns the keys to read before the first run of an attempt: the keys that earlier attempts
+    /// needed, the watched keys, and the keys that scripts declare, because scripts usually read
+    /// those.
+    fn initial_keys(&self, read_set: &ReadSet) -> KeysToRead {
+        let mut to_read = self.needed_keys.clone();
+        let script_keys = valid_keys(self.steps.iter().filter(|step| step.is_script()));
+        if read_set.first_batch(&script_keys).len() == script_keys.len() {
+            to_read.add_values(&script_keys);
+        }
+        to_read
+            .all
+            .extend(script_keys.into_iter().chain(self.watched.keys().cloned()));
+        to_read
+    }
+
+    /// Acquires the latches of `keys`, which waits for other transactions on this node that modify
+    /// the same keys. A read-only transaction takes no latches.
+    async fn acquire_latches(
+        &self,
+        keys: &BTreeSet<Bytes>,
+    ) -> Result<Option<LatchGuard<'a>>, Reply> {
+        if self.steps.iter().all(Step::is_read_only) {
+            return Ok(None);
+        }
+        let (latches, timeout) = (&self.frontend.latches, self.backend.time_left());
+        let guard = latches
+            .acquire(self.backend.keyspace, keys.iter(), timeout)
+            .await;
+        guard.map(Some).ok_or_else(contended_error)
+    }
+
+    /// Runs the steps on `overlay`. If they include a script, they run on a thread of the script
+    /// pool, so that they do not block other tasks.
+    async fn run_steps(&self, overlay: TxnOverlay) -> Result<Execution, Reply> {
+        if !self.has_script {
+            return Ok(steps::run_steps(&self.steps, overlay, Instant::now()));
+        }
+        let steps = Arc::clone(&self.steps);
+        let work = move |deadline| steps::run_steps(&steps, overlay, deadline);
+        self.frontend
+            .scripts
+            .pool
+            .run(self.backend.time_left(), work)
+            .await
+    }
+
+    /// Returns the keys and values that a run needed but that have not been read. If there are any,
+    /// the other keys that the steps name are included, to avoid further runs.
+    fn missing_keys(
+        &mut self,
+        overlay: &TxnOverlay,
+        read_set: &ReadSet,
+    ) -> Result<KeysToRead, Reply> {
+        let mut missing = KeysToRead::default();
+        let is_new = |key: &&Bytes| !read_set.contains(key);
+        let is_unread = |key: &&Bytes| read_set.unread_bytes(key).is_some();
+        missing
+            .all
+            .extend(overlay.dependencies().iter().filter(is_new).cloned());
+        missing.add_values(overlay.missing_values().iter().filter(is_unread));
+        if missing.all.is_empty() {
+            return Ok(missing);
+        }
+        if self.has_script
+            && self
+                .declared_keys
+                .iter()
+                .any(|key| missing.with_values.contains(key))
+        {
+            let unread: Vec<Bytes> = self
+                .declared_keys
+                .iter()
+                .filter(is_unread)
+                .cloned()
+                .collect();
+            missing.add_values(read_set.first_batch(&unread));
+        }
+        missing
+            .all
+            .extend(self.declared_keys.iter().filter(is_new).cloned());
+        self.needed_keys.all.extend(missing.all.iter().cloned());
+        self.needed_keys.add_values(&missing.with_values);
+        if self.needed_keys.all.len() > TRANSACTION_OPERATIONS_MAX {
+            let limit = TRANSACTION_OPERATIONS_MAX;
+            let message =
+                format!("ERR a transaction can use at most {limit} keys; nothing was done");
+            return Err(Reply::error(message));
+        }
+        Ok(missing)
+    }
+}
+
+/// Returns the distinct keys that the steps name and that are valid in the store.
+fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
+    let is_valid = |key: &&Bytes| {
+        (1..=KEY_SIZE_BYTES_MAX).contains(&key.len()) && check_unreserved(key).is_ok()
+    };
+    let keys: BTreeSet<&Bytes> = steps.flat_map(Step::keys).filter(is_valid).collect();
+    keys.into_iter().cloned().collect()
+}
+
+pub(super) fn contended_error() -> Reply {
+    let message = "CONTENDED other clients kept modifying the keys, so every retry by the server failed; nothing was done";
+    Reply::error(message)
+}

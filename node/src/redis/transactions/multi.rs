@@ -1,0 +1,86 @@
+//! Handles `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`. The commands after `MULTI` are
+//! queued, and `EXEC` runs them as one transaction.
+
+use bytes::Bytes;
+
+use super::read_set::{ReadSet, WatchedKeys};
+use super::steps::{QueuedTransaction, Step};
+use crate::redis::backend::wait::LastWrite;
+use crate::redis::commands::MultiCommand;
+use crate::redis::connection::session::Session;
+use crate::redis::protocol::reply::Reply;
+
+impl Session {
+    pub(in crate::redis) async fn run_multi_command(
+        &mut self,
+        command: MultiCommand,
+        args: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        let Some(queued) = &mut self.queued else {
+            return self.run_outside_multi(command, args).await;
+        };
+        match command {
+            MultiCommand::Exec => {
+                let queued = self.queued.take().unwrap_or_default();
+                let watched = std::mem::take(&mut self.watched);
+                if queued.is_aborted {
+                    let message = "EXECABORT Transaction discarded because of previous errors.";
+                    return Err(Reply::error(message));
+                }
+                let replies = self.transact(queued.steps, &watched).await?;
+                Ok(replies.map_or(Reply::NullArray, Reply::List))
+            }
+            MultiCommand::Discard => {
+                self.queued = None;
+                self.watched.clear();
+                Ok(Reply::OK)
+            }
+            // Inside `MULTI`, `UNWATCH` has no effect: `EXEC` releases the watched keys.
+            MultiCommand::Unwatch => queued.enqueue(Step::Precomputed(Reply::OK)),
+            // As in Redis, these errors do not abort the transaction, so they are returned as `Ok`.
+            MultiCommand::Multi => Ok(Reply::error("ERR MULTI calls can not be nested")),
+            MultiCommand::Watch => Ok(Reply::error("ERR WATCH inside MULTI is not allowed")),
+        }
+    }
+
+    async fn run_outside_multi(
+        &mut self,
+        command: MultiCommand,
+        args: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        match command {
+            MultiCommand::Multi => self.queued = Some(QueuedTransaction::default()),
+            MultiCommand::Exec => return Err(Reply::error("ERR EXEC without MULTI")),
+            MultiCommand::Discard => return Err(Reply::error("ERR DISCARD without MULTI")),
+            MultiCommand::Unwatch => self.watched.clear(),
+            MultiCommand::Watch => {
+                let (keys, mut read_set) = (args.get(1..).unwrap_or_default(), ReadSet::default());
+                read_set.read_metadata(&self.backend(), keys.iter()).await?;
+                for (key, version) in keys
+                    .iter()
+                    .filter_map(|key| Some((key, read_set.version(key)?)))
+                {
+                    self.watched.entry(key.clone()).or_insert(version);
+                }
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    pub(in crate::redis) async fn transact(
+        &mut self,
+        steps: Vec<Step>,
+        watched: &WatchedKeys,
+    ) -> Result<Option<Vec<Reply>>, Reply> {
+        let backend = self.backend();
+        let (replies, has_written) = if watched.is_empty() && steps.iter().any(Step::is_script) {
+            backend.transact_batched(steps, &self.frontend).await?
+        } else {
+            backend.transact(steps, watched, &self.frontend).await?
+        };
+        if has_written {
+            self.last_write = Some(LastWrite::Untracked);
+        }
+        Ok(replies)
+    }
+}

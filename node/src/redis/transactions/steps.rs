@@ -1,0 +1,137 @@
+//! The steps of a transaction. They run in order on one overlay, so each step sees the changes of
+//! the earlier steps.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
+
+use crate::redis::commands::{self, CommandArgs, CommandFn, KeySpec};
+use crate::redis::overlay::TxnOverlay;
+use crate::redis::protocol::reply::Reply;
+use crate::redis::scripts::{ScriptCall, vm};
+
+/// One command of a transaction.
+#[derive(Clone, Debug)]
+pub(in crate::redis) enum Step {
+    Data {
+        args: Vec<Bytes>,
+        keys: KeySpec,
+        run: CommandFn,
+    },
+    Script(Arc<ScriptCall>),
+    /// A command whose reply was already computed when it was queued.
+    Precomputed(Reply),
+}
+
+impl Step {
+    fn run(&self, overlay: &mut TxnOverlay, deadline: Instant) -> Reply {
+        match self {
+            Self::Data { args, run, .. } => {
+                run(overlay, CommandArgs(args)).unwrap_or_else(|error| error)
+            }
+            Self::Script(call) => {
+                let (updated, reply) = vm::run(call, std::mem::take(overlay), deadline);
+                *overlay = updated;
+                overlay.time_us += 1;
+                reply
+            }
+            Self::Precomputed(reply) => reply.clone(),
+        }
+    }
+
+    /// Returns the keys that the step names in its arguments.
+    pub(in crate::redis) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (data_keys, script_keys) = match self {
+            Self::Data { args, keys, .. } => (Some(keys.extract(args)), &[][..]),
+            Self::Script(call) => (None, &call.keys[..]),
+            Self::Precomputed(_) => (None, &[][..]),
+        };
+        data_keys.into_iter().flatten().chain(script_keys)
+    }
+
+    pub(super) const fn is_script(&self) -> bool {
+        matches!(self, Self::Script(_))
+    }
+
+    pub(in crate::redis) fn is_read_only(&self) -> bool {
+        match self {
+            Self::Data { args, .. } => {
+                let name = args.first().map_or(&[][..], |name| &name[..]);
+                commands::is_read_only(name)
+            }
+            Self::Script(call) => call.is_read_only(),
+            Self::Precomputed(_) => true,
+        }
+    }
+}
+
+/// The commands that a client has queued between `MULTI` and `EXEC`.
+#[derive(Debug, Default)]
+pub(in crate::redis) struct QueuedTransaction {
+    pub(in crate::redis) steps: Vec<Step>,
+    /// Whether a command was rejected while being queued, so that `EXEC` must reject the entire
+    /// transaction.
+    pub(in crate::redis) is_aborted: bool,
+}
+
+impl QueuedTransaction {
+    pub(in crate::redis) fn enqueue(&mut self, step: Step) -> Result<Reply, Reply> {
+        if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
+            let limit = TRANSACTION_OPERATIONS_MAX;
+            let message = format!("ERR a transaction can contain at most {limit} commands");
+            return Err(Reply::error(message));
+        }
+        self.steps.push(step);
+        Ok(Reply::Status("QUEUED"))
+    }
+}
+
+/// The result of running the steps of a transaction, before the commit.
+#[derive(Debug)]
+pub(in crate::redis) struct Execution {
+    pub(in crate::redis) overlay: TxnOverlay,
+    pub(in crate::redis) replies: Vec<Reply>,
+    /// The replies to blind increments, as pairs of reply index and key. Each of these replies does
+    /// not yet include the key's previous value.
+    pub(super) blind_sums: Vec<(usize, Bytes)>,
+}
+
+/// Runs the steps in order. Stops early if a step aborts the entire transaction.
+pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Instant) -> Execution {
+    let mut replies = Vec::with_capacity(steps.len());
+    let mut blind_sums = Vec::new();
+    for step in steps {
+        let reply = step.run(&mut overlay, deadline);
+        blind_sums.extend(
+            overlay
+                .take_last_blind_key()
+                .map(|key| (replies.len(), key)),
+        );
+        replies.push(reply);
+        if overlay.abort_error.is_some() {
+            break;
+        }
+    }
+    Execution {
+        overlay,
+        replies,
+        blind_sums,
+    }
+}
+
+impl Execution {
+    /// Returns the final replies, after adding each key's previous value from `previous` to the
+    /// replies to blind increments.
+    pub(super) fn into_replies(mut self, previous: &BTreeMap<Bytes, i64>) -> Vec<Reply> {
+        for (index, key) in self.blind_sums {
+            let base = previous.get(&key).copied().unwrap_or_default();
+            if let Some(Reply::Number(sum)) = self.replies.get_mut(index) {
+                *sum = sum.saturating_add(base);
+            }
+        }
+        self.replies
+    }
+}

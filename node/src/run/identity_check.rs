@@ -1,0 +1,61 @@
+//! Reads this node's record from the stored catalog at startup. The catalog overrides the node's
+//! cluster file, because a node can never change its zone.
+
+use meridian_causal::ZoneId;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::store::keys::CatalogKey;
+use meridian_storage::Engine;
+
+use crate::config::NodeConfig;
+
+/// Returns `config` with the node's zone replaced by the zone in the stored catalog, if there is a
+/// catalog.
+pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfig {
+    let Some((zone, name)) = stored_zone(&config, engine) else {
+        return config;
+    };
+    if name != config.zone_name {
+        let (record, file) = (&name, &config.zone_name);
+        tracing::warn!(
+            record,
+            file,
+            "the stored cluster metadata and the cluster file place this node in different zones; using the zone from the metadata"
+        );
+    }
+    let own_id = config.node.id;
+    for node in config
+        .cluster
+        .nodes
+        .iter_mut()
+        .filter(|node| node.id == own_id)
+    {
+        node.zone = zone;
+    }
+    config.node.zone = zone;
+    config.zone_name = name;
+    config
+}
+
+/// Returns whether the store has no catalog, or has the catalog of a bootstrap by this release that
+/// was interrupted before the feature level was raised.
+///
+/// An unreadable catalog is reported later, when the cores open the store.
+pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool {
+    let key = CatalogKey::encode();
+    engine.get(&key).is_ok_and(|stored| {
+        stored.is_none_or(|stored| {
+            let decoded = CatalogKey::decode_record(&key, &stored);
+            decoded.is_ok_and(|(_, catalog)| catalog.is_bootstrapping(level))
+        })
+    })
+}
+
+/// Returns the id and name of this node's zone according to the stored catalog. An unreadable
+/// catalog is reported later, when the cores open the store.
+fn stored_zone(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
+    let key = CatalogKey::encode();
+    let stored = engine.get(&key).ok()??;
+    let (_, catalog) = CatalogKey::decode_record(&key, &stored).ok()?;
+    let zone = catalog.nodes.get(&config.node.id)?.zone;
+    Some((zone, catalog.zones.get(&zone)?.clone()))
+}

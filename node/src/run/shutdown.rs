@@ -1,0 +1,122 @@
+//! Graceful shutdown of a node.
+
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tonic_health::ServingStatus;
+
+use super::servers::{LIVE, READY_SERVICES, Servers, set_health};
+use super::{Node, RunError};
+use crate::config::NodeConfig;
+use crate::node_state::NodeState;
+
+/// The interval between checks for requests that are still in flight.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time that clients get to read a `DRAINING` response before their streams are closed.
+const LINGER: Duration = Duration::from_millis(100);
+
+/// How long to wait for the core threads to exit.
+const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a node shuts down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ShutdownReason {
+    Signal,
+    Poisoned(String),
+}
+
+/// The events that trigger a shutdown: `SIGTERM`, `SIGINT` and a failure of the store.
+pub(super) struct ShutdownSignals {
+    terminate: Signal,
+    interrupt: Signal,
+    poison: watch::Receiver<Option<String>>,
+}
+
+impl ShutdownSignals {
+    pub(super) fn register(shared: &NodeState) -> Result<Self, RunError> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| RunError::System {
+                action: "listen for signals",
+                detail: error.to_string(),
+            })
+        };
+        Ok(Self {
+            terminate: listen(SignalKind::terminate())?,
+            interrupt: listen(SignalKind::interrupt())?,
+            poison: shared.watch_poison(),
+        })
+    }
+
+    pub(super) async fn wait(mut self) -> ShutdownReason {
+        tokio::select! {
+            _ = self.terminate.recv() => ShutdownReason::Signal,
+            _ = self.interrupt.recv() => ShutdownReason::Signal,
+            reason = self.poison.wait_for(Option::is_some) => {
+                let reason = reason.ok().and_then(|reason| reason.clone());
+                ShutdownReason::Poisoned(reason.unwrap_or_default())
+            }
+        }
+    }
+}
+
+/// Shuts the node down in order: rejects new requests, finishes pending ones, closes the sockets,
+/// stops the cores, and closes the store.
+pub(super) async fn shut_down(
+    config: &NodeConfig,
+    node: Node,
+    servers: Servers,
+    ended: ShutdownReason,
+) -> Result<(), RunError> {
+    let shared = &node.calls.shared;
+    tracing::info!(?ended, open = shared.in_flight(), "shutting down");
+    set_health(&servers.health, &READY_SERVICES, ServingStatus::NotServing).await;
+    if let ShutdownReason::Poisoned(_) = ended {
+        set_health(&servers.health, &[LIVE], ServingStatus::NotServing).await;
+    }
+    shared.start_draining();
+    node.calls.publish_condition();
+    let started = Instant::now();
+    let drain_timeout = match &ended {
+        ShutdownReason::Signal => config.drain_timeout,
+        ShutdownReason::Poisoned(_) => LINGER,
+    };
+    while shared.in_flight() > 0 && started.elapsed() < drain_timeout {
+        sleep(POLL_INTERVAL).await;
+    }
+    sleep(LINGER).await;
+    shared.close_streams();
+    servers.stop_clients();
+    let mut servers = servers;
+    let remaining = drain_timeout.saturating_sub(started.elapsed()).max(LINGER);
+    if timeout(remaining, &mut servers.clients).await.is_err() {
+        tracing::warn!(
+            open = shared.in_flight(),
+            "some client requests did not finish before the shutdown timeout"
+        );
+        servers.clients.abort();
+    }
+    servers.stop_others();
+    join_core_threads(node).await;
+    tracing::info!("stopped");
+    match ended {
+        ShutdownReason::Signal => Ok(()),
+        ShutdownReason::Poisoned(reason) => Err(RunError::Poisoned(reason)),
+    }
+}
+
+async fn join_core_threads(node: Node) {
+    node.calls.cores.stop();
+    let joined = tokio::task::spawn_blocking(move || {
+        for thread in node.threads {
+            if thread.join().is_err() {
+                tracing::error!("a core thread panicked");
+            }
+        }
+    });
+    if timeout(THREADS_TIMEOUT, joined).await.is_err() {
+        tracing::warn!("core threads did not stop before the shutdown timeout");
+    }
+}

@@ -1,0 +1,309 @@
+//! The `Backups` service of `admin.v1`, through which backups read data and restores write it.
+
+use std::time::Duration;
+
+use meridian_core::api::backup::{BackupRequest, RestoreProgress};
+use meridian_core::api::request::{
+    KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
+    Request as CoreRequest, Response as CoreResponse,
+};
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::users::Permission;
+use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::error::Error;
+use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_proto::admin::v1 as pb;
+use meridian_proto::admin::v1::backups_server::Backups;
+use tonic::{Request, Response, Status};
+
+use super::{AdminCtx, authorize_operator, control_call};
+use crate::access::Authorized;
+use crate::convert::ApiError;
+use crate::convert::backups as convert;
+use crate::convert::policy::{self, keyspace_to_wire};
+use crate::convert::scope::Scope;
+use crate::convert::views;
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::service::AdminService;
+
+/// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
+/// are skipped.
+fn shard_requests(
+    keyspace: KeyspaceId,
+    shards: u16,
+    authorized: Authorized,
+    build: impl Fn(ShardId) -> Option<BackupRequest>,
+) -> Vec<CoreCall> {
+    let requests = (0..shards)
+        .map(ShardId)
+        .filter_map(|shard| Some((shard, build(shard)?)));
+    requests
+        .map(|(shard, build)| CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard,
+            request: CoreRequest::Backup(build),
+            authorized,
+        })
+        .collect()
+}
+
+/// Builds the request that starts a restore.
+///
+/// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the feature
+/// level allows such nodes, the keyspace is created with the default conflict policy, and the
+/// response reports that policy. The restoring client then sets the requested policy once the
+/// keyspace has its final name.
+fn restore_begin_request(
+    level: FeatureLevel,
+    create: KeyspaceCreate,
+    conflicts: ConflictPolicy,
+) -> CoreRequest {
+    if conflicts == ConflictPolicy::default() || level < FeatureLevel::AGREED_TIME {
+        return CoreRequest::Backup(BackupRequest::RestoreBegin(Box::new(create)));
+    }
+    CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
+        name: create.name.clone(),
+        conflicts,
+        combined_with: Some(KeyspaceRequest::Restore(create)),
+    }))
+}
+
+impl AdminService {
+    async fn read_changed_page(
+        &self,
+        request: pb::ChangedRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::ChangedResponse, ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let scope = Scope::find(
+            &catalog,
+            &request.keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?;
+        let view = scope.open_view_token(&request.view)?;
+        let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
+        let level = views::read_level_for(&view, shard)?;
+        let read = Read {
+            keyspace: scope.keyspace.id,
+            level,
+            query: Query::BackupDelta(convert::changed_from_wire(shard, request)?),
+            session: None,
+        };
+        let call = CoreCall {
+            kind: RequestKind::View,
+            keyspace: scope.keyspace.id,
+            shard,
+            request: CoreRequest::Read(read),
+            authorized,
+        };
+        let result = self.calls.call(call, timeout).await;
+        let result = result.map_err(ApiError::from_core)?;
+        let CoreResponse::Read(ReadResult::BackupDelta(page)) = result else {
+            return Err(ApiError::unexpected_response());
+        };
+        Ok(convert::page_to_wire(&catalog, *page))
+    }
+
+    /// Sends the requests to their shards, and returns the first error if any of them fails.
+    async fn send_to_shards(
+        &self,
+        requests: Vec<CoreCall>,
+        timeout: Duration,
+    ) -> Result<(), ApiError> {
+        for result in self.calls.call_all(requests, timeout).await {
+            result.map_err(ApiError::from_core)?;
+        }
+        Ok(())
+    }
+
+    fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let scope = Scope::find(
+            &catalog,
+            name,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?;
+        Ok((scope.keyspace.id, scope.keyspace.shards))
+    }
+
+    async fn begin_restore(
+        &self,
+        request: pb::RestoreBeginRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::RestoreBeginResponse, ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let conflicts =
+            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
+        let shards = Some(request.shards).filter(|shards| *shards > 0);
+        let create = KeyspaceCreate {
+            name: request.name,
+            shards: shards.map(|shards| u16::try_from(shards).unwrap_or(u16::MAX)),
+            policy: policy::from_wire(&catalog, "", request.policy)?,
+            local_zone: self.calls.shared.zone,
+        };
+        let begin = restore_begin_request(catalog.level, create, conflicts.unwrap_or_default());
+        let result = self.calls.call(control_call(begin, authorized), timeout);
+        let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
+        };
+        let is_applied = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        let created = catalog
+            .keyspaces
+            .get(&id)
+            .ok_or_else(ApiError::unexpected_response)?;
+        let encoded = keyspace_to_wire(&catalog, created);
+        Ok(pb::RestoreBeginResponse {
+            keyspace: u64::from(id.0),
+            shards: encoded.shards,
+            policy: encoded.policy,
+        })
+    }
+
+    async fn write_restored(
+        &self,
+        request: pb::RestoreWriteRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<RestoreProgress, ApiError> {
+        let restored = convert::restored_from_wire(&self.calls.shared.catalog(), request)?;
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace: restored.keyspace,
+            shard: restored.shard,
+            request: CoreRequest::Backup(BackupRequest::RestoreWrite(Box::new(restored))),
+            authorized,
+        };
+        match self.calls.call(call, timeout).await {
+            Ok(CoreResponse::Backup(received)) => Ok(received),
+            Ok(_) => Err(ApiError::unexpected_response()),
+            Err(error) => Err(ApiError::from_core(error)),
+        }
+    }
+
+    /// Completes or abandons a restore. Returns once this node's catalog has the change, so that
+    /// the next request to this node sees it.
+    async fn end_restore(
+        &self,
+        request: pb::RestoreEndRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::RestoreEndResponse, ApiError> {
+        let (id, give_up) = (
+            convert::keyspace_id_from_wire(request.keyspace)?,
+            request.give_up,
+        );
+        let end = BackupRequest::RestoreEnd {
+            keyspace: id,
+            abort: give_up,
+        };
+        let result = self
+            .calls
+            .call(control_call(CoreRequest::Backup(end), authorized), timeout)
+            .await;
+        match result {
+            // This is a retry: an earlier attempt removed the keyspace, but its response was lost.
+            Err(Error::KeyspaceNotFound) if give_up => {}
+            result => {
+                result.map_err(ApiError::from_core)?;
+            }
+        }
+        let is_applied = |catalog: &Catalog| {
+            let found = catalog.keyspaces.get(&id);
+            found.map_or(give_up, Keyspace::is_open)
+        };
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        let open = catalog.keyspaces.get(&id);
+        Ok(pb::RestoreEndResponse {
+            keyspace: open.map(|open| keyspace_to_wire(&catalog, open)),
+        })
+    }
+}
+
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
+}
+
+fn to_response<T>(result: Result<T, ApiError>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(to_status)
+}
+
+#[tonic::async_trait]
+impl Backups for AdminService {
+    async fn changed(
+        &self,
+        request: Request<pb::ChangedRequest>,
+    ) -> Result<Response<pb::ChangedResponse>, Status> {
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        to_response(self.read_changed_page(request.into_inner(), ctx).await)
+    }
+
+    async fn backup_begin(
+        &self,
+        request: Request<pb::BackupBeginRequest>,
+    ) -> Result<Response<pb::BackupBeginResponse>, Status> {
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let target = self.keyspace_shards(&request.into_inner().keyspace);
+        let (keyspace, shards) = target.map_err(to_status)?;
+        let requests = shard_requests(keyspace, shards, authorized, |shard| {
+            Some(BackupRequest::Started { keyspace, shard })
+        });
+        let result = self.send_to_shards(requests, timeout).await;
+        to_response(result.map(|()| pb::BackupBeginResponse {}))
+    }
+
+    async fn backup_done(
+        &self,
+        request: Request<pb::BackupDoneRequest>,
+    ) -> Result<Response<pb::BackupDoneResponse>, Status> {
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let request = request.into_inner();
+        let target = self.keyspace_shards(&request.keyspace);
+        let (keyspace, shards) = target.map_err(to_status)?;
+        let requests = shard_requests(keyspace, shards, authorized, |shard| {
+            let position = request.places.get(usize::from(shard.0))?;
+            Some(BackupRequest::Completed {
+                keyspace,
+                shard,
+                position: convert::log_position_from_wire(*position),
+                cut_ms: request.cut_time_ms,
+            })
+        });
+        let result = self.send_to_shards(requests, timeout).await;
+        to_response(result.map(|()| pb::BackupDoneResponse {}))
+    }
+
+    async fn restore_begin(
+        &self,
+        request: Request<pb::RestoreBeginRequest>,
+    ) -> Result<Response<pb::RestoreBeginResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        to_response(self.begin_restore(request.into_inner(), ctx).await)
+    }
+
+    async fn restore_write(
+        &self,
+        request: Request<pb::RestoreWriteRequest>,
+    ) -> Result<Response<pb::RestoreWriteResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let received = self.write_restored(request.into_inner(), ctx).await;
+        to_response(received.map(|received| pb::RestoreWriteResponse {
+            received: received.through,
+            op_floor_ms: received.op_floor_ms,
+        }))
+    }
+
+    async fn restore_end(
+        &self,
+        request: Request<pb::RestoreEndRequest>,
+    ) -> Result<Response<pb::RestoreEndResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        to_response(self.end_restore(request.into_inner(), ctx).await)
+    }
+}

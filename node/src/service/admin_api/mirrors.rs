@@ -1,0 +1,92 @@
+//! The `Mirror` RPC, which returns the state of a keyspace's mirrors as the home zone knows it, and
+//! can trigger an immediate cut.
+
+use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirror};
+use meridian_core::api::request::{Request, Response};
+use meridian_core::catalog::Catalog;
+use meridian_core::ids::ShardId;
+use meridian_proto::admin::v1 as pb;
+
+use super::AdminCtx;
+use crate::convert::ApiError;
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::service::AdminService;
+
+impl AdminService {
+    pub(super) async fn mirror_status(
+        &self,
+        request: &pb::MirrorRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::MirrorResponse, ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let keyspace = catalog
+            .keyspace_named(&request.keyspace)
+            .ok_or_else(|| ApiError::keyspace_not_found(&request.keyspace))?
+            .id;
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard: ShardId(0),
+            request: Request::Mirrors {
+                keyspace,
+                request: if request.now {
+                    MirrorRequest::CutNow
+                } else {
+                    MirrorRequest::Status
+                },
+            },
+            authorized,
+        };
+        let result = self.calls.call(call, timeout).await;
+        match result.map_err(ApiError::from_core)? {
+            Response::Mirror(status) => Ok(status_to_wire(&catalog, &status)),
+            Response::MirrorGeneration(_)
+            | Response::Written(_)
+            | Response::Read(_)
+            | Response::KeyspaceCreated(_)
+            | Response::KeyspaceDeleted(_)
+            | Response::NodeChanged(_)
+            | Response::ZoneAdded(_)
+            | Response::UsersChanged(_)
+            | Response::KeyspaceAltered { .. }
+            | Response::Lag(_)
+            | Response::Groups(_)
+            | Response::Backup(_)
+            | Response::ReplicaHealth(_)
+            | Response::Transacted(_)
+            | Response::ViewOpened(_)
+            | Response::ViewClosed
+            | Response::Internal(_)
+            | Response::CounterWritten(..)
+            | Response::LeasesFreed(_)
+            | Response::LeaseHeld(_)
+            | Response::LeaseEnded => Err(ApiError::unexpected_response()),
+        }
+    }
+}
+
+fn status_to_wire(catalog: &Catalog, status: &MirrorStatus) -> pb::MirrorResponse {
+    let zones = status.zones.iter();
+    pb::MirrorResponse {
+        home: catalog.zones.get(&status.home).cloned().unwrap_or_default(),
+        interval_ms: status.interval_ms,
+        zones: zones.map(|mirror| zone_to_wire(catalog, mirror)).collect(),
+    }
+}
+
+fn zone_to_wire(catalog: &Catalog, mirror: &ZoneMirror) -> pb::ZoneMirror {
+    let report = &mirror.report;
+    pb::ZoneMirror {
+        zone: catalog.zones.get(&mirror.zone).cloned().unwrap_or_default(),
+        generation: report.generation,
+        cut_time_ms: report.cut_ms,
+        age_ms: mirror.age_ms.unwrap_or_default(),
+        bytes: report.bytes,
+        keys: report.keys,
+        receiving: report.receiving.is_some(),
+        received_bytes: report.received_bytes,
+        heard: mirror.since_contact_ms.is_some(),
+        heard_ms: mirror.since_contact_ms.unwrap_or_default(),
+    }
+}

@@ -1,0 +1,619 @@
+//! The admin API: the services of `admin.v1`, which operators call.
+//!
+//! This file implements the `Admin` service and the helpers that all admin services share. The
+//! `Admin` RPCs delegate to `status`, `peer_status`, `mirrors`, `recovered_writes`, `unlock` and
+//! `faults`. The other services are in `nodes`, `users` and `backups`.
+
+mod attempts;
+mod backups;
+mod console_status;
+mod faults;
+mod mirrors;
+mod nodes;
+pub(crate) mod peer_status;
+mod recovered_writes;
+mod status;
+mod unlock;
+mod user_import;
+mod users;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_causal::ZoneId;
+use meridian_core::Error;
+use meridian_core::api::request::{
+    AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
+    Request as CoreRequest, Response as CoreResponse,
+};
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::users::Permission;
+use meridian_core::catalog::{Catalog, PolicyChange};
+use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
+use meridian_proto::admin::v1 as pb;
+use meridian_proto::admin::v1::admin_server::Admin;
+use prost::Message as _;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::size_limit::PageBudget;
+use super::{AdminService, deadline, permissions_of};
+use crate::access::{Authorized, Principal, Resource};
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
+use crate::convert::policy::{self, keyspace_to_wire, keyspaces_to_wire};
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::limits::PAGE_BYTES_MAX;
+use attempts::Attempts;
+
+/// Timeout of a call that does not specify one. It is long because a digest reads all data.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Timeout of one attempt to alter a keyspace, after which the request is sent again.
+const ALTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Delay between two attempts to alter a keyspace.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) fn call_timeout(metadata: &MetadataMap) -> Duration {
+    deadline::from_header(metadata, DEFAULT_TIMEOUT)
+}
+
+/// Returns the requested duration of an injected fault in milliseconds. 0 means that the fault does
+/// not expire.
+fn fault_duration_ms(metadata: &MetadataMap) -> u64 {
+    let header = metadata.get(meridian_proto::FAULT_FOR_MS_KEY);
+    let header = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    header.unwrap_or(0)
+}
+
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
+}
+
+/// The context of an admin call: the proof that it is authorized, and its timeout.
+pub(super) type AdminCtx = (Authorized, Duration);
+
+/// Checks that the caller has admin permission on the whole cluster.
+pub(super) fn authorize_operator<T>(request: &Request<T>) -> Result<AdminCtx, Status> {
+    let authorized = permissions_of(request).authorize(Permission::Admin, Resource::Cluster);
+    Ok((
+        authorized.map_err(to_status)?,
+        call_timeout(request.metadata()),
+    ))
+}
+
+impl AdminService {
+    async fn create_keyspace(
+        &self,
+        request: pb::KeyspaceCreateRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::Keyspace, ApiError> {
+        let conflicts =
+            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
+        let policy =
+            policy::from_wire(&self.calls.shared.catalog(), &request.mode, request.policy)?;
+        let shards = match request.shards {
+            0 => None,
+            shards => Some(u16::try_from(shards).unwrap_or(u16::MAX)),
+        };
+        let name = request.name.clone();
+        let create = KeyspaceCreate {
+            name: request.name,
+            shards,
+            policy,
+            local_zone: self.calls.shared.zone,
+        };
+        // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
+        // `Conflicts` requests.
+        let create = match conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default()) {
+            Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
+                name,
+                conflicts,
+                combined_with: Some(KeyspaceRequest::Create(create)),
+            })),
+            None => CoreRequest::KeyspaceCreate(Box::new(create)),
+        };
+        match self
+            .calls
+            .call(control_call(create, authorized), timeout)
+            .await
+            .map_err(ApiError::from_core)?
+        {
+            CoreResponse::KeyspaceCreated(id) => self.await_keyspace(id, timeout).await,
+            CoreResponse::KeyspaceDeleted(_)
+            | CoreResponse::KeyspaceAltered { .. }
+            | CoreResponse::Written(_)
+            | CoreResponse::Read(_)
+            | CoreResponse::Lag(_)
+            | CoreResponse::Groups(_)
+            | CoreResponse::Backup(_)
+            | CoreResponse::ReplicaHealth(_)
+            | CoreResponse::Transacted(_)
+            | CoreResponse::ViewOpened(_)
+            | CoreResponse::ViewClosed
+            | CoreResponse::Internal(_)
+            | CoreResponse::CounterWritten(..)
+            | CoreResponse::LeasesFreed(_)
+            | CoreResponse::LeaseHeld(_)
+            | CoreResponse::LeaseEnded
+            | CoreResponse::Mirror(_)
+            | CoreResponse::NodeChanged(_)
+            | CoreResponse::ZoneAdded(_)
+            | CoreResponse::UsersChanged(_)
+            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
+        }
+    }
+
+    async fn alter_keyspace(
+        &self,
+        request: pb::KeyspaceAlterRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::Keyspace, ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let policy = request.policy.clone();
+        let alter = KeyspaceAlter {
+            request: policy::alter_from_wire(&catalog, &request)?,
+            name: request.name,
+            local_zone: self.calls.shared.zone,
+        };
+        let keyspace = catalog.keyspace_named(&alter.name);
+        let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
+        let current = current.unwrap_or_default();
+        let conflicts = policy::conflicts_from_wire(current, policy.as_ref())?;
+        let result = self.send_alter(&alter, conflicts, (authorized, timeout));
+        match result.await? {
+            CoreResponse::KeyspaceAltered {
+                keyspace,
+                successor,
+            } => {
+                let current_id = successor.unwrap_or(keyspace);
+                let altered = self.await_keyspace(current_id, timeout).await?;
+                let is_applied = |catalog: &Catalog| {
+                    let named = catalog.keyspace_named(&alter.name);
+                    let actual = named.map(|named| catalog.conflict_policy(named));
+                    conflicts
+                        .is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
+                };
+                let catalog = self.await_catalog(timeout, is_applied).await?;
+                let named = catalog.keyspace_named(&alter.name);
+                Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
+            }
+            CoreResponse::KeyspaceCreated(_)
+            | CoreResponse::KeyspaceDeleted(_)
+            | CoreResponse::Written(_)
+            | CoreResponse::Read(_)
+            | CoreResponse::Lag(_)
+            | CoreResponse::Groups(_)
+            | CoreResponse::Backup(_)
+            | CoreResponse::ReplicaHealth(_)
+            | CoreResponse::Transacted(_)
+            | CoreResponse::ViewOpened(_)
+            | CoreResponse::ViewClosed
+            | CoreResponse::Internal(_)
+            | CoreResponse::CounterWritten(..)
+            | CoreResponse::LeasesFreed(_)
+            | CoreResponse::LeaseHeld(_)
+            | CoreResponse::LeaseEnded
+            | CoreResponse::Mirror(_)
+            | CoreResponse::NodeChanged(_)
+            | CoreResponse::ZoneAdded(_)
+            | CoreResponse::UsersChanged(_)
+            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
+        }
+    }
+
+    /// Sends an alter request to the control group, and retries until it gets a result or the
+    /// timeout expires.
+    ///
+    /// The control group's leader may have been lost in the very failure that the alter responds
+    /// to. Retrying is safe because the request is idempotent.
+    async fn send_alter(
+        &self,
+        alter: &KeyspaceAlter,
+        conflicts: Option<ConflictPolicy>,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<CoreResponse, ApiError> {
+        let deadline = Instant::now() + timeout;
+        let mut attempts = Attempts::default();
+        loop {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let has_changes = alter.request != AlterRequest::Change(PolicyChange::default());
+            let request = match conflicts {
+                Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
+                    name: alter.name.clone(),
+                    conflicts,
+                    combined_with: has_changes.then(|| KeyspaceRequest::Alter(alter.clone())),
+                })),
+                None => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
+            };
+            let call = control_call(request, authorized);
+            let result = self.calls.call(call, remaining.min(ALTER_TIMEOUT)).await;
+            match result.map_err(|error| attempts.record(error)) {
+                Err(Error::DeadlineExceeded { .. } | Error::NotLeader { .. } | Error::NoQuorum)
+                    if remaining > ALTER_TIMEOUT =>
+                {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                result => return result.map_err(ApiError::from_core),
+            }
+        }
+    }
+
+    /// Waits until this node's catalog contains the keyspace, and returns it. The next request to
+    /// this node is then certain to find the keyspace.
+    async fn await_keyspace(
+        &self,
+        id: KeyspaceId,
+        timeout: Duration,
+    ) -> Result<pb::Keyspace, ApiError> {
+        let is_applied = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        let keyspace = catalog.keyspaces.get(&id);
+        let keyspace = keyspace.map(|keyspace| keyspace_to_wire(&catalog, keyspace));
+        keyspace.ok_or_else(ApiError::unexpected_response)
+    }
+
+    /// Waits until a committed change has reached this node's catalog, as determined by
+    /// `is_applied`, and returns that catalog.
+    pub(super) async fn await_catalog(
+        &self,
+        timeout: Duration,
+        is_applied: impl Fn(&Catalog) -> bool,
+    ) -> Result<Arc<Catalog>, ApiError> {
+        let mut catalogs = self.calls.shared.watch_catalog();
+        let applied = catalogs.wait_for(|catalog| is_applied(catalog));
+        match tokio::time::timeout(timeout, applied).await {
+            Ok(Ok(catalog)) => Ok(Arc::clone(&catalog)),
+            Ok(Err(_)) | Err(_) => Err(ApiError::from_core(Error::DeadlineExceeded {
+                effect: meridian_core::error::EffectStatus::Applied,
+            })),
+        }
+    }
+
+    /// Raises the cluster's feature level, and returns the new level once this node's catalog has
+    /// it.
+    async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
+        let call = control_call(CoreRequest::UpgradeFinish, authorized);
+        let result = self.calls.call(call, timeout).await;
+        result.map_err(ApiError::from_core)?;
+        let supported = self.calls.shared.announcement.level;
+        let upgraded = self
+            .await_catalog(timeout, |catalog| catalog.level >= supported)
+            .await?;
+        Ok(upgraded.level.0)
+    }
+
+    /// Checks that the caller has `permission` on the named keyspace, or on all keyspaces if the
+    /// name is empty.
+    pub(super) fn authorize_keyspace<T>(
+        &self,
+        request: &Request<T>,
+        permission: Permission,
+        keyspace: &str,
+    ) -> Result<AdminCtx, Status> {
+        let catalog = self.calls.shared.catalog();
+        let authorized = permissions_of(request).authorize_keyspace(&catalog, permission, keyspace);
+        Ok((
+            authorized.map_err(to_status)?,
+            call_timeout(request.metadata()),
+        ))
+    }
+
+    fn current_topology(&self) -> pb::TopologyResponse {
+        let shared = &self.calls.shared;
+        let catalog = shared.catalog();
+        let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
+        let leaders = shared.leaders().into_iter().filter_map(|(group, leader)| {
+            Some(pb::LeaderHint {
+                keyspace: catalog.keyspaces.get(&group.keyspace)?.name.clone(),
+                shard: u32::from(group.shard.0),
+                zone: zone(group.zone),
+                node: catalog.nodes.get(&leader.node)?.name.clone(),
+                term: leader.term,
+            })
+        });
+        let mut topology = pb::TopologyResponse {
+            cluster: shared.cluster.clone(),
+            cluster_id: if catalog.revision > 0 {
+                format!("{:032x}", catalog.cluster_id)
+            } else {
+                String::new()
+            },
+            zones: zones_to_wire(&catalog),
+            nodes: catalog
+                .nodes
+                .iter()
+                .map(|(id, node)| pb::Node {
+                    name: node.name.clone(),
+                    id: id.0,
+                    zone: zone(node.zone),
+                    addr: node.addr.clone(),
+                    peer_addr: node.peer_addr.clone(),
+                    metrics_addr: shared.metrics_addrs.get(&id.0).cloned().unwrap_or_default(),
+                    replicas: replica_count(&catalog, *id),
+                    draining: catalog.members.draining.contains(id),
+                    awaited: node.is_pending_join(),
+                })
+                .collect(),
+            keyspaces: keyspaces_to_wire(&catalog),
+            leaders: Vec::new(),
+            zone: shared.zone_name.clone(),
+            node: shared.node_name.clone(),
+            moving: saturating_u32(catalog.pending_moves()),
+        };
+        // Leaders are only hints, so those that do not fit are omitted. A client without a hint
+        // sends its request to any node of the zone.
+        let mut page = PageBudget::new(PAGE_BYTES_MAX, topology.encoded_len());
+        let fitting = leaders.take_while(|hint| page.try_add(hint.encoded_len()));
+        topology.leaders = fitting.collect();
+        topology
+    }
+}
+
+fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
+    let states = &catalog.zone_states;
+    let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
+    let retiring = |retired: &ZoneId| {
+        let retiring = states.retiring.get(retired)?;
+        let survivors = catalog.surviving_zones(*retired);
+        Some(pb::ZoneRetiring {
+            stage: retiring.stage.name().to_owned(),
+            waits_for: survivors.difference(&retiring.ready).map(name).collect(),
+        })
+    };
+    let zones = catalog.zones.iter().map(|(zone, name)| pb::Zone {
+        name: name.clone(),
+        witness: states.witnesses.contains(zone),
+        retiring: retiring(zone),
+    });
+    zones.collect()
+}
+
+fn saturating_u32(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// Returns the number of shard replicas, including mirrors, that `node` has or is assigned to
+/// receive.
+fn replica_count(catalog: &Catalog, node: NodeId) -> u32 {
+    let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
+    let assigned = groups.filter(|group| catalog.member_on(group, node, 0).is_some());
+    let mirrors = catalog.members.mirrors.values();
+    let mirrored = mirrors.map(|mirror| mirror.shards_on(node));
+    saturating_u32(assigned.count().saturating_add(mirrored.sum()))
+}
+
+pub(super) fn control_call(request: CoreRequest, authorized: Authorized) -> CoreCall {
+    CoreCall {
+        kind: RequestKind::Admin,
+        keyspace: KeyspaceId::CONTROL,
+        shard: ShardId(0),
+        request,
+        authorized,
+    }
+}
+
+#[tonic::async_trait]
+impl Admin for AdminService {
+    async fn topology(
+        &self,
+        _request: Request<pb::TopologyRequest>,
+    ) -> Result<Response<pb::TopologyResponse>, Status> {
+        if !self.calls.shared.is_member() {
+            // Fail the call, so that the client tries another endpoint, which may know the cluster.
+            return Err(to_status(ApiError::not_admitted(
+                self.calls.links.join_wait_reason(),
+            )));
+        }
+        Ok(Response::new(self.current_topology()))
+    }
+
+    async fn status(
+        &self,
+        request: Request<pb::StatusRequest>,
+    ) -> Result<Response<pb::StatusResponse>, Status> {
+        Ok(Response::new(
+            self.current_status(call_timeout(request.metadata())).await,
+        ))
+    }
+
+    async fn console_open(
+        &self,
+        request: Request<pb::ConsoleOpenRequest>,
+    ) -> Result<Response<pb::ConsoleOpenResponse>, Status> {
+        let principal = request.extensions().get::<Principal>();
+        let link = principal.zip(self.console_sessions.as_ref());
+        let remote = request.extensions().get::<RemoteInfo>();
+        let deadline = remote.and_then(|remote| remote.cert_expiry);
+        let link =
+            link.map(|(principal, console)| console.create_login_link(principal.clone(), deadline));
+        Ok(Response::new(pb::ConsoleOpenResponse {
+            link: link.unwrap_or_default(),
+        }))
+    }
+
+    async fn keyspace_create(
+        &self,
+        request: Request<pb::KeyspaceCreateRequest>,
+    ) -> Result<Response<pb::KeyspaceCreateResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let keyspace = self
+            .create_keyspace(request.into_inner(), ctx)
+            .await
+            .map_err(to_status)?;
+        Ok(Response::new(pb::KeyspaceCreateResponse {
+            keyspace: Some(keyspace),
+        }))
+    }
+
+    async fn keyspace_show(
+        &self,
+        request: Request<pb::KeyspaceShowRequest>,
+    ) -> Result<Response<pb::KeyspaceShowResponse>, Status> {
+        let name = request.into_inner().name;
+        let catalog = self.calls.shared.catalog();
+        let keyspace = catalog
+            .keyspace_named(&name)
+            .ok_or_else(|| to_status(ApiError::keyspace_not_found(&name)))?;
+        Ok(Response::new(pb::KeyspaceShowResponse {
+            keyspace: Some(keyspace_to_wire(&catalog, keyspace)),
+        }))
+    }
+
+    async fn keyspace_list(
+        &self,
+        _request: Request<pb::KeyspaceListRequest>,
+    ) -> Result<Response<pb::KeyspaceListResponse>, Status> {
+        let catalog = self.calls.shared.catalog();
+        let keyspaces = keyspaces_to_wire(&catalog);
+        Ok(Response::new(pb::KeyspaceListResponse { keyspaces }))
+    }
+
+    async fn keyspace_alter(
+        &self,
+        request: Request<pb::KeyspaceAlterRequest>,
+    ) -> Result<Response<pb::KeyspaceAlterResponse>, Status> {
+        let ctx = self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        let keyspace = self.alter_keyspace(request.into_inner(), ctx).await;
+        Ok(Response::new(pb::KeyspaceAlterResponse {
+            keyspace: Some(keyspace.map_err(to_status)?),
+        }))
+    }
+
+    async fn returned(
+        &self,
+        request: Request<pb::ReturnedRequest>,
+    ) -> Result<Response<pb::ReturnedResponse>, Status> {
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let result = self.recovered_writes_page(request.into_inner(), ctx).await;
+        result.map(Response::new).map_err(to_status)
+    }
+
+    async fn keyspace_delete(
+        &self,
+        request: Request<pb::KeyspaceDeleteRequest>,
+    ) -> Result<Response<pb::KeyspaceDeleteResponse>, Status> {
+        let (authorized, timeout) =
+            self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        let delete = CoreRequest::KeyspaceDelete {
+            name: request.into_inner().name,
+        };
+        let result = self
+            .calls
+            .call(control_call(delete, authorized), timeout)
+            .await;
+        result.map_err(|error| to_status(ApiError::from_core(error)))?;
+        Ok(Response::new(pb::KeyspaceDeleteResponse {}))
+    }
+
+    async fn keyspace_unlock(
+        &self,
+        request: Request<pb::KeyspaceUnlockRequest>,
+    ) -> Result<Response<pb::KeyspaceUnlockResponse>, Status> {
+        let ctx = self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        let zones = self.unlock_keyspace(request.into_inner(), ctx).await;
+        Ok(Response::new(pb::KeyspaceUnlockResponse {
+            zones: zones.map_err(to_status)?,
+        }))
+    }
+
+    async fn upgrade_finish(
+        &self,
+        request: Request<pb::UpgradeFinishRequest>,
+    ) -> Result<Response<pb::UpgradeFinishResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let level = self.finish_upgrade(ctx).await.map_err(to_status)?;
+        Ok(Response::new(pb::UpgradeFinishResponse { level }))
+    }
+
+    async fn mirror(
+        &self,
+        request: Request<pb::MirrorRequest>,
+    ) -> Result<Response<pb::MirrorResponse>, Status> {
+        let message = request.get_ref();
+        let permission = if message.now {
+            Permission::Admin
+        } else {
+            Permission::Read
+        };
+        let ctx = self.authorize_keyspace(&request, permission, &message.keyspace)?;
+        let result = self.mirror_status(&request.into_inner(), ctx).await;
+        result.map(Response::new).map_err(to_status)
+    }
+
+    async fn lag(
+        &self,
+        request: Request<pb::LagRequest>,
+    ) -> Result<Response<pb::LagResponse>, Status> {
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let rows = self
+            .lag_rows(&request.into_inner().keyspace, ctx)
+            .await
+            .map_err(to_status)?;
+        Ok(Response::new(pb::LagResponse { rows }))
+    }
+
+    async fn digest(
+        &self,
+        request: Request<pb::DigestRequest>,
+    ) -> Result<Response<pb::DigestResponse>, Status> {
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let rows = self
+            .digest_rows(&request.into_inner().keyspace, ctx)
+            .await
+            .map_err(to_status)?;
+        Ok(Response::new(pb::DigestResponse { rows }))
+    }
+
+    async fn fault_block(
+        &self,
+        request: Request<pb::FaultBlockRequest>,
+    ) -> Result<Response<pb::FaultBlockResponse>, Status> {
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_block(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
+        Ok(Response::new(pb::FaultBlockResponse {}))
+    }
+
+    async fn fault_heal(
+        &self,
+        request: Request<pb::FaultHealRequest>,
+    ) -> Result<Response<pb::FaultHealResponse>, Status> {
+        self.heal_faults(&request.into_inner()).map_err(to_status)?;
+        Ok(Response::new(pb::FaultHealResponse {}))
+    }
+
+    async fn fault_delay(
+        &self,
+        request: Request<pb::FaultDelayRequest>,
+    ) -> Result<Response<pb::FaultDelayResponse>, Status> {
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_delay(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
+        Ok(Response::new(pb::FaultDelayResponse {}))
+    }
+
+    async fn fault_loss(
+        &self,
+        request: Request<pb::FaultLossRequest>,
+    ) -> Result<Response<pb::FaultLossResponse>, Status> {
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_loss(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
+        Ok(Response::new(pb::FaultLossResponse {}))
+    }
+
+    async fn fault_list(
+        &self,
+        _request: Request<pb::FaultListRequest>,
+    ) -> Result<Response<pb::FaultListResponse>, Status> {
+        Ok(Response::new(pb::FaultListResponse {
+            faults: self.list_faults().map_err(to_status)?,
+        }))
+    }
+}

@@ -1,0 +1,319 @@
+//! The `Nodes` service of `admin.v1`, which adds, moves, drains and removes nodes, and adds,
+//! removes and retires zones.
+
+use std::time::{Duration, Instant};
+
+use meridian_core::Error;
+use meridian_core::api::node::{NodeAdd, NodeRequest};
+use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
+use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
+use meridian_core::catalog::Catalog;
+use meridian_core::error::EffectStatus;
+use meridian_core::ids::NodeId;
+use meridian_proto::admin::v1 as pb;
+use meridian_proto::admin::v1::nodes_server::Nodes;
+use tonic::{Code, Request, Response, Status};
+
+use super::attempts::Attempts;
+use super::{AdminCtx, authorize_operator, control_call};
+use crate::config::check_address;
+use crate::convert::ApiError;
+use crate::convert::policy::zone_id_by_name;
+use crate::service::AdminService;
+
+/// Delay between two attempts of the same request.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Timeout of one attempt. A leader that has not responded by then may have died with the request,
+/// and a retry reaches its successor.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The store validity that peers report to a node that has been removed from the cluster.
+const REMOVED: StoreValidity = StoreValidity::Rejected(StoreRejection::Removed);
+
+const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
+};
+
+fn to_status(error: ApiError) -> Status {
+    error.to_status()
+}
+
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Checks that `address` has the form `host:port`, as in a cluster file, and returns it.
+fn checked_address(field: &'static str, address: String) -> Result<String, ApiError> {
+    match check_address(field, &address) {
+        Ok(()) => Ok(address),
+        Err(error) => Err(ApiError::invalid("INVALID_ARGUMENT", error.to_string())),
+    }
+}
+
+impl AdminService {
+    /// Sends a membership change to the control group, and returns once this node's catalog has the
+    /// change.
+    pub(crate) async fn change_nodes(
+        &self,
+        change: NodeRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<CoreResponse, ApiError> {
+        let before = self.calls.shared.catalog().revision;
+        let is_removal = matches!(change, NodeRequest::ZoneRemove { .. });
+        let result = self.send_node_request(&change, (authorized, timeout)).await;
+        let result = result.map_err(ApiError::from_core)?;
+        // A request that changes nothing creates no new catalog revision, so also check for the
+        // requested state.
+        let is_applied = |catalog: &Catalog| {
+            let is_in_effect = if let CoreResponse::ZoneAdded(zone) = &result {
+                catalog.zones.contains_key(zone) != is_removal
+            } else if let CoreResponse::NodeChanged(node) = &result {
+                catalog.nodes.contains_key(node)
+            } else {
+                true
+            };
+            is_in_effect || catalog.revision > before
+        };
+        self.await_catalog(timeout, is_applied).await?;
+        Ok(result)
+    }
+
+    /// Sends a membership change to the control group, and retries after a timeout for as long as
+    /// the call's deadline allows.
+    ///
+    /// The control group's leader may be the very node that is being removed, in which case it
+    /// never responds. Retrying is safe because the request is idempotent.
+    async fn send_node_request(
+        &self,
+        change: &NodeRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<CoreResponse, Error> {
+        let deadline = Instant::now() + timeout;
+        let mut validity = self.calls.shared.watch_store_validity();
+        let mut attempts = Attempts::default();
+        loop {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let request = CoreRequest::Nodes(Box::new(change.clone()));
+            let result = tokio::select! {
+                result = self.calls.call(control_call(request, authorized), remaining.min(ATTEMPT_TIMEOUT)) => result,
+                _ = validity.wait_for(|found| *found == REMOVED) => return Err(OUTCOME_UNKNOWN),
+            };
+            let should_retry =
+                matches!(result, Err(Error::DeadlineExceeded { .. })) && remaining > RETRY_DELAY;
+            let result = result.map_err(|error| attempts.record(error));
+            if !should_retry {
+                return result;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn change_node(
+        &self,
+        change: NodeRequest,
+        ctx: AdminCtx,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        match self.change_nodes(change, ctx).await {
+            Ok(CoreResponse::NodeChanged(NodeId(id))) => Ok(Response::new(pb::NodeResponse { id })),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(to_status(error)),
+        }
+    }
+
+    fn add_request(&self, request: pb::NodeAddRequest) -> Result<NodeRequest, ApiError> {
+        Ok(NodeRequest::Add(NodeAdd {
+            id: Some(NodeId(request.id)).filter(|id| id.0 > 0),
+            name: request.name,
+            zone: zone_id_by_name(&self.calls.shared.catalog(), &request.zone)?,
+            addr: checked_address("addr", request.addr)?,
+            peer_addr: checked_address("peer_addr", request.peer_addr)?,
+        }))
+    }
+}
+
+/// Returns whether the control group's leader rejected the request because it has no node or zone
+/// of that name. A removal treats this as success: it is a retry by a client that missed the
+/// response to an earlier attempt.
+///
+/// This node's own catalog cannot decide this, because it may be stale or not exist yet.
+fn is_already_removed<T>(result: &Result<T, Status>) -> bool {
+    let error = result.as_ref().err();
+    error.is_some_and(|error| {
+        let unknown = ["no node is named", "no zone is named"];
+        let starts_with = |text: &&str| error.message().starts_with(text);
+        error.code() == Code::InvalidArgument && unknown.iter().any(starts_with)
+    })
+}
+
+fn move_request(request: pb::NodeMoveRequest) -> Result<NodeRequest, ApiError> {
+    let addr = non_empty(request.addr).map(|addr| checked_address("addr", addr));
+    let peer_addr = non_empty(request.peer_addr).map(|addr| checked_address("peer_addr", addr));
+    Ok(NodeRequest::Address {
+        name: request.name,
+        addr: addr.transpose()?,
+        peer_addr: peer_addr.transpose()?,
+    })
+}
+
+fn zone_add_response(
+    result: Result<CoreResponse, ApiError>,
+) -> Result<Response<pb::ZoneAddResponse>, Status> {
+    let CoreResponse::ZoneAdded(zone) = result.map_err(to_status)? else {
+        return Err(to_status(ApiError::unexpected_response()));
+    };
+    let id = u32::from(zone.0);
+    Ok(Response::new(pb::ZoneAddResponse { id }))
+}
+
+#[tonic::async_trait]
+impl Nodes for AdminService {
+    async fn add(
+        &self,
+        request: Request<pb::NodeAddRequest>,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        let change = self.add_request(request).map_err(to_status)?;
+        self.change_node(change, ctx).await
+    }
+
+    async fn r#move(
+        &self,
+        request: Request<pb::NodeMoveRequest>,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        self.change_node(move_request(request).map_err(to_status)?, ctx)
+            .await
+    }
+
+    async fn drain(
+        &self,
+        request: Request<pb::NodeDrainRequest>,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        let name = request.name;
+        let change = if request.undo {
+            NodeRequest::Resume { name }
+        } else {
+            NodeRequest::Drain { name }
+        };
+        self.change_node(change, ctx).await
+    }
+
+    async fn remove(
+        &self,
+        request: Request<pb::NodeRemoveRequest>,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        let name = request.name;
+        let change = NodeRequest::Remove { name: name.clone() };
+        let result = self.change_node(change, ctx).await;
+        let shared = &self.calls.shared;
+        let is_removed = *shared.watch_store_validity().borrow() == REMOVED;
+        if result.is_err() && is_removed && name == shared.node_name {
+            return Ok(Response::new(pb::NodeResponse { id: shared.node.0 }));
+        }
+        if is_already_removed(&result) {
+            return Ok(Response::new(pb::NodeResponse { id: 0 }));
+        }
+        result
+    }
+
+    async fn add_zone(
+        &self,
+        request: Request<pb::ZoneAddRequest>,
+    ) -> Result<Response<pb::ZoneAddResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let name = request.into_inner().name;
+        zone_add_response(self.change_nodes(NodeRequest::ZoneAdd { name }, ctx).await)
+    }
+
+    async fn add_witness(
+        &self,
+        request: Request<pb::ZoneAddRequest>,
+    ) -> Result<Response<pb::ZoneAddResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let name = request.into_inner().name;
+        zone_add_response(
+            self.change_nodes(NodeRequest::WitnessAdd { name }, ctx)
+                .await,
+        )
+    }
+
+    async fn remove_zone(
+        &self,
+        request: Request<pb::ZoneRemoveRequest>,
+    ) -> Result<Response<pb::ZoneRemoveResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        let change = NodeRequest::ZoneRemove { name: request.name };
+        let result = self.change_nodes(change, ctx).await;
+        let result = result.map_err(to_status);
+        if is_already_removed(&result) {
+            return Ok(Response::new(pb::ZoneRemoveResponse { id: 0 }));
+        }
+        match result {
+            Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRemoveResponse {
+                id: u32::from(zone.0),
+            })),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn retire_zone(
+        &self,
+        request: Request<pb::ZoneRetireRequest>,
+    ) -> Result<Response<pb::ZoneRetireResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let pb::ZoneRetireRequest { name, force } = request.into_inner();
+        let result = self
+            .change_nodes(NodeRequest::ZoneRetire { name, force }, ctx)
+            .await;
+        let result = result.map_err(to_status);
+        if is_already_removed(&result) {
+            return Ok(Response::new(pb::ZoneRetireResponse { id: 0 }));
+        }
+        match result {
+            Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRetireResponse {
+                id: u32::from(zone.0),
+            })),
+            Ok(_) => Err(to_status(ApiError::unexpected_response())),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn rest(
+        &self,
+        request: Request<pb::NodeRestRequest>,
+    ) -> Result<Response<pb::NodeRestResponse>, Status> {
+        authorize_operator(&request)?;
+        let shared = &self.calls.shared;
+        shared.prepare_restart();
+        self.calls.publish_condition();
+        let leaders = shared.leaders();
+        let led_here = leaders.values().filter(|leader| leader.node == shared.node);
+        let led = u32::try_from(led_here.count()).unwrap_or(u32::MAX);
+        Ok(Response::new(pb::NodeRestResponse { led }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unknown_name_error_counts_as_already_removed() {
+        let error = |code, message: &str| Err::<(), _>(Status::new(code, message));
+        let unknown = "no node is named \"n9\"";
+        assert!(is_already_removed(&error(Code::InvalidArgument, unknown)));
+        assert!(!is_already_removed(&error(Code::Unavailable, unknown)));
+        let busy = "n2 is not drained: kv node drain n2";
+        assert!(!is_already_removed(&error(Code::InvalidArgument, busy)));
+        assert!(!is_already_removed(&Ok(())));
+    }
+}

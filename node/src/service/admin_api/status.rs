@@ -1,0 +1,208 @@
+//! The `Status` RPC, which reports the state of this node, its shards, and its view of its peers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::replica_health::{self, ReplicaHealth};
+use meridian_core::api::request::GroupStatus;
+use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::ids::KeyspaceId;
+use meridian_proto::admin::v1 as pb;
+
+use super::peer_status;
+use crate::config::LoopbackName;
+use crate::convert::policy::keyspace_to_wire;
+use crate::health::Health;
+use crate::node_state::NodeState;
+use crate::service::AdminService;
+
+impl AdminService {
+    pub(super) async fn current_status(&self, timeout: Duration) -> pb::StatusResponse {
+        let shared = &self.calls.shared;
+        let (is_member, catalog) = (shared.is_member(), shared.catalog());
+        let (problem, health) = (shared.not_serving_reason(), shared.health());
+        let groups = self.calls.groups(timeout).await;
+        let cores_unresponsive = groups.is_none();
+        let groups = groups.unwrap_or_default();
+        let replicas = self.calls.replica_health(timeout).await;
+        let control = groups
+            .iter()
+            .find(|group| group.group.keyspace == KeyspaceId::CONTROL);
+        let control_leader = control
+            .and_then(|group| group.leader)
+            .and_then(|node| catalog.nodes.get(&node));
+        let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
+        pb::StatusResponse {
+            cluster: shared.cluster.clone(),
+            zone: shared.zone_name.clone(),
+            node: shared.node_name.clone(),
+            node_id: shared.node.0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: shared.uptime_ms(),
+            serving: problem.is_none() && is_member && !health.is_rejecting(),
+            reason: problem.unwrap_or_else(|| {
+                if is_member {
+                    health.reason(&catalog)
+                } else {
+                    self.calls.links.join_wait_reason()
+                }
+            }),
+            control_leader: control_leader
+                .map(|node| node.name.clone())
+                .unwrap_or_default(),
+            keyspaces: catalog
+                .open_keyspaces()
+                .map(|keyspace| keyspace_status(&catalog, keyspace, &groups))
+                .collect(),
+            peers: peer_status::peer_statuses(&self.calls, &catalog),
+            waiting: backlog,
+            store_bytes: self.engine.0.size_bytes().unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot measure the size of the store");
+                0
+            }),
+            differences: shared.config_mismatches(),
+            level: catalog.level.0,
+            level_known: shared.announcement.level.0,
+            rise_by_hand: shared.announcement.manual_upgrade,
+            refused: rejections_to_wire(&catalog, &health),
+            disk: disk_state(shared.disk_condition()).to_owned(),
+            clocks_apart: skewed_clocks(shared),
+            tls: shared.tls.mode.as_str().to_owned(),
+            certificate_ends_ms: shared.tls.expiry_ms().unwrap_or_default(),
+            certificate_trouble: shared.tls.cert_error(),
+            copies: replicas.map(|replicas| replica_health_to_wire(&catalog, &replicas)),
+            only_here: shared
+                .loopback_names
+                .iter()
+                .map(loopback_name_to_wire)
+                .collect(),
+            cores_silent: cores_unresponsive,
+            damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+fn loopback_name_to_wire(loopback: &LoopbackName) -> pb::OnlyHere {
+    pb::OnlyHere {
+        setting: loopback.setting.to_owned(),
+        address: loopback.address.clone(),
+        found: loopback.found.to_string(),
+    }
+}
+
+fn replica_health_to_wire(catalog: &Catalog, replicas: &ReplicaHealth) -> pb::Copies {
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let missing = replicas.missing.iter().map(|((keyspace, node), missing)| {
+        let (keyspace, node) = (catalog.keyspaces.get(keyspace), catalog.nodes.get(node));
+        let zone = node.and_then(|node| catalog.zones.get(&node.zone));
+        pb::MissingCopies {
+            keyspace: keyspace.map(|found| found.name.clone()).unwrap_or_default(),
+            zone: zone.cloned().unwrap_or_default(),
+            node: node.map(|node| node.name.clone()).unwrap_or_default(),
+            copies: count(*missing),
+        }
+    });
+    pb::Copies {
+        // The names and the target count come from the server's catalog, which may be newer than a
+        // core's, so report the older revision.
+        revision: replicas.revision.min(catalog.revision),
+        wanted: count(replica_health::expected_groups(catalog)),
+        led: count(replicas.led),
+        missing: missing.collect(),
+        fragile: count(replicas.fragile),
+    }
+}
+
+/// Returns the nodes whose clocks are skewed. The list is empty until there is a catalog, which has
+/// the nodes' names.
+fn skewed_clocks(shared: &NodeState) -> Vec<pb::ClockStatus> {
+    let to_wire = |(node, ahead_ms)| {
+        let known = shared.served_by_node(node)?;
+        Some(pb::ClockStatus {
+            zone: known.zone,
+            node: known.node,
+            ahead_ms,
+        })
+    };
+    let skewed = shared.clock.skewed_nodes().into_iter();
+    skewed.filter_map(to_wire).collect()
+}
+
+const fn disk_state(condition: NodeCondition) -> &'static str {
+    match condition {
+        NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged => "ok",
+        NodeCondition::DiskLow => "low",
+        NodeCondition::DiskFull => "full",
+    }
+}
+
+fn rejections_to_wire(catalog: &Catalog, health: &Health) -> Vec<pb::Refusal> {
+    let encoded = health.rejections.iter().filter_map(|rejection| {
+        let shards = rejection.shards.iter().map(|shard| u32::from(shard.0));
+        Some(pb::Refusal {
+            keyspace: catalog.keyspaces.get(&rejection.keyspace)?.name.clone(),
+            shards: shards.collect(),
+            reads: rejection.includes_reads,
+            reason: rejection.reason.to_owned(),
+        })
+    });
+    encoded.collect()
+}
+
+fn keyspace_status(
+    catalog: &Catalog,
+    keyspace: &Keyspace,
+    groups: &[GroupStatus],
+) -> pb::KeyspaceStatus {
+    let local_groups = groups
+        .iter()
+        .filter(|group| group.group.keyspace == keyspace.id);
+    let count = |matches: fn(&GroupStatus) -> bool| {
+        u32::try_from(local_groups.clone().filter(|group| matches(group)).count())
+            .unwrap_or(u32::MAX)
+    };
+    pb::KeyspaceStatus {
+        keyspace: Some(keyspace_to_wire(catalog, keyspace)),
+        groups: count(|_| true),
+        with_leader: count(|group| group.leader.is_some()),
+        led: count(|group| group.is_leader),
+        degraded_zones: degraded_zones(catalog, local_groups.clone()),
+        breach_lag_ms: local_groups
+            .clone()
+            .filter_map(|group| group.breach_ms)
+            .max()
+            .unwrap_or(0),
+        disk_lost_zones: disk_lost_zones(catalog, keyspace),
+        locks_from_ms: local_groups
+            .clone()
+            .filter_map(|group| group.lease_grace_until_ms)
+            .max()
+            .unwrap_or(0),
+        backup_ms: local_groups
+            .filter(|group| group.is_leader)
+            .map(|group| group.backup_ms)
+            .max()
+            .unwrap_or(0),
+    }
+}
+
+/// Returns the names of the zones in which a group of the keyspace has lost its data.
+fn disk_lost_zones(catalog: &Catalog, keyspace: &Keyspace) -> Vec<String> {
+    let lost = keyspace.groups.iter().filter(|group| group.disk_lost);
+    let zones: BTreeSet<_> = lost.map(|group| group.id.zone).collect();
+    let names = zones.iter().filter_map(|zone| catalog.zones.get(zone));
+    names.cloned().collect()
+}
+
+/// Returns the names of the zones that groups led by this node currently do not wait for. Only
+/// leaders are considered, because followers learn of a change slightly later.
+fn degraded_zones<'a>(
+    catalog: &Catalog,
+    groups: impl Iterator<Item = &'a GroupStatus>,
+) -> Vec<String> {
+    let led = groups.filter(|group| group.is_leader);
+    let zones: BTreeSet<_> = led.flat_map(|group| &group.degraded).collect();
+    let names = zones.into_iter().filter_map(|zone| catalog.zones.get(zone));
+    names.cloned().collect()
+}

@@ -1,0 +1,367 @@
+//! Prepares operations for submission to the cores, and encodes the cores' results. The `Operate`
+//! stream and the unary RPCs share this code.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_core::Error;
+use meridian_core::api::levels::AnnotatedRead;
+use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::catalog::Catalog;
+use meridian_core::ids::NodeId;
+use meridian_proto::kv::v1 as kv;
+
+use crate::access::Permissions;
+use crate::convert::responses::ResponseMeta;
+use crate::convert::scope::{Prepared, Scope};
+use crate::convert::transactions::ShardCompare;
+use crate::convert::{ApiError, sessions};
+use crate::cores::{Completion, RequestKind, ResponseQueue, Submission, Ticket};
+use crate::service::KvService;
+
+/// The result of an operation as a `kv.v1` response message.
+#[derive(Clone, Debug)]
+pub(crate) enum WireResponse {
+    Get(kv::GetResponse),
+    Write(kv::WriteResponse),
+    Transact(kv::TransactResponse),
+    Validate(kv::ValidateResponse),
+}
+
+/// How a response is delivered. On a stream, the enclosing message has the serving node and the
+/// timestamp once for all its responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::service) enum ResponseMode {
+    Unary,
+    Stream,
+}
+
+/// An operation that a single shard serves.
+#[derive(Clone, Debug)]
+pub(crate) enum ShardOp {
+    Get(kv::Get),
+    /// A stamped get that omits long values and the fields of maps.
+    Metadata(kv::Get),
+    Put(kv::Put),
+    Delete(kv::Delete),
+    Add(kv::Add),
+    Expire(kv::Expire),
+    ChangeFields(kv::ChangeFields),
+    Transact(kv::Transact),
+    /// Comparisons whose keys all belong to one shard.
+    Validate(ShardCompare),
+    /// A write whose kind is missing, or unknown to this node.
+    Unknown,
+}
+
+impl ShardOp {
+    const fn kind(&self) -> RequestKind {
+        match self {
+            Self::Get(_) | Self::Metadata(_) => RequestKind::Get,
+            Self::Put(_) | Self::Unknown => RequestKind::Put,
+            Self::Delete(_) => RequestKind::Delete,
+            Self::Add(_) => RequestKind::Add,
+            Self::Expire(_) => RequestKind::Expire,
+            Self::ChangeFields(_) => RequestKind::Fields,
+            Self::Transact(_) => RequestKind::Transact,
+            Self::Validate(_) => RequestKind::Validate,
+        }
+    }
+}
+
+/// The destination of an operation's result, and the operation's timeout.
+pub(in crate::service) struct ReplySlot<'a> {
+    pub(super) replies: &'a Arc<ResponseQueue>,
+    pub(in crate::service) id: u64,
+    pub(in crate::service) timeout: Duration,
+    /// Whether the operation may be forwarded to the home zone if this zone has only a mirror of
+    /// the keyspace.
+    pub(in crate::service) forward: bool,
+}
+
+impl KvService {
+    /// Checks that the node accepts client requests. Fails while the node is shutting down or
+    /// bootstrapping, or may not serve from its store.
+    pub(crate) fn admit(&self) -> Result<(), ApiError> {
+        let shared = &self.calls.shared;
+        if shared.is_draining() {
+            return Err(ApiError::draining());
+        }
+        let awaited = || {
+            shared
+                .is_bootstrapping()
+                .then(|| self.calls.links.join_wait_reason())
+        };
+        let reason = shared.invalid_store_reason().or_else(awaited);
+        reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
+    }
+
+    /// Validates and authorizes an operation, and returns it ready for submission to its core.
+    pub(super) fn prepare_submission(
+        &self,
+        scope: &Scope<'_>,
+        op: ShardOp,
+        slot: &ReplySlot<'_>,
+    ) -> Result<Submission, ApiError> {
+        let kind = op.kind();
+        let prepared = match op {
+            ShardOp::Get(get) => scope.prepare_get(get),
+            ShardOp::Metadata(get) => scope.prepare_metadata(get),
+            ShardOp::Put(put) => scope.prepare_put(put, fresh_op_id),
+            ShardOp::Delete(delete) => scope.prepare_delete(delete, fresh_op_id),
+            ShardOp::Add(add) => scope.prepare_add(add, fresh_op_id),
+            ShardOp::Expire(expire) => scope.prepare_expire(expire, fresh_op_id),
+            ShardOp::ChangeFields(change) => scope.prepare_change_fields(change, fresh_op_id),
+            ShardOp::Transact(transact) => scope.prepare_transaction(transact, fresh_op_id),
+            ShardOp::Validate(part) => scope.prepare_validation(part),
+            ShardOp::Unknown => Err(ApiError::missing("write")),
+        };
+        let prepared = prepared.inspect_err(|error| {
+            self.calls
+                .record_outcome(scope.keyspace.id, kind, error.reason(), Duration::ZERO);
+        })?;
+        let Prepared {
+            shard,
+            request,
+            key,
+            session,
+            level,
+            all_versions: every_version,
+            op_id,
+            action_keys,
+            authorized,
+        } = prepared;
+        let ticket = Ticket {
+            responses: Arc::clone(slot.replies),
+            slot: slot.id,
+            kind,
+            started: Instant::now(),
+            deadline_ns: self
+                .calls
+                .shared
+                .clock
+                .now()
+                .after_ms(crate::core_client::millis(slot.timeout)),
+            keyspace: scope.keyspace.id,
+            shard,
+            key,
+            session,
+            level,
+            all_versions: every_version,
+            op_id,
+            action_keys,
+            authorized,
+        };
+        let request = if slot.forward {
+            Request::AtHome(Box::new(request))
+        } else {
+            request
+        };
+        Ok(Submission { request, ticket })
+    }
+
+    /// Encodes a core's result as a response message.
+    pub(super) fn encode_result(
+        &self,
+        catalog: &Catalog,
+        done: Completion,
+        mode: ResponseMode,
+    ) -> Result<WireResponse, ApiError> {
+        let Completion {
+            ticket,
+            served_by: server,
+            result,
+        } = done;
+        let op_id = ticket.op_id;
+        let response = result
+            .map_err(|error| ApiError::from_core_with_names(error, catalog).with_op_id(op_id))?;
+        let (response, metadata) = sessions::split_metadata(response);
+        let keyspace = catalog
+            .keyspaces
+            .get(&ticket.keyspace)
+            .ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound).with_op_id(op_id))?;
+        let scope = Scope {
+            catalog,
+            keyspace,
+            zone: self.calls.shared.zone,
+            times: self.calls.shared.clock.times(),
+            permissions: Permissions::none(),
+        };
+        let session = session_after(&scope, &ticket, &response, metadata.as_deref());
+        let (response, mirror) = split_mirror_stamp(response);
+        let served = self.served_metadata(server, session, mirror, mode);
+        self.encode_response(&scope, ticket, response, served, metadata)
+    }
+
+    fn encode_response(
+        &self,
+        scope: &Scope<'_>,
+        ticket: Ticket,
+        response: Response,
+        served: ResponseMeta,
+        metadata: Option<Box<AnnotatedRead>>,
+    ) -> Result<WireResponse, ApiError> {
+        let annotate = |mut get: kv::GetResponse| {
+            if let Some(metadata) = &metadata {
+                scope.add_read_metadata(&mut get, metadata);
+            }
+            WireResponse::Get(get)
+        };
+        match response {
+            Response::Read(ReadResult::Key(set)) => {
+                let metrics = &self.calls.shared.metrics;
+                metrics.record_read(
+                    set.siblings().len(),
+                    scope.conflict_policy().is_conflict(&set),
+                );
+                let (key, level) = (&ticket.key, ticket.level);
+                Ok(annotate(if ticket.all_versions {
+                    scope.get_all_response(key, &set, level, served)
+                } else {
+                    scope.get_response(key, &set, level, served)
+                }))
+            }
+            Response::Read(ReadResult::StampedKey {
+                set,
+                stamp,
+                unchanged_through: held_through,
+            }) => {
+                let get = scope.get_response(&ticket.key, &set, ticket.level, served);
+                Ok(annotate(scope.add_stamp(
+                    get,
+                    ticket.shard,
+                    stamp,
+                    held_through,
+                )))
+            }
+            Response::Read(ReadResult::Validated(holds)) => {
+                Ok(WireResponse::Validate(kv::ValidateResponse { holds }))
+            }
+            Response::Transacted(transacted) => {
+                let keys = ticket.action_keys.unwrap_or_default();
+                let response = scope.transact_response(&transacted, &keys, served);
+                response.map(WireResponse::Transact)
+            }
+            Response::Written(receipt) => {
+                let written = scope.write_response(&ticket.key, &receipt, served);
+                Ok(WireResponse::Write(written))
+            }
+            Response::Read(
+                ReadResult::Page { .. }
+                | ReadResult::Digest(_)
+                | ReadResult::Count(_)
+                | ReadResult::Invalidation(_)
+                | ReadResult::Range { .. }
+                | ReadResult::Leases(_)
+                | ReadResult::RecoveredWrites { .. }
+                | ReadResult::BackupDelta(_)
+                | ReadResult::Annotated(_)
+                | ReadResult::Mirrored(..),
+            )
+            | Response::ViewOpened(_)
+            | Response::ViewClosed
+            | Response::Internal(_)
+            | Response::CounterWritten(..)
+            | Response::LeasesFreed(_)
+            | Response::LeaseHeld(_)
+            | Response::LeaseEnded
+            | Response::Mirror(_)
+            | Response::MirrorGeneration(_)
+            | Response::KeyspaceCreated(_)
+            | Response::KeyspaceDeleted(_)
+            | Response::NodeChanged(_)
+            | Response::ZoneAdded(_)
+            | Response::UsersChanged(_)
+            | Response::KeyspaceAltered { .. }
+            | Response::Lag(_)
+            | Response::Groups(_)
+            | Response::Backup(_)
+            | Response::ReplicaHealth(_) => Err(ApiError::unexpected_response()),
+        }
+    }
+}
+
+impl KvService {
+    /// Returns the metadata of a response, including which node served it and when. On a stream,
+    /// the enclosing message has most of this once for all its responses.
+    fn served_metadata(
+        &self,
+        server: Option<NodeId>,
+        session: Bytes,
+        mirror: Option<MirrorStamp>,
+        mode: ResponseMode,
+    ) -> ResponseMeta {
+        let other = server.and_then(|node| self.calls.shared.served_by_node(node));
+        match mode {
+            ResponseMode::Stream => ResponseMeta {
+                served_by: other,
+                stamp_ms: 0,
+                session,
+                mirror,
+            },
+            ResponseMode::Unary => ResponseMeta {
+                served_by: Some(other.unwrap_or_else(|| self.calls.shared.served_by())),
+                stamp_ms: self.calls.shared.clock.stamp_ms(),
+                session,
+                mirror,
+            },
+        }
+    }
+}
+
+/// Returns the updated session token for a response. The token is empty if the request had no
+/// session.
+fn session_after(
+    scope: &Scope<'_>,
+    ticket: &Ticket,
+    response: &Response,
+    metadata: Option<&AnnotatedRead>,
+) -> Bytes {
+    if let Response::Written(receipt) = response {
+        scope.session_after_write(&ticket.session, ticket.shard, receipt)
+    } else if let (Response::Read(answer), Some(metadata)) = (response, metadata) {
+        scope.session_after_read(&ticket.session, ticket.shard, answer, &metadata.seen)
+    } else {
+        Bytes::new()
+    }
+}
+
+/// Splits a mirror's response into the read result and the mirror's stamp. Other responses are
+/// returned unchanged.
+fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
+    if let Response::Read(ReadResult::Mirrored(answer, stamp)) = response {
+        (Response::Read(*answer), Some(stamp))
+    } else {
+        (response, None)
+    }
+}
+
+/// Number of bits of an op id that hold the per-process sequence number. A process cannot exhaust
+/// them.
+const SEQUENCE_BITS: u32 = 48;
+
+/// Generates an op id for a write whose client did not supply one.
+///
+/// The id has the same layout as those of Meridian's own clients: ten bytes that identify the
+/// process, then a sequence number. Records with such ids compress well when they are sent
+/// together.
+pub(crate) fn fresh_op_id() -> u128 {
+    static PROCESS_PREFIX: LazyLock<u128> = LazyLock::new(|| random_process_id() << SEQUENCE_BITS);
+    static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+    *PROCESS_PREFIX | u128::from(SEQUENCE.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Returns a random value that is unique to this process. If no entropy is available, the current
+/// time is used instead, so that processes do not all start from the same id.
+fn random_process_id() -> u128 {
+    let mut bytes = [0; 16];
+    match getrandom::fill(&mut bytes) {
+        Ok(()) => u128::from_be_bytes(bytes),
+        Err(_) => std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .map_or(0, |since| since.as_nanos()),
+    }
+}

@@ -1,0 +1,165 @@
+//! An attempt to get a lease, for a client that may leave before it has heard of it.
+//!
+//! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then,
+//! and so is one whose outcome is not known: what was granted and heard of by nobody ends at once
+//! (`meridian_core`, `lead/withdrawn.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_causal::OpId;
+use meridian_core::Error;
+use meridian_core::api::lease::LeaseAcquire;
+use meridian_core::api::request::{Request, Response};
+use meridian_core::error::EffectStatus;
+use meridian_core::ids::ShardId;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use crate::access::Authorized;
+use crate::core_client::{CoreCall, CoreClient};
+use crate::cores::RequestKind;
+
+type AcquireResult = Result<Response, Error>;
+
+/// Timeout of one cancellation request.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of requests to release the lease of one attempt. Retries cover leader changes. If
+/// all of them fail, the lease expires at the end of its TTL.
+const RELEASE_ATTEMPTS: u32 = 4;
+
+/// Delay between two requests to release the lease.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// An attempt to acquire a lease that is in flight. Dropping it before its result is received
+/// cancels the attempt.
+pub(in crate::service) struct AcquireAttempt {
+    call: AcquireCall,
+    /// The op id with the client's original stamp. The request to the core carries the attempt
+    /// number in place of the stamp, but errors must identify the operation as the client did.
+    op_id: OpId,
+    /// The task that waits for the core's response. `None` once the result has been received.
+    task: Option<JoinHandle<AcquireResult>>,
+}
+
+#[derive(Clone)]
+struct AcquireCall {
+    calls: Arc<CoreClient>,
+    shard: ShardId,
+    acquire: LeaseAcquire,
+    authorized: Authorized,
+}
+
+impl AcquireAttempt {
+    pub(super) fn start(
+        calls: &Arc<CoreClient>,
+        shard: ShardId,
+        mut acquire: LeaseAcquire,
+        authorized: Authorized,
+        timeout: Duration,
+    ) -> Self {
+        let op_id = acquire.op_id;
+        acquire.op_id.stamp_ms = attempt_number(calls);
+        let call = AcquireCall {
+            calls: Arc::clone(calls),
+            shard,
+            acquire,
+            authorized,
+        };
+        let task_call = call.clone();
+        let task = tokio::spawn(async move {
+            let request = task_call.acquire.clone();
+            task_call.send(request, timeout).await
+        });
+        Self {
+            call,
+            op_id,
+            task: Some(task),
+        }
+    }
+
+    /// Waits for the result of the attempt. If the attempt failed but may have been granted,
+    /// releases the lease in the background.
+    pub(in crate::service) async fn result(mut self) -> AcquireResult {
+        let outcome = match &mut self.task {
+            Some(outcome) => outcome.await.unwrap_or(Err(OUTCOME_UNKNOWN)),
+            None => Err(OUTCOME_UNKNOWN),
+        };
+        self.task = None;
+        if may_hold_lease(&outcome) && outcome.is_err() {
+            tokio::spawn(self.call.clone().release());
+        }
+        outcome.map_err(|error| {
+            if matches!(error, Error::OutcomeUnknown { .. }) {
+                Error::OutcomeUnknown { op_id: self.op_id }
+            } else {
+                error
+            }
+        })
+    }
+}
+
+impl Drop for AcquireAttempt {
+    fn drop(&mut self) {
+        // If there is no runtime, the node has shut down.
+        if let (Some(task), Ok(runtime)) = (self.task.take(), Handle::try_current()) {
+            runtime.spawn(self.call.clone().cancel(task));
+        }
+    }
+}
+
+impl AcquireCall {
+    async fn send(&self, acquire: LeaseAcquire, timeout: Duration) -> AcquireResult {
+        let call = CoreCall {
+            kind: RequestKind::Lease,
+            keyspace: acquire.keyspace,
+            shard: self.shard,
+            request: Request::LeaseAcquire(acquire),
+            authorized: self.authorized,
+        };
+        self.calls.call(call, timeout).await
+    }
+
+    /// Cancels the attempt after the client has gone away. The attempt stops waiting for the lease,
+    /// and the lease is released if it was granted anyway.
+    async fn cancel(self, task: JoinHandle<AcquireResult>) {
+        drop(
+            self.send(self.acquire.clone().into_cancellation(), CANCEL_TIMEOUT)
+                .await,
+        );
+        if may_hold_lease(&task.await.unwrap_or(Err(OUTCOME_UNKNOWN))) {
+            self.release().await;
+        }
+    }
+
+    /// Releases a lease that may have been granted without the client knowing about it.
+    async fn release(self) {
+        for _ in 0..RELEASE_ATTEMPTS {
+            let response = self
+                .send(self.acquire.clone().into_cancellation(), CANCEL_TIMEOUT)
+                .await;
+            if response.is_ok_and(|response| matches!(response, Response::LeaseEnded)) {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns whether an attempt with this result may hold the lease.
+fn may_hold_lease(result: &AcquireResult) -> bool {
+    result
+        .as_ref()
+        .map_or_else(|error| error.effect() != EffectStatus::None, |_| true)
+}
+
+/// Returns a random number that distinguishes the attempts of one acquisition, even if different
+/// nodes handle them.
+fn attempt_number(calls: &CoreClient) -> u64 {
+    getrandom::u64().unwrap_or_else(|_| calls.shared.clock.mono_ns())
+}
+
+const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
+    effect: EffectStatus::Unknown,
+};

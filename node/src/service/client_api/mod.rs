@@ -1,0 +1,20 @@
+//! The client API: the `Kv` service of `kv.v1`.
+//!
+//! * `unary` implements the service's trait and its unary RPCs, and `operate` implements the
+//!   `Operate` stream. Both use `dispatch` to pass operations to the cores and to encode the
+//!   results.
+//! * `scan` and `page_token` implement range scans, `transact` implements transactions and views,
+//!   and `lease` and `lease_acquire` implement leases.
+//! * `in_process` and `key_count` have additional calls for the Redis front end, which uses the
+//!   same code paths as gRPC clients.
+
+pub(super) mod dispatch;
+mod in_process;
+mod key_count;
+mod lease;
+mod lease_acquire;
+mod operate;
+mod page_token;
+pub(super) mod scan;
+mod transact;
+mod unary;

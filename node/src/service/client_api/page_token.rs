@@ -1,0 +1,79 @@
+//! Page tokens of scans.
+//!
+//! A token is opaque and authenticated. It is valid only for the range and options of the scan that
+//! issued it, so that a client cannot skip a page by using the wrong token.
+
+use bytes::Bytes;
+use meridian_proto::kv::v1 as kv;
+
+use crate::convert::ApiError;
+use crate::convert::responses::read_level_to_wire;
+use crate::convert::scope::Scope;
+
+const TOKEN_VERSION: u8 = 1;
+const MAC_BYTES: usize = 16;
+const DOMAIN: &[u8] = b"meridian page token";
+
+/// A keyed hash of all parameters of a scan except its position. It authenticates the scan's page
+/// tokens.
+#[derive(Clone, Debug)]
+pub(in crate::service) struct ScanFingerprint(blake3::Hasher);
+
+impl ScanFingerprint {
+    pub(in crate::service) fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Self {
+        let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
+        hasher.update(DOMAIN);
+        hasher.update(&scope.catalog.cluster_id.to_be_bytes());
+        hasher.update(&scope.keyspace.id.0.to_be_bytes());
+        for part in [&scan.prefix, &scan.from, &scan.to] {
+            hasher.update(&u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
+            hasher.update(part);
+        }
+        hasher.update(&[u8::from(scan.keys_only), u8::from(scan.conflicts_only)]);
+        if scan.stamped {
+            hasher.update(b"stamped");
+        }
+        hasher.update(&scan.view);
+        // The read level is included because the tokens of a scan of a mirror also contain a
+        // generation.
+        let level = scope.resolve_read_level(scan.level, scan.stamped);
+        let kind = level.map_or(-1, |level| read_level_to_wire(level).kind);
+        hasher.update(&kind.to_be_bytes());
+        Self(hasher)
+    }
+
+    fn mac(&self, position: &[u8]) -> [u8; MAC_BYTES] {
+        let mut hasher = self.0.clone();
+        hasher.update(position);
+        let mut mac = [0; MAC_BYTES];
+        hasher.finalize_xof().fill(&mut mac);
+        mac
+    }
+
+    pub(in crate::service) fn seal(&self, position: &[u8]) -> Bytes {
+        let mut token = vec![TOKEN_VERSION];
+        token.extend_from_slice(&self.mac(position));
+        token.extend_from_slice(position);
+        token.into()
+    }
+
+    pub(in crate::service) fn open(&self, token: &Bytes) -> Result<Bytes, ApiError> {
+        let bad_token = || {
+            ApiError::invalid(
+                "BAD_PAGE_TOKEN",
+                "the page token was not issued for this scan",
+            )
+        };
+        let (version, rest) = token.split_first().ok_or_else(bad_token)?;
+        let (mac, position) = rest
+            .split_first_chunk::<MAC_BYTES>()
+            .ok_or_else(bad_token)?;
+        // Compare the hashes of the two MACs, because `blake3::Hash` compares in constant time.
+        let is_authentic = blake3::hash(mac) == blake3::hash(&self.mac(position));
+        if *version == TOKEN_VERSION && is_authentic {
+            Ok(token.slice_ref(position))
+        } else {
+            Err(bad_token())
+        }
+    }
+}

@@ -1,0 +1,658 @@
+//! Range scans. Each shard is read for one page from the same start key, the pages are merged, and
+//! a page token records where to continue.
+//!
+//! A page token is opaque and authenticated. It contains a key, and is valid only for the range and
+//! options of the scan that issued it, so that a client cannot skip a page by using the wrong
+//! token.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_causal::{Incarnation, SiblingDedup, SiblingSet, VersionVector};
+use meridian_core::Error;
+use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::transaction::OpenView;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::users::Permission;
+use meridian_core::ids::ShardId;
+use meridian_core::limits::{KEY_SIZE_BYTES_MAX, RANGE_KEYS_MAX, SCAN_KEYS_MAX};
+use meridian_core::reads::merge_pages;
+use meridian_proto::kv::v1 as kv;
+use prost::Message as _;
+
+use super::dispatch::ResponseMode;
+use super::page_token::ScanFingerprint;
+use crate::access::{Authorized, Permissions, Resource};
+use crate::convert::operations::check_stamped;
+use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
+use crate::convert::scope::Scope;
+use crate::convert::transactions::stamps;
+use crate::convert::{ApiError, sessions, views};
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::limits::{SCAN_LIMIT_DEFAULT, SESSION_SIZE_BYTES_MAX};
+use crate::service::KvService;
+use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+
+/// Space that a response needs in addition to its entries: a page token that contains a key, a
+/// session token, and the identity of the serving node.
+const PAGE_OVERHEAD_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
+
+/// Options of a scan that depend on the caller rather than on the scan request.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::service) struct PageOptions {
+    pub(in crate::service) mode: ResponseMode,
+    /// Whether the scan may be forwarded to the home zone if this zone has only a mirror of the
+    /// keyspace.
+    pub(in crate::service) forward: bool,
+    /// The size in bytes of the largest response that the caller accepts.
+    pub(in crate::service) size_limit: usize,
+    /// If set, the scan lists the directory whose name is this many bytes long. Subdirectories are
+    /// returned as entries without siblings.
+    pub(super) dir_len: Option<usize>,
+}
+
+/// A validated and authorized scan.
+#[derive(Debug)]
+struct ScanPlan {
+    from: Bytes,
+    to: Option<Bytes>,
+    limit: usize,
+    source: ScanSource,
+    filter: Filter,
+    keys_only: bool,
+    session: Bytes,
+    /// The read level as the request specified it.
+    level: Option<kv::ReadLevel>,
+    /// The scan parameters to which page tokens are bound.
+    fingerprint: ScanFingerprint,
+    /// Proof that the caller may read the entire range. The permission is checked again for every
+    /// page.
+    authorized: Authorized,
+}
+
+/// The state that a scan reads.
+#[derive(Clone, Debug)]
+enum ScanSource {
+    /// The current state of the shards, at this read level.
+    Level(ReadLevel),
+    /// The current state of the shards, with the version stamps that a transaction needs.
+    Stamped,
+    /// The snapshot of an open view.
+    View(OpenView),
+}
+
+impl ScanSource {
+    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
+        if !scan.view.is_empty() {
+            let view = scope.open_view_token(&scan.view)?;
+            check_stamped(scan.stamped, views::read_level_for(&view, ShardId(0))?)?;
+            return Ok(Self::View(view));
+        }
+        let level = scope.resolve_read_level(scan.level, scan.stamped)?;
+        check_stamped(scan.stamped, level)?;
+        if !scan.stamped {
+            return Ok(Self::Level(level));
+        }
+        if scan.keys_only || scan.conflicts_only {
+            let message = "a scan that requests version stamps for a transaction (`stamped`) cannot also set `keys_only` \
+                           or `conflicts_only`";
+            return Err(ApiError::invalid("INVALID_ARGUMENT", message));
+        }
+        Ok(Self::Stamped)
+    }
+
+    fn read_level(&self, shard: ShardId) -> Result<ReadLevel, ApiError> {
+        match self {
+            Self::Level(level) => Ok(*level),
+            Self::Stamped => Ok(ReadLevel::Linearizable),
+            Self::View(view) => views::read_level_for(view, shard),
+        }
+    }
+}
+
+/// The merged result of reading one page from every shard.
+#[derive(Debug, Default)]
+struct MergedPage {
+    entries: Vec<kv::Entry>,
+    next: Option<Bytes>,
+    range_stamps: Vec<kv::RangeStamp>,
+    /// The writes that each shard had received, if the read requested this information.
+    seen: Vec<(ShardId, VersionVector)>,
+    /// The staleness of the most stale replica that was read, or `None` if it is unknown.
+    age_ms: Option<u64>,
+}
+
+impl ScanPlan {
+    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
+        let fingerprint = ScanFingerprint::new(scope, scan);
+        let start = scan.from.clone().max(scan.prefix.clone());
+        let to = range_end(&scan.prefix, &scan.to);
+        let range = Resource::Range(scope.keyspace, (&start, to.as_deref()));
+        let authorized = scope.permissions.authorize(Permission::Read, range)?;
+        let from = if scan.page_token.is_empty() {
+            start
+        } else {
+            fingerprint.open(&scan.page_token)?
+        };
+        let requested = if scan.limit == 0 {
+            SCAN_LIMIT_DEFAULT
+        } else {
+            scan.limit
+        };
+        Ok(Self {
+            from,
+            to,
+            limit: usize::try_from(requested)
+                .unwrap_or(SCAN_KEYS_MAX)
+                .min(SCAN_KEYS_MAX),
+            source: ScanSource::new(scope, scan)?,
+            session: scan.session.clone(),
+            level: scan.level.filter(|_| scan.view.is_empty()),
+            filter: if scan.conflicts_only {
+                Filter::Conflicts
+            } else {
+                Filter::Live
+            },
+            keys_only: scan.keys_only,
+            fingerprint,
+            authorized,
+        })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.to.as_ref().is_some_and(|to| *to <= self.from)
+    }
+
+    fn shard_requests(&self, scope: &Scope<'_>) -> Result<Vec<CoreCall>, ApiError> {
+        let keyspace = scope.keyspace.id;
+        let call = |shard| {
+            let shard = ShardId(shard);
+            let (requested, level) = (self.level.as_ref(), self.source.read_level(shard)?);
+            Ok(CoreCall {
+                kind: RequestKind::Scan,
+                keyspace,
+                shard,
+                request: Request::Read(Read {
+                    keyspace,
+                    level,
+                    query: self.query(shard),
+                    session: scope.session_for_read(&self.session, requested, level, shard)?,
+                }),
+                authorized: self.authorized,
+            })
+        };
+        (0..scope.keyspace.shards).map(call).collect()
+    }
+
+    fn query(&self, shard: ShardId) -> Query {
+        let (from, to, limit) = (self.from.clone(), self.to.clone(), self.limit);
+        match self.source {
+            ScanSource::Stamped => Query::Range {
+                shard,
+                from,
+                to,
+                limit: limit.min(RANGE_KEYS_MAX),
+            },
+            ScanSource::Level(_) | ScanSource::View(_) => Query::Scan {
+                shard,
+                from,
+                to,
+                limit,
+                filter: self.filter,
+                keys_only: self.keys_only,
+            },
+        }
+    }
+
+    /// Returns the stamp of the range that was read from one shard's log, from the start of the
+    /// page to `end`.
+    fn range_stamp(
+        &self,
+        shard: ShardId,
+        log: Incarnation,
+        end: Bytes,
+        stamp: u128,
+    ) -> kv::RangeStamp {
+        kv::RangeStamp {
+            shard: u32::from(shard.0),
+            from: self.from.clone(),
+            to: end,
+            stamp: stamps::range_to_wire(stamp, log),
+        }
+    }
+}
+
+impl ScanPlan {
+    /// Returns the rule that decides which siblings count as one version. A keys-only scan has no
+    /// values, so it can only compare operations.
+    const fn sibling_dedup(&self) -> SiblingDedup {
+        if self.keys_only {
+            SiblingDedup::Operation
+        } else {
+            SiblingDedup::Content
+        }
+    }
+
+    /// Returns the rule that decides which siblings count as one version in a last-writer-wins
+    /// keyspace.
+    const fn lww_dedup(&self) -> SiblingDedup {
+        if self.keys_only {
+            SiblingDedup::Operation
+        } else {
+            SiblingDedup::Value
+        }
+    }
+
+    /// Returns the position to store in a page token: the next key, preceded by the generation if
+    /// the scan reads a mirror.
+    fn token_position(&self, next: &[u8]) -> Vec<u8> {
+        match self.source {
+            ScanSource::Level(ReadLevel::Mirror { generation }) => {
+                [&generation.to_be_bytes(), next].concat()
+            }
+            ScanSource::Level(_) | ScanSource::Stamped | ScanSource::View(_) => next.to_vec(),
+        }
+    }
+
+    /// Pins the scan to one generation of a mirror: the current generation on the first page, and
+    /// the one in the page token afterwards. Fails if the mirror is too stale for a bounded read.
+    fn pin_generation(
+        &mut self,
+        stamp: MirrorStamp,
+        is_first: bool,
+    ) -> Result<MirrorStamp, ApiError> {
+        if let ScanSource::Level(ReadLevel::Bounded { max_age_ms }) = self.source
+            && stamp.age_ms > max_age_ms
+        {
+            return Err(ApiError::from_core(Error::Stale {
+                behind_ms: Some(stamp.age_ms - max_age_ms),
+                node: None,
+            }));
+        }
+        let mut pinned = stamp;
+        if !is_first {
+            let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
+                let message = "invalid page token: this scan reads from a mirror (a read-only copy), but the token did not come from \
+                    a scan of a mirror; restart the \
+                    scan without a page token";
+                ApiError::invalid("BAD_PAGE_TOKEN", message)
+            })?;
+            pinned.generation = u64::from_be_bytes(*generation);
+            self.from = self.from.slice_ref(from);
+        }
+        self.source = ScanSource::Level(ReadLevel::Mirror {
+            generation: pinned.generation,
+        });
+        Ok(pinned)
+    }
+}
+
+impl KvService {
+    /// Pins the scan to one generation for all its pages, if this zone mirrors the keyspace and the
+    /// scan can be served by a mirror. Returns the stamp of that generation.
+    async fn pin_to_mirror(
+        &self,
+        scope: &Scope<'_>,
+        plan: &mut ScanPlan,
+        is_first: bool,
+        timeout: Duration,
+    ) -> Result<Option<MirrorStamp>, ApiError> {
+        let mirrored = matches!(
+            plan.source,
+            ScanSource::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
+        );
+        if !mirrored || plan.filter == Filter::Conflicts {
+            return Ok(None);
+        }
+        let current = self.calls.visible_generation(scope.keyspace, timeout).await;
+        match current.map_err(ApiError::from_core)? {
+            Some(stamp) => plan.pin_generation(stamp, is_first).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns one page of a scan.
+    pub(super) async fn scan_page(
+        &self,
+        keyspace: &str,
+        permissions: &Permissions,
+        scan: kv::Scan,
+        timeout: Duration,
+        options: PageOptions,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        let PageOptions { mode, forward, .. } = options;
+        let catalog = self.calls.shared.catalog();
+        let scope = Scope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?
+        .with_permissions(permissions);
+        let mut plan = ScanPlan::new(&scope, &scan)?;
+        if let Some(dir_len) = options.dir_len {
+            plan.filter = Filter::Directories {
+                prefix_len: dir_len,
+            };
+        }
+        let requested = plan.source.read_level(ShardId(0))?;
+        let mirror = if forward {
+            None
+        } else {
+            self.pin_to_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
+                .await?
+        };
+        let merged = if plan.is_empty() {
+            MergedPage::default()
+        } else {
+            self.read_shard_pages(&scope, &plan, options, timeout)
+                .await?
+        };
+        Ok(kv::ScanResponse {
+            entries: merged.entries,
+            next_page_token: merged
+                .next
+                .map(|next| plan.fingerprint.seal(&plan.token_position(&next)))
+                .unwrap_or_default(),
+            level: Some(level_to_wire(requested)),
+            served_by: (mode == ResponseMode::Unary).then(|| self.calls.shared.served_by()),
+            staleness_ms: mirror.map_or(merged.age_ms.unwrap_or(0), |stamp| stamp.age_ms),
+            staleness_unknown: mirror.is_none() && merged.age_ms.is_none(),
+            session: scope.session_after_scan(&scan.session, &merged.seen),
+            stamp_ms: if mode == ResponseMode::Unary {
+                scope.times.stamp_ms
+            } else {
+                0
+            },
+            range_stamps: merged.range_stamps,
+            mirror: mirror.map(mirror_to_wire),
+        })
+    }
+
+    async fn read_shard_pages(
+        &self,
+        scope: &Scope<'_>,
+        plan: &ScanPlan,
+        options: PageOptions,
+        timeout: Duration,
+    ) -> Result<MergedPage, ApiError> {
+        let mut pages = Vec::new();
+        let mut range_stamps = Vec::new();
+        let requests = plan.shard_requests(scope)?.into_iter();
+        let requests = requests
+            .map(|call| call.with_forwarding(options.forward))
+            .collect();
+        let results = self.calls.call_all(requests, timeout).await;
+        let (mut seen, mut age_ms) = (Vec::new(), Some(0));
+        for (position, result) in results.into_iter().enumerate() {
+            let result =
+                result.map_err(|error| ApiError::from_core_with_names(error, scope.catalog))?;
+            let (result, metadata) = sessions::split_metadata(result);
+            let shard = ShardId(u16::try_from(position).unwrap_or(u16::MAX));
+            if let Some(metadata) = metadata {
+                age_ms = age_ms.and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
+                seen.push((shard, metadata.seen));
+            }
+            let Response::Read(read) = result else {
+                return Err(ApiError::unexpected_response());
+            };
+            match read.without_mirror_stamp() {
+                ReadResult::Page { keys, more } => pages.push((keys, more)),
+                ReadResult::Range {
+                    keys,
+                    end,
+                    stamp,
+                    more,
+                } => {
+                    range_stamps.push(plan.range_stamp(
+                        shard,
+                        scope.log_incarnation(shard),
+                        end,
+                        stamp,
+                    ));
+                    pages.push((keys, more));
+                }
+                ReadResult::Key(_)
+                | ReadResult::Digest(_)
+                | ReadResult::Count(_)
+                | ReadResult::Invalidation(_)
+                | ReadResult::StampedKey { .. }
+                | ReadResult::Validated(_)
+                | ReadResult::Leases(_)
+                | ReadResult::RecoveredWrites { .. }
+                | ReadResult::BackupDelta(_)
+                | ReadResult::Annotated(_)
+                | ReadResult::Mirrored(..) => return Err(ApiError::unexpected_response()),
+            }
+        }
+        let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
+        let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
+        let (keys, next) = merge_pages(pages, plan.limit);
+        let (entries, next) = encode_entries(scope, plan, keys, next, budget);
+        Ok(MergedPage {
+            entries,
+            next,
+            range_stamps,
+            seen,
+            age_ms,
+        })
+    }
+}
+
+/// Returns the exclusive end of a scan: `to` or the end of the `prefix` range, whichever comes
+/// first. `None` means that the scan is unbounded.
+pub(in crate::service) fn range_end(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
+    let requested = (!to.is_empty()).then(|| to.clone());
+    match (prefix_end(prefix), requested) {
+        (Some(end), Some(to)) => Some(end.min(to)),
+        (end, to) => end.or(to),
+    }
+}
+
+/// Returns the smallest key that sorts after all keys with `prefix`, if there is one.
+fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if let Some(next) = last.checked_add(1) {
+            end.push(next);
+            return Some(end.into());
+        }
+    }
+    None
+}
+
+/// Encodes the keys of a merged page until the size budget is used up. Returns the entries and the
+/// key at which to continue.
+fn encode_entries(
+    scope: &Scope<'_>,
+    plan: &ScanPlan,
+    keys: Vec<(Bytes, SiblingSet)>,
+    mut next: Option<Bytes>,
+    mut budget: PageBudget,
+) -> (Vec<kv::Entry>, Option<Bytes>) {
+    let mut entries = Vec::with_capacity(keys.len());
+    let (policy, dedup) = (scope.conflict_policy(), plan.sibling_dedup());
+    for (key, set) in keys {
+        let visible = match (policy, plan.filter) {
+            (ConflictPolicy::Siblings, _) => Cow::Borrowed(&set),
+            // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
+            // scan cannot determine whether the values differ.
+            (ConflictPolicy::Newest { .. }, Filter::Conflicts)
+                if set.lww_losers(plan.lww_dedup()).is_empty() =>
+            {
+                continue;
+            }
+            (ConflictPolicy::Newest { .. }, Filter::Conflicts) => Cow::Borrowed(&set),
+            (ConflictPolicy::Newest { .. }, Filter::Live | Filter::Directories { .. }) => {
+                Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned())
+            }
+        };
+        let is_dir = set.is_empty();
+        if !visible.has_live() && !is_dir {
+            continue;
+        }
+        let entry = scope.scan_entry(key, &visible, dedup);
+        if !budget.try_add(entry.encoded_len()) {
+            // The page is full, so the next page starts at the first key that did not fit.
+            next = Some(entry.key);
+            break;
+        }
+        entries.push(entry);
+    }
+    (entries, next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::catalog::{Catalog, Keyspace, Policy};
+    use meridian_core::ids::KeyspaceId;
+
+    fn catalog() -> Catalog {
+        let keyspace = Keyspace::new(KeyspaceId(1), "default", 4, Policy::default());
+        Catalog {
+            revision: 1,
+            keyspaces: [(KeyspaceId(1), keyspace)].into(),
+            ..Catalog::default()
+        }
+    }
+
+    fn scan(prefix: &'static [u8], from: &'static [u8], to: &'static [u8]) -> kv::Scan {
+        kv::Scan {
+            prefix: prefix.into(),
+            from: from.into(),
+            to: to.into(),
+            ..kv::Scan::default()
+        }
+    }
+
+    fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<ScanPlan, ApiError> {
+        ScanPlan::new(
+            &Scope::find(catalog, "", meridian_causal::ZoneId(1), 0)
+                .unwrap()
+                .with_permissions(Permissions::all()),
+            scan,
+        )
+    }
+
+    #[test]
+    fn scan_covers_the_intersection_of_prefix_and_range() {
+        let catalog = catalog();
+        let range = |s: kv::Scan| plan(&catalog, &s).map(|plan| (plan.from, plan.to)).unwrap();
+        assert_eq!(
+            range(scan(b"ab", b"", b"")),
+            ("ab".into(), Some("ac".into()))
+        );
+        assert_eq!(
+            range(scan(b"ab", b"abc", b"abd")),
+            ("abc".into(), Some("abd".into()))
+        );
+        assert_eq!(range(scan(b"", b"x", b"")), ("x".into(), None));
+        assert_eq!(
+            range(scan(b"\xff", b"", b"")),
+            (Bytes::from_static(b"\xff"), None)
+        );
+        assert!(plan(&catalog, &scan(b"ab", b"b", b"")).unwrap().is_empty());
+    }
+
+    #[test]
+    fn page_token_is_valid_only_for_its_own_scan() {
+        let catalog = catalog();
+        let is_first = plan(&catalog, &scan(b"ab", b"", b"")).unwrap();
+        let token = is_first.fingerprint.seal(b"abc");
+        let next = kv::Scan {
+            page_token: token.clone(),
+            ..scan(b"ab", b"", b"")
+        };
+        assert_eq!(plan(&catalog, &next).unwrap().from, "abc");
+        let other = kv::Scan {
+            page_token: token.clone(),
+            ..scan(b"a", b"", b"")
+        };
+        assert_eq!(
+            plan(&catalog, &other).unwrap_err().reason(),
+            "BAD_PAGE_TOKEN"
+        );
+        let mut forged = token.to_vec();
+        forged.push(b'z');
+        for bad in [forged, token[..5].to_vec(), vec![0]] {
+            let bad = kv::Scan {
+                page_token: bad.into(),
+                ..scan(b"ab", b"", b"")
+            };
+            assert_eq!(plan(&catalog, &bad).unwrap_err().reason(), "BAD_PAGE_TOKEN");
+        }
+    }
+
+    #[test]
+    fn stamped_scan_must_be_linearizable_and_unfiltered() {
+        let catalog = catalog();
+        let stamped = |change: fn(&mut kv::Scan)| {
+            let mut scan = kv::Scan {
+                stamped: true,
+                ..scan(b"ab", b"", b"")
+            };
+            change(&mut scan);
+            plan(&catalog, &scan)
+        };
+        let good = stamped(|_| {}).unwrap();
+        assert!(matches!(good.query(ShardId(1)), Query::Range { .. }));
+        for bad in [
+            stamped(|scan| scan.keys_only = true),
+            stamped(|scan| scan.conflicts_only = true),
+        ] {
+            assert_eq!(bad.unwrap_err().reason(), "INVALID_ARGUMENT");
+        }
+        let level = kv::ReadLevel {
+            kind: kv::read_level::Kind::Eventual.into(),
+            ..kv::ReadLevel::default()
+        };
+        let scan = kv::Scan {
+            stamped: true,
+            level: Some(level),
+            ..scan(b"", b"", b"")
+        };
+        let error = plan(&catalog, &scan).unwrap_err();
+        assert_eq!(error.reason(), "INVALID_ARGUMENT");
+    }
+
+    #[test]
+    fn view_scan_reads_each_shard_on_the_node_that_pins_it() {
+        let catalog = catalog();
+        let nodes = [5, 6, 7, 8].map(meridian_core::ids::NodeId);
+        let view = OpenView {
+            id: 3,
+            keyspace: KeyspaceId(1),
+            pins: nodes.into(),
+        };
+        let view_scan = kv::Scan {
+            view: views::seal(&catalog, &view),
+            ..scan(b"", b"", b"")
+        };
+        let scope = Scope::find(&catalog, "", meridian_causal::ZoneId(1), 0)
+            .unwrap()
+            .with_permissions(Permissions::all());
+        let requests = plan(&catalog, &view_scan)
+            .unwrap()
+            .shard_requests(&scope)
+            .unwrap();
+        for (call, node) in requests.iter().zip(nodes) {
+            let Request::Read(read) = &call.request else {
+                panic!("{call:?}")
+            };
+            assert_eq!(read.level, ReadLevel::View { id: 3, node });
+        }
+        assert_eq!(requests.len(), 4);
+        let both = kv::Scan {
+            stamped: true,
+            ..view_scan
+        };
+        assert_eq!(
+            plan(&catalog, &both).unwrap_err().reason(),
+            "INVALID_ARGUMENT"
+        );
+    }
+}

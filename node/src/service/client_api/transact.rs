@@ -1,0 +1,146 @@
+//! Transactions, validations and views: builds their requests to the cores and combines the
+//! results.
+
+use std::time::Duration;
+
+use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::catalog::users::Permission;
+use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::limits::VIEW_MS_MAX;
+use meridian_proto::kv::v1 as kv;
+
+use super::dispatch::{ShardOp, WireResponse};
+use crate::access::{Authorized, Resource};
+use crate::convert::ApiError;
+use crate::convert::scope::Scope;
+use crate::convert::transactions::ShardCompare;
+use crate::convert::views;
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::service::CallContext;
+use crate::service::KvService;
+
+/// The core that receives all requests to close a view. It notifies the other cores.
+const CLOSING_CORE: usize = 0;
+
+/// Builds the request that checks whether one shard's comparisons hold.
+pub(super) fn validation_call(scope: &Scope<'_>, part: ShardCompare) -> Result<CoreCall, ApiError> {
+    let prepared = scope.prepare_validation(part)?;
+    Ok(CoreCall {
+        kind: RequestKind::Validate,
+        keyspace: scope.keyspace.id,
+        shard: prepared.shard,
+        request: prepared.request,
+        authorized: prepared.authorized,
+    })
+}
+
+impl KvService {
+    /// Sends validation requests to their shards, and returns whether all comparisons hold.
+    pub(super) async fn validate_shards(
+        &self,
+        requests: Vec<CoreCall>,
+        timeout: Duration,
+    ) -> Result<bool, ApiError> {
+        let mut all = true;
+        for result in self.calls.call_all(requests, timeout).await {
+            let Response::Read(ReadResult::Validated(holds)) =
+                result.map_err(ApiError::from_core)?
+            else {
+                return Err(ApiError::unexpected_response());
+            };
+            all &= holds;
+        }
+        Ok(all)
+    }
+
+    /// Executes the one-shot transaction of a unary call.
+    pub(super) async fn transact_once(
+        &self,
+        keyspace: &str,
+        transact: kv::Transact,
+        ctx: CallContext<'_>,
+    ) -> Result<kv::TransactResponse, ApiError> {
+        let ops = vec![ShardOp::Transact(transact)];
+        let mut results = self.execute_batch(keyspace, ops, ctx).await?;
+        match results.pop() {
+            Some(Ok(WireResponse::Transact(response))) => Ok(response),
+            Some(Ok(WireResponse::Get(_) | WireResponse::Write(_) | WireResponse::Validate(_))) => {
+                Err(ApiError::unexpected_response())
+            }
+            Some(Err(error)) => Err(error),
+            None => Err(ApiError::no_response(None)),
+        }
+    }
+
+    /// Opens a view of a keyspace. The cores coordinate new views in round-robin order.
+    pub(in crate::service) async fn open_view(
+        &self,
+        keyspace: &str,
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::ViewOpenResponse, ApiError> {
+        self.admit()?;
+        let catalog = self.calls.shared.catalog();
+        let scope = Scope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?;
+        let authorized =
+            permissions.authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+        let keyspace = scope.keyspace.id;
+        let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized);
+        let core = self.calls.next_core();
+        let result = self.calls.call_core(core, call, timeout).await;
+        let Response::ViewOpened(view) = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
+        };
+        Ok(kv::ViewOpenResponse {
+            view: views::seal(&catalog, &view),
+            open_ms_max: u32::try_from(VIEW_MS_MAX).unwrap_or(u32::MAX),
+            served_by: Some(self.calls.shared.served_by()),
+            stamp_ms: scope.times.stamp_ms,
+        })
+    }
+
+    /// Closes a view on all nodes that hold it.
+    pub(super) async fn close_view(
+        &self,
+        token: &[u8],
+        CallContext {
+            rights: permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<(), ApiError> {
+        let catalog = self.calls.shared.catalog();
+        let view = views::open(&catalog, token)?;
+        let authorized = match catalog.keyspaces.get(&view.keyspace) {
+            Some(keyspace) => {
+                permissions.authorize(Permission::Read, Resource::AnyKey(keyspace))?
+            }
+            // The keyspace has been deleted, so the rest of the view is cleaned up without a
+            // request.
+            None => return Ok(()),
+        };
+        let call = view_call(view.keyspace, Request::ViewClose { view }, authorized);
+        let result = self.calls.call_core(CLOSING_CORE, call, timeout).await;
+        let Response::ViewClosed = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
+        };
+        Ok(())
+    }
+}
+
+fn view_call(keyspace: KeyspaceId, request: Request, authorized: Authorized) -> CoreCall {
+    CoreCall {
+        kind: RequestKind::View,
+        keyspace,
+        shard: ShardId(0),
+        request,
+        authorized,
+    }
+}

@@ -1,0 +1,172 @@
+//! Computes a digest (a hash) of the data that this zone stores for a keyspace.
+//!
+//! If the keyspace's groups span zones, this zone's own replicas are read, once they have all
+//! writes that were acknowledged before the call. A leader in another zone would return the digest
+//! of its own copy instead.
+
+use meridian_causal::VersionVector;
+use meridian_core::Error;
+use meridian_core::api::levels::{AnnotatedRead, OnBehind, Session};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ShardDigest,
+};
+use meridian_core::catalog::Mode;
+use meridian_core::ids::ShardId;
+use meridian_proto::admin::v1 as pb;
+
+use super::{AdminCtx, AdminService, Target, unexpected_response};
+use crate::convert::ApiError;
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+
+impl AdminService {
+    pub(in crate::service) async fn digest_rows(
+        &self,
+        name: &str,
+        ctx: AdminCtx,
+    ) -> Result<Vec<pb::DigestRow>, ApiError> {
+        self.measure_keyspaces(name, ctx, |target| self.keyspace_digest(target))
+            .await
+    }
+
+    async fn keyspace_digest(&self, target: Target) -> Result<Vec<pb::DigestRow>, Error> {
+        let shared = &self.calls.shared;
+        if !target.policy.zones.contains(&shared.zone) {
+            return Ok(Vec::new());
+        }
+        let reads = match target.policy.mode {
+            Mode::Async | Mode::Snapshot => self.zone_digest_reads(&target).await?,
+            Mode::Sync => self.replica_digest_reads(&target).await?,
+        };
+        let mut total = ShardDigest::default();
+        for result in self.read_shards(&target, reads).await? {
+            let result = self.require_local_zone(result)?;
+            let ReadResult::Digest(digest) = result else {
+                return Err(unexpected_response());
+            };
+            total = total.add(digest);
+        }
+        Ok(vec![pb::DigestRow {
+            zone: shared.zone_name.clone(),
+            keyspace: target.name.clone(),
+            keys: total.keys,
+            conflicts: total.conflicts,
+            digest: format!("{:032x}", total.sum),
+        }])
+    }
+
+    /// Builds the digest reads for the zone's leaders, or for the current generation if the zone
+    /// has a mirror.
+    async fn zone_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+        let keyspace = target.catalog.keyspaces.get(&target.id);
+        let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+        let mirror = self
+            .calls
+            .visible_generation(keyspace, target.timeout)
+            .await?;
+        let level = mirror.map_or(ReadLevel::Linearizable, |stamp| ReadLevel::Mirror {
+            generation: stamp.generation,
+        });
+        let read = |shard| digest_read(target, shard, level, None);
+        Ok(target.shards().map(read).collect())
+    }
+
+    /// Builds the digest reads for this zone's replicas of a `sync` keyspace. Each read waits until
+    /// the replica has all writes that its leader has now.
+    async fn replica_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+        let empty_read = |shard| Read {
+            keyspace: target.id,
+            level: ReadLevel::Linearizable,
+            query: Query::Leases {
+                shard,
+                names: Vec::new(),
+            },
+            session: Some(Box::default()),
+        };
+        let probes = target.shards().map(empty_read).collect();
+        let results = self.read_shards(target, probes).await?.into_iter();
+        let read = |(shard, result)| {
+            let ReadResult::Annotated(annotated) = result else {
+                return Err(unexpected_response());
+            };
+            let session = session_waiting_for(annotated.seen);
+            Ok(digest_read(
+                target,
+                shard,
+                ReadLevel::Eventual,
+                Some(session),
+            ))
+        };
+        target.shards().zip(results).map(read).collect()
+    }
+
+    /// Executes one read per shard, and returns the results in shard order.
+    async fn read_shards(
+        &self,
+        target: &Target,
+        reads: Vec<Read>,
+    ) -> Result<Vec<ReadResult>, Error> {
+        let requests = target.shards().zip(reads).map(|(shard, read)| CoreCall {
+            kind: RequestKind::Digest,
+            keyspace: target.id,
+            shard,
+            request: Request::Read(read),
+            authorized: target.authorized,
+        });
+        let results = self
+            .calls
+            .call_all(requests.collect(), target.timeout)
+            .await;
+        let results = results.into_iter().map(|result| {
+            let Response::Read(result) = result? else {
+                return Err(unexpected_response());
+            };
+            Ok(result.without_mirror_stamp())
+        });
+        results.collect()
+    }
+
+    /// Unwraps a read result. Fails if a replica in another zone served it.
+    fn require_local_zone(&self, result: ReadResult) -> Result<ReadResult, Error> {
+        let ReadResult::Annotated(annotated) = result else {
+            return Ok(result);
+        };
+        let AnnotatedRead {
+            result,
+            served_by: server,
+            ..
+        } = *annotated;
+        let catalog = self.calls.shared.catalog();
+        let is_local = catalog
+            .nodes
+            .get(&server)
+            .is_some_and(|node| node.zone == self.calls.shared.zone);
+        if is_local {
+            Ok(result)
+        } else {
+            Err(Error::NoQuorum)
+        }
+    }
+}
+
+fn digest_read(
+    target: &Target,
+    shard: ShardId,
+    level: ReadLevel,
+    session: Option<Session>,
+) -> Read {
+    Read {
+        keyspace: target.id,
+        level,
+        query: Query::Digest { shard },
+        session: session.map(Box::new),
+    }
+}
+
+/// Returns a session that makes a read wait until the replica has all writes in `after`.
+fn session_waiting_for(after: VersionVector) -> Session {
+    Session {
+        after,
+        on_behind: OnBehind::Wait,
+    }
+}

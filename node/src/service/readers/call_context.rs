@@ -1,0 +1,44 @@
+//! The permissions and limits of a call to the `Readers` service.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_core::catalog::Catalog;
+use tonic::Request;
+
+use crate::access::Permissions;
+use crate::convert::ApiError;
+use crate::convert::scope::Scope;
+use crate::limits::DEADLINE_DEFAULT;
+use crate::service::{KvService, deadline, permissions_of, size_limit};
+
+/// The caller's permissions, the call's timeout, and the largest response that the caller accepts.
+pub(super) struct ReaderCall {
+    pub(super) permissions: Arc<Permissions>,
+    pub(super) timeout: Duration,
+    pub(super) size_limit: usize,
+}
+
+impl ReaderCall {
+    pub(super) fn from_request<T>(request: &Request<T>) -> Self {
+        Self {
+            permissions: permissions_of(request),
+            timeout: deadline::from_header(request.metadata(), DEADLINE_DEFAULT),
+            size_limit: size_limit::from_header(request.metadata()),
+        }
+    }
+
+    /// Looks up a keyspace, and returns its scope on this node with the caller's permissions.
+    pub(super) fn scope<'a>(
+        &'a self,
+        service: &KvService,
+        catalog: &'a Catalog,
+        keyspace: &str,
+    ) -> Result<Scope<'a>, ApiError> {
+        let shared = &service.calls.shared;
+        Ok(
+            Scope::find(catalog, keyspace, shared.zone, shared.clock.times())?
+                .with_permissions(&self.permissions),
+        )
+    }
+}

@@ -1,0 +1,190 @@
+//! The read point (`kv::Moment`) at which all parts of a parallel read are read: a view, a
+//! generation of a mirror, or whichever state a replica currently has.
+//!
+//! Invariant: a page reflects the point in time that the request specifies, or the request fails
+//! with `VIEW_LOST`.
+
+use bytes::Bytes;
+use meridian_core::api::backup::{BackupQuery, BackupSelection};
+use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::catalog::mirrors::mirror_node;
+use meridian_core::catalog::users::Permission;
+use meridian_core::ids::{NodeId, ShardId};
+use meridian_proto::kv::v1 as kv;
+
+use super::call_context::ReaderCall;
+use crate::access::Resource;
+use crate::convert::scope::Scope;
+use crate::convert::{ApiError, views};
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
+use crate::service::CallContext;
+use crate::service::KvService;
+
+pub(super) async fn open(
+    service: &KvService,
+    ctx: &ReaderCall,
+    request: &kv::PartsOpenRequest,
+) -> Result<kv::PartsOpenResponse, ApiError> {
+    let catalog = service.calls.shared.catalog();
+    let scope = ctx.scope(service, &catalog, &request.keyspace)?;
+    scope
+        .permissions
+        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+    let mut moment = kv::Moment {
+        zone: scope.zone_name(scope.zone),
+        lineage: scope.keyspace.lineage.0,
+        keyspace: scope.keyspace.id.0,
+        shards: u32::from(scope.keyspace.shards),
+        ..kv::Moment::default()
+    };
+    if !request.any_time {
+        pin_read_point(service, ctx, &scope, &mut moment).await?;
+    }
+    let pins = scope
+        .open_view_token(&moment.view)
+        .map(|view| view.pins)
+        .unwrap_or_default();
+    let node_for = |shard: u16| {
+        let pinned = pins.get(usize::from(shard)).copied();
+        nearest_node(service, &scope, ShardId(shard), pinned).unwrap_or_default()
+    };
+    Ok(kv::PartsOpenResponse {
+        nodes: (0..scope.keyspace.shards).map(node_for).collect(),
+        moment: Some(moment),
+    })
+}
+
+async fn pin_read_point(
+    service: &KvService,
+    ctx: &ReaderCall,
+    scope: &Scope<'_>,
+    moment: &mut kv::Moment,
+) -> Result<(), ApiError> {
+    let mirror = service
+        .calls
+        .visible_generation(scope.keyspace, ctx.timeout);
+    if let Some(mirror) = mirror.await.map_err(ApiError::from_core)? {
+        (moment.generation, moment.time_ms) = (mirror.generation, mirror.cut_ms);
+        return Ok(());
+    }
+    let opened = service.open_view(
+        &scope.keyspace.name,
+        CallContext {
+            rights: &ctx.permissions,
+            timeout: ctx.timeout,
+        },
+    );
+    (moment.view, moment.time_ms) = (opened.await?.view, scope.times.wall_ms);
+    Ok(())
+}
+
+/// Returns the name of a node in this zone that can read the shard without forwarding the request,
+/// if there is one.
+fn nearest_node(
+    service: &KvService,
+    scope: &Scope<'_>,
+    shard: ShardId,
+    pinned: Option<NodeId>,
+) -> Option<String> {
+    let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
+    let group = catalog.serving_group(keyspace, shard, scope.zone);
+    let voters = group.into_iter().flat_map(|group| &group.voters);
+    let preferred = [
+        pinned,
+        mirror_node(catalog, (keyspace, shard), scope.zone),
+        service.calls.shared.leader_of(keyspace, shard),
+    ];
+    let candidates = preferred
+        .into_iter()
+        .flatten()
+        .chain(voters.map(|voter| voter.node()));
+    let mut nodes = candidates.filter_map(|node| catalog.nodes.get(&node));
+    nodes
+        .find(|node| node.zone == scope.zone)
+        .map(|node| node.name.clone())
+}
+
+/// Renews the read point's view on every core that holds a part of it, by sending each shard an
+/// empty read as backups do.
+pub(super) async fn renew(
+    service: &KvService,
+    ctx: &ReaderCall,
+    request: &kv::PartsKeepRequest,
+) -> Result<kv::PartsKeepResponse, ApiError> {
+    let catalog = service.calls.shared.catalog();
+    let scope = ctx.scope(service, &catalog, &request.keyspace)?;
+    let authorized = scope
+        .permissions
+        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+    let moment = request
+        .moment
+        .as_ref()
+        .ok_or_else(|| ApiError::missing("moment"))?;
+    let keyspace = scope.keyspace.id;
+    let call = |shard: u16| {
+        let shard = ShardId(shard);
+        let empty_query = BackupQuery {
+            shard,
+            since: None,
+            from: Bytes::new(),
+            selection: BackupSelection::KeepAlive,
+        };
+        let read = Read {
+            keyspace,
+            level: read_level_at(&scope, moment, shard)?,
+            query: Query::BackupDelta(empty_query),
+            session: None,
+        };
+        Ok(CoreCall {
+            kind: RequestKind::View,
+            keyspace,
+            shard,
+            request: Request::Read(read),
+            authorized,
+        })
+    };
+    let shards = (0..scope.keyspace.shards).filter(|_| !moment.view.is_empty());
+    let requests: Result<Vec<CoreCall>, ApiError> = shards.map(call).collect();
+    for result in service.calls.call_all(requests?, ctx.timeout).await {
+        result.map_err(ApiError::from_core)?;
+    }
+    Ok(kv::PartsKeepResponse {})
+}
+
+/// Returns the read level that reads `shard` at the read point `moment`. Fails if the read point
+/// does not match the keyspace or this zone.
+pub(super) fn read_level_at(
+    scope: &Scope<'_>,
+    moment: &kv::Moment,
+    shard: ShardId,
+) -> Result<ReadLevel, ApiError> {
+    let keyspace = scope.keyspace;
+    let is_same_layout =
+        moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
+    if !is_same_layout || shard.0 >= keyspace.shards {
+        let message = format!(
+            "this parallel read (a scan split into parts) does not match keyspace {}: it was started on another keyspace or with a \
+             different number of shards. Start the read again",
+            keyspace.name
+        );
+        return Err(ApiError::invalid("BAD_TOKEN", message));
+    }
+    if moment.view.is_empty() && moment.generation == 0 {
+        return Ok(ReadLevel::Eventual);
+    }
+    if moment.zone != scope.zone_name(scope.zone) {
+        let message = format!(
+            "this parallel read was started in zone {}; read all its parts from nodes in that zone",
+            moment.zone
+        );
+        return Err(ApiError::invalid("BAD_TOKEN", message));
+    }
+    if moment.keyspace != keyspace.id.0 {
+        return Err(ApiError::read_point_lost("the keyspace was altered"));
+    }
+    match moment.generation {
+        0 => views::read_level_for(&scope.open_view_token(&moment.view)?, shard),
+        generation => Ok(ReadLevel::Mirror { generation }),
+    }
+}

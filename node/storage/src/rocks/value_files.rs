@@ -1,0 +1,223 @@
+//! Value files on disk, in a subdirectory of the database: `STORE/values/000012.values`.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::errors;
+use super::free_space::SpaceBudget;
+use crate::{FileBackend, StorageError};
+
+/// The name of the subdirectory, within the database's directory.
+const DIR_NAME: &str = "values";
+const EXTENSION: &str = "values";
+
+/// The maximum number of cached open files. They share the process's file descriptor limit with its
+/// sockets and SST files.
+const OPEN_MAX: usize = 64;
+
+/// The number of newest files that always stay open. Linux may forget a writeback error of a file
+/// that is closed between the write and the fsync.
+const CREATED_MAX: usize = 4;
+
+/// The assumed disk usage per byte of a value: one byte, and a second one while garbage collection
+/// copies the value.
+const AMPLIFICATION: u64 = 2;
+
+/// The directory of value files on disk, with a cache of open file handles.
+pub(super) struct DiskFiles {
+    dir: PathBuf,
+    space: SpaceBudget,
+    /// An LRU cache of open files. The most recently used file is last.
+    open: Mutex<VecDeque<(u32, Arc<File>)>>,
+    /// The most recently created files, oldest first.
+    created: Mutex<VecDeque<(u32, Arc<File>)>>,
+}
+
+impl DiskFiles {
+    /// Creates the backend for the store in the directory `store`. A missing value directory is
+    /// treated as empty until [`DiskFiles::create_dir`] is called.
+    pub(super) fn new(store: &Path, reserve_bytes: u64) -> Self {
+        let dir = store.join(DIR_NAME);
+        Self {
+            space: SpaceBudget::new(&dir, reserve_bytes, AMPLIFICATION),
+            dir,
+            open: Mutex::default(),
+            created: Mutex::default(),
+        }
+    }
+
+    /// Creates the directory if it is missing.
+    pub(super) fn create_dir(&self) -> Result<(), StorageError> {
+        crate::create_dir_durably(&self.dir)
+            .map_err(|error| self.write_error("create", &self.dir, &error))
+    }
+
+    /// Converts the error of a write whose bytes no record points to yet. If the disk is full, such
+    /// a write has had no effect, so it fails with `DiskFull`.
+    fn write_error(&self, action: &str, path: &Path, error: &std::io::Error) -> StorageError {
+        if matches!(
+            error.kind(),
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+        ) {
+            self.space.disk_full_error()
+        } else {
+            errors::from_io(action, path, error)
+        }
+    }
+
+    fn path(&self, number: u32) -> PathBuf {
+        self.dir.join(format!("{number:06}.{EXTENSION}"))
+    }
+
+    /// Returns a handle to a file, and opens the file if it is not cached.
+    fn file_handle(&self, number: u32) -> Result<Arc<File>, StorageError> {
+        if let Some((_, file)) = lock(&self.created)
+            .iter()
+            .find(|(cached, _)| *cached == number)
+        {
+            return Ok(Arc::clone(file));
+        }
+        let mut open = lock(&self.open);
+        let index = open.iter().position(|(cached, _)| *cached == number);
+        let file = match index.and_then(|index| open.remove(index)) {
+            Some((_, file)) => file,
+            None => Arc::new(self.open_file(number)?),
+        };
+        open.push_back((number, Arc::clone(&file)));
+        if open.len() > OPEN_MAX {
+            open.pop_front();
+        }
+        Ok(file)
+    }
+
+    fn open_file(&self, number: u32) -> Result<File, StorageError> {
+        let path = self.path(number);
+        let file = File::options().read(true).write(true).open(&path);
+        file.map_err(|error| read_error("open", &path, &error))
+    }
+}
+
+// Lock poisoning can be ignored, because nothing panics while a lock is held.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Converts the error of opening or reading a value file. A missing or truncated file and an
+/// unreadable sector are corruption. All other failures are I/O errors.
+fn read_error(action: &str, path: &Path, error: &std::io::Error) -> StorageError {
+    let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+    if !is_bad_sector && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
+        return errors::from_io(action, path, error);
+    }
+    StorageError::Corruption {
+        detail: format!("cannot {action} {}: {error}", path.display()),
+    }
+}
+
+/// Parses the number from a file name such as `000012.values`.
+fn parse_file_number(path: &Path) -> Option<u32> {
+    let is_value_file = path.extension().is_some_and(|found| found == EXTENSION);
+    path.file_stem()
+        .filter(|_| is_value_file)?
+        .to_str()?
+        .parse()
+        .ok()
+}
+
+impl FileBackend for DiskFiles {
+    fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
+        let fail = |error: std::io::Error| errors::from_io("list", &self.dir, &error);
+        let mut files = Vec::new();
+        let entries = match std::fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
+            entries => entries.map_err(fail)?,
+        };
+        for entry in entries {
+            let entry = entry.map_err(fail)?;
+            let Some(number) = parse_file_number(&entry.path()) else {
+                continue;
+            };
+            match entry.metadata() {
+                Ok(metadata) => files.push((number, metadata.len())),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(fail(error)),
+            }
+        }
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    fn create(&self, number: u32) -> Result<(), StorageError> {
+        let path = self.path(number);
+        let fail = |error| self.write_error("create", &path, &error);
+        let file = File::create_new(&path).map_err(fail)?;
+        if let Err(error) = File::open(&self.dir).and_then(|dir| dir.sync_all()) {
+            // The next attempt uses the same number.
+            self.remove(number);
+            return Err(fail(error));
+        }
+        let mut created = lock(&self.created);
+        created.push_back((number, Arc::new(file)));
+        if created.len() > CREATED_MAX {
+            created.pop_front();
+        }
+        Ok(())
+    }
+
+    fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        self.space.claim_bytes(len)?;
+        let written = self.file_handle(number)?.write_all_at(bytes, offset);
+        written.map_err(|error| self.write_error("write", &self.path(number), &error))
+    }
+
+    fn sync(&self, number: u32) -> Result<(), StorageError> {
+        let synced = self.file_handle(number)?.sync_data();
+        synced.map_err(|error| errors::from_io("sync", &self.path(number), &error))
+    }
+
+    fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        let read = self.file_handle(number)?.read_exact_at(into, offset);
+        read.map_err(|error| read_error("read", &self.path(number), &error))
+    }
+
+    fn remove(&self, number: u32) {
+        for files in [&self.created, &self.open] {
+            lock(files).retain(|(cached, _)| *cached != number);
+        }
+        let path = self.path(number);
+        if let Err(error) = std::fs::remove_file(&path)
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::warn!(%error, file = %path.display(), "cannot remove an unused value file");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn only_exhausted_disk_or_quota_is_reported_as_disk_full() {
+        let store = tempfile::tempdir().unwrap();
+        let files = DiskFiles::new(store.path(), 0);
+        let error = |errno: Errno| files.write_error("create", store.path(), &errno.into());
+        assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
+        assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));
+        assert!(matches!(error(Errno::IO), StorageError::Io { .. }));
+    }
+
+    #[test]
+    fn bad_sector_is_corruption_but_descriptor_exhaustion_is_not() {
+        let error = |errno: Errno| read_error("read", Path::new("file"), &errno.into());
+        assert!(matches!(error(Errno::IO), StorageError::Corruption { .. }));
+        assert!(matches!(error(Errno::MFILE), StorageError::Io { .. }));
+    }
+}

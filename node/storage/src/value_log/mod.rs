@@ -1,0 +1,465 @@
+//! The value log: stores each large value once in an append-only file, however many records contain
+//! it.
+//!
+//! A value appears in three records: the Raft log entry, the key's version, and the outbox entry
+//! for other zones. The underlying engine would write each copy to its WAL, and again in every
+//! compaction. This engine wraps the underlying engine: it appends a large value to a value file,
+//! fsyncs the file, and then writes the records with a pointer in place of the value. Reads return
+//! complete records.
+//!
+//! ```text
+//! write  append values to a file -> fsync -> write records with pointers -> fsync
+//! read   read the record -> follow its pointers -> return the complete record
+//! GC     pick the file with the least live data -> copy its live values to another file
+//!        -> rewrite their records -> fsync -> delete the file (see `gc`)
+//! ```
+//!
+//! This module does not parse records. The caller supplies a function that finds the large values
+//! in a record ([`ValueOptions::locate`]).
+//!
+//! Invariants:
+//! * A record is on disk only if every value that it points to is on disk.
+//! * Only a synced write appends values. A buffered write points to values that are already in a
+//!   file, and keeps all others inline.
+//! * A store does not open if a record refers to a missing file.
+//! * Until [`Engine::enable_value_log`] is called, records are stored exactly as the underlying
+//!   engine would store them, so an older release can read them.
+
+mod back_references;
+mod damage;
+mod dedup_cache;
+mod files;
+mod gc;
+mod memory;
+mod partial;
+mod pointer;
+mod relocation;
+mod resolve;
+mod separate;
+
+use std::cell::OnceCell;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+
+use crate::BugSwitch;
+use crate::{Batch, Durability, Engine, PartialVisitor, Read, StorageError, View, Visitor};
+use back_references::BackReferences;
+use damage::DamageList;
+use files::{PinnedFiles, ValueFiles};
+use gc::GcEstimates;
+use relocation::RelocationTracker;
+use resolve::{ResolvedRecord, Resolver};
+
+pub use damage::DamagedRecord;
+pub use files::FileBackend;
+pub use memory::MemoryFiles;
+pub use partial::{DamagedValue, PartialRecord, checksum};
+
+/// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`
+/// once with the byte range of each such value, in ascending order.
+pub type ValueLocator =
+    fn(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>));
+
+/// Options that determine which values are stored in the value log.
+#[derive(Clone, Copy, Debug)]
+pub struct ValueOptions {
+    /// Finds the large values in a record.
+    pub locate: ValueLocator,
+    /// The minimum size of a value in the value log. Shorter values stay inline in their records.
+    pub value_bytes_min: usize,
+    /// The minimum total size of the new values in one write. Below this size the values stay
+    /// inline, because they do not justify a second fsync.
+    pub write_bytes_min: usize,
+    /// Replaces `write_bytes_min` for a write with only one new value. Such a write has a single
+    /// client, which waits for each fsync.
+    pub single_value_bytes_min: usize,
+    /// The size at which a value file is sealed and a new file is started.
+    pub file_bytes: u64,
+    /// Bugs to inject in order to test the checkers. Production enables none.
+    pub injected_bugs: InjectedValueBugs,
+}
+
+/// Faults of this engine that were put in on purpose.
+///
+/// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InjectedValueBugs {
+    /// Writes records before the values that they point to are on disk.
+    pub record_before_value: BugSwitch,
+    /// Records back references only for the first record of a batch that points to a value file, so
+    /// that GC overlooks the other records.
+    pub skip_back_refs: BugSwitch,
+}
+
+/// An engine that stores large values in value files, and all other data in an underlying engine.
+pub struct ValueLogEngine {
+    records: Arc<dyn Engine>,
+    files: ValueFiles,
+    options: ValueOptions,
+    is_enabled: AtomicBool,
+    /// Set when the state on disk is unknown, for example because the fsync of a value file failed.
+    /// The engine is then poisoned.
+    has_failed: AtomicBool,
+    relocation: RelocationTracker,
+    back_refs: BackReferences,
+    gc_estimates: GcEstimates,
+    damage: Arc<DamageList>,
+    /// The number of writes so far. While it is unchanged, there is no new garbage to collect.
+    write_count: AtomicU64,
+}
+
+impl ValueLogEngine {
+    /// Opens a value log that stores its records in `records` and its value files in `dir`. No
+    /// other code may use `records`.
+    ///
+    /// # Errors
+    /// Returns the errors of `dir` and of the underlying engine, and
+    /// [`StorageError::MissingValueFiles`] if a record refers to a file that does not exist.
+    pub fn open(
+        records: Arc<dyn Engine>,
+        dir: Arc<dyn FileBackend>,
+        options: ValueOptions,
+    ) -> Result<Self, StorageError> {
+        let engine = Self {
+            files: ValueFiles::open(dir, options.file_bytes)?,
+            records,
+            options,
+            is_enabled: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+            relocation: RelocationTracker::default(),
+            back_refs: BackReferences::default(),
+            gc_estimates: GcEstimates::default(),
+            damage: Arc::default(),
+            write_count: AtomicU64::new(0),
+        };
+        engine.check_missing_files()?;
+        Ok(engine)
+    }
+
+    /// Returns the file number and byte range of each value of a record that is in the value log.
+    /// Used by tools that inject corruption.
+    ///
+    /// # Errors
+    /// Returns the errors of the underlying engine.
+    pub fn value_locations(&self, key: &[u8]) -> Result<Vec<(u32, Range<u32>)>, StorageError> {
+        let Some(record) = self
+            .records
+            .get(key)?
+            .filter(|record| pointer::has_header(record))
+        else {
+            return Ok(Vec::new());
+        };
+        let pointers = pointer::decode(&record)?
+            .0
+            .into_iter()
+            .map(|external| external.pointer);
+        let located = pointers.map(|pointer| {
+            (
+                pointer.file,
+                pointer.offset..pointer.offset.saturating_add(pointer.len),
+            )
+        });
+        Ok(located.collect())
+    }
+
+    fn check_failed(&self) -> Result<(), StorageError> {
+        if self.has_failed.load(Ordering::Acquire) {
+            Err(StorageError::Poisoned)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Takes a snapshot of the records, and pins the value files that they point to.
+    fn take_view(&self) -> Result<ValueLogView, StorageError> {
+        self.check_failed()?;
+        let (pinned, records) = self.files.pin_while(|| self.records.view());
+        let records = records?;
+        let damage = Arc::clone(&self.damage);
+        Ok(ValueLogView {
+            records,
+            pinned,
+            damage,
+        })
+    }
+
+    fn resolver<'a>(&'a self, files: &'a PinnedFiles) -> Resolver<'a> {
+        let damage = &self.damage;
+        Resolver { files, damage }
+    }
+
+    /// Reads the latest version of a record, together with its values from the value files.
+    fn get_resolved(&self, key: &[u8]) -> Result<Option<ResolvedRecord>, StorageError> {
+        self.check_failed()?;
+        let found = self
+            .records
+            .get(key)?
+            .filter(|_| !back_references::is_index_key(key));
+        if found
+            .as_ref()
+            .is_none_or(|record| !pointer::has_header(record))
+        {
+            return Ok(found.map(ResolvedRecord::inline));
+        }
+        let mut previous = None;
+        loop {
+            // A file that the record points to is either pinned here, or was created after the pin.
+            // In the second case, the next iteration pins it.
+            let pinned = self.files.pin();
+            let Some(record) = self.records.get(key)? else {
+                return Ok(None);
+            };
+            if !pointer::has_header(&record) {
+                return Ok(Some(ResolvedRecord::inline(record)));
+            }
+            let resolver = self.resolver(&pinned);
+            if resolver.has_all_files(&record)? || previous.as_ref() == Some(&record) {
+                return resolver.resolve(key, &record).map(Some);
+            }
+            previous = Some(record);
+        }
+    }
+
+    /// Returns a resolver for one scan of the latest state.
+    ///
+    /// Every file that a scanned record points to either exists before the scan begins, or was
+    /// created before the scan returns its first record. The resolver therefore pins the files at
+    /// both points.
+    fn scan_resolver(&self) -> Result<impl ResolveFn, StorageError> {
+        self.check_failed()?;
+        let (pinned_before, pinned_after) = (self.files.pin(), OnceCell::new());
+        Ok(move |key: &[u8], record: &[u8]| {
+            let pinned_after = pinned_after.get_or_init(|| self.files.pin());
+            let is_in_first_pin = self.resolver(&pinned_before).has_all_files(record)?;
+            let files = if is_in_first_pin {
+                &pinned_before
+            } else {
+                pinned_after
+            };
+            self.resolver(files).resolve(key, record)
+        })
+    }
+
+    /// Writes the large values of a batch, then its records.
+    fn write_separated(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
+        let separated = self.separate_values(batch, durability)?;
+        // Another thread's fsync may have failed while this one appended its values.
+        self.check_failed()?;
+        self.records
+            .write(separated.as_ref().unwrap_or(batch), durability)
+    }
+}
+
+/// A function that reads the external values of a record with a pointer header, given the record's
+/// key and stored bytes.
+trait ResolveFn: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError> {}
+
+impl<T: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError>> ResolveFn for T {}
+
+/// Runs a scan of the underlying engine, and visits each record with its values filled in. Damaged
+/// values are replaced by stand-ins.
+fn visit_partial(
+    visit: &mut PartialVisitor<'_>,
+    resolve: impl ResolveFn,
+    scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let mut outcome = Ok(());
+    scan(&mut |key, record| {
+        if back_references::is_index_key(key) {
+            return ControlFlow::Continue(());
+        }
+        if !pointer::has_header(record) {
+            return visit(key, record, false);
+        }
+        match resolve(key, record) {
+            Ok(ResolvedRecord { record, .. }) => {
+                visit(key, &record.bytes, !record.damaged.is_empty())
+            }
+            Err(error) => {
+                outcome = Err(error);
+                ControlFlow::Break(())
+            }
+        }
+    })?;
+    outcome
+}
+
+/// Like [`visit_partial`], but a damaged value ends the scan with an error.
+fn visit_intact(
+    visit: &mut Visitor<'_>,
+    resolve: impl ResolveFn,
+    scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let intact = |key: &[u8], record: &[u8]| {
+        resolve(key, record)?
+            .into_intact()
+            .map(ResolvedRecord::inline)
+    };
+    visit_partial(&mut |key, record, _| visit(key, record), intact, scan)
+}
+
+impl Read for ValueLogEngine {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.get_resolved(key)?
+            .map(ResolvedRecord::into_intact)
+            .transpose()
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+        let resolve = self.scan_resolver()?;
+        visit_intact(visit, resolve, |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
+    }
+
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        let resolve = self.scan_resolver()?;
+        visit_intact(visit, resolve, |visit_stored| {
+            self.records.scan_back(from, to, visit_stored)
+        })
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        Ok(self.get_resolved(key)?.map(|resolved| resolved.record))
+    }
+
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.check_failed()?;
+        let record = self
+            .records
+            .get(key)?
+            .filter(|_| !back_references::is_index_key(key));
+        record.map(resolve::with_stand_ins).transpose()
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        let resolve = self.scan_resolver()?;
+        visit_partial(visit, resolve, |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
+    }
+}
+
+impl Engine for ValueLogEngine {
+    fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
+        self.check_failed()?;
+        let _guard = self.relocation.begin_write(batch);
+        self.write_count.fetch_add(1, Ordering::Relaxed);
+        let restored = separate::with_restored_values(batch);
+        let result = self.write_separated(restored.as_ref().unwrap_or(batch), durability);
+        if result.as_ref().is_err_and(|error| !error.has_no_effect()) {
+            self.has_failed.store(true, Ordering::Release);
+        }
+        result
+    }
+
+    fn view(&self) -> Result<Box<dyn View>, StorageError> {
+        Ok(Box::new(self.take_view()?))
+    }
+
+    fn synced_to(&self) -> u64 {
+        self.records.synced_to()
+    }
+
+    fn size_bytes(&self) -> Result<u64, StorageError> {
+        Ok(self.records.size_bytes()? + self.files.size_bytes()?)
+    }
+
+    fn enable_value_log(&self) {
+        self.is_enabled.store(true, Ordering::Release);
+    }
+
+    fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
+        self.check_failed()?;
+        self.records.damaged_records()?;
+        Ok(self.damage.records())
+    }
+}
+
+/// A snapshot of a [`ValueLogEngine`]. It pins the value files that its records point to.
+struct ValueLogView {
+    records: Box<dyn View>,
+    pinned: PinnedFiles,
+    damage: Arc<DamageList>,
+}
+
+impl ValueLogView {
+    fn resolver(&self) -> impl ResolveFn {
+        let (files, damage) = (&self.pinned, &*self.damage);
+        move |key: &[u8], record: &[u8]| Resolver { files, damage }.resolve(key, record)
+    }
+
+    fn get_resolved(&self, key: &[u8]) -> Result<Option<ResolvedRecord>, StorageError> {
+        match self
+            .records
+            .get(key)?
+            .filter(|_| !back_references::is_index_key(key))
+        {
+            Some(record) if pointer::has_header(&record) => self.resolver()(key, &record).map(Some),
+            record => Ok(record.map(ResolvedRecord::inline)),
+        }
+    }
+}
+
+impl Read for ValueLogView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.get_resolved(key)?
+            .map(ResolvedRecord::into_intact)
+            .transpose()
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+        visit_intact(visit, self.resolver(), |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
+    }
+
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        visit_intact(visit, self.resolver(), |visit_stored| {
+            self.records.scan_back(from, to, visit_stored)
+        })
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        Ok(self.get_resolved(key)?.map(|resolved| resolved.record))
+    }
+
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let record = self
+            .records
+            .get(key)?
+            .filter(|_| !back_references::is_index_key(key));
+        record.map(resolve::with_stand_ins).transpose()
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        visit_partial(visit, self.resolver(), |visit_stored| {
+            self.records.scan(from, to, visit_stored)
+        })
+    }
+}
+
+impl View for ValueLogView {}

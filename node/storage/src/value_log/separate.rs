@@ -1,0 +1,208 @@
+//! The write path of the value log: moves the large values of a batch to value files, and replaces
+//! them by pointers.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::pointer::{self, EXTERNAL_VALUES_MAX, ExternalValue, ValuePointer};
+use super::{DamagedValue, ValueLogEngine, back_references};
+use crate::{Batch, Durability, Op, StorageError};
+
+/// A large value within a record.
+struct LargeValue {
+    range: Range<usize>,
+    checksum: u32,
+    /// The location of the value in a value file, or `None` if the value is still inline.
+    pointer: Option<ValuePointer>,
+}
+
+/// A record that may need a pointer header, with its index in the batch and its large values.
+struct LargeRecord<'a> {
+    op_index: usize,
+    record: &'a Bytes,
+    values: Vec<LargeValue>,
+}
+
+impl<'a> LargeRecord<'a> {
+    /// Returns the checksum and the bytes of one of the record's values.
+    fn content(&self, value: &LargeValue) -> (u32, &'a [u8]) {
+        let bytes = self.record.get(value.range.clone());
+        (value.checksum, bytes.unwrap_or_default())
+    }
+
+    fn external_values(&self) -> Vec<ExternalValue> {
+        let to_external = |value: &LargeValue| {
+            let start = u32::try_from(value.range.start).ok()?;
+            value
+                .pointer
+                .map(|pointer| ExternalValue { start, pointer })
+        };
+        self.values.iter().filter_map(to_external).collect()
+    }
+}
+
+/// Returns a copy of the batch in which the damaged values of partial records are restored if they
+/// are readable again. Returns `None` if the batch has no partial record.
+pub(super) fn with_restored_values(batch: &Batch) -> Option<Batch> {
+    if !batch.iter().any(|op| matches!(op, Op::PutPartial { .. })) {
+        return None;
+    }
+    let mut restored = Batch::with_capacity(batch.len());
+    for op in batch {
+        let Op::PutPartial { key, record } = op else {
+            restored.push(op.clone());
+            continue;
+        };
+        let (key, record) = (key.clone(), Box::new(record.with_restored_values()));
+        if record.damaged.is_empty() {
+            restored.put(key, record.bytes);
+        } else {
+            restored.push(Op::PutPartial { key, record });
+        }
+    }
+    Some(restored)
+}
+
+/// Returns the key, the record and the damaged values of a put, or `None` for a delete.
+fn as_put(op: &Op) -> Option<(&Bytes, &Bytes, &[DamagedValue])> {
+    match op {
+        Op::Put { key, value } => Some((key, value, &[])),
+        Op::PutPartial { key, record } => Some((key, &record.bytes, &record.damaged)),
+        Op::Delete { .. } | Op::DeleteRange { .. } => None,
+    }
+}
+
+impl ValueLogEngine {
+    /// Returns the records of a batch that have large or damaged values, or that begin with the
+    /// marker byte of a pointer header.
+    fn find_large_records<'a>(&self, batch: &'a Batch) -> Vec<LargeRecord<'a>> {
+        let is_enabled = self.is_enabled.load(Ordering::Acquire);
+        let mut found = Vec::new();
+        for (op_index, change) in batch.iter().enumerate() {
+            let Some((key, record, damaged)) = as_put(change) else {
+                continue;
+            };
+            let mut values = Vec::new();
+            if record.len() >= self.options.value_bytes_min && is_enabled {
+                let bytes_min = self.options.value_bytes_min;
+                (self.options.locate)(key, record, bytes_min, &mut |range| {
+                    let is_stand_in = damaged.iter().any(|value| value.range() == range);
+                    if values.len() < EXTERNAL_VALUES_MAX && !is_stand_in {
+                        values.push(self.look_up_value(record, range));
+                    }
+                });
+            }
+            if !values.is_empty() || !damaged.is_empty() || pointer::has_header(record) {
+                found.push(LargeRecord {
+                    op_index,
+                    record,
+                    values,
+                });
+            }
+        }
+        found
+    }
+
+    /// Computes the checksum of the value at `range`, and looks for a recently written copy of it.
+    fn look_up_value(&self, record: &[u8], range: Range<usize>) -> LargeValue {
+        let bytes = record.get(range.clone()).unwrap_or_default();
+        let checksum = crc32c::crc32c(bytes);
+        LargeValue {
+            range,
+            checksum,
+            pointer: self.files.find_duplicate(bytes, checksum),
+        }
+    }
+
+    /// Appends and syncs the values that are not in a value file yet, if their total size justifies
+    /// an extra fsync. Equal values are written only once.
+    fn store_new_values(&self, large: &mut [LargeRecord<'_>]) -> Result<(), StorageError> {
+        let mut new_values = BTreeMap::new();
+        for record in &*large {
+            let unstored = record.values.iter().filter(|value| value.pointer.is_none());
+            new_values.extend(unstored.map(|value| (record.content(value), None)));
+        }
+        let bytes: usize = new_values.keys().map(|(_, value)| value.len()).sum();
+        let bytes_min = match new_values.len() {
+            0 => return Ok(()),
+            1 => self.options.single_value_bytes_min,
+            _ => self.options.write_bytes_min,
+        };
+        if bytes < bytes_min {
+            return Ok(());
+        }
+        let values: Vec<(u32, &[u8])> = new_values.keys().copied().collect();
+        let pointers = self.files.append(&values)?;
+        if !self.options.injected_bugs.record_before_value.is_on() {
+            self.sync_values(&pointers)?;
+        }
+        for (pointer, written) in new_values.values_mut().zip(pointers) {
+            *pointer = Some(written);
+        }
+        for record in large {
+            let mut values = std::mem::take(&mut record.values);
+            for value in &mut values {
+                value.pointer = value
+                    .pointer
+                    .or_else(|| *new_values.get(&record.content(value))?);
+            }
+            record.values = values;
+        }
+        Ok(())
+    }
+
+    /// Makes appended values durable. A failure poisons the engine, because the contents of the
+    /// file are then unknown.
+    pub(super) fn sync_values(&self, pointers: &[ValuePointer]) -> Result<(), StorageError> {
+        let result = self.files.sync(pointers);
+        if result.is_err() {
+            self.has_failed.store(true, Ordering::Release);
+        }
+        result
+    }
+
+    /// Returns a copy of the batch in which large values are replaced by pointers, or `None` if the
+    /// batch needs no change.
+    pub(super) fn separate_values(
+        &self,
+        batch: &Batch,
+        durability: Durability,
+    ) -> Result<Option<Batch>, StorageError> {
+        let mut large = self.find_large_records(batch);
+        if large.is_empty() {
+            return Ok(None);
+        }
+        if durability == Durability::Synced {
+            self.store_new_values(&mut large)?;
+        }
+        let mut separated = Batch::with_capacity(batch.len() + 1);
+        let (mut large, mut keys_by_file) = (large.into_iter().peekable(), BTreeMap::new());
+        for (op_index, change) in batch.iter().enumerate() {
+            let large = large.next_if(|large| large.op_index == op_index);
+            let mut externals = large
+                .as_ref()
+                .map(LargeRecord::external_values)
+                .unwrap_or_default();
+            let put = as_put(change).filter(|(_, record, damaged)| {
+                !externals.is_empty() || !damaged.is_empty() || pointer::has_header(record)
+            });
+            let Some((key, record, damaged)) = put else {
+                separated.push(change.clone());
+                continue;
+            };
+            if keys_by_file.is_empty() || !self.options.injected_bugs.skip_back_refs.is_on() {
+                back_references::add_record(&mut keys_by_file, key, &externals);
+            }
+            // Damaged values need no new back reference, because their files already have one for
+            // this key.
+            externals.extend(damaged.iter().map(|value| value.external));
+            externals.sort_unstable_by_key(|external| external.start);
+            separated.put(key.clone(), pointer::strip_values(record, &externals));
+        }
+        self.back_refs.add_to_batch(keys_by_file, &mut separated);
+        Ok(Some(separated))
+    }
+}

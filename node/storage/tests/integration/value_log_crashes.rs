@@ -1,0 +1,256 @@
+//! Tests of the value log: crash recovery, garbage collection, and the detection of injected bugs.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use meridian_storage::{
+    Batch, BugSwitch, Durability, Engine, FileBackend, InjectedValueBugs, Read, StorageError,
+    ValueLogEngine, prefix_end,
+};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, TestCaseError, TestRunner};
+
+use crate::value_log_fixture;
+use crate::value_log_fixture::Disk;
+
+type State = BTreeMap<u8, Vec<u8>>;
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Writes a batch of keys and values, where `None` deletes the key. The flag specifies whether
+    /// the write is synced.
+    Write(Vec<(u8, Option<Vec<u8>>)>, bool),
+    Collect(bool),
+    /// Crashes the disk, keeping this many unsynced writes.
+    Crash(usize),
+}
+
+fn arb_step() -> impl Strategy<Value = Step> {
+    let value = prop::option::weighted(0.8, prop::collection::vec(any::<u8>(), 0..12));
+    let changes = prop::collection::vec((0..6_u8, value), 1..4);
+    prop_oneof![
+        6 => (changes, any::<bool>()).prop_map(|(changes, synced)| Step::Write(changes, synced)),
+        3 => any::<bool>().prop_map(Step::Collect),
+        1 => (0..6_usize).prop_map(Step::Crash),
+    ]
+}
+
+fn read_state(engine: &ValueLogEngine) -> Result<State, StorageError> {
+    let mut state = State::new();
+    engine.scan(&[], &prefix_end(&[]), &mut |key, value| {
+        state.extend(key.first().map(|key| (*key, value.to_vec())));
+        ControlFlow::Continue(())
+    })?;
+    Ok(state)
+}
+
+/// Runs `steps`, and checks that every crash recovers a state that existed at or after the last
+/// sync, and that garbage collection never loses a live value.
+fn run_steps(steps: &[Step], injected_bugs: InjectedValueBugs) -> Result<(), TestCaseError> {
+    let to_failure = |error: StorageError| TestCaseError::fail(error.to_string());
+    let disk = Disk::default();
+    let mut engine = disk.open(injected_bugs);
+    let mut states = vec![State::new()];
+    for step in steps {
+        match step {
+            Step::Write(changes, synced) => {
+                let (mut batch, mut state) = (Batch::new(), states.last().cloned().unwrap());
+                for (key, value) in changes {
+                    if let Some(value) = value {
+                        batch.put(vec![*key], value.clone());
+                        state.insert(*key, value.clone());
+                    } else {
+                        batch.delete(vec![*key]);
+                        state.remove(key);
+                    }
+                }
+                let durability = if *synced {
+                    Durability::Synced
+                } else {
+                    Durability::Buffered
+                };
+                engine.write(&batch, durability).map_err(to_failure)?;
+                if *synced {
+                    states.clear();
+                }
+                states.push(state);
+            }
+            Step::Collect(is_low_on_space) => drop(
+                engine
+                    .collect_garbage(*is_low_on_space, &mut || {})
+                    .map_err(to_failure)?,
+            ),
+            Step::Crash(kept) => {
+                disk.crash(*kept);
+                engine = disk.open(injected_bugs);
+                let state = read_state(&engine).map_err(to_failure)?;
+                prop_assert!(states.contains(&state), "{state:?} of {states:?}");
+                states = vec![state];
+            }
+        }
+        let state = read_state(&engine).map_err(to_failure)?;
+        prop_assert_eq!(Some(&state), states.last());
+    }
+    Ok(())
+}
+
+fn run_random_steps(injected_bugs: InjectedValueBugs) -> Result<(), impl std::fmt::Debug> {
+    let config = Config {
+        cases: 2_000,
+        failure_persistence: None,
+        ..Config::default()
+    };
+    let steps = prop::collection::vec(arb_step(), 0..40);
+    TestRunner::new_with_rng(
+        config,
+        proptest::test_runner::TestRng::deterministic_rng(
+            proptest::test_runner::RngAlgorithm::ChaCha,
+        ),
+    )
+    .run(&steps, |steps| run_steps(&steps, injected_bugs))
+}
+
+#[test]
+fn crash_loses_only_the_newest_writes_and_no_value_of_a_surviving_record() {
+    run_random_steps(InjectedValueBugs::default()).unwrap();
+}
+
+#[test]
+fn writing_a_record_before_its_values_is_detected() {
+    let injected_bugs = InjectedValueBugs {
+        record_before_value: BugSwitch::ON,
+        ..InjectedValueBugs::default()
+    };
+    run_random_steps(injected_bugs).unwrap_err();
+}
+
+#[test]
+fn deleting_a_file_that_records_point_to_is_detected() {
+    let injected_bugs = InjectedValueBugs {
+        skip_back_refs: BugSwitch::ON,
+        ..InjectedValueBugs::default()
+    };
+    run_random_steps(injected_bugs).unwrap_err();
+}
+
+fn put(engine: &ValueLogEngine, keys: &[u8], value: &[u8]) {
+    let mut batch = Batch::new();
+    for key in keys {
+        batch.put(vec![*key], value.to_vec());
+    }
+    engine.write(&batch, Durability::Synced).unwrap();
+}
+
+#[test]
+fn value_shared_by_many_records_is_written_once() {
+    let disk = Disk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    put(&engine, &[1, 2, 3], b"what is said");
+    put(&engine, &[4], b"what is said");
+    let files = disk.files.list().unwrap();
+    assert_eq!(files.iter().map(|(_, bytes)| bytes).sum::<u64>(), 12);
+}
+
+#[test]
+fn only_the_active_file_remains_after_all_records_are_deleted() {
+    let disk = Disk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    for round in 0..20 {
+        put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
+    }
+    let mut batch = Batch::new();
+    batch.delete(vec![1]);
+    engine.write(&batch, Durability::Synced).unwrap();
+    assert!(disk.files.list().unwrap().len() > 4);
+    while engine.collect_garbage(false, &mut || {}).unwrap() {}
+    assert_eq!(disk.files.list().unwrap().len(), 1);
+}
+
+#[test]
+fn record_with_the_empty_key_keeps_its_file_alive() {
+    let engine = Disk::default().open(InjectedValueBugs::default());
+    let mut batch = Batch::new();
+    batch.put(Vec::new(), b"what is said".to_vec());
+    engine.write(&batch, Durability::Synced).unwrap();
+    put(&engine, &[1], b"and all else");
+    engine.collect_garbage(false, &mut || {}).unwrap();
+    assert_eq!(engine.get(&[]).unwrap().unwrap(), "what is said");
+}
+
+#[test]
+fn view_keeps_collected_files_readable_until_it_is_dropped() {
+    let disk = Disk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    put(&engine, &[1], b"what is said");
+    let view = engine.view().unwrap();
+    for round in 0..20 {
+        put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
+        engine.collect_garbage(false, &mut || {}).unwrap();
+    }
+    let oldest_file = || disk.files.list().unwrap().first().copied().unwrap();
+    assert_eq!(view.get(&[1]).unwrap().unwrap(), "what is said");
+    assert_eq!(oldest_file().0, 0);
+    drop(view);
+    assert_ne!(oldest_file().0, 0);
+}
+
+/// Files 0 and 1 hold two values each, and one record points into both. After a restart, garbage
+/// collection moves the record's value out of one file, and then collects the other file.
+#[test]
+fn back_references_survive_a_restart_and_a_relocation() {
+    let disk = Disk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    for (key, value) in [
+        (1, b"aaaaaacccccc"),
+        (2, b"bbbbbbdddddd"),
+        (3, b"aaaaaabbbbbb"),
+    ] {
+        put(&engine, &[key], value);
+    }
+    put(&engine, &[1], b"");
+    drop(engine);
+    let engine = disk.open(InjectedValueBugs::default());
+    for round in 0..30 {
+        put(&engine, &[4], format!("{round:06}{round:06x}").as_bytes());
+        engine.collect_garbage(true, &mut || {}).unwrap();
+    }
+    assert_eq!(engine.get(&[2]).unwrap().unwrap(), "bbbbbbdddddd");
+    assert_eq!(engine.get(&[3]).unwrap().unwrap(), "aaaaaabbbbbb");
+}
+
+#[test]
+fn reading_a_damaged_value_returns_corruption() {
+    let disk = Disk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    put(&engine, &[1], b"what is said");
+    disk.files.corrupt(0, 3);
+    let read = engine.get(&[1]);
+    assert!(
+        matches!(read, Err(StorageError::Corruption { .. })),
+        "{read:?}"
+    );
+    assert!(read_state(&engine).is_err());
+}
+
+#[test]
+fn values_stay_inline_until_the_value_log_is_enabled() {
+    let disk = Disk::default();
+    let records = disk.records.clone();
+    let before = disk.open(InjectedValueBugs::default());
+    drop(before);
+    let options = meridian_storage::ValueOptions {
+        locate: value_log_fixture::locate,
+        value_bytes_min: 2,
+        write_bytes_min: 1,
+        single_value_bytes_min: 1,
+        file_bytes: 12,
+        injected_bugs: InjectedValueBugs::default(),
+    };
+    let engine = ValueLogEngine::open(records, disk.files.clone(), options).unwrap();
+    put(&engine, &[1], b"what is said");
+    assert_eq!(disk.records.get(&[1]).unwrap().unwrap(), "what is said");
+    engine.enable_value_log();
+    put(&engine, &[1], b"what is meant");
+    assert_ne!(disk.records.get(&[1]).unwrap().unwrap(), "what is meant");
+    assert_eq!(engine.get(&[1]).unwrap().unwrap(), "what is meant");
+}
