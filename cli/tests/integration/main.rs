@@ -4,7 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod backups;
-#[path = "../../../tls/tests/integration/broken/mod.rs"]
+#[path = "../../../proto/tls/tests/integration/broken/mod.rs"]
 mod broken;
 mod commands;
 mod locks;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use meridian_core::ids::NodeId;
-use meridian_headline::HealthSummary;
+use meridian_health_summary::HealthSummary;
 use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::Status;

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use meridian_client::{Client, Health, NodeAdmin};
-use meridian_headline::{HealthSummary, Severity};
+use meridian_health_summary::{HealthSummary, Severity};
 use meridian_proto::admin::v1 as admin;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};

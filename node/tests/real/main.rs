@@ -11,7 +11,7 @@ mod backups;
 #[cfg(test)]
 mod bootstrap;
 #[cfg(test)]
-#[path = "../../../tls/tests/integration/broken/mod.rs"]
+#[path = "../../../proto/tls/tests/integration/broken/mod.rs"]
 mod broken;
 #[cfg(test)]
 mod certs;

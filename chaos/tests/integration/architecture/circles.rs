@@ -11,14 +11,14 @@ use super::{root, sources};
 
 /// The largest circle of each crate, in files; one file is none.
 const LARGEST: &[(&str, usize)] = &[
-    ("backup", 1),
+    ("cli/backup", 1),
     ("chaos", 4),
     ("cli", 3),
     ("client", 5),
-    ("headline", 1),
+    ("node/health-summary", 1),
     ("node", 5),
     ("node/core", 13),
-    ("tls", 1),
+    ("proto/tls", 1),
 ];
 
 /// What many files each write a part of, and so name.

@@ -9,15 +9,15 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("node/causal", &[]),
     ("node/storage", &[]),
     ("proto", &[]),
-    ("tls", &[]),
+    ("proto/tls", &[]),
     ("node/core", &["meridian-causal", "meridian-storage"]),
     ("client", &["meridian-proto", "meridian-tls"]),
-    ("headline", &["meridian-proto"]),
-    ("backup", &["meridian-causal", "meridian-proto"]),
+    ("node/health-summary", &["meridian-proto"]),
+    ("cli/backup", &["meridian-causal", "meridian-proto"]),
     (
         "node",
         &[
-            "meridian-headline",
+            "meridian-health-summary",
             "meridian-causal",
             "meridian-storage",
             "meridian-core",
@@ -31,7 +31,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         &[
             "meridian-backup",
             "meridian-client",
-            "meridian-headline",
+            "meridian-health-summary",
             "meridian-tls",
         ],
     ),

@@ -5,7 +5,7 @@ use std::fs;
 use super::{dependencies, root, sources};
 
 /// Crates without clocks, threads, sockets, a runtime or chance of their own.
-const PURE: &[&str] = &["node/core", "node/causal", "backup"];
+const PURE: &[&str] = &["node/core", "node/causal", "cli/backup"];
 
 /// Words that no line of code of a pure crate holds.
 const FORBIDDEN_WORDS: &[&str] = &[

@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, Health, NodeAdmin};
-use meridian_headline::HealthSummary;
+use meridian_health_summary::HealthSummary;
 use serde_json::{Value, json};
 
 use super::cluster::{retire, upgrade};

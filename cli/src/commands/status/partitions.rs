@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
-use meridian_headline::{RETIRE_NEEDS_QUORUM, is_quorum_lost};
+use meridian_health_summary::{RETIRE_NEEDS_QUORUM, is_quorum_lost};
 use serde_json::{Value, json};
 
 use crate::human;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
-use meridian_headline::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
+use meridian_health_summary::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 use serde_json::{Value, json};
 
 use crate::human;

@@ -1,7 +1,7 @@
 //! Formats the first lines of `kv status`: the overall health of the cluster and the recommended
 //! actions.
 
-use meridian_headline::{Finding, HealthSummary};
+use meridian_health_summary::{Finding, HealthSummary};
 
 /// Maximum number of findings in the summary. The lines below the node table list all problems.
 const FINDINGS_MAX: usize = 5;
