@@ -6,7 +6,7 @@ use crate::args::{Base64Fields, Nulls, ParseArgs, TtlUnit};
 
 /// The command-line options that control how the fields of a record are interpreted.
 ///
-/// The names of this struct and its fields, and the variant names of `Nulls`, `InBase64` and
+/// The names of this struct and its fields, and the variant names of `Nulls`, `Base64Fields` and
 /// `TtlUnit`, are part of the `Debug` form of `DetectedFormat`. That form is stored in resume files
 /// that must keep working across releases. Do not rename any of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -31,7 +31,7 @@ const RESOLVE_RETRY_MS: u64 = 500;
 /// group. The rest wait for the next tick.
 const PER_TICK_MAX: usize = 512;
 
-/// The number of completed decisions that are batched into one `Forget` entry.
+/// The number of completed decisions that are batched into one `ForgetDecisions` entry.
 const FORGET_MAX: usize = 256;
 
 /// The verdict on an attempt whose anchor shard has since lost its disk.
@@ -49,7 +49,7 @@ const DISK_LOST_VERDICT: TxnDecision = TxnDecision::Committed {
 #[derive(Debug, Default)]
 pub(crate) struct PendingDecisions {
     deliveries: BTreeMap<TransactionId, DecisionDelivery>,
-    /// The decisions that every participant has applied, to be removed by the next `Forget` entry.
+    /// The decisions that every participant has applied, to be removed by the next `ForgetDecisions` entry.
     completed: Vec<TransactionId>,
     /// For each prepared transaction, the time at which its anchor is next queried for the verdict.
     inquire_due_ns: BTreeMap<TransactionId, u64>,
@@ -134,7 +134,7 @@ impl PendingDecisions {
         calls.collect()
     }
 
-    /// Records that a participant has applied a decision. Returns a `Forget` operation once
+    /// Records that a participant has applied a decision. Returns a `ForgetDecisions` operation once
     /// `FORGET_MAX` decisions have been applied by all their participants.
     fn record_resolved(
         &mut self,
@@ -153,7 +153,7 @@ impl PendingDecisions {
         (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
     }
 
-    /// Returns the `Forget` operation for the decisions that all participants have applied, if
+    /// Returns the `ForgetDecisions` operation for the decisions that all participants have applied, if
     /// there are any.
     fn take_forget_op(&mut self) -> Option<Op> {
         let ids = std::mem::take(&mut self.completed);

@@ -34,7 +34,7 @@ pub(crate) struct AlterProgress {
 
 impl AlterProgress {
     /// Proposes the next step of the alter, if any, and returns the report for the control group.
-    /// `is_shown_in` returns whether a mirror zone serves a snapshot of a keyspace.
+    /// `is_served_in` returns whether a mirror zone serves a snapshot of a keyspace.
     pub(crate) fn advance_alter(
         &mut self,
         proposer: &mut Proposer<'_>,

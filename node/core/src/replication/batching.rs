@@ -1,5 +1,5 @@
 //! Batches the replication messages of a core: all its groups send together, at intervals of at
-//! least [`REPLICATION_EVERY_MS`].
+//! least [`REPLICATION_INTERVAL_MS`].
 //!
 //! A message costs both nodes more than the small effects in it: a frame, thread wake-ups, and a
 //! turn with a disk write on the receiver. Effects that are applied soon after the last send

@@ -2,7 +2,7 @@
 //!
 //! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then,
 //! and so is one whose outcome is not known: what was granted and heard of by nobody ends at once
-//! (`meridian_core`, `lead/withdrawn.rs`).
+//! (`meridian_core`, `leader/leases/withdrawal.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@
 //! is leaving first transfers leadership, and the next leader ends the joint consensus.
 //!
 //! A leader with an outdated catalog changes nothing. It detects this because the log records the
-//! last catalog revision that changed the members (`ShardMeta::members_at`). Without this check, it
+//! last catalog revision that changed the members (`ShardMeta::members_revision`). Without this check, it
 //! could add back a replica that is being erased because the control group has recorded its
 //! removal, and rely on that replica's acknowledgments.
 //!

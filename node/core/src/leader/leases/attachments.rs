@@ -40,7 +40,7 @@ impl LeaseTable {
     }
 }
 
-/// Handles a home shard's response to a lease check, and proposes `LeaseGone` for each lease that
+/// Handles a home shard's response to a lease check, and proposes `RemoteLeaseEnded` for each lease that
 /// has ended.
 pub(crate) fn handle_check_response(
     proposer: &mut Proposer<'_>,

@@ -92,7 +92,7 @@ impl AntiEntropyRound {
 enum Phase {
     /// Waiting for the sender to open a view.
     Opening,
-    /// Waiting for the proposed `CompareBegin` to be applied.
+    /// Waiting for the proposed `AntiEntropyBegin` to be applied.
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
     FetchingHashes(Bytes),
@@ -100,7 +100,7 @@ enum Phase {
     FetchingStates(Bytes, Bytes),
     /// Waiting for the op ids that the view stores, starting at this position.
     FetchingOpIds(Bytes),
-    /// Waiting for the proposed `CompareEnd` to be applied.
+    /// Waiting for the proposed `AntiEntropyEnd` to be applied.
     Ending,
 }
 
@@ -110,7 +110,7 @@ impl AntiEntropy {
         self.round.is_some()
     }
 
-    /// Drops the current round. If its `CompareBegin` is logged, the next tick starts it again.
+    /// Drops the current round. If its `AntiEntropyBegin` is logged, the next tick starts it again.
     pub(in crate::replication) fn cancel_round(&mut self) {
         self.round = None;
     }
@@ -457,7 +457,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Advances the round after a turn, if the `CompareBegin` or `CompareEnd` that it waits for has
+    /// Advances the round after a turn, if the `AntiEntropyBegin` or `AntiEntropyEnd` that it waits for has
     /// been applied.
     pub(in crate::replication) fn advance_after_turn(
         &mut self,

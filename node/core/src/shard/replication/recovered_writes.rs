@@ -11,7 +11,7 @@
 //! The list does not resolve any conflict. It exists so that users can reconcile the data, and is
 //! deleted with the keyspace.
 //!
-//! Invariant: `counts.keys` is the number of listed keys, and is at most `RETURNED_KEYS_MAX`.
+//! Invariant: `counts.keys` is the number of listed keys, and is at most `RECOVERED_KEYS_MAX`.
 
 use std::ops::ControlFlow;
 

@@ -184,7 +184,7 @@ fn key_attached_to_a_lease_of_another_shard_is_deleted_when_its_end_is_reported(
         (zone.values("old"), zone.values("new")),
         (vec!["-".to_owned()], vec!["1".to_owned()])
     );
-    // `LeaseGone` has no effect if it is repeated, or if it names an active lease of this shard.
+    // `RemoteLeaseEnded` has no effect if it is repeated, or if it names an active lease of this shard.
     let local_lease = zone.acquire_lease("a", 1);
     zone.put_leased(&local_lease, true, "own", "1");
     zone.apply(vec![
