@@ -12,22 +12,25 @@ use tokio::sync::{mpsc, watch};
 
 use crate::cluster::{Cluster, eventually};
 
-const PAGE: &str = include_str!("../../../docs/guides/rust.md");
+const GUIDE: &str = include_str!("../../../docs/guides/rust.md");
 const README: &str = include_str!("../../../README.md");
 
-fn without_spaces(text: &str) -> String {
+fn without_whitespace(text: &str) -> String {
     text.split_whitespace().collect()
 }
 
 #[test]
-fn every_example_of_the_pages_is_code_of_this_file() {
-    let here = without_spaces(include_str!("manual.rs"));
-    let blocks = [README, PAGE].map(|page| page.split("```rust\n").skip(1).collect::<Vec<_>>());
+fn every_documented_example_appears_in_this_file() {
+    let source = without_whitespace(include_str!("manual.rs"));
+    let blocks = [README, GUIDE].map(|page| page.split("```rust\n").skip(1).collect::<Vec<_>>());
     assert!(!blocks[0].is_empty() && blocks[1].len() > 5, "{blocks:?}");
     let blocks = blocks.iter().flatten();
     let blocks = blocks.filter_map(|rest| rest.split("```").next());
     for block in blocks {
-        assert!(here.contains(&without_spaces(block)), "{block}");
+        assert!(
+            source.contains(&without_whitespace(block)),
+            "this example is missing from manual.rs:\n{block}"
+        );
     }
 }
 
@@ -193,7 +196,7 @@ async fn enlist(workers: &Keyspace, name: &str, addr: &str) -> Result<Lease, Err
 }
 
 #[tokio::test]
-async fn the_examples_do_what_the_page_says() {
+async fn read_write_and_transaction_examples_work_as_documented() {
     let cluster = Cluster::start(&[1, 1, 1], &[]);
     let endpoints = [0, 1].map(|node| format!("{}:7400", cluster.nodes[node].ip));
     let client = connected(endpoints).await.unwrap();
@@ -226,8 +229,8 @@ async fn the_examples_do_what_the_page_says() {
 
     keyspace.put("stock", "1").await.unwrap();
     assert_eq!(sell(&keyspace, "stock", "sold/1").await.unwrap(), 0);
-    let refused = sell(&keyspace, "stock", "sold/2").await.unwrap_err();
-    assert_eq!(refused.reason(), reason::TXN_ABORTED);
+    let rejected = sell(&keyspace, "stock", "sold/2").await.unwrap_err();
+    assert_eq!(rejected.reason(), reason::TXN_ABORTED);
     assert!(!keyspace.get("sold/2").await.unwrap().found);
 
     keyspace.put("lamp", "1").await.unwrap();
@@ -235,23 +238,23 @@ async fn the_examples_do_what_the_page_says() {
     assert!(!take(&keyspace, None).await.unwrap());
 
     let endpoint = [format!("{}:7400", cluster.nodes[1].ip)];
-    let there = Client::builder().endpoints(endpoint).zone("b");
-    let there = there.connect().await.unwrap().open("default");
-    assert!(order(&keyspace, &there).await.unwrap());
+    let builder = Client::builder().endpoints(endpoint).zone("b");
+    let zone_b = builder.connect().await.unwrap().open("default");
+    assert!(order(&keyspace, &zone_b).await.unwrap());
 }
 
 #[tokio::test]
-async fn the_examples_of_changes_and_locks_do_what_the_page_says() {
+async fn watch_and_lease_examples_work_as_documented() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let endpoints = [0, 1].map(|node| format!("{}:7400", cluster.nodes[node].ip));
     let client = connected(endpoints).await.unwrap();
     let shop = client.open("default");
-    changes(&client, &shop).await;
-    locks(&client, &shop).await;
+    check_watches(&client, &shop).await;
+    check_leases(&client, &shop).await;
 }
 
 /// Checks that the copy contains existing entries and later changes, and that a watch resumes after a revision.
-async fn changes(client: &Client, shop: &Keyspace) {
+async fn check_watches(client: &Client, shop: &Keyspace) {
     shop.put("price/lamp", "20").await.unwrap();
     let prices = watch::Sender::new(Prices::new());
     let changing = async {
@@ -279,13 +282,14 @@ async fn changes(client: &Client, shop: &Keyspace) {
     };
     let first = tokio::select! {
         first = order_after(client, Revision::default()) => first,
-        () = writes => panic!("they do not end"),
+        () = writes => panic!("the write loop ended unexpectedly"),
     };
     shop.put("order/last", "desk").await.unwrap();
     let next = order_after(client, first.revision).await;
     assert!(next.key.starts_with(b"order/") && next.key != first.key);
 }
 
+/// Returns the first order that the `orders` example delivers after the revision `done`.
 async fn order_after(client: &Client, done: Revision) -> WatchEvent {
     let (handled, mut seen) = mpsc::unbounded_channel();
     tokio::select! {
@@ -294,7 +298,8 @@ async fn order_after(client: &Client, done: Revision) -> WatchEvent {
     }
 }
 
-async fn locks(client: &Client, jobs: &Keyspace) {
+/// Checks that fencing tokens increase, that a lease is exclusive, and that its key is deleted when it ends.
+async fn check_leases(client: &Client, jobs: &Keyspace) {
     let mut tokens = Vec::new();
     for _ in 0..2 {
         assert!(alone(jobs, async |token| tokens.push(token)).await.unwrap());
@@ -302,15 +307,15 @@ async fn locks(client: &Client, jobs: &Keyspace) {
     assert!(tokens[0] < tokens[1]);
 
     let lease = enlist(jobs, "worker/1", "127.0.0.1:9000").await.unwrap();
-    let held = client.lease("worker/1", &LeaseOptions::default()).await;
-    assert_eq!(held.err().unwrap().reason(), reason::LEASE_HELD);
+    let second_attempt = client.lease("worker/1", &LeaseOptions::default()).await;
+    assert_eq!(second_attempt.err().unwrap().reason(), reason::LEASE_HELD);
     assert!(jobs.get("worker/1").await.unwrap().found);
     lease.end().await.unwrap();
-    let gone = eventually(async || match jobs.get("worker/1").await {
+    let deleted = eventually(async || match jobs.get("worker/1").await {
         Ok(worker) if !worker.found => Ok(()),
         other => Err(other),
     });
-    gone.await.unwrap();
+    deleted.await.unwrap();
 }
 
 /// Creates a 64 MiB cache that is at most one second stale. Create it once, and clone it for each reader.
@@ -321,17 +326,17 @@ async fn prices(shop: &Keyspace) -> Result<Cache, Error> {
 }
 
 #[tokio::test]
-async fn a_price_that_was_read_is_in_memory() {
+async fn cache_example_keeps_a_read_key_in_memory() {
     let cluster = Cluster::start(&[1], &[]);
     let endpoint = format!("{}:7400", cluster.nodes[0].ip);
     let client = eventually(async || connected([endpoint.clone(), endpoint.clone()]).await);
     let shop = client.await.unwrap().open("default");
-    let held = eventually(async || {
+    let cached = eventually(async || {
         prices(&shop)
             .await
             .ok()
             .and_then(|prices| prices.in_memory("price/lamp"))
             .ok_or(())
     });
-    assert!(!held.await.unwrap().found);
+    assert!(!cached.await.unwrap().found);
 }

@@ -1,41 +1,43 @@
-//! Which room of the core calls one above it.
+//! Limits the number of method calls from a layer of the core to a higher layer.
 //!
-//! Rooms write their own parts of `Core` and `Node`. Such a part can call the part of any other room, and imports nothing for it.
+//! Many layers add `impl` blocks to `Core` and `NodeContext`. A method in such a block can call a method that another layer defines
+//! without importing anything, so the import check in `layers.rs` does not see the dependency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rooms::{Source, core};
+use super::layers::{Source, core_sources};
 
-/// Calls of methods that are defined in a room above. It only falls: whoever removes one lowers it.
-const CALLS_UPWARDS: usize = 22;
+/// The current number of calls to methods that a higher layer defines. Never raise it; lower it when you remove such a call.
+const UPWARD_CALLS_MAX: usize = 22;
 
-/// What a call begins with, and the type that it is made on. None: that of the block it stands in.
+/// The prefixes that start a call, each with the type of its receiver. `None` means the type of the enclosing `impl` block.
 const RECEIVERS: &[(&str, Option<&str>)] = &[
     ("self.", None),
-    ("self.node.", Some("Node")),
+    ("self.node.", Some("NodeContext")),
     ("Self::", None),
     ("Core::", Some("Core")),
     ("Group::", Some("Group")),
-    ("Node::", Some("Node")),
+    ("NodeContext::", Some("NodeContext")),
     ("core.", Some("Core")),
     ("group.", Some("Group")),
 ];
 
-/// Methods that types of std have too. What is called `group` may be one of those.
-const OF_STD: &[&str] = &[
+/// Method names that standard library types also have. A variable named `group` may have such a type.
+const STD_METHODS: &[&str] = &[
     "collect", "contains", "drain", "extend", "get", "insert", "is_empty", "iter", "len", "next",
     "push", "read", "remove", "retain", "send", "take", "write",
 ];
 
-/// Some code, and the type whose block it stands in.
+/// A logical line of code.
 struct Line {
     number: usize,
+    /// The type of the enclosing `impl` block.
     owner: String,
     code: String,
 }
 
-/// The lines of a file as rustfmt leaves them; a chain of calls is one.
-fn lines(source: &Source) -> Vec<Line> {
+/// Splits a file into logical lines. A method chain that spans several lines becomes one line.
+fn logical_lines(source: &Source) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
     let mut owner = "";
     for (at, line) in source.code.lines().enumerate() {
@@ -59,80 +61,89 @@ fn lines(source: &Source) -> Vec<Line> {
     lines
 }
 
-/// The name that a text begins with.
-fn name(text: &str) -> &str {
+/// Returns the identifier at the start of `text`.
+fn leading_identifier(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_alphanumeric() && c != '_');
     text.get(..end.unwrap_or(text.len())).unwrap()
 }
 
-/// Each method's name, with the types that have it and the rooms that define it.
+/// Maps a method name to its definitions, as pairs of type and layer.
 type Methods = BTreeMap<String, BTreeSet<(String, String)>>;
 
-fn methods(sources: &[Source]) -> Methods {
+fn index_methods(sources: &[Source]) -> Methods {
     let mut methods = Methods::new();
     for source in sources {
-        for line in lines(source) {
+        for line in logical_lines(source) {
             if let Some((_, defined)) = line.code.split_once("fn ") {
-                let homes = methods.entry(name(defined).to_owned()).or_default();
-                homes.insert((line.owner, source.room.clone()));
+                let definitions = methods
+                    .entry(leading_identifier(defined).to_owned())
+                    .or_default();
+                definitions.insert((line.owner, source.layer.clone()));
             }
         }
     }
     methods
 }
 
-/// A call of a method, or a path that names one.
+/// A method call, or a path that refers to a method.
 struct Call<'a> {
     owner: &'a str,
     name: &'a str,
-    /// The type is taken from the name of a variable, which may hold something else.
+    /// Whether `owner` was guessed from the name of a variable or field, and so may be wrong.
     is_variable: bool,
 }
 
-fn calls(line: &Line) -> Vec<Call<'_>> {
-    let calls = RECEIVERS.iter().flat_map(|(receiver, of)| {
-        let names = called(&line.code, receiver);
+fn find_calls(line: &Line) -> Vec<Call<'_>> {
+    let calls = RECEIVERS.iter().flat_map(|(receiver, owner)| {
+        let names = called_methods(&line.code, receiver);
         names.map(|name| Call {
-            owner: of.unwrap_or(&line.owner),
+            owner: owner.unwrap_or(&line.owner),
             name,
-            is_variable: of.is_some() && receiver.ends_with('.'),
+            is_variable: owner.is_some() && receiver.ends_with('.'),
         })
     });
     calls.collect()
 }
 
-/// What some code calls by `receiver`.
-fn called<'a>(code: &'a str, receiver: &'a str) -> impl Iterator<Item = &'a str> {
+/// Returns the names of the methods that `code` calls on `receiver`.
+fn called_methods<'a>(code: &'a str, receiver: &'a str) -> impl Iterator<Item = &'a str> {
     code.match_indices(receiver).filter_map(move |(at, _)| {
         let (before, call) = code.split_at(at);
         let call = call.strip_prefix(receiver)?;
-        let name = name(call);
-        let whole = !before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
-        // A path may be handed on uncalled, as in `map(Group::term)`; a field has no brackets.
+        let name = leading_identifier(call);
+        let starts_word = !before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+        // A path counts even without parentheses, as in `map(Group::term)`. After a dot, a name without them is a field.
         let is_method = receiver.ends_with(':') || call.strip_prefix(name)?.starts_with(['(', ':']);
-        (whole && is_method).then_some(name)
+        (starts_word && is_method).then_some(name)
     })
 }
 
-/// The room that defines what is called, if that is a method of `Core` or `Group` beyond doubt.
-fn home<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> {
-    let homes = methods.get(call.name)?;
-    let mut rooms = homes.iter().filter(|(owner, _)| owner == call.owner);
-    let (_, room) = rooms.next()?;
-    let is_known = ["Core", "Group", "Node"].contains(&call.owner) && rooms.next().is_none();
-    let is_sole = homes.len() == 1 && !OF_STD.contains(&call.name);
-    (is_known && (is_sole || !call.is_variable)).then_some(room)
+/// Returns the layer that defines the called method, if it is unambiguously a method of `Core`, `Group` or `NodeContext`.
+fn defining_layer<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> {
+    let definitions = methods.get(call.name)?;
+    let mut candidates = definitions.iter().filter(|(owner, _)| owner == call.owner);
+    let (_, layer) = candidates.next()?;
+    let is_known =
+        ["Core", "Group", "NodeContext"].contains(&call.owner) && candidates.next().is_none();
+    let is_unique = definitions.len() == 1 && !STD_METHODS.contains(&call.name);
+    (is_known && (is_unique || !call.is_variable)).then_some(layer)
 }
 
-fn calls_upwards(sources: &[Source]) -> Vec<String> {
-    let methods = methods(sources);
+/// Lists the calls to methods that a higher layer defines.
+fn upward_calls(sources: &[Source]) -> Vec<String> {
+    let methods = index_methods(sources);
     let mut found = Vec::new();
     for source in sources {
-        for line in lines(source) {
-            for call in calls(&line) {
-                if let Some(room) = home(&methods, &call).filter(|room| source.is_below(room)) {
-                    let place = format!("{}:{}", source.name, line.number);
-                    found.push(format!("{place}: {}::{} of {room}", call.owner, call.name));
+        for line in logical_lines(source) {
+            for call in find_calls(&line) {
+                if let Some(layer) =
+                    defining_layer(&methods, &call).filter(|layer| source.is_below(layer))
+                {
+                    let location = format!("{}:{}", source.name, line.number);
+                    found.push(format!(
+                        "{location}: {}::{} in {layer}",
+                        call.owner, call.name
+                    ));
                 }
             }
         }
@@ -141,63 +152,73 @@ fn calls_upwards(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn calls_of_rooms_above_only_become_fewer() {
-    let found = calls_upwards(&core());
-    println!("calls upwards:\n{}", found.join("\n"));
+fn number_of_calls_to_higher_layers_does_not_grow() {
+    let found = upward_calls(&core_sources());
+    println!("upward calls:\n{}", found.join("\n"));
     let count = found.len();
     assert!(
-        count <= CALLS_UPWARDS,
-        "{count} calls upwards, and {CALLS_UPWARDS} are held: call only what a room below defines"
+        count <= UPWARD_CALLS_MAX,
+        "found {count} calls to higher layers, but the limit is {UPWARD_CALLS_MAX}: call only methods of the same or a lower layer"
     );
     assert!(
-        count == CALLS_UPWARDS,
-        "only {count} calls upwards are left: lower CALLS_UPWARDS to that"
+        count == UPWARD_CALLS_MAX,
+        "only {count} calls to higher layers remain: lower UPWARD_CALLS_MAX to {count}"
     );
 }
 
-/// Calls upwards in a small core, one of whose rooms has `body` in a method of `Core`.
-fn found(room: &str, body: &str) -> Vec<String> {
-    let part = |of: &str, body: &str| format!("impl {of} {{\n    fn {body}\n}}\n");
-    let own = format!("own(&self) {{\n        {body}\n    }}");
-    calls_upwards(&[
-        Source::new("mirror/cuts.rs", &part("Core", "cut(&self) {}")),
-        Source::new("consensus/mod.rs", &part("Group", "lead(&self) {}")),
-        Source::new("consensus/log.rs", &part("Group", "take(&self) {}")),
-        Source::new("consensus/acks.rs", &part("Group", "zone(&self) {}")),
-        Source::new("ids.rs", &part("GroupId", "zone(&self) {}")),
-        Source::new(room, &part("Core", &own)),
+/// Returns the upward calls in a sample core, in which `layer` defines a method of `Core` that contains `body`.
+fn sample_calls(layer: &str, body: &str) -> Vec<String> {
+    let impl_block = |owner: &str, body: &str| format!("impl {owner} {{\n    fn {body}\n}}\n");
+    let caller = format!("own(&self) {{\n        {body}\n    }}");
+    upward_calls(&[
+        Source::new("mirror/cuts.rs", &impl_block("Core", "cut(&self) {}")),
+        Source::new("consensus/mod.rs", &impl_block("Group", "lead(&self) {}")),
+        Source::new("consensus/log.rs", &impl_block("Group", "take(&self) {}")),
+        Source::new(
+            "consensus/multi_zone/acks.rs",
+            &impl_block("Group", "zone(&self) {}"),
+        ),
+        Source::new("ids.rs", &impl_block("GroupId", "zone(&self) {}")),
+        Source::new(layer, &impl_block("Core", &caller)),
     ])
 }
 
 #[test]
-fn a_call_of_a_room_above_is_found_and_one_of_a_room_below_is_not() {
+fn only_calls_to_higher_layers_are_reported() {
     assert_eq!(
-        found("calls", "self.cut();"),
-        ["calls:3: Core::cut of mirror"]
+        sample_calls("requests", "self.cut();"),
+        ["requests:3: Core::cut in mirror"]
     );
     assert_eq!(
-        found("calls", "self\n            // why\n            .cut();").len(),
+        sample_calls(
+            "requests",
+            "self\n            // comment\n            .cut();"
+        )
+        .len(),
         1
     );
     assert_eq!(
-        found("calls", "all.map(Core::cut); Self::cut(self);").len(),
+        sample_calls("requests", "all.map(Core::cut); Self::cut(self);").len(),
         2
     );
-    assert_eq!(found("shard", "if group.lead() { core.cut() }").len(), 2);
-    assert!(found("turn", "self.cut(); group.lead();").is_empty());
-    assert!(found("mirror", "self.cut(); group.lead();").is_empty());
+    assert_eq!(
+        sample_calls("shard", "if group.lead() { core.cut() }").len(),
+        2
+    );
+    assert!(sample_calls("turn", "self.cut(); group.lead();").is_empty());
+    assert!(sample_calls("mirror", "self.cut(); group.lead();").is_empty());
 }
 
 #[test]
-fn what_may_be_no_call_of_a_room_above_is_not_counted() {
-    assert!(found("calls", "self.cut.len(); self.own(); // self.cut()").is_empty());
-    assert!(found("calls", "itself.cut(); self.cuts.cut();").is_empty());
+fn fields_comments_and_ambiguous_calls_are_not_counted() {
+    assert!(sample_calls("requests", "self.cut.len(); self.own(); // self.cut()").is_empty());
+    assert!(sample_calls("requests", "itself.cut(); self.cuts.cut();").is_empty());
     assert_eq!(
-        found("shard", "group.take(); group.zone(); group.lead();").len(),
+        sample_calls("shard", "group.take(); group.zone(); group.lead();").len(),
         1
     );
     assert_eq!(
-        found("shard", "Group::take(group); Group::zone(group);").len(),
+        sample_calls("shard", "Group::take(group); Group::zone(group);").len(),
         2
     );
 }

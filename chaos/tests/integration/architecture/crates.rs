@@ -1,11 +1,11 @@
-//! Which crate may import which.
+//! Checks the dependencies between the crates of the workspace.
 
 use std::collections::BTreeSet;
 
 use super::{dependencies, manifest};
 
-/// Each crate with the crates of the workspace it may depend on.
-const IMPORTS: &[(&str, &[&str])] = &[
+/// The directory of each crate, with the workspace crates that it may depend on. Dev-dependencies are not restricted.
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("node/causal", &[]),
     ("node/storage", &[]),
     ("proto", &[]),
@@ -38,24 +38,24 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("python", &["meridian-client"]),
 ];
 
-/// Crates that may import anything.
-const FREE: &[&str] = &["chaos", "benches"];
+/// The crates that may depend on any workspace crate.
+const UNRESTRICTED_CRATES: &[&str] = &["chaos", "benches"];
 
 #[test]
-fn crates_import_only_what_stands_below_them() {
-    for (name, allowed) in IMPORTS {
+fn crates_depend_only_on_allowed_workspace_crates() {
+    for (name, allowed) in ALLOWED_DEPENDENCIES {
         for dependency in dependencies(name, &["dependencies", "build-dependencies"]) {
-            let own = dependency.starts_with("meridian-");
+            let is_workspace_crate = dependency.starts_with("meridian-");
             assert!(
-                !own || allowed.contains(&dependency.as_str()),
-                "{name} must not import {dependency}"
+                !is_workspace_crate || allowed.contains(&dependency.as_str()),
+                "{name} must not depend on {dependency}"
             );
         }
     }
 }
 
 #[test]
-fn every_crate_of_the_workspace_has_its_place() {
+fn every_workspace_member_has_a_dependency_rule() {
     let manifest = manifest(".");
     let members = manifest
         .get("workspace")
@@ -64,17 +64,17 @@ fn every_crate_of_the_workspace_has_its_place() {
         .unwrap()
         .as_array()
         .unwrap();
-    let placed: BTreeSet<&str> = IMPORTS
+    let listed: BTreeSet<&str> = ALLOWED_DEPENDENCIES
         .iter()
         .map(|(name, _)| *name)
-        .chain(FREE.iter().copied())
+        .chain(UNRESTRICTED_CRATES.iter().copied())
         .collect();
     for member in members {
         let member = member.as_str().unwrap();
         assert!(
-            placed.contains(member),
-            "{member} has no place in the direction of imports"
+            listed.contains(member),
+            "{member} is missing from ALLOWED_DEPENDENCIES and UNRESTRICTED_CRATES"
         );
     }
-    assert_eq!(members.len(), placed.len());
+    assert_eq!(members.len(), listed.len());
 }

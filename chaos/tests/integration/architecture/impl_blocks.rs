@@ -2,15 +2,15 @@
 //!
 //! Without this rule, any module can add methods to `Group` or `Replica`, and the type grows to cover the whole crate.
 
-use super::rooms::{Source, core};
+use super::layers::{Source, core_sources};
 
 /// Each type, and the only top-level module of the core that may have `impl` blocks for it.
 const OWNERS: &[(&str, &str)] = &[
     ("Group", "consensus"),
     ("Proposer", "consensus"),
     ("Replicator", "replication"),
-    ("Lead", "lead"),
-    ("Leases", "lead"),
+    ("LeaderState", "leader"),
+    ("LeaseTable", "leader"),
     ("Replica", "replica"),
 ];
 
@@ -35,14 +35,14 @@ fn misplaced_impls(source: &Source) -> Vec<String> {
     let types = source.code.lines().filter_map(implemented_type);
     let owners = types.filter_map(|name| OWNERS.iter().find(|(owned, _)| *owned == name));
     owners
-        .filter(|(_, module)| source.room != *module)
+        .filter(|(_, module)| source.layer != *module)
         .map(|(name, module)| format!("{}: impl {name} belongs in {module}/", source.name))
         .collect()
 }
 
 #[test]
 fn per_replica_types_have_impl_blocks_only_in_their_own_modules() {
-    let found: Vec<String> = core().iter().flat_map(misplaced_impls).collect();
+    let found: Vec<String> = core_sources().iter().flat_map(misplaced_impls).collect();
     assert!(
         found.is_empty(),
         "put the method on the component that owns its state, or make it a free function:\n{}",
@@ -54,8 +54,8 @@ fn per_replica_types_have_impl_blocks_only_in_their_own_modules() {
 fn an_impl_block_is_reported_only_outside_the_module_of_its_type() {
     let found = |file: &str, text: &str| misplaced_impls(&Source::new(file, text));
     assert_eq!(
-        found("calls/route.rs", "impl Group {\n}\n"),
-        ["calls/route.rs: impl Group belongs in consensus/"]
+        found("requests/route.rs", "impl Group {\n}\n"),
+        ["requests/route.rs: impl Group belongs in consensus/"]
     );
     for misplaced in [
         "impl Replica {",
@@ -67,7 +67,7 @@ fn an_impl_block_is_reported_only_outside_the_module_of_its_type() {
         assert_eq!(found("leases/mod.rs", misplaced).len(), 1, "{misplaced}");
     }
     for (file, allowed) in [
-        ("consensus/rest.rs", "impl Group {"),
+        ("consensus/quiescence.rs", "impl Group {"),
         ("replica/mod.rs", "impl Replica {"),
         ("ids.rs", "impl GroupId {"),
         ("ids.rs", "impl From<Group> for Side {"),

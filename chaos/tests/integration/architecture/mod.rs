@@ -1,17 +1,21 @@
-//! The shape of the house: who may import and call whom, and what the pure crates may not touch.
+//! Checks the architecture: dependencies between crates and between the core's layers, import cycles, and the APIs that pure crates
+//! must not use.
+//!
+//! The checks scan the source text without a compiler, so they rely on rustfmt's formatting.
 
 mod calls;
-mod circles;
 mod crates;
+mod cycles;
 mod impl_blocks;
 mod injected_bugs;
+mod layers;
 mod names;
 mod pure;
-mod rooms;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Returns the root directory of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -19,27 +23,29 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
-fn manifest(of: &str) -> toml::Table {
-    fs::read_to_string(root().join(of).join("Cargo.toml"))
+/// Parses the `Cargo.toml` in `directory`, which is relative to the repository root.
+fn manifest(directory: &str) -> toml::Table {
+    fs::read_to_string(root().join(directory).join("Cargo.toml"))
         .unwrap()
         .parse()
         .unwrap()
 }
 
-/// Names under the given sections of a manifest.
-fn dependencies(of: &str, sections: &[&str]) -> Vec<String> {
-    let manifest = manifest(of);
+/// Returns the names of the dependencies in the given sections of a crate's manifest.
+fn dependencies(directory: &str, sections: &[&str]) -> Vec<String> {
+    let manifest = manifest(directory);
     let tables = sections
         .iter()
         .filter_map(|section| manifest.get(*section)?.as_table());
     tables.flat_map(|table| table.keys().cloned()).collect()
 }
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+/// Appends all Rust files under `directory` to `found`.
+fn collect_rust_files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_rust_files(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push(path);
         }

@@ -1,10 +1,11 @@
-//! Which file defines a name that another one uses. Good for what rustfmt leaves, and without a compiler's help.
+//! Approximate name resolution for `cycles.rs`: finds the file that defines each name that another file uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rooms::Source;
+use super::layers::Source;
 
-const DEFINE: &[&str] = &[
+/// The keywords that are followed by the name of a new item.
+const ITEM_KEYWORDS: &[&str] = &[
     "const",
     "enum",
     "fn",
@@ -15,24 +16,27 @@ const DEFINE: &[&str] = &[
     "type",
 ];
 
+/// The segments of a Rust path.
 pub(crate) type Path = Vec<String>;
 
-/// A file by what it defines, what it brings into scope, and which paths it has beside.
+/// The names that a file defines, imports and re-exports.
 #[derive(Default)]
 pub(crate) struct File {
     pub(crate) name: String,
     defined: BTreeSet<String>,
-    /// By the name that each has here.
+    /// The private `use` declarations, as pairs of local name and path.
     imports: Vec<(String, Path)>,
+    /// The public `use` declarations, in the same form.
     exports: Vec<(String, Path)>,
+    /// The qualified paths that occur outside `use` declarations.
     paths: Vec<Path>,
 }
 
-fn is_of_word(character: char) -> bool {
+fn is_identifier_char(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-pub(crate) fn path(text: &str) -> Path {
+pub(crate) fn parse_path(text: &str) -> Path {
     let parts = text.split("::").map(str::trim);
     parts
         .filter(|part| !part.is_empty())
@@ -40,11 +44,11 @@ pub(crate) fn path(text: &str) -> Path {
         .collect()
 }
 
-/// The names of a `use`, each with its path.
-fn leaves(before: &[String], tree: &str, found: &mut Vec<(String, Path)>) {
+/// Appends the local name and full path of each leaf of a `use` tree to `found`.
+fn flatten_use_tree(prefix: &[String], tree: &str, found: &mut Vec<(String, Path)>) {
     let (head, inner) = tree.split_once('{').unwrap_or((tree, ""));
     let (head, alias) = head.split_once(" as ").unwrap_or((head, ""));
-    let mut path = [before, &path(head)].concat();
+    let mut path = [prefix, &parse_path(head)].concat();
     if inner.is_empty() {
         path.pop_if(|last| last == "self");
         let name = path.last().cloned().unwrap_or_default();
@@ -58,7 +62,7 @@ fn leaves(before: &[String], tree: &str, found: &mut Vec<(String, Path)>) {
         if depth < 0 || depth == 0 && character == ',' {
             let part = std::mem::take(&mut part);
             if !part.trim().is_empty() {
-                leaves(&path, part.trim(), found);
+                flatten_use_tree(&path, part.trim(), found);
             }
         } else {
             part.push(character);
@@ -74,7 +78,7 @@ impl File {
         };
         for statement in source.code.split_inclusive(';') {
             let used = statement.rsplit_once("use ").filter(|(before, tree)| {
-                !before.ends_with(is_of_word) && !tree.contains(['(', '"', '=', '<'])
+                !before.ends_with(is_identifier_char) && !tree.contains(['(', '"', '=', '<'])
             });
             let (code, tree) = used.unwrap_or((statement, ""));
             let line = code.lines().next_back().unwrap_or_default();
@@ -84,52 +88,53 @@ impl File {
                 } else {
                     &mut file.imports
                 };
-                leaves(&[], tree.trim_end_matches(';'), all);
+                flatten_use_tree(&[], tree.trim_end_matches(';'), all);
             }
-            file.read(code);
+            file.scan(code);
         }
         file
     }
 
-    fn read(&mut self, code: &str) {
-        let words = code.split(|c| !is_of_word(c));
+    /// Records the definitions and qualified paths in `code`.
+    fn scan(&mut self, code: &str) {
+        let words = code.split(|c| !is_identifier_char(c));
         let words = words.filter(|word| !word.is_empty());
         let pairs = words.clone().zip(words.skip(1));
-        let defined = pairs.filter(|(kind, _)| DEFINE.contains(kind));
+        let defined = pairs.filter(|(kind, _)| ITEM_KEYWORDS.contains(kind));
         self.defined
             .extend(defined.map(|(_, name)| name.to_owned()));
-        let paths = code.split(|c| !is_of_word(c) && c != ':');
+        let paths = code.split(|c| !is_identifier_char(c) && c != ':');
         self.paths
-            .extend(paths.filter(|text| text.contains("::")).map(path));
+            .extend(paths.filter(|text| text.contains("::")).map(parse_path));
     }
 }
 
-/// The files of a crate, by their modules.
+/// The files of a crate, keyed by module path.
 pub(crate) struct Files(pub(crate) BTreeMap<Path, File>);
 
 impl Files {
     pub(crate) fn new(sources: &[Source]) -> Self {
         let files = sources.iter().map(|source| {
             let module = source.name.trim_end_matches(".rs").replace('/', "::");
-            let mut module = path(&module);
+            let mut module = parse_path(&module);
             module.pop_if(|last| last == "mod" || last == "lib");
             (module, File::new(source))
         });
         Self(files.collect())
     }
 
-    /// A path as the crate's root has it, if it is one of this crate.
-    fn absolute(&self, module: &[String], path: &[String]) -> Option<Path> {
+    /// Converts a path that is used in `module` to a path from the crate root. Returns `None` for a path outside the crate.
+    fn to_absolute(&self, module: &[String], path: &[String]) -> Option<Path> {
         let (first, rest) = path.split_first()?;
         match first.as_str() {
             "crate" => Some(rest.to_vec()),
             "self" => Some([module, rest].concat()),
             "super" => {
-                let above = module.split_last()?.1;
+                let parent = module.split_last()?.1;
                 if rest.first().is_some_and(|next| next == "super") {
-                    return self.absolute(above, rest);
+                    return self.to_absolute(parent, rest);
                 }
-                Some([above, rest].concat())
+                Some([parent, rest].concat())
             }
             _ => {
                 let path = [module, path].concat();
@@ -139,37 +144,42 @@ impl Files {
         }
     }
 
-    /// The module whose file defines what a path names; nothing for a module.
-    fn home(&self, path: &[String]) -> Option<Path> {
+    /// Returns the module that defines the item at `path`, following re-exports. Returns `None` if the item is itself a module.
+    fn defining_module(&self, path: &[String]) -> Option<Path> {
         let is_module = self.0.contains_key(path);
         let mut parts = (0..path.len()).rev().map(|depth| path.split_at(depth));
         let (module, rest) = parts.find(|(module, _)| self.0.contains_key(*module))?;
         let (file, name) = (self.0.get(module)?, rest.first()?);
-        let handed_on = || {
+        let follow_reexport = || {
             let all = file.exports.iter().chain(&file.imports);
             let mut named =
                 all.filter(|(alias, from)| alias == name && from.as_slice() != [name.clone()]);
-            let from = self.absolute(module, &named.next()?.1)?;
-            (from != path).then(|| self.home(&from))?
+            let from = self.to_absolute(module, &named.next()?.1)?;
+            (from != path).then(|| self.defining_module(&from))?
         };
         if file.defined.contains(name) {
             return Some(module.to_vec());
         }
-        handed_on().or_else(|| (!is_module).then(|| module.to_vec()))
+        follow_reexport().or_else(|| (!is_module).then(|| module.to_vec()))
     }
 
-    /// The modules whose names a file uses, but for one name and what is in it.
-    pub(crate) fn used(&self, module: &Path, file: &File, whole: &Path) -> BTreeSet<Path> {
+    /// Returns the other modules that define the names that a file uses. Paths that start with `ignored` are skipped.
+    pub(crate) fn used_modules(
+        &self,
+        module: &Path,
+        file: &File,
+        ignored: &Path,
+    ) -> BTreeSet<Path> {
         let imported = file.imports.iter().map(|(_, path)| path.clone());
-        let beside = file.paths.iter().map(|path| {
+        let qualified = file.paths.iter().map(|path| {
             let (first, rest) = path.split_first().unwrap();
             let known = file.imports.iter().find(|(name, _)| name == first);
             known.map_or_else(|| path.clone(), |(_, from)| [from, rest].concat())
         });
-        let all = imported.chain(beside);
-        let all = all.filter_map(|path| self.absolute(module, &path));
-        let all = all.filter(|path| !path.starts_with(whole));
-        let all = all.filter_map(|path| self.home(&path));
-        all.filter(|home| home != module).collect()
+        let all = imported.chain(qualified);
+        let all = all.filter_map(|path| self.to_absolute(module, &path));
+        let all = all.filter(|path| !path.starts_with(ignored));
+        let all = all.filter_map(|path| self.defining_module(&path));
+        all.filter(|target| target != module).collect()
     }
 }
