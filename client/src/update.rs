@@ -1,7 +1,7 @@
 //! Read-modify-write of one key, atomic within the zone that accepts the write.
 //!
 //! Although its write is conditional, an update fails over to another zone like a read or a plain
-//! write (invariant 17 in `docs/internals/invariants.md`). This is safe for three reasons:
+//! write (rule 17 in `docs/internals/invariants.md`). This is safe for three reasons:
 //!
 //! * No unread version is replaced. The write succeeds only if its causal context covers all
 //!   versions of the key, and a context has the same meaning in every zone.

@@ -3,7 +3,7 @@
 //!
 //! The logic is in `meridian_core::time::cluster_clock` and `op_id_clock`. This module supplies it
 //! with readings of the system clocks, and publishes the results so that many threads can read them
-//! without blocking. See `docs/internals/leases.md`.
+//! without blocking. See `docs/internals/clocks.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -48,7 +48,7 @@ impl CutHistory {
             Observation::Applied { .. }
             | Observation::Committed { .. }
             | Observation::Ended { .. }
-            | Observation::Judged { .. }
+            | Observation::WriteChecked { .. }
             | Observation::Effect { .. }
             | Observation::Stage { .. }
             | Observation::Durable { .. }

@@ -73,7 +73,7 @@ pub struct MirrorRead<'a> {
     /// The client's request.
     pub action: &'a Action,
     /// The mirror's response.
-    pub answer: &'a ReadResult,
+    pub response: &'a ReadResult,
     /// The generation and the cut from which the response was read.
     pub stamp: MirrorStamp,
 }
@@ -91,7 +91,7 @@ impl MirrorChecker {
             zone,
             keyspace,
             action,
-            answer: response,
+            response,
             stamp,
         } = read;
         self.checked += 1;
@@ -219,7 +219,7 @@ mod tests {
                 zone: 1,
                 keyspace,
                 action: &action,
-                answer: response,
+                response,
                 stamp,
             },
         )

@@ -296,10 +296,10 @@ impl Observer {
                     .check_commit(now, op_id, group.keyspace, &self.lineage)
             }
             Observation::Ended { op_id } => self.expiry.check_expired(now, node, op_id),
-            Observation::Judged {
+            Observation::WriteChecked {
                 key,
                 agreed_ms,
-                ends_ms: expiry_ms,
+                earliest_expiry_ms: expiry_ms,
             } => expiry::check_write(now, node, &key, agreed_ms, expiry_ms),
             Observation::Leads { group, term } => self.apply.check_leader(now, node, group, term),
             Observation::Stage { .. } | Observation::Stored { .. } | Observation::Pinned { .. } => {

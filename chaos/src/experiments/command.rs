@@ -27,7 +27,7 @@ use crate::sim::injected_bugs::InjectedBug;
 use crate::sim::run::build_commit;
 use crate::sim::trace::Trace;
 
-/// Makes an experiment, and says which promises held.
+/// Runs an experiment and reports which guarantees held.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
     /// Path of an experiment file, or the name of a built-in experiment. Omit it to list the built-in experiments.

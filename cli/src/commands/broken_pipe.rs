@@ -14,14 +14,14 @@ use tokio::sync::watch;
 /// closed, and never returns for a regular file. If the thread cannot be started, the next write to
 /// standard output detects the closed pipe instead.
 static IS_CLOSED: LazyLock<watch::Receiver<bool>> = LazyLock::new(|| {
-    let (tell, told) = watch::channel(false);
+    let (sender, receiver) = watch::channel(false);
     let thread = std::thread::Builder::new().name("reader".to_owned());
     drop(thread.spawn(move || {
         if block_until_closed() {
-            tell.send_replace(true);
+            sender.send_replace(true);
         }
     }));
-    told
+    receiver
 });
 
 fn block_until_closed() -> bool {

@@ -52,7 +52,7 @@ type NodeClient = KvClient<crate::login::Channel>;
 /// for a lock across zones.
 pub struct Lease {
     client: Client,
-    lease_ref: LeaseRef,
+    reference: LeaseRef,
     /// The time until which the lease is valid, or `None` once it is lost.
     valid_until: watch::Receiver<Option<Instant>>,
     renewal_task: JoinHandle<()>,
@@ -65,7 +65,7 @@ impl Lease {
         let renewal_task = tokio::spawn(renew_until_lost(client.clone(), held, validity_sender));
         Self {
             client,
-            lease_ref,
+            reference: lease_ref,
             valid_until,
             renewal_task,
         }
@@ -73,13 +73,13 @@ impl Lease {
 
     /// Returns the fencing token, which is greater than the token of every earlier holder.
     pub fn token(&self) -> u64 {
-        self.lease_ref.token
+        self.reference.token
     }
 
     /// Returns the lease's name and token, for attaching keys through
     /// [`WriteOptions::lease`](crate::WriteOptions::lease).
     pub fn named(&self) -> LeaseRef {
-        self.lease_ref.clone()
+        self.reference.clone()
     }
 
     /// Returns whether the lease must be treated as lost. A lost lease never becomes valid again.
@@ -111,7 +111,7 @@ impl Lease {
     /// lost is not an error.
     pub async fn end(self) -> Result<(), Error> {
         self.renewal_task.abort();
-        match self.client.lease_end(&self.lease_ref).await {
+        match self.client.lease_end(&self.reference).await {
             Err(error) if error.reason() == reason::LEASE_LOST => Ok(()),
             ended => ended,
         }

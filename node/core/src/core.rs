@@ -212,7 +212,7 @@ impl Core {
                 );
             }
             Input::Announced { node, announcement } => {
-                self.members.record_announcement(node, announcement)
+                self.members.record_announcement(node, announcement);
             }
             Input::NodeCondition { node, condition } => {
                 self.members.record_condition(node, condition);

@@ -102,13 +102,13 @@ impl Acceptor {
         }
         let AcceptedStream {
             stream,
-            peer_cert: shown,
+            peer_cert,
             expiry: ends,
         } = accept(stream, credentials, self.application).await?;
         let remaining = ends.duration_since(SystemTime::now()).unwrap_or_default();
         Ok(AcceptedConnection {
             stream: Stream::Tls(Box::new(stream)),
-            caller: match shown {
+            caller: match peer_cert {
                 PeerCert::Identity(identity) => Caller::Certificate(Arc::new(identity)),
                 PeerCert::Absent | PeerCert::Unrecognized => Caller::NoCertificate,
             },

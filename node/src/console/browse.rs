@@ -53,7 +53,7 @@ pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<
             },
             dir_len,
             CallContext {
-                rights: &permissions,
+                permissions: &permissions,
                 timeout: TIMEOUT,
             },
         )

@@ -1,5 +1,4 @@
-//! Conversion between protobuf wire types and the core's types. Code past this boundary uses only
-//! the core's types.
+//! Conversion between protobuf wire types and the core's types.
 //!
 //! The conversions are stateless, never wait, and do no routing. Input from the network produces a
 //! typed value or a typed error, and never a panic.

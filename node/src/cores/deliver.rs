@@ -60,8 +60,8 @@ impl CoreThread {
             reads,
             catalog,
             users,
-            store_validity: clearance,
-            relay_routes: detours,
+            store_validity: validity,
+            relay_routes: relays,
             is_rolled_back: is_old_copy,
             notices,
             changed,
@@ -77,11 +77,11 @@ impl CoreThread {
         if is_old_copy {
             self.publish_rollback();
         }
-        if let Some(clearance) = clearance {
-            self.publish_store_validity(clearance);
+        if let Some(validity) = validity {
+            self.publish_store_validity(validity);
         }
-        if let Some(detours) = detours {
-            self.publish_relay_routes(&detours);
+        if let Some(relays) = relays {
+            self.publish_relay_routes(&relays);
         }
         self.shared.change_notifier.notify_changed(&changed);
         for notice in notices {

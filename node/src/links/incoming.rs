@@ -203,7 +203,7 @@ impl PeerService {
             match peer::from_wire(message) {
                 Ok(message) => messages.push(message),
                 Err(error) if error.is_version_mismatch() => {
-                    self.shared.metrics.record_dropped_in(1)
+                    self.shared.metrics.record_dropped_in(1);
                 }
                 Err(error) => return Err(error),
             }

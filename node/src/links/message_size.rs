@@ -199,8 +199,10 @@ fn response_size(response: &Response) -> usize {
             InternalResponse::MirrorCut { offer } => {
                 offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + OVERHEAD
             }
-            InternalResponse::MirrorPointer(shown) => {
-                let pins = shown.as_ref().map_or(0, |(shown, _)| shown.cut.pins.len());
+            InternalResponse::MirrorPointer(pointer) => {
+                let pins = pointer
+                    .as_ref()
+                    .map_or(0, |(pointer, _)| pointer.cut.pins.len());
                 pins * 8 + OVERHEAD
             }
         },

@@ -39,8 +39,8 @@ fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {
 /// The rights and the time limit with which a call is executed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallContext<'a> {
-    /// The rights of the client that made the call.
-    pub(crate) rights: &'a Permissions,
+    /// The permissions of the client that made the call.
+    pub(crate) permissions: &'a Permissions,
     /// How long the call may take.
     pub(crate) timeout: Duration,
 }

@@ -64,7 +64,7 @@ pub(super) fn collect_operations(report: &Report, mode: Mode) -> Vec<RecordedOp>
 }
 
 /// In an `async` keyspace, one in this many writes requests two zones. The op id selects these
-/// writes (see `sim::world::names`).
+/// writes (see `sim::world::name_resolution`).
 const TWO_ZONE_WRITE_EVERY: u128 = 8;
 
 /// Returns the kind under which outages count an operation, or `None` if they ignore it.

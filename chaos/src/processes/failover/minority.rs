@@ -109,7 +109,7 @@ async fn send_requests(
         }
         match kind {
             RequestKind::Put => {
-                results.record_strong("put", probe.put(KEYSPACE, key, "minority").await)
+                results.record_strong("put", probe.put(KEYSPACE, key, "minority").await);
             }
             RequestKind::Linearizable => {
                 let get = probe.get(KEYSPACE, key, level(Kind::Linearizable)).await;

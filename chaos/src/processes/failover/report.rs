@@ -136,7 +136,7 @@ fn check_partition(number: usize, partition: &PartitionResult, failures: &mut Fa
     let mut broken = |message: String| {
         failures
             .broken
-            .push(format!("partition {number}: {message}"))
+            .push(format!("partition {number}: {message}"));
     };
     let unrecovered = partition
         .failover_times

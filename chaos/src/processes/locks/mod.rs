@@ -84,7 +84,7 @@ impl LocksArgs {
     }
 }
 
-/// What one of the processes is told.
+/// Arguments of one contender process.
 #[derive(Clone, Debug, Args)]
 pub struct ContendArgs {
     /// Comma-separated node addresses, each as HOST:PORT.

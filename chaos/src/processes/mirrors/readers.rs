@@ -149,7 +149,7 @@ async fn run_reader(
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
             match result {
                 Ok(Some((generation, contents))) => {
-                    state.record_scan(generation, contents, keys, shards)
+                    state.record_scan(generation, contents, keys, shards);
                 }
                 Ok(None) => {}
                 Err(ScanError::Rejected(reason)) => *state.errors.entry(reason).or_default() += 1,

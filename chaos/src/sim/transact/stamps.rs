@@ -87,7 +87,7 @@ impl ShardLogs {
                 *stamp = self.mask_key(program::shard(key, shards.max(1)), *stamp);
             }
             Compare::RangeUnchanged { shard, stamp, .. } => {
-                *stamp = self.mask_range(*shard, *stamp)
+                *stamp = self.mask_range(*shard, *stamp);
             }
             Compare::Absent { .. }
             | Compare::Exists { .. }

@@ -191,7 +191,7 @@ impl World {
                     zone,
                     keyspace,
                     action: &running.action,
-                    answer: inner,
+                    response: inner,
                     stamp: *stamp,
                 };
                 self.observer.check_mirror_read(shards, read)

@@ -119,9 +119,11 @@ impl World {
                 self.queue
                     .after(for_ns, Event::Fault(FaultStep::Stabilize(links)));
             }
-            FaultAction::Crash { nodes } => nodes
-                .into_iter()
-                .for_each(|(node, down_ns)| self.crash(node, down_ns)),
+            FaultAction::Crash { nodes } => {
+                for (node, down_ns) in nodes {
+                    self.crash(node, down_ns);
+                }
+            }
             FaultAction::ClockJump { node, max_ms } => {
                 self.with_clock(node, |clock, now| clock.jump(now, max_ms));
             }
@@ -141,12 +143,7 @@ impl World {
                 self.queue
                     .after(for_ns, Event::Fault(FaultStep::EndDelay(links)));
             }
-            FaultAction::SkipHours { hours } => {
-                for hour in 0..u64::from(hours) {
-                    self.queue
-                        .after(hour * SIMULATED_NS_PER_HOUR, Event::SkipHour);
-                }
-            }
+            FaultAction::SkipHours { hours } => self.schedule_skipped_hours(hours),
             FaultAction::SlowDisk {
                 node,
                 factor,
@@ -163,12 +160,7 @@ impl World {
                 node,
                 condition,
                 for_ns,
-            } => {
-                self.queue
-                    .after(0, Event::Fault(FaultStep::SetSpace(node, condition)));
-                let reset = FaultStep::SetSpace(node, NodeCondition::Healthy);
-                self.queue.after(for_ns, Event::Fault(reset));
-            }
+            } => self.schedule_full_disk(node, condition, for_ns),
             FaultAction::Wipe { node, down_ns } => self.wipe(node, down_ns),
             FaultAction::StaleDisk {
                 node,
@@ -184,6 +176,20 @@ impl World {
                 }
             }
         }
+    }
+
+    fn schedule_skipped_hours(&mut self, hours: u32) {
+        for hour in 0..u64::from(hours) {
+            self.queue
+                .after(hour * SIMULATED_NS_PER_HOUR, Event::SkipHour);
+        }
+    }
+
+    fn schedule_full_disk(&mut self, node: usize, condition: NodeCondition, for_ns: u64) {
+        self.queue
+            .after(0, Event::Fault(FaultStep::SetSpace(node, condition)));
+        let reset = FaultStep::SetSpace(node, NodeCondition::Healthy);
+        self.queue.after(for_ns, Event::Fault(reset));
     }
 
     fn schedule_clock_shifts(&mut self, shifts: Vec<(usize, i64, u64)>) {
@@ -287,7 +293,7 @@ impl World {
                 self.for_links(&links, |network, from, to| network.slow_down(from, to, 0));
             }
             FaultStep::ShiftClock(node, by_ms) => {
-                self.apply_fault(FaultAction::ShiftClock { node, by_ms })
+                self.apply_fault(FaultAction::ShiftClock { node, by_ms });
             }
             FaultStep::SetSpace(_, condition)
                 if self.is_healing && condition != NodeCondition::Healthy => {}
@@ -295,10 +301,10 @@ impl World {
                 return self.set_disk_condition(node, condition);
             }
             FaultStep::RemoveDisk(node) if self.wiped.is_empty() && !self.is_healing => {
-                self.remove_disk(node)
+                self.remove_disk(node);
             }
             FaultStep::SwapDisk { node, use_stale } if !self.is_healing => {
-                self.swap_disk(node, use_stale)
+                self.swap_disk(node, use_stale);
             }
             FaultStep::RemoveDisk(_) | FaultStep::SwapDisk { .. } => {}
             FaultStep::LoseOnlyDisk { node, deadline } => self.lose_only_disk(node, deadline),

@@ -214,21 +214,8 @@ impl World {
     /// Describes why the cluster has not converged, based on the responses to the last probes.
     /// Returns `None` if it has converged.
     fn check_convergence(&mut self) -> Option<String> {
-        if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
-            return Some(format!("client {} has a pending request", client.index));
-        }
-        if let Some(client) = self
-            .txn_clients
-            .iter()
-            .find(|entry| entry.running.is_some())
-        {
-            return Some(format!("client {} has an open transaction", client.index));
-        }
-        if self.counters.is_busy() {
-            return Some("a counter workload client awaits a response".to_owned());
-        }
-        if self.locks.is_any_acquiring() {
-            return Some("a client is still waiting for a lock".to_owned());
+        if let Some(reason) = self.pending_client() {
+            return Some(reason);
         }
         let changes = self.pending_alter().or_else(|| self.pending_upgrade());
         let changes = changes.or_else(|| self.pending_retirement());
@@ -288,6 +275,27 @@ impl World {
             }
         }
         reason.or_else(|| self.pending_expiry())
+    }
+
+    /// Describes a client that has not finished its last operation.
+    fn pending_client(&self) -> Option<String> {
+        if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
+            return Some(format!("client {} has a pending request", client.index));
+        }
+        if let Some(client) = self
+            .txn_clients
+            .iter()
+            .find(|entry| entry.running.is_some())
+        {
+            return Some(format!("client {} has an open transaction", client.index));
+        }
+        if self.counters.is_busy() {
+            return Some("a counter workload client awaits a response".to_owned());
+        }
+        if self.locks.is_any_acquiring() {
+            return Some("a client is still waiting for a lock".to_owned());
+        }
+        None
     }
 
     /// Describes an alter that is still in progress, or a node that does not know its outcome yet.

@@ -186,7 +186,7 @@ impl World {
                 self.wake_lock_client(index);
             }
             LockState::Acquiring { deadline_ns, .. } if now >= deadline_ns => {
-                self.idle_lock_client(index)
+                self.idle_lock_client(index);
             }
             LockState::Acquiring { acquire, .. } => {
                 self.send_lock_request(index, Request::LeaseAcquire(acquire));

@@ -114,7 +114,7 @@ impl World {
             match id {
                 Some(id) if !self.is_member(node) => self.add_machine(node, id),
                 None if self.is_member(node) && !self.defer_removal(node) => {
-                    self.remove_machine(node)
+                    self.remove_machine(node);
                 }
                 Some(_) | None => {}
             }

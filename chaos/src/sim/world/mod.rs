@@ -225,39 +225,14 @@ impl World {
     pub fn new(scenario: Scenario, trace: Trace) -> Self {
         let streams = RngStreams::new(scenario.seed);
         let topology = scenario.topology;
-        let per_zone = scenario.workload.clients_per_zone;
-        let client = |index: usize| {
-            let rng = streams.stream("client", u64::try_from(index).unwrap_or(0));
-            Client::new(
-                index,
-                index.checked_div(per_zone).unwrap_or(0),
-                scenario.workload,
-                rng,
-            )
-        };
-        let txn_clients = scenario.workload.txn_clients_per_zone;
-        let txn_client = |index: usize| {
-            let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
-            let zone = index.checked_div(txn_clients).unwrap_or(0);
-            let domain = if scenario.is_globally_consistent() {
-                0
-            } else {
-                zone
-            };
-            TxnClient::new(index, zone, domain, scenario.workload, rng)
-        };
         Self {
             queue: EventQueue::default(),
             nodes: (0..topology.nodes())
                 .map(|node| SimNode::new(node, &scenario, streams))
                 .collect(),
             network: Network::new(&scenario, streams),
-            clients: (0..per_zone * usize::from(topology.zones))
-                .map(client)
-                .collect(),
-            txn_clients: (0..txn_clients * usize::from(topology.zones))
-                .map(txn_client)
-                .collect(),
+            clients: new_clients(&scenario, streams),
+            txn_clients: new_txn_clients(&scenario, streams),
             records: Vec::new(),
             stage_rng: streams.stream("stages", 0),
             keys: WorkloadKeys::new(&scenario),
@@ -382,4 +357,39 @@ impl World {
             Ok(())
         }
     }
+}
+
+/// Creates the clients that send single operations, zone by zone.
+fn new_clients(scenario: &Scenario, streams: RngStreams) -> Vec<Client> {
+    let per_zone = scenario.workload.clients_per_zone;
+    let client = |index: usize| {
+        let rng = streams.stream("client", u64::try_from(index).unwrap_or(0));
+        Client::new(
+            index,
+            index.checked_div(per_zone).unwrap_or(0),
+            scenario.workload,
+            rng,
+        )
+    };
+    (0..per_zone * usize::from(scenario.topology.zones))
+        .map(client)
+        .collect()
+}
+
+/// Creates the clients that run transactions, zone by zone.
+fn new_txn_clients(scenario: &Scenario, streams: RngStreams) -> Vec<TxnClient> {
+    let txn_clients = scenario.workload.txn_clients_per_zone;
+    let txn_client = |index: usize| {
+        let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
+        let zone = index.checked_div(txn_clients).unwrap_or(0);
+        let domain = if scenario.is_globally_consistent() {
+            0
+        } else {
+            zone
+        };
+        TxnClient::new(index, zone, domain, scenario.workload, rng)
+    };
+    (0..txn_clients * usize::from(scenario.topology.zones))
+        .map(txn_client)
+        .collect()
 }

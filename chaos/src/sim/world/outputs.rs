@@ -216,7 +216,7 @@ impl World {
                 Observation::Applied { .. }
                 | Observation::Committed { .. }
                 | Observation::Ended { .. }
-                | Observation::Judged { .. }
+                | Observation::WriteChecked { .. }
                 | Observation::Stage { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }

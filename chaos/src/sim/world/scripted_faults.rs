@@ -26,7 +26,7 @@ impl World {
                 self.apply_fault(fault(leader, for_ns));
             }
             ScriptedFault::Request(_) => {
-                self.run_operator_action(OperatorAction::Scripted(index), 0)
+                self.run_operator_action(OperatorAction::Scripted(index), 0);
             }
         }
     }

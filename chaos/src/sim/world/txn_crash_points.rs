@@ -19,7 +19,7 @@ const fn crash_weight(stage: Stage) -> f64 {
         | Stage::Voted
         | Stage::Deciding
         | Stage::Decided
-        | Stage::Told
+        | Stage::Announced
         | Stage::Resolved
         | Stage::Followed => 1.0,
     }
@@ -37,7 +37,7 @@ impl World {
                 Observation::Applied { .. }
                 | Observation::Committed { .. }
                 | Observation::Ended { .. }
-                | Observation::Judged { .. }
+                | Observation::WriteChecked { .. }
                 | Observation::Effect { .. }
                 | Observation::Durable { .. }
                 | Observation::Stored { .. }

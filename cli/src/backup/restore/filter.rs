@@ -144,7 +144,7 @@ impl VersionFilter {
             }
             TtlPolicy::SkipExpired if has_expired => return None,
             TtlPolicy::KeepExpiringWithin(ms) if expiry_ms <= self.now_ms + ms => {
-                version.expires_at_ms = 0
+                version.expires_at_ms = 0;
             }
             TtlPolicy::KeepExpired if has_expired => version.expires_at_ms = 0,
             TtlPolicy::SkipExpired | TtlPolicy::KeepExpired | TtlPolicy::KeepExpiringWithin(_) => {}
@@ -198,7 +198,7 @@ fn deduplicate(versions: impl Iterator<Item = BackupVersion>) -> Vec<BackupVersi
             .find(|existing| content(existing) == content(&version))
         {
             Some(existing) if existing.written_at_ms <= version.written_at_ms => {
-                *existing = version
+                *existing = version;
             }
             Some(_) => {}
             None => distinct.push(version),

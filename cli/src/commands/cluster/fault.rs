@@ -18,72 +18,79 @@ type NodeResults = Vec<(NodeAdmin, Result<(), Error>)>;
 pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> Outcome {
     let admin = app.client().await?.admin();
     let results = match command {
-        FaultCommand::Block { pair, options: how } => {
+        FaultCommand::Block { pair, options } => {
             validate_zones(&admin, &pair)?;
+            let ttl = ttl_ms(options);
             let request = wire::FaultBlockRequest {
                 from: pair.a,
                 to: pair.b,
-                one_way: how.one_way,
+                one_way: options.one_way,
             };
             broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(ttl_ms(how)).fault_block(request).await }
+                async move { node.with_faults_for(ttl).fault_block(request).await }
             })
             .await
         }
-        FaultCommand::Heal { a, b } => {
-            if let (Some(a), Some(b)) = (&a, &b) {
-                let (a, b) = (a.clone(), b.clone());
-                validate_zones(&admin, &ZonePairArgs { a, b })?;
-            }
-            let request = wire::FaultHealRequest {
-                from: a.unwrap_or_default(),
-                to: b.unwrap_or_default(),
-            };
-            broadcast(&admin, |node| {
-                let request = request.clone();
-                async move { node.fault_heal(request).await }
-            })
-            .await
-        }
+        FaultCommand::Heal { a, b } => return heal(app, &admin, a, b).await,
         FaultCommand::Delay {
             pair,
             delay,
-            options: how,
+            options,
         } => {
             validate_zones(&admin, &pair)?;
+            let ttl = ttl_ms(options);
             let request = wire::FaultDelayRequest {
                 from: pair.a,
                 to: pair.b,
                 delay_ms: json::millis(delay),
-                one_way: how.one_way,
+                one_way: options.one_way,
             };
             broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(ttl_ms(how)).fault_delay(request).await }
+                async move { node.with_faults_for(ttl).fault_delay(request).await }
             })
             .await
         }
         FaultCommand::Loss {
             pair,
             probability,
-            options: how,
+            options,
         } => {
             validate_zones(&admin, &pair)?;
+            let ttl = ttl_ms(options);
             let request = wire::FaultLossRequest {
                 from: pair.a,
                 to: pair.b,
                 probability,
-                one_way: how.one_way,
+                one_way: options.one_way,
             };
             broadcast(&admin, |node| {
                 let request = request.clone();
-                async move { node.with_faults_for(ttl_ms(how)).fault_loss(request).await }
+                async move { node.with_faults_for(ttl).fault_loss(request).await }
             })
             .await
         }
         FaultCommand::List => return list(app, &admin).await,
     };
+    report(app, &results)
+}
+
+/// Removes the faults between zones `a` and `b`, or all faults if no zone is given.
+async fn heal(app: &mut App<'_>, admin: &Admin, a: Option<String>, b: Option<String>) -> Outcome {
+    if let (Some(a), Some(b)) = (&a, &b) {
+        let (a, b) = (a.clone(), b.clone());
+        validate_zones(admin, &ZonePairArgs { a, b })?;
+    }
+    let request = wire::FaultHealRequest {
+        from: a.unwrap_or_default(),
+        to: b.unwrap_or_default(),
+    };
+    let results = broadcast(admin, |node| {
+        let request = request.clone();
+        async move { node.fault_heal(request).await }
+    })
+    .await;
     report(app, &results)
 }
 

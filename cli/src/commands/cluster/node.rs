@@ -54,8 +54,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
                 &format!("node {name} is no longer draining and can hold replicas again"),
             )
         }
-        NodeCommand::Remove { name, confirm: ask } => {
-            if confirm::should_prompt(app, ask) {
+        NodeCommand::Remove {
+            name,
+            confirm: send,
+        } => {
+            if confirm::should_prompt(app, send) {
                 let warning = format!(
                     "This permanently removes node {name} from the cluster. It cannot rejoin with its current data directory"
                 );
@@ -148,8 +151,11 @@ pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome
             response.await?;
             (name, "was added and has no nodes yet")
         }
-        ZoneCommand::Remove { name, confirm: ask } => {
-            if confirm::should_prompt(app, ask) {
+        ZoneCommand::Remove {
+            name,
+            confirm: send,
+        } => {
+            if confirm::should_prompt(app, send) {
                 confirm::prompt(app, &format!("This removes zone {name} from the cluster")).await?;
             }
             let request = wire::ZoneRemoveRequest { name: name.clone() };

@@ -27,9 +27,9 @@ pub(in crate::commands) async fn run(
         force,
         wait,
         no_wait,
-        confirm: ask,
+        confirm: send,
     } = args;
-    if confirm::should_prompt(app, ask) {
+    if confirm::should_prompt(app, send) {
         let warning = format!(
             "This permanently retires zone {name}. Its nodes cannot rejoin, and writes that it has not replicated to another zone \
              are lost"

@@ -157,7 +157,7 @@ async fn await_completion(
             match fetch_keyspace(&survey, admin, &name).await {
                 Ok(keyspace) if current_epoch(&keyspace) >= epoch => return Ok(keyspace),
                 Ok(keyspace) if keyspace.altering.is_some() => {
-                    (latest, absent_polls) = (keyspace, 0)
+                    (latest, absent_polls) = (keyspace, 0);
                 }
                 // Without a quorum, the response may come from a node that has not received the
                 // alter.

@@ -61,12 +61,15 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
         KeyspaceCommand::Unlock {
             name,
             zone,
-            confirm: ask,
+            confirm: send,
         } => {
-            return unlock(app, &admin, name, zone, ask).await;
+            return unlock(app, &admin, name, zone, send).await;
         }
-        KeyspaceCommand::Delete { name, confirm: ask } => {
-            if confirm::should_prompt(app, ask) {
+        KeyspaceCommand::Delete {
+            name,
+            confirm: send,
+        } => {
+            if confirm::should_prompt(app, send) {
                 let warning = deletion_warning(app, &admin, &name).await?;
                 confirm::prompt(app, &warning).await?;
             }

@@ -327,10 +327,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
         let (health, reason) = classify_health(response.as_ref().ok());
         all_serving &= health == SERVING;
         if app.out.json {
-            let status = response
-                .as_ref()
-                .ok()
-                .and_then(|(_, status)| status.as_ref());
+            let status = status_of(response);
             app.out.object(&json!({
                 "zone": node.zone,
                 "node": node.node,
@@ -358,19 +355,13 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     let contacts = results.iter().map(|(node, response)| Connectivity {
         zone: &node.zone,
         node: &node.node,
-        status: response
-            .as_ref()
-            .ok()
-            .and_then(|(_, status)| status.as_ref()),
+        status: status_of(response),
     });
     for line in partitions::report_lines(&contacts.collect::<Vec<_>>()) {
         app.out.hint(line.trim_start());
     }
     for (node, response) in &results {
-        let status = response
-            .as_ref()
-            .ok()
-            .and_then(|(_, status)| status.as_ref());
+        let status = status_of(response);
         for line in status
             .iter()
             .flat_map(|status| loopback_names::warnings(&node.node, status))
@@ -383,6 +374,13 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     } else {
         Err(Failure::incomplete())
     }
+}
+
+/// Returns the status in a node's response to `kv health`, if the node returned one.
+fn status_of<H, E>(
+    response: &Result<(H, Option<wire::StatusResponse>), E>,
+) -> Option<&wire::StatusResponse> {
+    response.as_ref().ok()?.1.as_ref()
 }
 
 const SERVING: &str = "serving";

@@ -92,8 +92,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             print_revocation_hint(app, &name, &response);
             Ok(CommandStatus::Success)
         }
-        UserCommand::Delete { name, confirm: ask } => {
-            if confirm::should_prompt(app, ask) {
+        UserCommand::Delete {
+            name,
+            confirm: send,
+        } => {
+            if confirm::should_prompt(app, send) {
                 let warning = format!(
                     "This deletes user {name} and invalidates the user's password and certificates"
                 );

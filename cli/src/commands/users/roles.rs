@@ -20,8 +20,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
             let request = wire::RoleCreateRequest { role: name.clone() };
             (name, change!(&admin, role_create, request))
         }
-        RoleCommand::Delete { name, confirm: ask } => {
-            if confirm::should_prompt(app, ask) {
+        RoleCommand::Delete {
+            name,
+            confirm: send,
+        } => {
+            if confirm::should_prompt(app, send) {
                 confirm::prompt(
                     app,
                     &format!("This deletes role {name} and removes it from all users"),

@@ -136,8 +136,8 @@ pub enum Replication {
         session: u64,
         /// The first key of the first range.
         from: Bytes,
-        /// The end of each range (exclusive) and the hash of its live content. The last end may be
-        /// empty, which means the end of the shard.
+        /// The end of each range (exclusive) and the hash of its keys, including tombstones. The
+        /// last end may be empty, which means the end of the shard.
         ranges: Vec<(Bytes, u128)>,
     },
     /// From the receiver: requests the key states in a range whose hashes differ.

@@ -217,13 +217,13 @@ pub enum Observation {
     },
     /// This replica checked a client's write against the state of its key, in an entry that carries
     /// the agreed time.
-    Judged {
+    WriteChecked {
         /// The key.
         key: Bytes,
         /// The entry's agreed time, in milliseconds since 1970.
         agreed_ms: u64,
         /// The earliest expiry time among the live versions that the entry found in the key.
-        ends_ms: Option<u64>,
+        earliest_expiry_ms: Option<u64>,
     },
     /// A multi-shard transaction or a view has reached a stage on this core.
     Stage {
@@ -286,7 +286,7 @@ pub enum Stage {
     /// participant yet.
     Decided,
     /// The decision is written, and is being sent to the client and the participants.
-    Told,
+    Announced,
     /// A participant applies the outcome.
     Resolved,
     /// Every participant has applied the outcome, but the anchor shard still stores the decision.
@@ -315,7 +315,7 @@ impl Stage {
         Self::Voted,
         Self::Deciding,
         Self::Decided,
-        Self::Told,
+        Self::Announced,
         Self::Resolved,
         Self::Followed,
         Self::Forgotten,

@@ -1,7 +1,7 @@
 //! Whether a node may serve requests from its store, which the cluster may have replaced or
 //! removed.
 //!
-//! The protocol is described in `docs/internals/membership.md`.
+//! The protocol is described in `docs/internals/failure-recovery.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@
 //! An interactive transaction has the same form: its reads become the comparisons, and its second
 //! list is empty.
 //!
-//! `shard::transact` evaluates a transaction when its entry is applied, and
+//! `shard::transactions::commit` evaluates a transaction when its entry is applied, and
 //! `transactions::coordinator` coordinates the shards. See `docs/internals/transactions.md`.
 
 use bytes::Bytes;

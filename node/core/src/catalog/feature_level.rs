@@ -1,5 +1,5 @@
 //! Feature levels, which determine the formats that nodes write and send while they run different
-//! releases. See `docs/internals/storage-format.md`.
+//! releases. See `docs/internals/compatibility.md`.
 //!
 //! A release supports every level up to its newest. Each change to log entries, stored records, the
 //! results of `apply` or messages belongs to a level, and is not used until the cluster has been

@@ -147,7 +147,7 @@ pub struct GroupRecord {
     pub voters: Vec<ReplicaId>,
     /// Whether the group was recreated after its only replica lost its disk, and is still missing
     /// acknowledged writes that other zones have. Such a group serves no reads (see
-    /// `docs/internals/membership.md`).
+    /// `docs/internals/failure-recovery.md`).
     pub disk_lost: bool,
 }
 

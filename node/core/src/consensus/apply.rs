@@ -309,10 +309,10 @@ fn observe_expiry_checks(
             .siblings()
             .iter()
             .filter(|sibling| sibling.is_live() && !is_new(sibling.dot));
-        context.out.observations.push(Observation::Judged {
+        context.out.observations.push(Observation::WriteChecked {
             key: write.key.clone(),
             agreed_ms,
-            ends_ms: found.filter_map(|sibling| sibling.expires_at_ms).min(),
+            earliest_expiry_ms: found.filter_map(|sibling| sibling.expires_at_ms).min(),
         });
     }
     Ok(())

@@ -28,7 +28,7 @@ pub(crate) struct ReadIndexQueue {
 }
 
 impl ReadIndexQueue {
-    /// Requests one read index for all pending reads. A sole voter (`is_alone`) needs no
+    /// Requests one read index for all pending reads. A sole voter (`is_only_voter`) needs no
     /// confirmation.
     pub(super) fn request_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_only_voter: bool) {
         let tickets = std::mem::take(&mut self.waiting);

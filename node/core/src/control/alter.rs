@@ -225,9 +225,9 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterR
                 drop_old_groups(catalog, old, RecoveryStatus::Complete);
             }
         }
-        AlterReport::MirrorFrozen(shown) => {
+        AlterReport::MirrorFrozen(point) => {
             if let Some(promotion) = &mut alter.promotion {
-                promotion.point.get_or_insert(shown);
+                promotion.point.get_or_insert(point);
             }
         }
         AlterReport::MirrorEmpty => {

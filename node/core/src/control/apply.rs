@@ -21,82 +21,63 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             if catalog.revision == 0 {
                 *catalog = *initial;
             }
-            Ok(Response::KeyspaceCreated(KeyspaceId::DEFAULT))
+            return Ok(Response::KeyspaceCreated(KeyspaceId::DEFAULT));
         }
-        ControlOp::KeyspaceCreate { create, nonce } => create_keyspace(catalog, *create, nonce),
-        ControlOp::KeyspaceAlter {
-            alter: alter_request,
-            nonce,
-        } => alter::alter_keyspace(catalog, *alter_request, nonce),
-        ControlOp::AlterReport { group, report } => {
-            dispatch_report(catalog, group, report);
-            Ok(ACK)
+        ControlOp::KeyspaceCreate { create, nonce } => {
+            return create_keyspace(catalog, *create, nonce);
         }
+        ControlOp::KeyspaceAlter { alter, nonce } => {
+            return alter::alter_keyspace(catalog, *alter, nonce);
+        }
+        ControlOp::AlterReport { group, report } => dispatch_report(catalog, group, report),
         ControlOp::AbandonSealing { keyspace, round } => {
             alter::abandon_sealing(catalog, keyspace, round);
-            Ok(ACK)
         }
-        ControlOp::KeyspaceDelete { name } => delete_keyspace(catalog, &name),
+        ControlOp::KeyspaceDelete { name } => return delete_keyspace(catalog, &name),
         ControlOp::Admit {
             node,
             store,
             wiped,
             nonce,
-        } => {
-            incarnations::admit(catalog, node, store, wiped, nonce);
-            Ok(ACK)
-        }
+        } => incarnations::admit(catalog, node, store, wiped, nonce),
         ControlOp::Reincarnate { group, old, nonce } => {
             incarnations::reincarnate(catalog, group, old, nonce);
-            Ok(ACK)
         }
         ControlOp::RaiseFeatureLevel { level } => {
             alter::restart_rounds_for_handover(catalog, level);
             catalog.level = catalog.level.max(level);
-            Ok(ACK)
         }
-        ControlOp::Nodes(request) => nodes::apply_request(catalog, *request),
+        ControlOp::Nodes(request) => return nodes::apply_request(catalog, *request),
         ControlOp::MoveGroup {
             group,
             expected,
             nodes,
         } => {
-            nodes::start_move(
-                catalog,
-                &GroupPlan {
-                    group,
-                    expected,
-                    nodes,
-                },
-            );
-            Ok(ACK)
+            let plan = GroupPlan {
+                group,
+                expected,
+                nodes,
+            };
+            nodes::start_move(catalog, &plan);
         }
-        ControlOp::MoveMirror(plan) => {
-            mirrors::start_move(catalog, plan);
-            Ok(ACK)
-        }
+        ControlOp::MoveMirror(plan) => mirrors::start_move(catalog, plan),
         ControlOp::RecreateGroup {
             group,
             revision,
             nonce,
-        } => {
-            incarnations::recreate_lost_group(catalog, group, revision, nonce);
-            Ok(ACK)
-        }
-        ControlOp::Restore(op) => restore::apply_op(catalog, op),
+        } => incarnations::recreate_lost_group(catalog, group, revision, nonce),
+        ControlOp::Restore(op) => return restore::apply_op(catalog, op),
         ControlOp::SetConflictPolicy { request, nonce } => {
-            set_conflict_policy(catalog, *request, nonce)
+            return set_conflict_policy(catalog, *request, nonce);
         }
         ControlOp::RetireStageDone {
             lost: (zone, since),
             reporter,
-        } => {
-            retire::record_stage_done(catalog, zone, since, reporter);
-            Ok(ACK)
-        }
+        } => retire::record_stage_done(catalog, zone, since, reporter),
         // Unreachable: users are stored outside the catalog, and the caller handles this command.
-        ControlOp::Users(_) => Ok(ACK),
+        ControlOp::Users(_) => {}
     }
+    Ok(ACK)
 }
 
 fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {

@@ -190,7 +190,7 @@ impl PendingDecisions {
         calls
     }
 
-    /// Returns the `Inquire` calls for transactions that have been prepared for a while without a
+    /// Returns the `QueryOutcome` calls for transactions that have been prepared for a while without a
     /// verdict.
     fn send_due_inquiries(
         &mut self,

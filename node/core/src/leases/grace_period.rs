@@ -41,7 +41,7 @@ impl Core {
                     .leader_state
                     .leases
                     .grace_period
-                    .record_first_request(now)
+                    .record_first_request(now);
             });
             self.check_can_grant_leases(id);
         }

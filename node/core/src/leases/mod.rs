@@ -1,7 +1,7 @@
 //! The core's handling of leases and expiry outside the log: it processes lease requests, runs the
 //! timers, and offers free leases to waiters.
 //!
-//! `shard::leases` and `shard::expiry` apply the log entries. `leader::leases` contains the
+//! `shard::leases` and `shard::cleanup::expiry` apply the log entries. `leader::leases` contains the
 //! leader's in-memory state and its decisions, including the withdrawal of requests whose client
 //! has disconnected.
 //!

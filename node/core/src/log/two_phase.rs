@@ -6,7 +6,7 @@
 //! point. The other shards then log a [`ResolveOp`]. Once all have done so, the anchor removes the
 //! decision.
 //!
-//! `transactions::coordinator` sends these operations, and `shard::transact` applies them.
+//! `transactions::coordinator` sends these operations, and `shard::transactions::commit` applies them.
 //!
 //! Source: presumed abort after Mohan, Lindsay, Obermarck, "Transaction Management in the R*
 //! Distributed Database Management System" (1986). One participant decides, as in the last-agent

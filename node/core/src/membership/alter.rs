@@ -36,12 +36,12 @@ impl Core {
     /// Advances a group's part in any alter of its keyspace on each tick, and sends its report to
     /// the control group if one is due.
     pub(crate) fn tick_alter(&mut self, id: GroupId) {
-        let requests = self.with_group(id, |replica, node, desk| {
+        let requests = self.with_group(id, |replica, node, tracker| {
             let polls = &mut replica.leader_state.handover_polls;
             polls
                 .handover_requests(&replica.group, node)
                 .unwrap_or_else(|error| {
-                    desk.out.report_read_error(&error);
+                    tracker.out.report_read_error(&error);
                     Vec::new()
                 })
         });

@@ -122,6 +122,16 @@ struct PeerHello {
     position: KnownStorePosition,
 }
 
+/// Returns whether `node` is in the catalog or, during bootstrap, among the initial members.
+fn is_known_peer(node: NodeId, ctx: &BootstrapContext<'_>) -> bool {
+    let mut seed = ctx.config.seed.nodes.iter();
+    // A node that joins an existing cluster knows no store ids until it has the catalog, so it must
+    // not confirm any.
+    let is_bootstrapping = ctx.catalog.revision == 0 && !ctx.config.is_joining;
+    ctx.catalog.nodes.contains_key(&node)
+        || is_bootstrapping && seed.any(|member| member.id == node)
+}
+
 impl Bootstrap {
     /// Loads the node's identity and the store ids of its peers. An empty store gets a new random
     /// id.
@@ -290,26 +300,18 @@ impl Bootstrap {
                 progress,
                 run: boot_id,
             } => {
-                let mut seed = ctx.config.seed.nodes.iter();
-                // A node that joins an existing cluster knows no store ids until it has the
-                // catalog, so it must not confirm any.
-                let is_bootstrapping = ctx.catalog.revision == 0 && !ctx.config.is_joining;
-                let known = ctx.catalog.nodes.contains_key(&from)
-                    || is_bootstrapping && seed.any(|node| node.id == from);
-                if known && cluster == ctx.config.seed.cluster && self.identity_durable {
+                if is_known_peer(from, ctx)
+                    && cluster == ctx.config.seed.cluster
+                    && self.identity_durable
+                {
                     let record = ctx.catalog.nodes.get(&from);
-                    let previous = self
-                        .latest_hellos
-                        .get(&from)
-                        .filter(|hello| hello.store == store);
-                    let mut known =
-                        previous.map_or_else(KnownStorePosition::default, |hello| hello.position);
-                    known.record(boot_id, progress);
+                    let mut position = self.last_position(from, store);
+                    position.record(boot_id, progress);
                     let hello = PeerHello {
                         store,
                         state,
                         generation: record.map_or(0, |record| record.generation),
-                        position: known,
+                        position,
                     };
                     self.latest_hellos.insert(from, hello);
                     // A node that is not a member yet may have no catalog, and then responds to no
@@ -339,7 +341,7 @@ impl Bootstrap {
                 store,
                 on_record,
                 admitted,
-                replaced_by: instead,
+                replaced_by,
                 run: boot_id,
                 earlier_progress: earlier,
             } => {
@@ -351,14 +353,23 @@ impl Bootstrap {
                     // A node of an earlier release has only this way to indicate that a later store
                     // than the node's first one is registered.
                     let later = (on_record == NO_STORE).then_some(1);
-                    let instead = instead.or(later.filter(|_| own_generation == 0));
+                    let replaced_by = replaced_by.or(later.filter(|_| own_generation == 0));
                     let earlier = if boot_id == ctx.boot_id { earlier } else { 0 };
-                    return Some((store_report(own_generation, admitted, instead), earlier));
+                    return Some((store_report(own_generation, admitted, replaced_by), earlier));
                 }
                 self.handle_response(from, on_record, admitted, ctx);
                 None
             }
         }
+    }
+
+    /// Returns the position that `node` last reported for `store`, or the initial position if its
+    /// latest hello named another store.
+    fn last_position(&self, node: NodeId, store: u128) -> KnownStorePosition {
+        let hello = self.latest_hellos.get(&node);
+        hello
+            .filter(|hello| hello.store == store)
+            .map_or_else(KnownStorePosition::default, |hello| hello.position)
     }
 
     /// Returns whether this node is joining `cluster` and has no catalog yet.

@@ -280,7 +280,7 @@ impl Membership {
     pub(crate) fn report_seed_differences(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
     ) {
         let should_skip = self.bootstrap.is_none() || node.config.is_joining;
         if should_skip || self.seed_checked || node.catalog.revision == 0 {
@@ -289,7 +289,7 @@ impl Membership {
         self.seed_checked = true;
         let differences = seed_differences(&node.config, &node.catalog).into_iter();
         let notices = differences.map(|difference| Notice::SeedDiffers { difference });
-        desk.out.notices.extend(notices);
+        tracker.out.notices.extend(notices);
     }
 }
 

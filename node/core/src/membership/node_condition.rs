@@ -2,7 +2,7 @@
 //! which client requests it rejects.
 //!
 //! A node that is running out of disk space or is shutting down transfers its leaderships to other
-//! nodes (`consensus::leader_transfer`), and no leadership is transferred to it. Every node sends
+//! nodes (`consensus::leadership::transfer`), and no leadership is transferred to it. Every node sends
 //! its condition to the others, so each core knows the condition of all nodes.
 //!
 //! Disk usage is measured by the driver, not here.

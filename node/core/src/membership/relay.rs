@@ -112,7 +112,7 @@ impl Membership {
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
     /// their unreachable nodes in hellos, all nodes support relaying.
-    pub(super) fn update_relay_routes(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+    pub(super) fn update_relay_routes(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         let routes = compute_routes(
             &node.catalog,
             node.config.node,
@@ -124,7 +124,7 @@ impl Membership {
             .retain(|other, _| !nodes.contains_key(other));
         if *self.relays != routes && !node.config.injected_bugs.no_relays.is_on() {
             self.relays = Arc::new(routes);
-            desk.out.relay_routes = Some(Arc::clone(&self.relays));
+            tracker.out.relay_routes = Some(Arc::clone(&self.relays));
         }
     }
 
@@ -138,13 +138,13 @@ impl Membership {
 
     /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
     /// every point at which a driver may collect the outgoing messages.
-    pub(crate) fn relay_outgoing(&self, node: &NodeContext, desk: &mut RequestTracker) {
+    pub(crate) fn relay_outgoing(&self, node: &NodeContext, tracker: &mut RequestTracker) {
         if self.relays.is_empty() && self.unknown_node_relays.is_empty() {
             return;
         }
-        let messages = std::mem::take(&mut desk.out.messages).into_iter();
+        let messages = std::mem::take(&mut tracker.out.messages).into_iter();
         let messages = messages.map(|(to, message)| self.route_message(node, to, message));
-        desk.out.messages = messages.collect();
+        tracker.out.messages = messages.collect();
     }
 
     /// Returns the next hop of a message for `to`, and the message to send there, wrapped for
@@ -192,7 +192,7 @@ impl Membership {
     pub(crate) fn receive_relayed(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         via: NodeId,
         relayed: RelayedMessage,
     ) -> Option<(NodeId, PeerMessage)> {
@@ -202,7 +202,7 @@ impl Membership {
         }
         if relayed.to != node.config.node {
             let message = (relayed.to, PeerMessage::Relayed(relayed));
-            desk.out.messages.push(message);
+            tracker.out.messages.push(message);
             return None;
         }
         let is_unknown = !node.catalog.nodes.contains_key(&relayed.from);

@@ -142,7 +142,7 @@ impl Membership {
     pub(super) fn check_for_rollback(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         groups: &mut Groups,
         earlier: u64,
     ) {
@@ -159,16 +159,16 @@ impl Membership {
                 "this node was started from an outdated copy of its store: the copy's progress counter is {at_start}, but other nodes \
                  have already seen this node at {earlier}"
             );
-            desk.out.notices.push(Notice::Damaged { detail });
+            tracker.out.notices.push(Notice::Damaged { detail });
         }
-        self.mark_store_rolled_back(node, desk, groups);
+        self.mark_store_rolled_back(node, tracker, groups);
     }
 
     /// Marks the store as rolled back, and quarantines the groups that have no other voter.
     pub(crate) fn mark_store_rolled_back(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         groups: &mut Groups,
     ) {
         if self.rollback_detected_at.is_some() {
@@ -178,7 +178,7 @@ impl Membership {
         for group in groups.groups_mut() {
             group.mark_rolled_back();
         }
-        desk.out.is_rolled_back |= self.bootstrap.is_some();
+        tracker.out.is_rolled_back |= self.bootstrap.is_some();
     }
 
     /// Returns whether a group that is opened now must be treated as rolled back.

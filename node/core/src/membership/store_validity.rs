@@ -124,7 +124,7 @@ impl Membership {
     }
 
     /// Declares the store valid once all other nodes have responded or the timeout has passed.
-    pub(crate) fn tick_store_validity(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
+    pub(crate) fn tick_store_validity(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         let (own, poll) = (node.config.node, &self.validity_poll);
         let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
         let all_responded = others.all(|other| poll.responded.contains(other));
@@ -136,7 +136,7 @@ impl Membership {
             && self.store_validity == StoreValidity::Checking
             && (all_responded || timed_out)
         {
-            self.set_store_validity(node, desk, StoreValidity::Valid);
+            self.set_store_validity(node, tracker, StoreValidity::Valid);
         }
     }
 
@@ -145,7 +145,7 @@ impl Membership {
     fn with_bootstrap<T>(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         action: impl FnOnce(&mut Bootstrap, &mut BootstrapContext<'_>) -> T,
     ) -> Option<T> {
         let progress = self.store_progress(node);
@@ -157,21 +157,21 @@ impl Membership {
             contacts: &self.contacts,
             progress,
             boot_id: node.boot_id,
-            out: &mut desk.out,
+            out: &mut tracker.out,
         };
         let bootstrap = self.bootstrap.as_mut()?;
         Some(action(bootstrap, &mut ctx))
     }
 
     /// Sends hellos if they are due, and updates the relay routes after each reachability check.
-    pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, desk: &mut RequestTracker) {
-        let has_checked = self.with_bootstrap(node, &mut *desk, |bootstrap, ctx| {
+    pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+        let has_checked = self.with_bootstrap(node, &mut *tracker, |bootstrap, ctx| {
             bootstrap.tick(node.now, ctx)
         });
         if has_checked == Some(true) {
             let nodes = &node.catalog.nodes;
             self.contacts.retain(|other| nodes.contains_key(other));
-            self.update_relay_routes(node, desk);
+            self.update_relay_routes(node, tracker);
         }
     }
 
@@ -181,7 +181,7 @@ impl Membership {
     pub(super) fn handle_hello_message(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         from: NodeId,
         message: Admission,
     ) -> Option<(StoreReport, u64)> {
@@ -190,7 +190,7 @@ impl Membership {
             self.unknown_node_relays.remove(&from);
         }
         self.record_contact(node, from, &message);
-        let report = self.with_bootstrap(node, desk, |bootstrap, ctx| {
+        let report = self.with_bootstrap(node, tracker, |bootstrap, ctx| {
             bootstrap.receive(from, message, ctx)
         });
         let report = report.flatten();
@@ -222,7 +222,7 @@ impl Membership {
     pub(super) fn set_store_validity(
         &mut self,
         node: &NodeContext,
-        desk: &mut RequestTracker,
+        tracker: &mut RequestTracker,
         validity: StoreValidity,
     ) -> bool {
         let current = self.store_validity;
@@ -239,7 +239,7 @@ impl Membership {
             if validity == StoreValidity::Rejected(StoreRejection::Replaced) {
                 bootstrap.persist_rejection(StoreRejection::Replaced);
             }
-            desk.out.store_validity = Some(validity);
+            tracker.out.store_validity = Some(validity);
         }
         true
     }

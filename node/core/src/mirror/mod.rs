@@ -198,16 +198,16 @@ impl Mirrors {
             }
             MirrorCall::Cut { sent_ns } => self.on_cut_offer(node, keyspace, sent_ns, result),
             MirrorCall::ShardProgress { shard } => {
-                self.on_shard_report(node, keyspace, shard, result)
+                self.on_shard_report(node, keyspace, shard, result);
             }
             MirrorCall::Page { shard, view } => {
                 self.on_page_response(node, (keyspace, shard), view, result);
             }
             MirrorCall::Pointer { sent_ns } => {
-                self.on_pointer_response(node, keyspace, sent_ns, result)
+                self.on_pointer_response(node, keyspace, sent_ns, result);
             }
             MirrorCall::NodeGeneration { node: responder } => {
-                self.on_node_cut_report(node, tracker, keyspace, responder, result)
+                self.on_node_cut_report(node, tracker, keyspace, responder, result);
             }
             MirrorCall::NextShardProgress { shard, round } => {
                 self.on_target_shard_report(keyspace, shard, round, result);

@@ -49,7 +49,7 @@ pub(super) fn read_page(
         BackupSelection::KeepAlive => {}
         BackupSelection::RemovedKeys if page.full => {}
         BackupSelection::RemovedKeys => {
-            add_removed_keys(read, place, since, &request.from, &mut page)?
+            add_removed_keys(read, place, since, &request.from, &mut page)?;
         }
         BackupSelection::Entries => add_entries(read, place, since, &request.from, &mut page)?,
         BackupSelection::Digest => add_digest(read, place, &request.from, &mut page)?,

@@ -5,7 +5,7 @@
 //! clocks. Time in a log never runs backwards, so a log that expired a version early stays ahead of
 //! the agreed clock until the clock catches up. The leader of such a group runs one anti-entropy
 //! round with each other zone, and another whenever the agreed clock has moved back. The rounds
-//! restore the versions that are still live elsewhere (`shard::join`).
+//! restore the versions that are still live elsewhere (`shard::replication::anti_entropy_join`).
 //!
 //! Eventual convergence does not depend on this repair, because the version eventually expires in
 //! every zone.

@@ -35,7 +35,7 @@ const SUBSCRIBER_IDLE_MS: u64 = 3_000;
 /// Effects that are in flight without an acknowledgement for this long are sent again.
 const RESEND_MS: u64 = 2_000;
 
-/// The minimum interval between two `MustCompare` messages to one subscriber.
+/// The minimum interval between two `NeedsAntiEntropy` messages to one subscriber.
 const MUST_COMPARE_MS: u64 = 1_000;
 
 fn is_backlog(effect: &Effect, now: Now) -> bool {

@@ -2,8 +2,8 @@
 //!
 //! A restore delivers versions in the same way as another zone delivers its effects. They have
 //! their own incarnation and are numbered without gaps, so a duplicate is applied only once. Each
-//! version keeps the zone and the time of its original write. Other zones receive the versions by
-//! replication.
+//! version keeps the zone and the time of its original write. `kv` sends the versions to each zone of an
+//! `async` keyspace.
 //!
 //! Backup pages are read from a view in `reads::backup_delta`. A restored keyspace gets its name in
 //! `control::restore`.

@@ -125,7 +125,7 @@ impl Core {
             match needed {
                 NeededValues::KeyOnly(_) => drop(store.get(&VersionKey::encode(id.into(), key))?),
                 NeededValues::WithFields(_) => {
-                    drop(LogicalKeyReader::as_logged(&store, id.into()).load(key)?)
+                    drop(LogicalKeyReader::as_logged(&store, id.into()).load(key)?);
                 }
             }
         }

@@ -318,28 +318,19 @@ impl Core {
             }
             InternalWait::Inquiry { group, id } => {
                 self.with_proposer(group, |proposer, _, _| {
-                    handle_inquiry_response(proposer, id, &result)
+                    handle_inquiry_response(proposer, id, &result);
                 });
             }
             InternalWait::ViewPin(target) => {
-                let calls = self.views.handle_pin_response(
-                    &self.node,
-                    &mut self.tracker,
-                    &mut self.rng,
-                    target,
-                    result,
-                );
+                let (views, node) = (&mut self.views, &self.node);
+                let (tracker, rng) = (&mut self.tracker, &mut self.rng);
+                let calls = views.handle_pin_response(node, tracker, rng, target, result);
                 self.send_all_internal(calls);
             }
             InternalWait::ViewConfirm { view, shard } => {
-                let calls = self.views.handle_confirm_response(
-                    &self.node,
-                    &mut self.tracker,
-                    &mut self.rng,
-                    view,
-                    shard,
-                    result,
-                );
+                let (views, node) = (&mut self.views, &self.node);
+                let (tracker, rng) = (&mut self.tracker, &mut self.rng);
+                let calls = views.handle_confirm_response(node, tracker, rng, view, shard, result);
                 self.send_all_internal(calls);
             }
             InternalWait::StalenessProbe(probe) => {
@@ -367,18 +358,11 @@ impl Core {
                     polls.receive_handover_page(proposer, node, *request, result);
                 });
             }
-            InternalWait::Mirror {
-                keyspace,
-                call: call_kind,
-            } => {
-                let said = self.mirrors.handle_response(
-                    &self.node,
-                    &mut self.tracker,
-                    keyspace,
-                    call_kind,
-                    result,
-                );
-                self.send_all_internal(said);
+            InternalWait::Mirror { keyspace, call } => {
+                let (mirrors, node) = (&mut self.mirrors, &self.node);
+                let calls =
+                    mirrors.handle_response(node, &mut self.tracker, keyspace, call, result);
+                self.send_all_internal(calls);
             }
         }
     }

@@ -226,7 +226,7 @@ impl Core {
             Request::Internal(inner) => self.handle_internal_at_leader(&routed, *inner),
             Request::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
             Request::LeaseRenew { lease, .. } => {
-                self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease))
+                self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease));
             }
             Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
             Request::Mirrors { request: want, .. } => {

@@ -289,7 +289,7 @@ impl Applier<'_, '_, '_> {
             Op::RemoteLeaseEnded { lease } => self.clean_up_ended_lease(lease)?,
             Op::Expire { keys } => self.expire_keys(keys)?,
             Op::Degrade { zones: short } => {
-                self.meta.degraded_zones = short.iter().copied().collect()
+                self.meta.degraded_zones = short.iter().copied().collect();
             }
             Op::Seal { round } => self.seal(*round)?,
             Op::SealKeepingLeases { round } => self.seal_keeping_leases(*round),

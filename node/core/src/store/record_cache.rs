@@ -338,7 +338,7 @@ mod tests {
                 Change::Delete(number) => batch.delete(key(*number)),
                 Change::DeleteRange(from, to) => batch.delete_range(key(*from), key(*to)),
                 Change::Other(number) => {
-                    batch.put(vec![RecordKind::OpOrder as u8, *number], vec![1])
+                    batch.put(vec![RecordKind::OpOrder as u8, *number], vec![1]);
                 }
             }
         }

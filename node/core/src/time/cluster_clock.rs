@@ -16,7 +16,7 @@
 //! displayed times depend on the agreed clock.
 //!
 //! The state is bounded to one sample per node of the cluster. See `time::clock_sample` and
-//! `docs/internals/leases.md`.
+//! `docs/internals/clocks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

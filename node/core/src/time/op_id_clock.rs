@@ -9,7 +9,7 @@
 //! floor is raised only to stamps that were applied at least [`OP_ID_RETENTION_MS_MIN`] ago, and by
 //! then every node has seen them.
 //!
-//! A stamp is not a reliable time. See `docs/internals/leases.md`.
+//! A stamp is not a reliable time. See `docs/internals/clocks.md`.
 
 use crate::time::{MS, Now};
 

@@ -298,7 +298,8 @@ impl Core {
                     let shards = self.node.shard_count(attempt.transaction.keyspace);
                     transacted.results =
                         merge_results(&attempt, &transacted, |key| shard_of(key, shards));
-                    self.tracker.observe_txn_stage(&self.node, id, Stage::Told);
+                    self.tracker
+                        .observe_txn_stage(&self.node, id, Stage::Announced);
                     let calls = self.with_group(group, |replica, node, _| {
                         replica
                             .leader_state
@@ -333,7 +334,7 @@ impl Core {
                 self.finish_aborted_attempt(id, attempt, error);
             }
             Err(Error::Poisoned) => {
-                respond_once(&mut attempt, Err(Error::Poisoned), &mut self.tracker)
+                respond_once(&mut attempt, Err(Error::Poisoned), &mut self.tracker);
             }
             // The decision may still commit. The participants find out by querying the anchor.
             Err(_) => {

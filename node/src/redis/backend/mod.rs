@@ -152,7 +152,7 @@ impl<'a> Backend<'a> {
     ) {
         let count = ops.len();
         let access = CallContext {
-            rights: &self.permissions,
+            permissions: &self.permissions,
             timeout: self.time_left(),
         };
         let forward = |index, result: Result<WireResponse, ApiError>| {

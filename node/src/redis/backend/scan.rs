@@ -138,7 +138,7 @@ impl Backend<'_> {
                 scan.clone(),
                 None,
                 CallContext {
-                    rights: &self.permissions,
+                    permissions: &self.permissions,
                     timeout,
                 },
             )
@@ -258,7 +258,7 @@ impl Backend<'_> {
             self.service.count_keys(
                 self.keyspace,
                 CallContext {
-                    rights: &self.permissions,
+                    permissions: &self.permissions,
                     timeout,
                 },
             )
@@ -278,7 +278,7 @@ impl Backend<'_> {
             self.service.count_ttls(
                 self.keyspace,
                 CallContext {
-                    rights: &self.permissions,
+                    permissions: &self.permissions,
                     timeout,
                 },
             )

@@ -91,7 +91,7 @@ impl Backend<'_> {
                 self.keyspace,
                 vec![op],
                 CallContext {
-                    rights: &self.permissions,
+                    permissions: &self.permissions,
                     timeout,
                 },
             )

@@ -86,7 +86,7 @@ impl Reply {
             Self::Double(text) if is_resp3 => write_line(out, ',', text),
             Self::BigNumber(text) if is_resp3 => write_line(out, '(', text),
             Self::Double(text) | Self::BigNumber(text) => {
-                write_bulk(out, '$', &text.clone().into())
+                write_bulk(out, '$', &text.clone().into());
             }
             Self::Verbatim(text) if is_resp3 => write_bulk(out, '=', text),
             Self::Verbatim(text) => write_bulk(out, '$', &text.slice(text.len().min(4)..)),

@@ -70,7 +70,7 @@ impl Session {
         let mut result = Ok(());
         match command {
             SubscribeCommand::Add => {
-                result = self.subscribe(&mut subscriptions, topic, names, confirm)
+                result = self.subscribe(&mut subscriptions, topic, names, confirm);
             }
             SubscribeCommand::Remove => unsubscribe(&mut subscriptions, topic, names, confirm),
         }

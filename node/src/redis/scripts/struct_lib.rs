@@ -220,7 +220,7 @@ fn pack(
                 out.push(&item.reordered(&integer_bytes(lua.unpack(next()?)?)))?;
             }
             ItemKind::Float => {
-                out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?
+                out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?;
             }
             ItemKind::Double => {
                 out.push(&item.reordered(&lua.unpack::<f64>(next()?)?.to_le_bytes()))?;

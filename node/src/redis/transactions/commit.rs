@@ -101,7 +101,7 @@ impl Backend<'_> {
     /// that it read were current at the same time.
     async fn validate_reads(&self, compare: Vec<kv::Compare>) -> Result<CommitOutcome, Reply> {
         let access = CallContext {
-            rights: &self.permissions,
+            permissions: &self.permissions,
             timeout: self.time_left(),
         };
         match self

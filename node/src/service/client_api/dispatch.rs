@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_causal::SiblingSet;
 use meridian_core::Error;
 use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::mirror::MirrorStamp;
@@ -196,6 +197,12 @@ impl KvService {
         self.encode_response(&scope, ticket, response, served, metadata)
     }
 
+    fn record_read(&self, scope: &Scope<'_>, set: &SiblingSet) {
+        let is_conflict = scope.conflict_policy().is_conflict(set);
+        let metrics = &self.calls.shared.metrics;
+        metrics.record_read(set.siblings().len(), is_conflict);
+    }
+
     fn encode_response(
         &self,
         scope: &Scope<'_>,
@@ -212,30 +219,21 @@ impl KvService {
         };
         match response {
             Response::Read(ReadResult::Key(set)) => {
-                let metrics = &self.calls.shared.metrics;
-                metrics.record_read(
-                    set.siblings().len(),
-                    scope.conflict_policy().is_conflict(&set),
-                );
+                self.record_read(scope, &set);
                 let (key, level) = (&ticket.key, ticket.level);
-                Ok(annotate(if ticket.all_versions {
-                    scope.get_all_response(key, &set, level, served)
-                } else {
-                    scope.get_response(key, &set, level, served)
-                }))
+                if ticket.all_versions {
+                    return Ok(annotate(scope.get_all_response(key, &set, level, served)));
+                }
+                Ok(annotate(scope.get_response(key, &set, level, served)))
             }
             Response::Read(ReadResult::StampedKey {
                 set,
                 stamp,
-                unchanged_through: held_through,
+                unchanged_through,
             }) => {
                 let get = scope.get_response(&ticket.key, &set, ticket.level, served);
-                Ok(annotate(scope.add_stamp(
-                    get,
-                    ticket.shard,
-                    stamp,
-                    held_through,
-                )))
+                let get = scope.add_stamp(get, ticket.shard, stamp, unchanged_through);
+                Ok(annotate(get))
             }
             Response::Read(ReadResult::Validated(holds)) => {
                 Ok(WireResponse::Validate(kv::ValidateResponse { holds }))
@@ -322,8 +320,8 @@ fn session_after(
 ) -> Bytes {
     if let Response::Written(receipt) = response {
         scope.session_after_write(&ticket.session, ticket.shard, receipt)
-    } else if let (Response::Read(answer), Some(metadata)) = (response, metadata) {
-        scope.session_after_read(&ticket.session, ticket.shard, answer, &metadata.seen)
+    } else if let (Response::Read(result), Some(metadata)) = (response, metadata) {
+        scope.session_after_read(&ticket.session, ticket.shard, result, &metadata.seen)
     } else {
         Bytes::new()
     }
@@ -332,8 +330,8 @@ fn session_after(
 /// Splits a mirror's response into the read result and the mirror's stamp. Other responses are
 /// returned unchanged.
 fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
-    if let Response::Read(ReadResult::Mirrored(answer, stamp)) = response {
-        (Response::Read(*answer), Some(stamp))
+    if let Response::Read(ReadResult::Mirrored(result, stamp)) = response {
+        (Response::Read(*result), Some(stamp))
     } else {
         (response, None)
     }

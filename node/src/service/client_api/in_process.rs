@@ -147,7 +147,7 @@ impl KvService {
         scan: kv::Scan,
         dir_len: Option<usize>,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<kv::ScanResponse, ApiError> {
@@ -169,7 +169,7 @@ impl KvService {
         keyspace: &str,
         compare: Vec<kv::Compare>,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<bool, ApiError> {

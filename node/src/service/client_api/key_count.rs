@@ -46,7 +46,7 @@ impl KvService {
         first_page: fn(ConflictPolicy) -> CountKind,
         level: ReadLevel,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<Option<u64>, ApiError> {

@@ -81,7 +81,7 @@ impl KvService {
         &self,
         message: kv::LeaseRenewRequest,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<kv::LeaseResponse, ApiError> {
@@ -104,7 +104,7 @@ impl KvService {
         &self,
         message: kv::LeaseEndRequest,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<kv::LeaseEndResponse, ApiError> {
@@ -130,7 +130,7 @@ impl KvService {
         &self,
         message: kv::LeaseGetRequest,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<kv::LeaseGetResponse, ApiError> {

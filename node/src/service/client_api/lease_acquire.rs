@@ -1,8 +1,9 @@
-//! An attempt to get a lease, for a client that may leave before it has heard of it.
+//! Acquires a lease for a client that may disconnect before it receives the response.
 //!
-//! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then,
-//! and so is one whose outcome is not known: what was granted and heard of by nobody ends at once
-//! (`meridian_core`, `leader/leases/withdrawal.rs`).
+//! A client that is stopped, partitioned or past its deadline drops its call. The node then
+//! withdraws the attempt, and also withdraws an attempt whose outcome is unknown. A lease that was
+//! granted but that no client received therefore ends immediately (see
+//! `leader/leases/withdrawal.rs` in `meridian_core`).
 
 use std::sync::Arc;
 use std::time::Duration;

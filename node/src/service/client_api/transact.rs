@@ -78,7 +78,7 @@ impl KvService {
         &self,
         keyspace: &str,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<kv::ViewOpenResponse, ApiError> {
@@ -112,7 +112,7 @@ impl KvService {
         &self,
         token: &[u8],
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
     ) -> Result<(), ApiError> {

@@ -49,7 +49,7 @@ impl KvService {
         keyspace: &str,
         ops: Vec<ShardOp>,
         CallContext {
-            rights: permissions,
+            permissions,
             timeout,
         }: CallContext<'_>,
         mut on_result: impl FnMut(usize, Result<WireResponse, ApiError>) + Send,
@@ -118,7 +118,7 @@ impl KvService {
     {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let ctx = CallContext {
-            rights: &permissions_of(request),
+            permissions: &permissions_of(request),
             timeout,
         };
         let results = self.execute_batch(keyspace, vec![op], ctx).await;
@@ -266,7 +266,7 @@ impl Kv for KvService {
                 &keyspace,
                 ops,
                 CallContext {
-                    rights: &permissions,
+                    permissions: &permissions,
                     timeout,
                 },
             )
@@ -313,7 +313,7 @@ impl Kv for KvService {
                 &keyspace,
                 ops,
                 CallContext {
-                    rights: &permissions,
+                    permissions: &permissions,
                     timeout,
                 },
             )
@@ -373,7 +373,7 @@ impl Kv for KvService {
         let timeout = deadline::from_header_and_ms(request.metadata(), message.deadline_ms);
         let transact = message.transact.unwrap_or_default();
         let ctx = CallContext {
-            rights: &permissions_of(&request),
+            permissions: &permissions_of(&request),
             timeout,
         };
         let done = self.transact_once(&message.keyspace, transact, ctx);
@@ -388,7 +388,7 @@ impl Kv for KvService {
         let timeout =
             deadline::from_header_and_ms(request.metadata(), request.get_ref().deadline_ms);
         let ctx = CallContext {
-            rights: &permissions_of(&request),
+            permissions: &permissions_of(&request),
             timeout,
         };
         let opened = self.open_view(&request.get_ref().keyspace, ctx);
@@ -404,7 +404,7 @@ impl Kv for KvService {
     ) -> Result<Response<kv::ViewCloseResponse>, Status> {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let ctx = CallContext {
-            rights: &permissions_of(&request),
+            permissions: &permissions_of(&request),
             timeout,
         };
         let closed = self.close_view(&request.get_ref().view, ctx).await;
@@ -435,7 +435,7 @@ impl Kv for KvService {
             self.renew_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &permissions,
+                    permissions: &permissions,
                     timeout,
                 },
             )
@@ -454,7 +454,7 @@ impl Kv for KvService {
             self.end_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &permissions,
+                    permissions: &permissions,
                     timeout,
                 },
             )
@@ -473,7 +473,7 @@ impl Kv for KvService {
             self.get_lease(
                 request.into_inner(),
                 CallContext {
-                    rights: &permissions,
+                    permissions: &permissions,
                     timeout,
                 },
             )

@@ -17,7 +17,7 @@ use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 use tokio::time::sleep;
 
-use super::call_context::ReaderCall;
+use super::reader_call::ReaderCall;
 use crate::access::{Authorized, Resource};
 use crate::convert::ApiError;
 use crate::convert::revisions::{self, Positions};

@@ -8,11 +8,11 @@
 //! all parts are read, `page` reads one page of a part, `rate_limit` limits the load from parallel
 //! reads, and `invalidation` serves caches.
 
-mod call_context;
 mod invalidation;
 mod page;
 mod rate_limit;
 mod read_point;
+mod reader_call;
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use meridian_proto::kv::v1::readers_server::Readers;
 use tonic::{Request, Response, Status};
 
 use super::{KvService, size_limit};
-use call_context::ReaderCall;
 use rate_limit::RateLimiter;
+use reader_call::ReaderCall;
 
 /// Implements the `Readers` service of `kv.v1`.
 #[derive(Clone, Debug)]

@@ -12,9 +12,9 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, SCAN_KEYS_MAX};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::call_context::ReaderCall;
 use super::rate_limit::RateLimiter;
 use super::read_point::read_level_at;
+use super::reader_call::ReaderCall;
 use crate::access::Resource;
 use crate::convert::ApiError;
 use crate::convert::scope::Scope;

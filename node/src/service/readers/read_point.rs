@@ -12,7 +12,7 @@ use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::call_context::ReaderCall;
+use super::reader_call::ReaderCall;
 use crate::access::Resource;
 use crate::convert::scope::Scope;
 use crate::convert::{ApiError, views};
@@ -71,7 +71,7 @@ async fn pin_read_point(
     let opened = service.open_view(
         &scope.keyspace.name,
         CallContext {
-            rights: &ctx.permissions,
+            permissions: &ctx.permissions,
             timeout: ctx.timeout,
         },
     );

@@ -277,7 +277,7 @@ impl WatchTask {
             } => {
                 let before = self.positions.get(&shard).copied().unwrap_or_default();
                 let passed = through.change.saturating_sub(before.change);
-                let events = self.to_events(shard, through.incarnation, changes)?;
+                let events = self.emit_events(shard, through.incarnation, changes)?;
                 self.positions.insert(shard, through);
                 if events.is_empty() {
                     self.skipped = self.skipped.saturating_add(passed);
@@ -294,7 +294,7 @@ impl WatchTask {
 
     /// Converts one shard's changes to events and advances the shard's position. Each event carries
     /// the revision that follows it.
-    fn to_events(
+    fn emit_events(
         &mut self,
         shard: ShardId,
         incarnation: u32,

@@ -166,7 +166,7 @@ impl GcThread {
         let (stop, stopped) = channel();
         let engine = Arc::downgrade(engine);
         let thread = background::spawn("store-collect", move || {
-            run_gc(&engine, &is_low_on_space, &stopped)
+            run_gc(&engine, &is_low_on_space, &stopped);
         })?;
         Ok(Self {
             stop: Some(stop),

@@ -233,7 +233,7 @@ impl ValueLogEngine {
             for external in &externals {
                 match relocated.entry(external.pointer) {
                     Entry::Vacant(entry) => {
-                        appended.extend(*entry.insert(self.copy_value(key, external.pointer)?))
+                        appended.extend(*entry.insert(self.copy_value(key, external.pointer)?));
                     }
                     // Reading this record adds it to the damage list too. The record that first hit
                     // the damage may be a Raft log entry, and this one the key's version.

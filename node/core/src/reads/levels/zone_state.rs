@@ -82,7 +82,7 @@ impl Core {
                 None => {
                     replica
                         .waiting_reads
-                        .wait_at_level(tracker, &routed, routed.deadline_ns, wait)
+                        .wait_at_level(tracker, &routed, routed.deadline_ns, wait);
                 }
             }
         });

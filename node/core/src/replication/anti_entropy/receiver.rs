@@ -206,7 +206,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Handles an anti-entropy response, or a `MustCompare`, from the peer `side`.
+    /// Handles an anti-entropy response, or a `NeedsAntiEntropy`, from the peer `side`.
     pub(in crate::replication) fn handle_response(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -273,7 +273,7 @@ impl AntiEntropy {
             (Replication::AntiEntropyLost { .. }, Phase::Opening | Phase::Ending) => {}
             (Replication::AntiEntropyLost { session: id }, _) if id == session => {
                 // The next tick restarts the round if it is logged. Otherwise the next
-                // `MustCompare` does.
+                // `NeedsAntiEntropy` does.
                 self.round = None;
             }
             // Ignore duplicate and outdated responses.
@@ -281,7 +281,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Handles the messages that start a round (`MustCompare`) or show that it is unnecessary (a
+    /// Handles the messages that start a round (`NeedsAntiEntropy`) or show that it is unnecessary (a
     /// mirror's view that this group already holds). Returns whether the message was one of these.
     fn try_start_or_skip(
         &mut self,
@@ -545,7 +545,7 @@ impl AntiEntropy {
         } else if round.attempts < ATTEMPTS_MAX {
             self.send_request(proposer.group(), receiver, context);
         } else if round.attempts >= ATTEMPTS_MAX {
-            // Another zone may be more responsive. If no round is logged, the next `MustCompare`
+            // Another zone may be more responsive. If no round is logged, the next `NeedsAntiEntropy`
             // starts a new one.
             let next = next_peer(context, proposer.group(), side);
             self.round = None;

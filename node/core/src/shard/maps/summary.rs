@@ -48,7 +48,7 @@ impl Applier<'_, '_, '_> {
                 summary.written_ms = summary.written_ms.max(written_ms);
             }
             SubkeyKind::Expiry => {
-                self.apply_map_cutoff(subkey.key, &mut summary, after.expiry_cutoff_ms())?
+                self.apply_map_cutoff(subkey.key, &mut summary, after.expiry_cutoff_ms())?;
             }
         }
         state.subkeys = Some(summary).filter(|summary| summary.records > 0);

@@ -61,7 +61,7 @@ impl VersionKey {
             .sum();
         let format = summary.map_or(FORMAT, |_| FORMAT_WITH_SUBKEYS);
         let mut record = record::begin(format, header, 32 + body_bytes);
-        for number in summary.iter().flat_map(SubkeySummary::to_array) {
+        for number in summary.iter().flat_map(|summary| summary.to_array()) {
             record.extend_from_slice(&number.to_be_bytes());
         }
         set.encode(&mut record);
@@ -128,7 +128,7 @@ pub struct SubkeySummary {
 }
 
 impl SubkeySummary {
-    const fn to_array(&self) -> [u64; 5] {
+    const fn to_array(self) -> [u64; 5] {
         [
             self.records,
             self.fields,

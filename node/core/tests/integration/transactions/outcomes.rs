@@ -11,7 +11,7 @@ fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
         Stage::Voted,
         Stage::Deciding,
         Stage::Decided,
-        Stage::Told,
+        Stage::Announced,
         Stage::Resolved,
         Stage::Followed,
         Stage::Forgotten,
@@ -30,7 +30,7 @@ fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
             assert_eq!(value, "new", "{stage:?}");
         }
         let decided = [
-            Stage::Told,
+            Stage::Announced,
             Stage::Resolved,
             Stage::Followed,
             Stage::Forgotten,

@@ -78,7 +78,7 @@ impl Writer<'_> {
             match &key {
                 Value::String(text) => self.write_string(&text.as_bytes())?,
                 Value::Integer(_) | Value::Number(_) => {
-                    self.write_string(format_number(&key)?.as_bytes())?
+                    self.write_string(format_number(&key)?.as_bytes())?;
                 }
                 _ => {
                     let message = "Cannot serialise table: table key must be a number or string";

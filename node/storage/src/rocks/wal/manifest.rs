@@ -72,7 +72,7 @@ impl Manifest {
             match read_varint(&mut edit)? {
                 TAG_FIRST_WAL => self.first_wal = self.first_wal.max(read_varint(&mut edit)?),
                 TAG_WAL_SYNCED => {
-                    self.synced = self.synced.max(parse_synced_wal(read_string(&mut edit)?)?)
+                    self.synced = self.synced.max(parse_synced_wal(read_string(&mut edit)?)?);
                 }
                 // Skip strings: the comparator name, a column family name, and fields added by
                 // later RocksDB versions.
